@@ -104,6 +104,8 @@ type groupKeeper struct {
 	updates  *updater
 	claimant *claimant
 	follow   wake
+	// dispensable records since when the cluster could do without each member that is being removed.
+	dispensable absences
 }
 
 // run reconciles the group's raft membership with the cluster state while this member is the
@@ -151,9 +153,14 @@ func (k *groupKeeper) stepGroup(v *clusterstate.View) (acted, waiting bool, err 
 	if err != nil {
 		return false, true, fmt.Errorf("read the group's membership: %w", err)
 	}
+	listing, listLater := k.nextListing(v, g)
+	if listing != nil {
+		_, _, err := k.updates.update(ctx, listing)
+		return err == nil, true, err
+	}
 	step, waiting := nextGroupStep(v, k.cfg.Member, g, func(m *kvdpb.Member) bool { return k.ready(ctx, m) })
 	if step == nil {
-		return false, waiting, nil
+		return false, waiting || listLater, nil
 	}
 	m := step.member
 	switch step.action {

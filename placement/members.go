@@ -21,7 +21,8 @@ func MemberID(peerURLs []string, now time.Time) uint64 {
 	return clusterstate.MemberID(peerURLs, fmt.Sprint(now.Unix()))
 }
 
-// AddMember adds a member and returns the new member list. It fails with etcd's errors.
+// AddMember adds a member and returns the members for its --initial-cluster, which omit those that are
+// being removed. It fails with etcd's errors.
 func (n *Node) AddMember(ctx context.Context, m *kvdpb.Member, maxLearners uint64) ([]*kvdpb.Member, error) {
 	if err := n.updates.skipSpentIDs(ctx); err != nil {
 		return nil, err
@@ -30,40 +31,82 @@ func (n *Node) AddMember(ctx context.Context, m *kvdpb.Member, maxLearners uint6
 		Command: &kvdpb.PlacementCommand_AddMember{AddMember: &kvdpb.AddMember{Member: m, MaxLearners: maxLearners}}})
 }
 
-// PromoteMember promotes a learner to a voting member. It does not check that the learner has
-// caught up; see Ready.
+// PromoteMember promotes a learner, and returns once its replicas vote. If ctx ends first, the promotion
+// may continue, and a repeated call waits for it. PromoteMember does not check that the learner has
+// caught up.
 func (n *Node) PromoteMember(ctx context.Context, id uint64) ([]*kvdpb.Member, error) {
-	return n.updates.changeMembers(ctx, kvdpb.PlacementResult_NOT_LEARNER, &kvdpb.PlacementCommand{
+	promoting := func(v *clusterstate.View) bool { return v.Member(id).GetPromoting() }
+	_, err := n.updates.changeMembers(ctx, kvdpb.PlacementResult_NOT_LEARNER, &kvdpb.PlacementCommand{
 		Command: &kvdpb.PlacementCommand_PromoteMember{PromoteMember: &kvdpb.PromoteMember{Id: id}}})
+	all, err := n.awaitChange(ctx, err, rpctypes.ErrGRPCMemberNotLearner, promoting)
+	if err == nil && n.View().Member(id) == nil {
+		return nil, rpctypes.ErrGRPCMemberNotFound
+	}
+	return all, err
 }
 
 // SetPeerURLs replaces a member's peer URLs.
 func (n *Node) SetPeerURLs(ctx context.Context, id uint64, urls []string) ([]*kvdpb.Member, error) {
-	return n.updates.changeMembers(ctx, kvdpb.PlacementResult_NONE, &kvdpb.PlacementCommand{
+	_, err := n.updates.changeMembers(ctx, kvdpb.PlacementResult_NONE, &kvdpb.PlacementCommand{
 		Command: &kvdpb.PlacementCommand_SetPeerUrls{SetPeerUrls: &kvdpb.SetPeerURLs{Id: id, PeerUrls: urls}}})
-}
-
-// RemoveMember removes a member from the cluster, and returns once the member's process is safe to
-// stop. Its replicas may still be moving to other members. If ctx ends first, the member may have
-// been removed nevertheless. A removal that would lose data is rejected and changes nothing.
-func (n *Node) RemoveMember(ctx context.Context, id uint64) ([]*kvdpb.Member, error) {
-	return n.updates.removeMember(ctx, id, false)
-}
-
-// ForceRemoveMember is RemoveMember without the safety check.
-func (n *Node) ForceRemoveMember(ctx context.Context, id uint64) ([]*kvdpb.Member, error) {
-	return n.updates.removeMember(ctx, id, true)
-}
-
-func (u *updater) removeMember(ctx context.Context, id uint64, force bool) ([]*kvdpb.Member, error) {
-	members, err := u.remove(ctx, id, force)
 	if err != nil {
 		return nil, err
 	}
-	if err := u.await(ctx, func(v *clusterstate.View) bool { return !v.Needs(id) }); err != nil {
+	return n.ListedMembers(), nil
+}
+
+// RemoveMember removes a member from the cluster, and returns once it has left [Node.ListedMembers], so
+// that its machine is safe to delete. If ctx ends first, the removal may continue, and a repeated call
+// waits for it. A removal that would lose data is rejected and changes nothing.
+func (n *Node) RemoveMember(ctx context.Context, id uint64) ([]*kvdpb.Member, error) {
+	return n.removeMember(ctx, id, false)
+}
+
+// RemoveMemberUnchecked is RemoveMember without the safety check.
+func (n *Node) RemoveMemberUnchecked(ctx context.Context, id uint64) ([]*kvdpb.Member, error) {
+	return n.removeMember(ctx, id, true)
+}
+
+func (n *Node) removeMember(ctx context.Context, id uint64, unchecked bool) ([]*kvdpb.Member, error) {
+	_, err := n.updates.remove(ctx, id, unchecked)
+	return n.awaitChange(ctx, err, rpctypes.ErrGRPCMemberNotFound, func(v *clusterstate.View) bool { return n.lists(v, id) })
+}
+
+// ForceRemoveMember removes a member without the safety check, and takes it off the member list even if
+// the cluster needs it. It returns once every Raft group has a quorum without the member.
+func (n *Node) ForceRemoveMember(ctx context.Context, id uint64) ([]*kvdpb.Member, error) {
+	if !n.View().Departs(id) {
+		if _, err := n.updates.remove(ctx, id, true); err != nil {
+			return nil, err
+		}
+	}
+	if n.View().Level() >= version.Level7 {
+		if _, err := n.updates.changeMembers(ctx, kvdpb.PlacementResult_NONE, clusterstate.Command(&kvdpb.UnlistMember{Id: id})); err != nil {
+			return nil, err
+		}
+	}
+	if err := n.await(ctx, func(v *clusterstate.View) bool { return !v.Needs(id) }); err != nil {
 		return nil, err
 	}
-	return members, nil
+	return n.ListedMembers(), nil
+}
+
+// awaitChange waits until a promotion or removal is no longer pending, and returns the member list. err
+// is the result of its command. The command fails with the error repeated if an earlier call has
+// started the change. Tools take that error as success, so it is returned only if the change is complete.
+func (n *Node) awaitChange(ctx context.Context, err, repeated error, pending func(*clusterstate.View) bool) ([]*kvdpb.Member, error) {
+	if errors.Is(err, repeated) {
+		if err = n.Barrier(ctx); err == nil && !pending(n.View()) {
+			err = repeated
+		}
+	}
+	if err == nil {
+		err = n.await(ctx, func(v *clusterstate.View) bool { return !pending(v) })
+	}
+	if err != nil {
+		return nil, err
+	}
+	return n.ListedMembers(), nil
 }
 
 // changeMembers applies a membership change and returns the new member list. If an attempt is
@@ -166,5 +209,7 @@ func (s *membershipService) Describe(ctx context.Context, req *kvdpb.MembershipR
 	if version.Level(req.Level) < v.Level() && !req.Local {
 		return nil, status.Error(codes.FailedPrecondition, "kvd: "+version.Below(v.Level(), version.Level(req.Level)))
 	}
-	return &kvdpb.MembershipResponse{ClusterId: v.ClusterID, Members: v.Members, Removed: v.RemovedMembers(), Level: uint32(v.Level())}, nil
+	return &kvdpb.MembershipResponse{
+		ClusterId: v.ClusterID, Members: v.Members, Departing: v.Departing, Removed: v.RemovedMembers(), Level: uint32(v.Level()),
+	}, nil
 }

@@ -3,11 +3,13 @@ package placement
 import (
 	"context"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
 	"go.uber.org/zap"
 
+	"github.com/kvd-io/kvd/internal/replication"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/placement/scheduling"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -52,6 +54,7 @@ type scheduler struct {
 	*local
 	updates *updater
 	times   schedulerTimes
+	space   spaceCache
 	// lost is signaled when the connection to another member is lost.
 	lost wake
 }
@@ -92,21 +95,60 @@ func (s *scheduler) run() {
 // result "waits" is true if a later call may return more changes even though the cluster state is
 // unchanged.
 func (s *scheduler) schedule(now time.Time, asked bool) (giveUps, changes []*kvdpb.PlacementCommand, waits bool) {
-	s.times.Lock()
-	defer s.times.Unlock()
-	gone := s.times.absences
 	v := s.View()
-	gone.observeMembers(v.Members, s.cfg.Alive, now)
-	waits = len(gone.among(v.Members)) > 0
+	s.times.Lock()
+	s.times.absences.observeMembers(v.Members, s.cfg.Alive, now)
+	gone := absences(s.times.absences.among(v.Members))
+	s.times.Unlock()
 	if !s.Serving() {
-		return nil, nil, waits
+		return nil, nil, len(gone) > 0
 	}
 	after := clusterstate.RepairAfter(v.Settings)
 	plan := scheduling.NewPlan(v, s.cfg.Alive, func(m uint64) bool { return gone.away(m, now, after) })
+	plan.MayReturn = s.cfg.MayReturn
+	if s.cfg.Space != nil {
+		plan.Space = func() *replication.Space {
+			waits = true // disk space changes without notice
+			return s.space.get(s.local, v)
+		}
+	}
 	uneven := !plan.Even()
+	s.times.Lock()
 	lasts := s.times.unevenTooLong(uneven, now)
+	s.times.Unlock()
 	giveUps = clusterstate.GiveUps(v, func(m uint64) bool { return gone.lost(m, now) })
-	return giveUps, plan.Decide(lasts || asked), waits || uneven && !lasts || len(v.Departing) > 0
+	changes = plan.Decide(lasts || asked)
+	return giveUps, changes, waits || len(gone) > 0 || uneven && !lasts || len(v.Departing) > 0
+}
+
+// spaceMaxAge is how long the scheduler relies on one measurement of disk space.
+const spaceMaxAge = 5 * time.Second
+
+// spaceCache holds the scheduler's last measurement of disk space.
+type spaceCache struct {
+	sync.Mutex
+	last *replication.Space
+	at   time.Time
+	// members are the members that were running at that time, and shards is the number of shards.
+	members []uint64
+	shards  int
+}
+
+// get returns a recent measurement that covers the members and shards of v.
+func (c *spaceCache) get(l *local, v *clusterstate.View) *replication.Space {
+	var members []uint64
+	for _, m := range v.Members {
+		if m.Name != "" && l.alive(m.Id) {
+			members = append(members, m.Id)
+		}
+	}
+	c.Lock()
+	defer c.Unlock()
+	if c.last == nil || time.Since(c.at) >= spaceMaxAge || !slices.Equal(members, c.members) || v.Map.Len() != c.shards {
+		c.last = l.cfg.Space(l.ctx)
+		c.at, c.members, c.shards = time.Now(), members, v.Map.Len()
+	}
+	return c.last
 }
 
 // ScheduleNow runs the scheduler immediately and describes the changes that it started. name

@@ -42,7 +42,7 @@ func HasQuorum(d *kvdpb.Descriptor, connected func(member uint64) bool) bool {
 	up, down := 0, 0
 	for _, r := range d.GetReplicas() {
 		switch changing := r.Joining || r.Leaving || r.Rebuild; {
-		case r.NonVoting && !changing:
+		case r.Learner, r.NonVoting && !changing:
 		case connected(r.Member):
 			up++
 		case !changing:

@@ -44,6 +44,12 @@ func Command(c any) *kvdpb.PlacementCommand {
 		return &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_ClearAlarm{ClearAlarm: c}}
 	case *kvdpb.RebuildReplica:
 		return &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_RebuildReplica{RebuildReplica: c}}
+	case *kvdpb.FinishPromotion:
+		return &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_FinishPromotion{FinishPromotion: c}}
+	case *kvdpb.UnlistMember:
+		return &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_UnlistMember{UnlistMember: c}}
+	case *kvdpb.LimitReplicas:
+		return &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_LimitReplicas{LimitReplicas: c}}
 	case *kvdpb.Downgrade:
 		return &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_Downgrade{Downgrade: c}}
 	case *kvdpb.RaiseLevel:

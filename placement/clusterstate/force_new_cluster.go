@@ -113,7 +113,7 @@ func (s *State) forgetOthers(me *kvdpb.Member) {
 	}
 	clear(s.Elastic.departing)
 	only := proto.CloneOf(me)
-	only.Learner, only.Votes = false, true
+	only.Learner, only.Promoting, only.Votes = false, false, true
 	s.setMember(only)
 	s.Alarms = slices.DeleteFunc(slices.Clone(s.Alarms), func(a *kvdpb.Alarm) bool {
 		_, gone := s.Elastic.removed[a.Member]

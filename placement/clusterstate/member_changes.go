@@ -14,7 +14,7 @@ import (
 //
 // A member is removed in two stages. First it is marked as departing: the other members still
 // communicate with it until no raft group has a replica on it. Then ForgetMember moves it to the
-// removed set, and its ID is rejected forever.
+// removed set, and its ID is rejected forever. listing.go describes what clients see meanwhile.
 type elastic struct {
 	departing map[uint64]*kvdpb.Member
 	removed   map[uint64]struct{}
@@ -23,6 +23,9 @@ type elastic struct {
 	NextReplica     uint64
 	Settings        *kvdpb.ClusterSettings
 	settingsVersion uint64
+	// These fields are described in kvdpb.PlacementState.
+	replicasLimited bool
+	mergedEntries   uint64
 }
 
 func newElastic() elastic {
@@ -39,6 +42,12 @@ func (s *State) ApplyElastic(cmd *kvdpb.PlacementCommand) (res *kvdpb.PlacementR
 		res = s.promoteMember(c.PromoteMember)
 	case *kvdpb.PlacementCommand_RemoveMember:
 		res = s.RemoveMember(c.RemoveMember)
+	case *kvdpb.PlacementCommand_FinishPromotion:
+		res = s.finishPromotion(c.FinishPromotion)
+	case *kvdpb.PlacementCommand_UnlistMember:
+		res = s.unlistMember(c.UnlistMember)
+	case *kvdpb.PlacementCommand_LimitReplicas:
+		res = s.limitReplicas(c.LimitReplicas)
 	case *kvdpb.PlacementCommand_SetPeerUrls:
 		res = s.setPeerURLs(c.SetPeerUrls)
 	case *kvdpb.PlacementCommand_ForgetMember:
@@ -72,14 +81,14 @@ func ElasticCommand(cmd *kvdpb.PlacementCommand) bool {
 		*kvdpb.PlacementCommand_PromoteReplica, *kvdpb.PlacementCommand_RemoveReplica, *kvdpb.PlacementCommand_DropReplica,
 		*kvdpb.PlacementCommand_RebuildReplica, *kvdpb.PlacementCommand_PreferOwner, *kvdpb.PlacementCommand_SetClusterSettings,
 		*kvdpb.PlacementCommand_BeginMerge, *kvdpb.PlacementCommand_AbortMerge, *kvdpb.PlacementCommand_MergeAborted,
-		*kvdpb.PlacementCommand_MergeSurrendered, *kvdpb.PlacementCommand_MergeDone:
+		*kvdpb.PlacementCommand_MergeSurrendered, *kvdpb.PlacementCommand_MergeDone,
+		*kvdpb.PlacementCommand_FinishPromotion, *kvdpb.PlacementCommand_UnlistMember, *kvdpb.PlacementCommand_LimitReplicas:
 		return true
 	}
 	return false
 }
 
-// elasticMeta copies the departing and removed members, the next replica ID and the cluster
-// settings into p, the state's metadata record.
+// elasticMeta copies s.Elastic into p, the state's metadata record.
 func (s *State) elasticMeta(p *kvdpb.PlacementState) {
 	for _, id := range slices.Sorted(maps.Keys(s.Elastic.departing)) {
 		p.Departing = append(p.Departing, s.Elastic.departing[id])
@@ -87,6 +96,7 @@ func (s *State) elasticMeta(p *kvdpb.PlacementState) {
 	p.Removed = slices.Sorted(maps.Keys(s.Elastic.removed))
 	p.NextReplica = s.Elastic.NextReplica
 	p.Settings, p.SettingsVersion = s.Elastic.Settings, s.Elastic.settingsVersion
+	p.ReplicasLimited, p.MergedEntries = s.Elastic.replicasLimited, s.Elastic.mergedEntries
 }
 
 func (s *State) setElasticMeta(p *kvdpb.PlacementState) {
@@ -99,6 +109,7 @@ func (s *State) setElasticMeta(p *kvdpb.PlacementState) {
 	}
 	s.Elastic.NextReplica = p.GetNextReplica()
 	s.Elastic.Settings, s.Elastic.settingsVersion = p.GetSettings(), p.GetSettingsVersion()
+	s.Elastic.replicasLimited, s.Elastic.mergedEntries = p.GetReplicasLimited(), p.GetMergedEntries()
 }
 
 // replicaID returns the placement group replica ID for the next new member. Below compatibility
@@ -198,7 +209,7 @@ func (s *State) promoteMember(c *kvdpb.PromoteMember) *kvdpb.PlacementResult {
 		return Reject(kvdpb.PlacementResult_NOT_LEARNER, "member %016x is not a learner", c.GetId())
 	}
 	m := proto.CloneOf(old)
-	m.Learner = false
+	m.Learner, m.Promoting = false, s.Level >= version.Level7
 	s.setMember(m)
 	s.assignVotes()
 	s.Changed()

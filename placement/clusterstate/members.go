@@ -8,15 +8,19 @@ import (
 // Needs reports whether a member that is being removed must keep running, because the cluster could
 // otherwise lose a quorum or data. Other members that are being removed do not count toward a
 // quorum, because they may stop too.
-func (v *View) Needs(member uint64) bool {
+func (v *View) Needs(member uint64) bool { return v.needs(member, func(uint64) bool { return true }) }
+
+// needs is like Needs, but only members that are alive count toward a quorum.
+func (v *View) needs(member uint64, alive func(member uint64) bool) bool {
 	if v.Member(member) != nil {
 		return true // this view does not show the member's removal yet
 	}
 	votes, staying, here := 0, 0, false
 	for _, m := range v.Members {
 		if m.Votes {
-			votes++
-			staying++
+			if votes++; alive(m.Id) {
+				staying++
+			}
 		}
 	}
 	for _, m := range v.Departing {
@@ -35,7 +39,7 @@ func (v *View) Needs(member uint64) bool {
 				continue
 			}
 			votes++
-			if v.Member(r.Member) != nil {
+			if v.Member(r.Member) != nil && !r.Leaving && alive(r.Member) {
 				staying++
 			}
 			here = here || r.Member == member
@@ -44,7 +48,7 @@ func (v *View) Needs(member uint64) bool {
 			return true
 		}
 	}
-	return v.tenantsNeed(member)
+	return v.tenantsNeed(member, alive)
 }
 
 // Everybody returns the IDs of all members, including members that are being removed, in ascending

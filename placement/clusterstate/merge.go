@@ -222,6 +222,7 @@ func (s *State) mergeDone(c *kvdpb.MergeDone) *kvdpb.PlacementResult {
 	for _, r := range s.Shards[m.Right].Replicas {
 		s.clearCorrupt(m.Right, r.Member)
 	}
+	s.Elastic.mergedEntries += c.RightIndex
 	delete(s.Shards, m.Right)
 	s.dirty.shards[m.Right] = struct{}{}
 	s.Dead[m.Right] = struct{}{}

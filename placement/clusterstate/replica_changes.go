@@ -7,6 +7,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/version"
 )
 
 // A replica change adds or removes one replica of a shard. The replica's flags in the descriptor
@@ -24,6 +25,10 @@ import (
 //	(not listed)      DropReplica applied. The replica's member deletes the data.
 //
 // A rebuild (see rebuildReplica) goes through leaving and then joining on the same member.
+//
+// A replica on a learner has the flag learner. It goes through the joining phase without becoming a
+// voter, and then follows the log for as long as its member is a learner, without blocking other
+// operations. After the member's promotion, AddReplica puts it into the joining phase again.
 //
 // A shard has at most one replica change at a time, and none during a split or merge.
 
@@ -104,7 +109,8 @@ func staleReplicas(d *kvdpb.Descriptor, seen uint64) *kvdpb.PlacementResult {
 	return Reject(kvdpb.PlacementResult_STALE, "the replicas of shard %d have changed since (%d, not %d)", d.Shard, d.Config, seen)
 }
 
-// AddReplica adds a joining, non-voting replica to a shard's descriptor.
+// AddReplica adds a joining, non-voting replica to a shard's descriptor. It reuses the replica
+// that the member has received as a learner, if there is one.
 func (s *State) AddReplica(c *kvdpb.AddReplica) *kvdpb.PlacementResult {
 	d, refused := s.live(c.GetShard())
 	if refused != nil {
@@ -114,7 +120,7 @@ func (s *State) AddReplica(c *kvdpb.AddReplica) *kvdpb.PlacementResult {
 	switch {
 	case m == nil:
 		return Reject(kvdpb.PlacementResult_NOT_FOUND, "member %016x does not exist", c.Member)
-	case m.Learner:
+	case m.Learner && (s.Level < version.Level7 || c.Replaces != 0):
 		return Reject(kvdpb.PlacementResult_INVALID, "member %016x is a learner", c.Member)
 	case d.Config != c.Config:
 		return staleReplicas(d, c.Config)
@@ -122,23 +128,26 @@ func (s *State) AddReplica(c *kvdpb.AddReplica) *kvdpb.PlacementResult {
 	if refused := s.refuseChange(d, nil); refused != nil {
 		return refused
 	}
-	if d.ReplicaOn(c.Member) != nil {
+	if r := d.ReplicaOn(c.Member); r != nil && (m.Learner || !r.Learner) {
 		return Reject(kvdpb.PlacementResult_INVALID, "member %016x already has a replica of shard %d", c.Member, d.Shard)
 	}
-	if c.Replaces != 0 && d.ReplicaByID(c.Replaces) == nil {
+	if old := d.ReplicaByID(c.Replaces); c.Replaces != 0 && (old == nil || old.Learner) {
 		return Reject(kvdpb.PlacementResult_NOT_FOUND, "shard %d has no replica %d", d.Shard, c.Replaces)
 	}
 	next := cloneForReplicaChange(d)
-	id := nextReplica(d)
-	next.NextReplica = id + 1
-	next.Replicas = append(next.Replicas, &kvdpb.Replica{Member: c.Member, Replica: id, NonVoting: true, Joining: true, Replaces: c.Replaces})
+	r := next.ReplicaOn(c.Member)
+	if r == nil {
+		r = &kvdpb.Replica{Member: c.Member, Replica: nextReplica(d), NonVoting: true}
+		next.Replicas, next.NextReplica = append(next.Replicas, r), r.Replica+1
+	}
+	r.Joining, r.Learner, r.Replaces = true, m.Learner, c.Replaces
 	s.setShard(next)
 	s.Changed()
 	return &kvdpb.PlacementResult{Descriptor_: proto.CloneOf(next)}
 }
 
-// PromoteReplica records that a joining replica has become a voter. The replica that it replaces,
-// if any, is marked as leaving.
+// PromoteReplica records that a joining replica has become a voter, or that a learner's replica has
+// caught up. The replica that it replaces, if any, is marked as leaving.
 func (s *State) PromoteReplica(c *kvdpb.PromoteReplica) *kvdpb.PlacementResult {
 	d, refused := s.live(c.GetShard())
 	if refused != nil {
@@ -148,7 +157,7 @@ func (s *State) PromoteReplica(c *kvdpb.PromoteReplica) *kvdpb.PlacementResult {
 	switch {
 	case r == nil:
 		return Reject(kvdpb.PlacementResult_NOT_FOUND, "shard %d has no replica %d", d.Shard, c.Replica)
-	case !r.Joining:
+	case !r.Joining || r.Learner != c.Learner: // a repeated command
 		return applied()
 	}
 	next := cloneForReplicaChange(d)
@@ -156,7 +165,7 @@ func (s *State) PromoteReplica(c *kvdpb.PromoteReplica) *kvdpb.PlacementResult {
 	if old := next.ReplicaByID(r.Replaces); old != nil {
 		old.Leaving = true
 	}
-	r.Joining, r.NonVoting, r.Replaces, r.Rebuild = false, false, 0, false
+	r.Joining, r.NonVoting, r.Replaces, r.Rebuild = false, r.Learner, 0, false
 	// The replica is new, so alarms about the member's former replica no longer apply.
 	s.clearCorrupt(d.Shard, r.Member)
 	if next.Parent != 0 && !slices.Contains(next.Seeded, r.Member) {

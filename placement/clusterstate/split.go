@@ -53,7 +53,8 @@ func (s *State) BeginSplit(c *kvdpb.BeginSplit) *kvdpb.PlacementResult {
 		Parent:     parent.Shard,
 		Phase:      kvdpb.Descriptor_SEEDING,
 	}
-	for i, r := range parent.Replicas {
+	// A Raft group starts with voters only, so learners receive a copy of the child later.
+	for i, r := range slices.DeleteFunc(slices.Clone(parent.Replicas), (*kvdpb.Replica).GetLearner) {
 		child.Replicas = append(child.Replicas, &kvdpb.Replica{Member: r.Member, Replica: uint64(i) + 1, NonVoting: r.NonVoting})
 		child.Initial = append(child.Initial, &kvdpb.Replica{Member: r.Member, Replica: uint64(i) + 1, NonVoting: r.NonVoting})
 	}

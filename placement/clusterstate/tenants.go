@@ -62,7 +62,7 @@ func seatsOn(tenants []*kvdpb.Tenant, host uint64) (n int) {
 
 // tenantsNeed reports whether a tenant could lose its quorum if the host stopped now. Joining
 // tenant members do not count as voters.
-func (v *View) tenantsNeed(host uint64) bool {
+func (v *View) tenantsNeed(host uint64, alive func(host uint64) bool) bool {
 	return slices.ContainsFunc(v.tenants, func(t *kvdpb.Tenant) bool {
 		votes, staying, here := 0, 0, false
 		for _, seat := range Seats(t) {
@@ -70,7 +70,7 @@ func (v *View) tenantsNeed(host uint64) bool {
 				continue
 			}
 			votes++
-			if seat.State == kvdpb.Seat_SEATED && v.Member(seat.Host) != nil {
+			if seat.State == kvdpb.Seat_SEATED && v.Member(seat.Host) != nil && alive(seat.Host) {
 				staying++
 			}
 			here = here || seat.Host == host

@@ -41,6 +41,10 @@ type View struct {
 	Settings *kvdpb.ClusterSettings
 	// SettingsVersion increases with every change of Settings.
 	SettingsVersion uint64
+	// ReplicasLimited is set while the default replica count stays at three for lack of disk space.
+	ReplicasLimited bool
+	// MergedEntries is the sum of the last Raft indexes of the shards that merges have removed.
+	MergedEntries uint64
 
 	// compactedBefore is the previous value of CompactRevision, or nil if this process has not seen
 	// it change.
@@ -161,6 +165,8 @@ func (s *State) View(old *View, index uint64) *View {
 		tenants:         s.tenants,
 		lastTenant:      s.lastTenant,
 		usedPorts:       s.usedPorts,
+		ReplicasLimited: s.Elastic.replicasLimited,
+		MergedEntries:   s.Elastic.mergedEntries,
 	}
 	if old != nil {
 		if v.compactedBefore = old.compactedBefore; v.CompactRevision != old.CompactRevision {

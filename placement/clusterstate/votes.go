@@ -2,6 +2,7 @@ package clusterstate
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 
 	"google.golang.org/protobuf/proto"
@@ -28,8 +29,17 @@ const maxZoneVoters = 11
 // It skips learners and prefers the oldest members. If members have zones, chooseByZone makes the
 // choice.
 func (s *State) assignVotes() {
+	for _, m := range newVoters(slices.Collect(maps.Values(s.Members))) {
+		next := proto.CloneOf(m)
+		next.Votes = true
+		s.setMember(next)
+	}
+}
+
+// newVoters returns the members that assignVotes gives a vote.
+func newVoters(members []*kvdpb.Member) []*kvdpb.Member {
 	var voters, waiting []*kvdpb.Member
-	for _, m := range s.Members {
+	for _, m := range members {
 		switch {
 		case m.Votes:
 			voters = append(voters, m)
@@ -38,15 +48,10 @@ func (s *State) assignVotes() {
 		}
 	}
 	slices.SortFunc(waiting, func(a, b *kvdpb.Member) int { return cmp.Compare(a.Replica, b.Replica) })
-	chosen := waiting[:min(len(waiting), max(MaxVoters-len(voters), 0))]
-	if s.zoned() {
-		chosen = chooseByZone(voters, waiting)
+	if slices.ContainsFunc(members, func(m *kvdpb.Member) bool { return m.Zone != "" }) {
+		return chooseByZone(voters, waiting)
 	}
-	for _, m := range chosen {
-		next := proto.CloneOf(m)
-		next.Votes = true
-		s.setMember(next)
-	}
+	return waiting[:min(len(waiting), max(MaxVoters-len(voters), 0))]
 }
 
 // zoned reports whether any member has a zone.

@@ -26,11 +26,13 @@ func (s *Plan) moveAll(find mover) {
 	// would be moved again and again.
 	live := s.view.Map.Live()
 	start := int(s.view.Map.Version() * 0x9e3779b97f4a7c15 >> 1 % uint64(max(len(live), 1)))
-	free := func(st *memberState) bool { return st.alive && st.incoming < maxIncoming }
 	for i := 0; i < len(live) && len(s.commands) < s.budget; i++ {
 		d := live[(start+i)%len(live)]
 		if !s.fullyReplicated(d) {
 			continue
+		}
+		free := func(st *memberState) bool {
+			return st.alive && st.incoming < maxIncoming && d.ReplicaOn(st.id) == nil && s.leavesHeadroom(d, st)
 		}
 		if from, to := find(d, free); to != nil && clusterstate.Doing(s.view.Map, d) == "" {
 			s.add(d, to, from)
@@ -43,7 +45,7 @@ func (s *Plan) moveAll(find mover) {
 func (s *Plan) fullyReplicated(d *kvdpb.Descriptor) bool {
 	return len(d.Replicas) == s.target && s.target > 0 && !slices.ContainsFunc(d.Replicas, func(r *kvdpb.Replica) bool {
 		st := s.stateOf(r.Member)
-		return !st.belongs || !st.alive
+		return !st.belongs || !st.alive || r.Learner
 	})
 }
 
@@ -54,7 +56,7 @@ func (s *Plan) inZone(d *kvdpb.Descriptor, zone string, except *kvdpb.Replica) (
 		return 0
 	}
 	for _, r := range d.Replicas {
-		if r != except && s.stateOf(r.Member).zone == zone {
+		if r != except && !r.Learner && s.stateOf(r.Member).zone == zone {
 			n++
 		}
 	}
@@ -123,7 +125,7 @@ func (s *Plan) Even() bool {
 func (s *Plan) sameCounts() bool {
 	most := 0
 	for _, st := range s.members {
-		if st.belongs && st.alive {
+		if st.belongs && st.alive && !st.learner {
 			most = max(most, st.replicas)
 		}
 	}

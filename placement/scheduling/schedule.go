@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/kvd-io/kvd/internal/replication"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
@@ -15,19 +16,18 @@ import (
 // Repairs come first, starting with the shards that have the fewest healthy replicas:
 //
 //   - A replica on a removed member that is down is dropped if the shard has a quorum without it.
-//   - A replica on a member that is gone is dropped on the same condition, provided that another
-//     member can replace it.
+//   - A replica on a member that is gone is moved, on the same condition.
 //   - An under-replicated shard gets a new replica.
 //   - A replica on a removed member that is still running is moved, or dropped if no member can
 //     receive it.
 //   - An over-replicated shard loses a replica.
+//   - Learners get the replicas that they will need as voters (see View.PlannedReplicas).
 //
 // If nothing needs repair, replicas that share a zone are moved apart. Last, replicas move off
 // members that hold at least two more replicas than other members.
 //
-// A dead replica is removed before a new replica is added, for two reasons. A group of three with
-// one dead replica tolerates no more failures than a group of two. Also, the dead replica could not
-// vouch for the snapshot that the new replica receives.
+// The replica of a member that is gone stays until its successor votes, because that member may return
+// with its data during the copy.
 //
 // Each shard has one change at a time, each member receives [maxIncoming] replicas at a time, and
 // the cluster has at most Settings.MaxChanges changes per [changesMembers] members. Balancing needs
@@ -41,8 +41,9 @@ func Schedule(v *clusterstate.View, alive, gone func(member uint64) bool) []*kvd
 // Decide returns the replica changes to start, as described at Schedule. If balance is false, it
 // only repairs, and does not move replicas to balance members or zones.
 func (s *Plan) Decide(balance bool) []*kvdpb.PlacementCommand {
-	if s.budget <= 0 {
-		return nil
+	s.cancelStuck()
+	if s.limitRise(); len(s.commands) > 0 {
+		return s.commands
 	}
 	if clusterstate.OrDefault(s.view.Settings.Repair, true) {
 		s.repair()
@@ -68,6 +69,8 @@ const (
 	// changes on different members are independent. With a fixed limit, rebuilds would take longer
 	// in larger clusters.
 	changesMembers = 8
+	// maxWithoutCopy is how many changes that copy no data may run in addition to that limit.
+	maxWithoutCopy = 32
 )
 
 // memberState is the scheduler's information about one member.
@@ -79,24 +82,39 @@ type memberState struct {
 	// is connected. gone is true if it has been disconnected for so long that its replicas are
 	// rebuilt elsewhere.
 	belongs, alive, gone bool
+	learner              bool
 	// replicas is the number of replicas that the member will hold once the changes in progress
 	// have finished.
 	replicas int
 	// incoming is the number of replicas that are being added to the member.
 	incoming int
+	// disk is the member's space once those replicas have arrived. It is valid only if measured is set.
+	disk     replication.Disk
+	measured bool
 }
 
 // Plan holds a snapshot of the cluster's members and replicas, and the replica changes that were
 // decided from that snapshot.
 type Plan struct {
+	// MayReturn reports whether a removed member that is down may still come back with its data. Its
+	// replicas are then treated like those of a member that is gone. MayReturn may be nil.
+	MayReturn func(member uint64) bool
+	// Space returns a recent measurement of disk space. Decide calls it at most once, and only if a copy
+	// is due or in progress. If Space is nil, everything fits.
+	Space func() *replication.Space
+
+	space   *replication.Space
 	view    *clusterstate.View
 	members map[uint64]*memberState
 	// receivers are the members that may receive replicas, in ascending order of replica count.
 	receivers []*memberState
+	// learners are the learners that have started. They are not among the receivers.
+	learners []*memberState
 	// zoned is true if at least one of the members that may receive replicas has a zone.
 	zoned bool
-	// target is the desired number of replicas per shard.
-	target int
+	// target is the desired number of voters per shard. planned is that number after the learners'
+	// promotion.
+	target, planned int
 	// repairing is true while a repair is in progress. It suspends balancing.
 	repairing bool
 	budget    int
@@ -107,14 +125,21 @@ type Plan struct {
 // connected. gone(id) reports whether a member has been disconnected for so long that its replicas
 // should be rebuilt elsewhere.
 func NewPlan(v *clusterstate.View, alive, gone func(uint64) bool) *Plan {
-	s := &Plan{view: v, target: v.WantedReplicas(), members: make(map[uint64]*memberState, len(v.Members)+len(v.Departing))}
+	s := &Plan{
+		view: v, target: v.WantedReplicas(), planned: v.PlannedReplicas(),
+		members: make(map[uint64]*memberState, len(v.Members)+len(v.Departing)),
+	}
 	for _, m := range v.Departing {
 		s.members[m.Id] = &memberState{id: m.Id, alive: alive(m.Id)}
 	}
 	for _, m := range v.Members {
-		st := &memberState{id: m.Id, zone: m.Zone, belongs: true, alive: alive(m.Id), gone: gone(m.Id)}
+		st := &memberState{id: m.Id, zone: m.Zone, belongs: true, alive: alive(m.Id), gone: gone(m.Id), learner: m.Learner}
 		s.members[m.Id] = st
-		if !m.Learner && m.Name != "" {
+		switch {
+		case m.Name == "":
+		case m.Learner:
+			s.learners = append(s.learners, st)
+		default:
 			s.receivers = append(s.receivers, st)
 			s.zoned = s.zoned || m.Zone != ""
 		}
@@ -172,145 +197,15 @@ func (s *Plan) sortReceivers() {
 	})
 }
 
-// repairCandidate is a shard with missing, surplus or misplaced replicas.
-type repairCandidate struct {
-	*kvdpb.Descriptor
-	// staying counts the replicas on members that have not been removed. healthy counts the staying
-	// replicas whose member is alive.
-	staying, healthy int
-	// departing is a replica on a removed member, and gone is a replica on a member that has been
-	// unreachable for too long. Each is nil if there is no such replica.
-	departing, gone *kvdpb.Replica
-}
-
-// examine classifies the replicas of a shard. ok is false if the shard needs no repair.
-func (s *Plan) examine(d *kvdpb.Descriptor) (p repairCandidate, ok bool) {
-	p.Descriptor = d
-	for _, r := range d.Replicas {
-		st := s.stateOf(r.Member)
-		switch {
-		case !st.belongs:
-			if p.departing == nil || (s.stateOf(p.departing.Member).alive && !st.alive) {
-				p.departing = r
-			}
-			continue
-		case st.alive:
-			p.healthy++
-		case st.gone:
-			p.gone = r
-		}
-		p.staying++
-	}
-	return p, p.departing != nil || p.gone != nil || p.staying != s.target
-}
-
-// repair plans repairs, starting with the shards that have the fewest healthy replicas.
-func (s *Plan) repair() {
-	var candidates []repairCandidate
-	for _, d := range s.view.Map.Live() {
-		if p, ok := s.examine(d); ok && clusterstate.Doing(s.view.Map, d) == "" {
-			candidates = append(candidates, p)
-		}
-	}
-	slices.SortFunc(candidates, func(a, b repairCandidate) int {
-		return cmp.Or(cmp.Compare(a.healthy, b.healthy), cmp.Compare(a.Shard, b.Shard))
-	})
-	for i := range candidates {
-		if len(s.commands) >= s.budget {
-			return
-		}
-		s.repairShard(&candidates[i])
-	}
-}
-
-func (s *Plan) repairShard(p *repairCandidate) {
-	if p.departing != nil && !s.stateOf(p.departing.Member).alive {
-		if s.survives(p.Descriptor, p.departing) {
-			s.remove(p.Descriptor, p.departing)
-		}
-		return
-	}
-	to := s.pickReceiver(p.Descriptor, cmp.Or(p.departing, p.gone))
-	switch {
-	case p.departing == nil && p.gone != nil:
-		// Remove the unreachable replica only if another member can replace it. Otherwise keep it,
-		// because its member may return.
-		if to != nil && s.survives(p.Descriptor, p.gone) {
-			s.remove(p.Descriptor, p.gone)
-		}
-	case p.staying < s.target && to != nil:
-		// Add a replica. If the shard still has a replica on a removed member (p.departing), the
-		// new replica replaces it. The old replica is dropped once the new replica is a voter.
-		s.add(p.Descriptor, to, p.departing)
-	case p.departing != nil && p.staying > 0 && (p.staying >= s.target || !s.hasReceiver(p.Descriptor)):
-		s.remove(p.Descriptor, p.departing)
-	case p.departing == nil && p.staying > s.target && s.target > 0:
-		s.remove(p.Descriptor, s.surplus(p.Descriptor))
-	}
-}
-
-// survives reports whether the shard has the quorum to remove the replica r, whose member is down.
-// A majority of the shard's replicas must be running, where r still counts toward the total.
-// Otherwise the shard has to wait until r's member returns.
-func (s *Plan) survives(d *kvdpb.Descriptor, r *kvdpb.Replica) bool {
-	up := 0
-	for _, o := range d.Replicas {
-		if o != r && s.stateOf(o.Member).alive {
-			up++
-		}
-	}
-	return up > len(d.Replicas)/2
-}
-
-// pickReceiver chooses the member that gets a new replica of the shard. The parameter "out" is the
-// replica to be replaced, or nil.
-//
-// It prefers the zones with the fewest of the shard's replicas, and picks the least loaded member
-// there. It returns nil if all members in those zones are busy receiving other replicas
-// (maxIncoming). They will be free soon, so waiting is better than using another zone.
-func (s *Plan) pickReceiver(d *kvdpb.Descriptor, out *kvdpb.Replica) (to *memberState) {
-	fewest := len(d.Replicas) + 1
-	for _, st := range s.receivers {
-		if !st.alive || d.ReplicaOn(st.id) != nil {
-			continue
-		}
-		n := s.inZone(d, st.zone, out)
-		if n < fewest {
-			fewest, to = n, nil
-		}
-		if n == fewest && to == nil && st.incoming < maxIncoming {
-			if to = st; n == 0 {
-				break
-			}
-		}
-	}
-	return to
-}
-
-// hasReceiver reports whether a member could take a replica of the shard, ignoring maxIncoming.
-func (s *Plan) hasReceiver(d *kvdpb.Descriptor) bool {
-	return slices.ContainsFunc(s.receivers, func(st *memberState) bool { return st.alive && d.ReplicaOn(st.id) == nil })
-}
-
-// surplus returns the best replica of the shard to remove. It prefers a replica on a member that is
-// down. Otherwise it picks the most loaded member in the zones that have the most replicas of the
-// shard.
-func (s *Plan) surplus(d *kvdpb.Descriptor) *kvdpb.Replica {
-	for _, r := range d.Replicas {
-		if !s.stateOf(r.Member).alive {
-			return r
-		}
-	}
-	return slices.MaxFunc(d.Replicas, func(a, b *kvdpb.Replica) int {
-		x, y := s.stateOf(a.Member), s.stateOf(b.Member)
-		return cmp.Or(cmp.Compare(s.inZone(d, x.zone, a), s.inZone(d, y.zone, b)), cmp.Compare(x.replicas, y.replicas))
-	})
-}
-
 func (s *Plan) add(d *kvdpb.Descriptor, to *memberState, replaces *kvdpb.Replica) {
 	c := &kvdpb.AddReplica{Shard: d.Shard, Config: d.Config, Member: to.id}
-	to.replicas++
-	to.incoming++
+	if d.ReplicaOn(to.id) == nil {
+		to.replicas++
+		to.incoming++
+		if s.measure() {
+			to.disk = to.disk.With(s.space.Shards[d.Shard])
+		}
+	}
 	if replaces != nil {
 		c.Replaces = replaces.Replica
 		s.stateOf(replaces.Member).replicas--

@@ -88,7 +88,7 @@ func noMembers(uint64) bool { return false }
 func carryOut(s *clusterstate.State, d *kvdpb.Descriptor) {
 	for r := clusterstate.Changing(d); r != nil; r = clusterstate.Changing(s.Shards[d.Shard]) {
 		if r.Joining {
-			s.PromoteReplica(&kvdpb.PromoteReplica{Shard: d.Shard, Replica: r.Replica})
+			s.PromoteReplica(&kvdpb.PromoteReplica{Shard: d.Shard, Replica: r.Replica, Learner: r.Learner})
 		} else {
 			s.DropReplica(&kvdpb.DropReplica{Shard: d.Shard, Replica: r.Replica})
 		}

@@ -10,10 +10,19 @@ import (
 )
 
 // ForCluster is like New, but takes the tenants from the host cluster's state. The host cluster's
-// replica count determines how many members each tenant gets.
+// replica count determines how many members each tenant gets. hosts may include learners.
 func ForCluster(hosts []Host, v *clusterstate.View) *Plan {
-	p := New(hosts, v.Tenants())
-	p.replicas, p.scales = v.WantedReplicas(), replication.Scales(v.Map.ByID(clusterstate.FirstShard))
+	p := New(nil, v.Tenants())
+	for _, h := range hosts {
+		if v.Member(h.ID).GetLearner() {
+			p.learners = append(p.learners, h)
+		} else {
+			p.hosts = append(p.hosts, h)
+		}
+	}
+	p.replicas, p.scales = v.PlannedReplicas(), replication.Scales(v.Map.ByID(clusterstate.FirstShard))
+	// The host cluster's scheduler checks that five replicas fit before it adds the first of them.
+	p.unchecked = v.Settings.Replicas == nil && !replication.Exceeds(v.Map.Live(), Seats)
 	return p
 }
 
@@ -31,10 +40,27 @@ func (p *Plan) Wanted() int {
 // A tenant never grows to four members, because four tolerate no more failures than three. However,
 // a tenant that already has a fourth member keeps it while a host is being replaced.
 func (p *Plan) bounds(t *kvdpb.Tenant) (low, high int) {
-	if !p.scales && t.Founders <= Seats {
-		return min(Seats, len(p.hosts)), Seats
+	low, high = Seats, min(max(p.replicas, Seats), replication.Large)
+	switch {
+	case !p.scales && t.Founders <= Seats:
+		high = Seats
+	case p.replicas >= replication.Large && !p.unchecked:
+		low = replication.Large
 	}
-	return p.Wanted(), min(max(p.replicas, Seats), replication.Large)
+	return min(low, len(p.hosts)+len(p.learners)), high
+}
+
+// Voters returns how many voting members an existing tenant gets at least.
+func (p *Plan) Voters(t *kvdpb.Tenant) int {
+	low, _ := p.bounds(t)
+	return min(low, len(p.hosts))
+}
+
+// ForLearners reports whether the tenant needs more members than there are voting hosts. Each learner
+// then gets a member of the tenant, which votes once that learner is promoted.
+func (p *Plan) ForLearners(t *kvdpb.Tenant) bool {
+	low, _ := p.bounds(t)
+	return low > len(p.hosts)
 }
 
 // surplus chooses which of a tenant's members to remove. hosts lists the hosts of those members,

@@ -19,8 +19,8 @@ const (
 	unevenShare = 10
 )
 
-// Host is a member of the host cluster that can run tenant members: it is not a learner, has
-// started, and is not being removed.
+// Host is a member of the host cluster that can run tenant members: it has started, and is not being
+// removed.
 type Host struct {
 	ID   uint64
 	Zone string
@@ -32,8 +32,9 @@ type Host struct {
 // Plan decides which hosts run the tenants' members. It tracks the number of tenant members on each
 // host, including the members that the plan itself has assigned.
 type Plan struct {
-	hosts   []Host
-	tenants []*kvdpb.Tenant
+	// hosts are the voting hosts. Tenant members on learners do not vote.
+	hosts, learners []Host
+	tenants         []*kvdpb.Tenant
 	// load counts the tenant members on each host, without the members that are leaving.
 	load map[uint64]int
 	// replicas is the number of replicas per shard in the host cluster. scales is true if the host
@@ -41,6 +42,8 @@ type Plan struct {
 	// replication).
 	replicas int
 	scales   bool
+	// unchecked is true until it is known that more than three replicas fit on the hosts' disks.
+	unchecked bool
 }
 
 // New returns a Plan that starts from the current placement of the tenants' members.
@@ -108,9 +111,13 @@ func inZone(others []Host, h Host) (n int) {
 	return n
 }
 
-func (p *Plan) host(id uint64) (Host, bool) {
-	if i := slices.IndexFunc(p.hosts, func(h Host) bool { return h.ID == id }); i >= 0 {
-		return p.hosts[i], true
+func (p *Plan) host(id uint64) (Host, bool) { return find(p.hosts, id) }
+
+func (p *Plan) learner(id uint64) (Host, bool) { return find(p.learners, id) }
+
+func find(hosts []Host, id uint64) (Host, bool) {
+	if i := slices.IndexFunc(hosts, func(h Host) bool { return h.ID == id }); i >= 0 {
+		return hosts[i], true
 	}
 	return Host{}, false
 }
@@ -145,9 +152,7 @@ func (p *Plan) Decide(even bool) (next []*kvdpb.Tenant) {
 }
 
 // changes reports whether one of a tenant's members is joining or leaving.
-func changes(t *kvdpb.Tenant) bool {
-	return slices.ContainsFunc(t.Seats, func(s *kvdpb.Seat) bool { return s.State == kvdpb.Seat_JOINING || s.State == kvdpb.Seat_LEAVING })
-}
+func changes(t *kvdpb.Tenant) bool { return slices.ContainsFunc(t.Seats, (*kvdpb.Seat).Changing) }
 
 // runs reports whether the tenant may have quorum, that is, whether a majority of its members is on
 // hosts that are not known to be down. Hosts that are being removed count as running.
@@ -199,6 +204,12 @@ func (p *Plan) repair(t *kvdpb.Tenant) (next *kvdpb.Tenant) {
 	var staying []Host
 	seats := 0
 	for member, seat := range clusterstate.Seats(t) {
+		if learner, ok := p.learner(seat.Host); ok {
+			if seat.State != kvdpb.Seat_LEAVING && (learner.Lost || !p.ForLearners(t)) {
+				p.leave(change(), member)
+			}
+			continue
+		}
 		seats++
 		if seat.State == kvdpb.Seat_LEAVING {
 			continue
@@ -225,6 +236,11 @@ func (p *Plan) repair(t *kvdpb.Tenant) (next *kvdpb.Tenant) {
 		}
 		p.join(change(), h)
 		staying = append(staying, h)
+	}
+	for _, h := range p.learners {
+		if _, seat := clusterstate.SeatOn(t, h.ID); seat == nil && h.Alive && p.ForLearners(t) {
+			p.join(change(), h)
+		}
 	}
 	return next
 }

@@ -169,6 +169,141 @@ func (x *RemoveMember) GetId() uint64 {
 	return 0
 }
 
+// FinishPromotion clears Member.promoting. Since level 7.
+type FinishPromotion struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FinishPromotion) Reset() {
+	*x = FinishPromotion{}
+	mi := &file_kvdpb_elastic_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FinishPromotion) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FinishPromotion) ProtoMessage() {}
+
+func (x *FinishPromotion) ProtoReflect() protoreflect.Message {
+	mi := &file_kvdpb_elastic_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FinishPromotion.ProtoReflect.Descriptor instead.
+func (*FinishPromotion) Descriptor() ([]byte, []int) {
+	return file_kvdpb_elastic_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *FinishPromotion) GetId() uint64 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+// UnlistMember sets Member.unlisted. Since level 7.
+type UnlistMember struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UnlistMember) Reset() {
+	*x = UnlistMember{}
+	mi := &file_kvdpb_elastic_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UnlistMember) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UnlistMember) ProtoMessage() {}
+
+func (x *UnlistMember) ProtoReflect() protoreflect.Message {
+	mi := &file_kvdpb_elastic_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UnlistMember.ProtoReflect.Descriptor instead.
+func (*UnlistMember) Descriptor() ([]byte, []int) {
+	return file_kvdpb_elastic_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *UnlistMember) GetId() uint64 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+// LimitReplicas sets PlacementState.replicas_limited. Since level 7.
+type LimitReplicas struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Limited       bool                   `protobuf:"varint,1,opt,name=limited,proto3" json:"limited,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LimitReplicas) Reset() {
+	*x = LimitReplicas{}
+	mi := &file_kvdpb_elastic_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LimitReplicas) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LimitReplicas) ProtoMessage() {}
+
+func (x *LimitReplicas) ProtoReflect() protoreflect.Message {
+	mi := &file_kvdpb_elastic_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LimitReplicas.ProtoReflect.Descriptor instead.
+func (*LimitReplicas) Descriptor() ([]byte, []int) {
+	return file_kvdpb_elastic_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *LimitReplicas) GetLimited() bool {
+	if x != nil {
+		return x.Limited
+	}
+	return false
+}
+
 // SetPeerURLs replaces a member's peer URLs.
 type SetPeerURLs struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -180,7 +315,7 @@ type SetPeerURLs struct {
 
 func (x *SetPeerURLs) Reset() {
 	*x = SetPeerURLs{}
-	mi := &file_kvdpb_elastic_proto_msgTypes[3]
+	mi := &file_kvdpb_elastic_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -192,7 +327,7 @@ func (x *SetPeerURLs) String() string {
 func (*SetPeerURLs) ProtoMessage() {}
 
 func (x *SetPeerURLs) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_elastic_proto_msgTypes[3]
+	mi := &file_kvdpb_elastic_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -205,7 +340,7 @@ func (x *SetPeerURLs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetPeerURLs.ProtoReflect.Descriptor instead.
 func (*SetPeerURLs) Descriptor() ([]byte, []int) {
-	return file_kvdpb_elastic_proto_rawDescGZIP(), []int{3}
+	return file_kvdpb_elastic_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *SetPeerURLs) GetId() uint64 {
@@ -232,7 +367,7 @@ type ForgetMember struct {
 
 func (x *ForgetMember) Reset() {
 	*x = ForgetMember{}
-	mi := &file_kvdpb_elastic_proto_msgTypes[4]
+	mi := &file_kvdpb_elastic_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -244,7 +379,7 @@ func (x *ForgetMember) String() string {
 func (*ForgetMember) ProtoMessage() {}
 
 func (x *ForgetMember) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_elastic_proto_msgTypes[4]
+	mi := &file_kvdpb_elastic_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -257,7 +392,7 @@ func (x *ForgetMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetMember.ProtoReflect.Descriptor instead.
 func (*ForgetMember) Descriptor() ([]byte, []int) {
-	return file_kvdpb_elastic_proto_rawDescGZIP(), []int{4}
+	return file_kvdpb_elastic_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ForgetMember) GetId() uint64 {
@@ -283,7 +418,7 @@ type AddReplica struct {
 
 func (x *AddReplica) Reset() {
 	*x = AddReplica{}
-	mi := &file_kvdpb_elastic_proto_msgTypes[5]
+	mi := &file_kvdpb_elastic_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -295,7 +430,7 @@ func (x *AddReplica) String() string {
 func (*AddReplica) ProtoMessage() {}
 
 func (x *AddReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_elastic_proto_msgTypes[5]
+	mi := &file_kvdpb_elastic_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -308,7 +443,7 @@ func (x *AddReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddReplica.ProtoReflect.Descriptor instead.
 func (*AddReplica) Descriptor() ([]byte, []int) {
-	return file_kvdpb_elastic_proto_rawDescGZIP(), []int{5}
+	return file_kvdpb_elastic_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *AddReplica) GetShard() uint64 {
@@ -341,16 +476,18 @@ func (x *AddReplica) GetReplaces() uint64 {
 
 // PromoteReplica records that a joining replica has become a voter in its Raft group.
 type PromoteReplica struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Shard         uint64                 `protobuf:"varint,1,opt,name=shard,proto3" json:"shard,omitempty"`
-	Replica       uint64                 `protobuf:"varint,2,opt,name=replica,proto3" json:"replica,omitempty"`
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Shard   uint64                 `protobuf:"varint,1,opt,name=shard,proto3" json:"shard,omitempty"`
+	Replica uint64                 `protobuf:"varint,2,opt,name=replica,proto3" json:"replica,omitempty"`
+	// learner means that a learner's replica has caught up, and stays non-voting. Since level 7.
+	Learner       bool `protobuf:"varint,3,opt,name=learner,proto3" json:"learner,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *PromoteReplica) Reset() {
 	*x = PromoteReplica{}
-	mi := &file_kvdpb_elastic_proto_msgTypes[6]
+	mi := &file_kvdpb_elastic_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -362,7 +499,7 @@ func (x *PromoteReplica) String() string {
 func (*PromoteReplica) ProtoMessage() {}
 
 func (x *PromoteReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_elastic_proto_msgTypes[6]
+	mi := &file_kvdpb_elastic_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -375,7 +512,7 @@ func (x *PromoteReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteReplica.ProtoReflect.Descriptor instead.
 func (*PromoteReplica) Descriptor() ([]byte, []int) {
-	return file_kvdpb_elastic_proto_rawDescGZIP(), []int{6}
+	return file_kvdpb_elastic_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *PromoteReplica) GetShard() uint64 {
@@ -392,6 +529,13 @@ func (x *PromoteReplica) GetReplica() uint64 {
 	return 0
 }
 
+func (x *PromoteReplica) GetLearner() bool {
+	if x != nil {
+		return x.Learner
+	}
+	return false
+}
+
 // RemoveReplica marks a replica as leaving, which cannot be undone. For a joining replica, it
 // cancels the addition.
 type RemoveReplica struct {
@@ -405,7 +549,7 @@ type RemoveReplica struct {
 
 func (x *RemoveReplica) Reset() {
 	*x = RemoveReplica{}
-	mi := &file_kvdpb_elastic_proto_msgTypes[7]
+	mi := &file_kvdpb_elastic_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -417,7 +561,7 @@ func (x *RemoveReplica) String() string {
 func (*RemoveReplica) ProtoMessage() {}
 
 func (x *RemoveReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_elastic_proto_msgTypes[7]
+	mi := &file_kvdpb_elastic_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -430,7 +574,7 @@ func (x *RemoveReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveReplica.ProtoReflect.Descriptor instead.
 func (*RemoveReplica) Descriptor() ([]byte, []int) {
-	return file_kvdpb_elastic_proto_rawDescGZIP(), []int{7}
+	return file_kvdpb_elastic_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *RemoveReplica) GetShard() uint64 {
@@ -465,7 +609,7 @@ type DropReplica struct {
 
 func (x *DropReplica) Reset() {
 	*x = DropReplica{}
-	mi := &file_kvdpb_elastic_proto_msgTypes[8]
+	mi := &file_kvdpb_elastic_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -477,7 +621,7 @@ func (x *DropReplica) String() string {
 func (*DropReplica) ProtoMessage() {}
 
 func (x *DropReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_elastic_proto_msgTypes[8]
+	mi := &file_kvdpb_elastic_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -490,7 +634,7 @@ func (x *DropReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropReplica.ProtoReflect.Descriptor instead.
 func (*DropReplica) Descriptor() ([]byte, []int) {
-	return file_kvdpb_elastic_proto_rawDescGZIP(), []int{8}
+	return file_kvdpb_elastic_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *DropReplica) GetShard() uint64 {
@@ -522,7 +666,7 @@ type RebuildReplica struct {
 
 func (x *RebuildReplica) Reset() {
 	*x = RebuildReplica{}
-	mi := &file_kvdpb_elastic_proto_msgTypes[9]
+	mi := &file_kvdpb_elastic_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -534,7 +678,7 @@ func (x *RebuildReplica) String() string {
 func (*RebuildReplica) ProtoMessage() {}
 
 func (x *RebuildReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_elastic_proto_msgTypes[9]
+	mi := &file_kvdpb_elastic_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -547,7 +691,7 @@ func (x *RebuildReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RebuildReplica.ProtoReflect.Descriptor instead.
 func (*RebuildReplica) Descriptor() ([]byte, []int) {
-	return file_kvdpb_elastic_proto_rawDescGZIP(), []int{9}
+	return file_kvdpb_elastic_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *RebuildReplica) GetShard() uint64 {
@@ -591,7 +735,7 @@ type PreferOwner struct {
 
 func (x *PreferOwner) Reset() {
 	*x = PreferOwner{}
-	mi := &file_kvdpb_elastic_proto_msgTypes[10]
+	mi := &file_kvdpb_elastic_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -603,7 +747,7 @@ func (x *PreferOwner) String() string {
 func (*PreferOwner) ProtoMessage() {}
 
 func (x *PreferOwner) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_elastic_proto_msgTypes[10]
+	mi := &file_kvdpb_elastic_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -616,7 +760,7 @@ func (x *PreferOwner) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PreferOwner.ProtoReflect.Descriptor instead.
 func (*PreferOwner) Descriptor() ([]byte, []int) {
-	return file_kvdpb_elastic_proto_rawDescGZIP(), []int{10}
+	return file_kvdpb_elastic_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *PreferOwner) GetShard() uint64 {
@@ -707,7 +851,7 @@ type ClusterSettings struct {
 
 func (x *ClusterSettings) Reset() {
 	*x = ClusterSettings{}
-	mi := &file_kvdpb_elastic_proto_msgTypes[11]
+	mi := &file_kvdpb_elastic_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -719,7 +863,7 @@ func (x *ClusterSettings) String() string {
 func (*ClusterSettings) ProtoMessage() {}
 
 func (x *ClusterSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_elastic_proto_msgTypes[11]
+	mi := &file_kvdpb_elastic_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -732,7 +876,7 @@ func (x *ClusterSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterSettings.ProtoReflect.Descriptor instead.
 func (*ClusterSettings) Descriptor() ([]byte, []int) {
-	return file_kvdpb_elastic_proto_rawDescGZIP(), []int{11}
+	return file_kvdpb_elastic_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ClusterSettings) GetReplicas() uint32 {
@@ -915,7 +1059,7 @@ type SetClusterSettings struct {
 
 func (x *SetClusterSettings) Reset() {
 	*x = SetClusterSettings{}
-	mi := &file_kvdpb_elastic_proto_msgTypes[12]
+	mi := &file_kvdpb_elastic_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -927,7 +1071,7 @@ func (x *SetClusterSettings) String() string {
 func (*SetClusterSettings) ProtoMessage() {}
 
 func (x *SetClusterSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_elastic_proto_msgTypes[12]
+	mi := &file_kvdpb_elastic_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -940,7 +1084,7 @@ func (x *SetClusterSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetClusterSettings.ProtoReflect.Descriptor instead.
 func (*SetClusterSettings) Descriptor() ([]byte, []int) {
-	return file_kvdpb_elastic_proto_rawDescGZIP(), []int{12}
+	return file_kvdpb_elastic_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *SetClusterSettings) GetSettings() *ClusterSettings {
@@ -970,7 +1114,7 @@ type JoinRequest struct {
 
 func (x *JoinRequest) Reset() {
 	*x = JoinRequest{}
-	mi := &file_kvdpb_elastic_proto_msgTypes[13]
+	mi := &file_kvdpb_elastic_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -982,7 +1126,7 @@ func (x *JoinRequest) String() string {
 func (*JoinRequest) ProtoMessage() {}
 
 func (x *JoinRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_elastic_proto_msgTypes[13]
+	mi := &file_kvdpb_elastic_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -995,7 +1139,7 @@ func (x *JoinRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinRequest.ProtoReflect.Descriptor instead.
 func (*JoinRequest) Descriptor() ([]byte, []int) {
-	return file_kvdpb_elastic_proto_rawDescGZIP(), []int{13}
+	return file_kvdpb_elastic_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *JoinRequest) GetPeerUrls() []string {
@@ -1025,7 +1169,7 @@ type MembershipRequest struct {
 
 func (x *MembershipRequest) Reset() {
 	*x = MembershipRequest{}
-	mi := &file_kvdpb_elastic_proto_msgTypes[14]
+	mi := &file_kvdpb_elastic_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1037,7 +1181,7 @@ func (x *MembershipRequest) String() string {
 func (*MembershipRequest) ProtoMessage() {}
 
 func (x *MembershipRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_elastic_proto_msgTypes[14]
+	mi := &file_kvdpb_elastic_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1050,7 +1194,7 @@ func (x *MembershipRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MembershipRequest.ProtoReflect.Descriptor instead.
 func (*MembershipRequest) Descriptor() ([]byte, []int) {
-	return file_kvdpb_elastic_proto_rawDescGZIP(), []int{14}
+	return file_kvdpb_elastic_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *MembershipRequest) GetLocal() bool {
@@ -1074,14 +1218,16 @@ type MembershipResponse struct {
 	// removed lists the IDs of the permanently removed members.
 	Removed []uint64 `protobuf:"varint,3,rep,packed,name=removed,proto3" json:"removed,omitempty"`
 	// level is the cluster compatibility level.
-	Level         uint32 `protobuf:"varint,4,opt,name=level,proto3" json:"level,omitempty"`
+	Level uint32 `protobuf:"varint,4,opt,name=level,proto3" json:"level,omitempty"`
+	// departing lists the members that are being removed. Older releases do not send it.
+	Departing     []*Member `protobuf:"bytes,20,rep,name=departing,proto3" json:"departing,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *MembershipResponse) Reset() {
 	*x = MembershipResponse{}
-	mi := &file_kvdpb_elastic_proto_msgTypes[15]
+	mi := &file_kvdpb_elastic_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1093,7 +1239,7 @@ func (x *MembershipResponse) String() string {
 func (*MembershipResponse) ProtoMessage() {}
 
 func (x *MembershipResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_elastic_proto_msgTypes[15]
+	mi := &file_kvdpb_elastic_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1106,7 +1252,7 @@ func (x *MembershipResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MembershipResponse.ProtoReflect.Descriptor instead.
 func (*MembershipResponse) Descriptor() ([]byte, []int) {
-	return file_kvdpb_elastic_proto_rawDescGZIP(), []int{15}
+	return file_kvdpb_elastic_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *MembershipResponse) GetClusterId() uint64 {
@@ -1137,6 +1283,13 @@ func (x *MembershipResponse) GetLevel() uint32 {
 	return 0
 }
 
+func (x *MembershipResponse) GetDeparting() []*Member {
+	if x != nil {
+		return x.Departing
+	}
+	return nil
+}
+
 type CaughtUpRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -1145,7 +1298,7 @@ type CaughtUpRequest struct {
 
 func (x *CaughtUpRequest) Reset() {
 	*x = CaughtUpRequest{}
-	mi := &file_kvdpb_elastic_proto_msgTypes[16]
+	mi := &file_kvdpb_elastic_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1157,7 +1310,7 @@ func (x *CaughtUpRequest) String() string {
 func (*CaughtUpRequest) ProtoMessage() {}
 
 func (x *CaughtUpRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_elastic_proto_msgTypes[16]
+	mi := &file_kvdpb_elastic_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1170,7 +1323,7 @@ func (x *CaughtUpRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CaughtUpRequest.ProtoReflect.Descriptor instead.
 func (*CaughtUpRequest) Descriptor() ([]byte, []int) {
-	return file_kvdpb_elastic_proto_rawDescGZIP(), []int{16}
+	return file_kvdpb_elastic_proto_rawDescGZIP(), []int{19}
 }
 
 type CaughtUpResponse struct {
@@ -1181,7 +1334,7 @@ type CaughtUpResponse struct {
 
 func (x *CaughtUpResponse) Reset() {
 	*x = CaughtUpResponse{}
-	mi := &file_kvdpb_elastic_proto_msgTypes[17]
+	mi := &file_kvdpb_elastic_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1193,7 +1346,7 @@ func (x *CaughtUpResponse) String() string {
 func (*CaughtUpResponse) ProtoMessage() {}
 
 func (x *CaughtUpResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_elastic_proto_msgTypes[17]
+	mi := &file_kvdpb_elastic_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1206,7 +1359,7 @@ func (x *CaughtUpResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CaughtUpResponse.ProtoReflect.Descriptor instead.
 func (*CaughtUpResponse) Descriptor() ([]byte, []int) {
-	return file_kvdpb_elastic_proto_rawDescGZIP(), []int{17}
+	return file_kvdpb_elastic_proto_rawDescGZIP(), []int{20}
 }
 
 var File_kvdpb_elastic_proto protoreflect.FileDescriptor
@@ -1220,7 +1373,13 @@ const file_kvdpb_elastic_proto_rawDesc = "" +
 	"\rPromoteMember\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\"\x1e\n" +
 	"\fRemoveMember\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\x04R\x02id\":\n" +
+	"\x02id\x18\x01 \x01(\x04R\x02id\"!\n" +
+	"\x0fFinishPromotion\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\x04R\x02id\"\x1e\n" +
+	"\fUnlistMember\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\x04R\x02id\")\n" +
+	"\rLimitReplicas\x12\x18\n" +
+	"\alimited\x18\x01 \x01(\bR\alimited\":\n" +
 	"\vSetPeerURLs\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1b\n" +
 	"\tpeer_urls\x18\x02 \x03(\tR\bpeerUrls\"\x1e\n" +
@@ -1231,10 +1390,11 @@ const file_kvdpb_elastic_proto_rawDesc = "" +
 	"\x05shard\x18\x01 \x01(\x04R\x05shard\x12\x16\n" +
 	"\x06config\x18\x02 \x01(\x04R\x06config\x12\x16\n" +
 	"\x06member\x18\x03 \x01(\x04R\x06member\x12\x1a\n" +
-	"\breplaces\x18\x04 \x01(\x04R\breplaces\"@\n" +
+	"\breplaces\x18\x04 \x01(\x04R\breplaces\"Z\n" +
 	"\x0ePromoteReplica\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\x04R\x05shard\x12\x18\n" +
-	"\areplica\x18\x02 \x01(\x04R\areplica\"W\n" +
+	"\areplica\x18\x02 \x01(\x04R\areplica\x12\x18\n" +
+	"\alearner\x18\x03 \x01(\bR\alearner\"W\n" +
 	"\rRemoveReplica\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\x04R\x05shard\x12\x16\n" +
 	"\x06config\x18\x02 \x01(\x04R\x06config\x12\x18\n" +
@@ -1315,13 +1475,14 @@ const file_kvdpb_elastic_proto_rawDesc = "" +
 	"\x05level\x18\x02 \x01(\rR\x05level\"?\n" +
 	"\x11MembershipRequest\x12\x14\n" +
 	"\x05local\x18\x01 \x01(\bR\x05local\x12\x14\n" +
-	"\x05level\x18\x02 \x01(\rR\x05level\"\x8c\x01\n" +
+	"\x05level\x18\x02 \x01(\rR\x05level\"\xb9\x01\n" +
 	"\x12MembershipResponse\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x04R\tclusterId\x12'\n" +
 	"\amembers\x18\x02 \x03(\v2\r.kvdpb.MemberR\amembers\x12\x18\n" +
 	"\aremoved\x18\x03 \x03(\x04R\aremoved\x12\x14\n" +
-	"\x05level\x18\x04 \x01(\rR\x05level\"\x11\n" +
+	"\x05level\x18\x04 \x01(\rR\x05level\x12+\n" +
+	"\tdeparting\x18\x14 \x03(\v2\r.kvdpb.MemberR\tdeparting\"\x11\n" +
 	"\x0fCaughtUpRequest\"\x12\n" +
 	"\x10CaughtUpResponse2\x84\x01\n" +
 	"\n" +
@@ -1341,41 +1502,45 @@ func file_kvdpb_elastic_proto_rawDescGZIP() []byte {
 	return file_kvdpb_elastic_proto_rawDescData
 }
 
-var file_kvdpb_elastic_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
+var file_kvdpb_elastic_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
 var file_kvdpb_elastic_proto_goTypes = []any{
 	(*AddMember)(nil),          // 0: kvdpb.AddMember
 	(*PromoteMember)(nil),      // 1: kvdpb.PromoteMember
 	(*RemoveMember)(nil),       // 2: kvdpb.RemoveMember
-	(*SetPeerURLs)(nil),        // 3: kvdpb.SetPeerURLs
-	(*ForgetMember)(nil),       // 4: kvdpb.ForgetMember
-	(*AddReplica)(nil),         // 5: kvdpb.AddReplica
-	(*PromoteReplica)(nil),     // 6: kvdpb.PromoteReplica
-	(*RemoveReplica)(nil),      // 7: kvdpb.RemoveReplica
-	(*DropReplica)(nil),        // 8: kvdpb.DropReplica
-	(*RebuildReplica)(nil),     // 9: kvdpb.RebuildReplica
-	(*PreferOwner)(nil),        // 10: kvdpb.PreferOwner
-	(*ClusterSettings)(nil),    // 11: kvdpb.ClusterSettings
-	(*SetClusterSettings)(nil), // 12: kvdpb.SetClusterSettings
-	(*JoinRequest)(nil),        // 13: kvdpb.JoinRequest
-	(*MembershipRequest)(nil),  // 14: kvdpb.MembershipRequest
-	(*MembershipResponse)(nil), // 15: kvdpb.MembershipResponse
-	(*CaughtUpRequest)(nil),    // 16: kvdpb.CaughtUpRequest
-	(*CaughtUpResponse)(nil),   // 17: kvdpb.CaughtUpResponse
-	(*Member)(nil),             // 18: kvdpb.Member
+	(*FinishPromotion)(nil),    // 3: kvdpb.FinishPromotion
+	(*UnlistMember)(nil),       // 4: kvdpb.UnlistMember
+	(*LimitReplicas)(nil),      // 5: kvdpb.LimitReplicas
+	(*SetPeerURLs)(nil),        // 6: kvdpb.SetPeerURLs
+	(*ForgetMember)(nil),       // 7: kvdpb.ForgetMember
+	(*AddReplica)(nil),         // 8: kvdpb.AddReplica
+	(*PromoteReplica)(nil),     // 9: kvdpb.PromoteReplica
+	(*RemoveReplica)(nil),      // 10: kvdpb.RemoveReplica
+	(*DropReplica)(nil),        // 11: kvdpb.DropReplica
+	(*RebuildReplica)(nil),     // 12: kvdpb.RebuildReplica
+	(*PreferOwner)(nil),        // 13: kvdpb.PreferOwner
+	(*ClusterSettings)(nil),    // 14: kvdpb.ClusterSettings
+	(*SetClusterSettings)(nil), // 15: kvdpb.SetClusterSettings
+	(*JoinRequest)(nil),        // 16: kvdpb.JoinRequest
+	(*MembershipRequest)(nil),  // 17: kvdpb.MembershipRequest
+	(*MembershipResponse)(nil), // 18: kvdpb.MembershipResponse
+	(*CaughtUpRequest)(nil),    // 19: kvdpb.CaughtUpRequest
+	(*CaughtUpResponse)(nil),   // 20: kvdpb.CaughtUpResponse
+	(*Member)(nil),             // 21: kvdpb.Member
 }
 var file_kvdpb_elastic_proto_depIdxs = []int32{
-	18, // 0: kvdpb.AddMember.member:type_name -> kvdpb.Member
-	11, // 1: kvdpb.SetClusterSettings.settings:type_name -> kvdpb.ClusterSettings
-	18, // 2: kvdpb.MembershipResponse.members:type_name -> kvdpb.Member
-	14, // 3: kvdpb.Membership.Describe:input_type -> kvdpb.MembershipRequest
-	13, // 4: kvdpb.Membership.Join:input_type -> kvdpb.JoinRequest
-	15, // 5: kvdpb.Membership.Describe:output_type -> kvdpb.MembershipResponse
-	15, // 6: kvdpb.Membership.Join:output_type -> kvdpb.MembershipResponse
-	5,  // [5:7] is the sub-list for method output_type
-	3,  // [3:5] is the sub-list for method input_type
-	3,  // [3:3] is the sub-list for extension type_name
-	3,  // [3:3] is the sub-list for extension extendee
-	0,  // [0:3] is the sub-list for field type_name
+	21, // 0: kvdpb.AddMember.member:type_name -> kvdpb.Member
+	14, // 1: kvdpb.SetClusterSettings.settings:type_name -> kvdpb.ClusterSettings
+	21, // 2: kvdpb.MembershipResponse.members:type_name -> kvdpb.Member
+	21, // 3: kvdpb.MembershipResponse.departing:type_name -> kvdpb.Member
+	17, // 4: kvdpb.Membership.Describe:input_type -> kvdpb.MembershipRequest
+	16, // 5: kvdpb.Membership.Join:input_type -> kvdpb.JoinRequest
+	18, // 6: kvdpb.Membership.Describe:output_type -> kvdpb.MembershipResponse
+	18, // 7: kvdpb.Membership.Join:output_type -> kvdpb.MembershipResponse
+	6,  // [6:8] is the sub-list for method output_type
+	4,  // [4:6] is the sub-list for method input_type
+	4,  // [4:4] is the sub-list for extension type_name
+	4,  // [4:4] is the sub-list for extension extendee
+	0,  // [0:4] is the sub-list for field type_name
 }
 
 func init() { file_kvdpb_elastic_proto_init() }
@@ -1384,14 +1549,14 @@ func file_kvdpb_elastic_proto_init() {
 		return
 	}
 	file_kvdpb_kvd_proto_init()
-	file_kvdpb_elastic_proto_msgTypes[11].OneofWrappers = []any{}
+	file_kvdpb_elastic_proto_msgTypes[14].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvdpb_elastic_proto_rawDesc), len(file_kvdpb_elastic_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   18,
+			NumMessages:   21,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -87,7 +87,10 @@ type Replica struct {
 	Replaces uint64 `protobuf:"varint,42,opt,name=replaces,proto3" json:"replaces,omitempty"`
 	// rebuild means that the replica's data is discarded, and that its member gets a new replica
 	// copied from the others. It stays set until the new replica votes.
-	Rebuild       bool `protobuf:"varint,43,opt,name=rebuild,proto3" json:"rebuild,omitempty"`
+	Rebuild bool `protobuf:"varint,43,opt,name=rebuild,proto3" json:"rebuild,omitempty"`
+	// learner means that the replica was added to a learner member, so it gets no vote when it has caught
+	// up. Since level 7.
+	Learner       bool `protobuf:"varint,44,opt,name=learner,proto3" json:"learner,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -167,6 +170,13 @@ func (x *Replica) GetReplaces() uint64 {
 func (x *Replica) GetRebuild() bool {
 	if x != nil {
 		return x.Rebuild
+	}
+	return false
+}
+
+func (x *Replica) GetLearner() bool {
+	if x != nil {
+		return x.Learner
 	}
 	return false
 }
@@ -367,7 +377,13 @@ type Member struct {
 	// votes means that the placement replica votes, or will vote once it has caught up.
 	Votes bool `protobuf:"varint,40,opt,name=votes,proto3" json:"votes,omitempty"`
 	// zone is the member's failure domain, or empty. Since level 4.
-	Zone          string `protobuf:"bytes,41,opt,name=zone,proto3" json:"zone,omitempty"`
+	Zone string `protobuf:"bytes,41,opt,name=zone,proto3" json:"zone,omitempty"`
+	// promoting is set from a learner's promotion until its replicas vote. Clients still see the member
+	// as a learner. Since level 7.
+	Promoting bool `protobuf:"varint,42,opt,name=promoting,proto3" json:"promoting,omitempty"`
+	// unlisted is set on a member that is being removed, once clients no longer see it in the member
+	// list. Since level 7.
+	Unlisted      bool `protobuf:"varint,43,opt,name=unlisted,proto3" json:"unlisted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -456,6 +472,20 @@ func (x *Member) GetZone() string {
 		return x.Zone
 	}
 	return ""
+}
+
+func (x *Member) GetPromoting() bool {
+	if x != nil {
+		return x.Promoting
+	}
+	return false
+}
+
+func (x *Member) GetUnlisted() bool {
+	if x != nil {
+		return x.Unlisted
+	}
+	return false
 }
 
 // Ownership is the replicated record of who owns a group (package ownership).
@@ -762,7 +792,7 @@ var File_kvdpb_kvd_proto protoreflect.FileDescriptor
 
 const file_kvdpb_kvd_proto_rawDesc = "" +
 	"\n" +
-	"\x0fkvdpb/kvd.proto\x12\x05kvdpb\x1a\x11kvdpb/merge.proto\"\xc4\x01\n" +
+	"\x0fkvdpb/kvd.proto\x12\x05kvdpb\x1a\x11kvdpb/merge.proto\"\xde\x01\n" +
 	"\aReplica\x12\x16\n" +
 	"\x06member\x18\x01 \x01(\x04R\x06member\x12\x18\n" +
 	"\areplica\x18\x02 \x01(\x04R\areplica\x12\x1d\n" +
@@ -771,7 +801,8 @@ const file_kvdpb_kvd_proto_rawDesc = "" +
 	"\ajoining\x18( \x01(\bR\ajoining\x12\x18\n" +
 	"\aleaving\x18) \x01(\bR\aleaving\x12\x1a\n" +
 	"\breplaces\x18* \x01(\x04R\breplaces\x12\x18\n" +
-	"\arebuild\x18+ \x01(\bR\arebuild\"\xd6\x04\n" +
+	"\arebuild\x18+ \x01(\bR\arebuild\x12\x18\n" +
+	"\alearner\x18, \x01(\bR\alearner\"\xd6\x04\n" +
 	"\n" +
 	"Descriptor\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\x04R\x05shard\x12\x14\n" +
@@ -794,7 +825,7 @@ const file_kvdpb_kvd_proto_rawDesc = "" +
 	"\brestored\x18F \x01(\bR\brestored\"\x1e\n" +
 	"\x05Phase\x12\b\n" +
 	"\x04LIVE\x10\x00\x12\v\n" +
-	"\aSEEDING\x10\x01\"\xc8\x01\n" +
+	"\aSEEDING\x10\x01\"\x82\x02\n" +
 	"\x06Member\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1b\n" +
@@ -804,7 +835,9 @@ const file_kvdpb_kvd_proto_rawDesc = "" +
 	"\alearner\x18\x05 \x01(\bR\alearner\x12\x18\n" +
 	"\areplica\x18\x06 \x01(\x04R\areplica\x12\x14\n" +
 	"\x05votes\x18( \x01(\bR\x05votes\x12\x12\n" +
-	"\x04zone\x18) \x01(\tR\x04zone\"\xbd\x02\n" +
+	"\x04zone\x18) \x01(\tR\x04zone\x12\x1c\n" +
+	"\tpromoting\x18* \x01(\bR\tpromoting\x12\x1a\n" +
+	"\bunlisted\x18+ \x01(\bR\bunlisted\"\xbd\x02\n" +
 	"\tOwnership\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x16\n" +
 	"\x06member\x18\x02 \x01(\x04R\x06member\x12\x18\n" +

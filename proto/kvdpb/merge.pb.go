@@ -473,9 +473,11 @@ func (x *MergeSurrendered) GetSpared() bool {
 
 // MergeDone records that the left shard's log holds ShardAbsorb. It deletes the right shard.
 type MergeDone struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Left          uint64                 `protobuf:"varint,1,opt,name=left,proto3" json:"left,omitempty"`
-	Attempt       uint64                 `protobuf:"varint,2,opt,name=attempt,proto3" json:"attempt,omitempty"`
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Left    uint64                 `protobuf:"varint,1,opt,name=left,proto3" json:"left,omitempty"`
+	Attempt uint64                 `protobuf:"varint,2,opt,name=attempt,proto3" json:"attempt,omitempty"`
+	// right_index is the last applied Raft index of the right shard. Since level 7.
+	RightIndex    uint64 `protobuf:"varint,3,opt,name=right_index,json=rightIndex,proto3" json:"right_index,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -520,6 +522,13 @@ func (x *MergeDone) GetLeft() uint64 {
 func (x *MergeDone) GetAttempt() uint64 {
 	if x != nil {
 		return x.Attempt
+	}
+	return 0
+}
+
+func (x *MergeDone) GetRightIndex() uint64 {
+	if x != nil {
+		return x.RightIndex
 	}
 	return 0
 }
@@ -1549,10 +1558,12 @@ const file_kvdpb_merge_proto_rawDesc = "" +
 	"\x10MergeSurrendered\x12\x12\n" +
 	"\x04left\x18\x01 \x01(\x04R\x04left\x12\x18\n" +
 	"\aattempt\x18\x02 \x01(\x04R\aattempt\x12\x16\n" +
-	"\x06spared\x18\x03 \x01(\bR\x06spared\"9\n" +
+	"\x06spared\x18\x03 \x01(\bR\x06spared\"Z\n" +
 	"\tMergeDone\x12\x12\n" +
 	"\x04left\x18\x01 \x01(\x04R\x04left\x12\x18\n" +
-	"\aattempt\x18\x02 \x01(\x04R\aattempt\"y\n" +
+	"\aattempt\x18\x02 \x01(\x04R\aattempt\x12\x1f\n" +
+	"\vright_index\x18\x03 \x01(\x04R\n" +
+	"rightIndex\"y\n" +
 	"\vShardFreeze\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x18\n" +
 	"\aattempt\x18\x02 \x01(\x04R\aattempt\x12\x12\n" +

@@ -155,6 +155,9 @@ type PlacementCommand struct {
 	//	*PlacementCommand_NoteBackup
 	//	*PlacementCommand_ChangeLimit
 	//	*PlacementCommand_ChangeTenants
+	//	*PlacementCommand_FinishPromotion
+	//	*PlacementCommand_UnlistMember
+	//	*PlacementCommand_LimitReplicas
 	Command       isPlacementCommand_Command `protobuf_oneof:"command"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -546,6 +549,33 @@ func (x *PlacementCommand) GetChangeTenants() *ChangeTenants {
 	return nil
 }
 
+func (x *PlacementCommand) GetFinishPromotion() *FinishPromotion {
+	if x != nil {
+		if x, ok := x.Command.(*PlacementCommand_FinishPromotion); ok {
+			return x.FinishPromotion
+		}
+	}
+	return nil
+}
+
+func (x *PlacementCommand) GetUnlistMember() *UnlistMember {
+	if x != nil {
+		if x, ok := x.Command.(*PlacementCommand_UnlistMember); ok {
+			return x.UnlistMember
+		}
+	}
+	return nil
+}
+
+func (x *PlacementCommand) GetLimitReplicas() *LimitReplicas {
+	if x != nil {
+		if x, ok := x.Command.(*PlacementCommand_LimitReplicas); ok {
+			return x.LimitReplicas
+		}
+	}
+	return nil
+}
+
 type isPlacementCommand_Command interface {
 	isPlacementCommand_Command()
 }
@@ -702,6 +732,18 @@ type PlacementCommand_ChangeTenants struct {
 	ChangeTenants *ChangeTenants `protobuf:"bytes,65,opt,name=change_tenants,json=changeTenants,proto3,oneof"`
 }
 
+type PlacementCommand_FinishPromotion struct {
+	FinishPromotion *FinishPromotion `protobuf:"bytes,70,opt,name=finish_promotion,json=finishPromotion,proto3,oneof"`
+}
+
+type PlacementCommand_UnlistMember struct {
+	UnlistMember *UnlistMember `protobuf:"bytes,71,opt,name=unlist_member,json=unlistMember,proto3,oneof"`
+}
+
+type PlacementCommand_LimitReplicas struct {
+	LimitReplicas *LimitReplicas `protobuf:"bytes,72,opt,name=limit_replicas,json=limitReplicas,proto3,oneof"`
+}
+
 func (*PlacementCommand_Init) isPlacementCommand_Command() {}
 
 func (*PlacementCommand_Claim) isPlacementCommand_Command() {}
@@ -777,6 +819,12 @@ func (*PlacementCommand_NoteBackup) isPlacementCommand_Command() {}
 func (*PlacementCommand_ChangeLimit) isPlacementCommand_Command() {}
 
 func (*PlacementCommand_ChangeTenants) isPlacementCommand_Command() {}
+
+func (*PlacementCommand_FinishPromotion) isPlacementCommand_Command() {}
+
+func (*PlacementCommand_UnlistMember) isPlacementCommand_Command() {}
+
+func (*PlacementCommand_LimitReplicas) isPlacementCommand_Command() {}
 
 // KeepHistory sets how much history is retained below the compaction revision, and records the
 // timestamp of a revision. Since level 3.
@@ -1760,8 +1808,14 @@ type PlacementState struct {
 	LastTenant uint32    `protobuf:"varint,68,opt,name=last_tenant,json=lastTenant,proto3" json:"last_tenant,omitempty"`
 	// used_tenant_ports is a bitmap of the port positions that tenants have ever had. Since level 5.
 	UsedTenantPorts []byte `protobuf:"bytes,80,opt,name=used_tenant_ports,json=usedTenantPorts,proto3" json:"used_tenant_ports,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// replicas_limited keeps the default replica count at three, because five replicas do not fit on the
+	// members' disks. Since level 7.
+	ReplicasLimited bool `protobuf:"varint,81,opt,name=replicas_limited,json=replicasLimited,proto3" json:"replicas_limited,omitempty"`
+	// merged_entries is the sum of the last Raft indexes of the shards that merges have removed. Since
+	// level 7.
+	MergedEntries uint64 `protobuf:"varint,82,opt,name=merged_entries,json=mergedEntries,proto3" json:"merged_entries,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *PlacementState) Reset() {
@@ -1997,6 +2051,20 @@ func (x *PlacementState) GetUsedTenantPorts() []byte {
 	return nil
 }
 
+func (x *PlacementState) GetReplicasLimited() bool {
+	if x != nil {
+		return x.ReplicasLimited
+	}
+	return false
+}
+
+func (x *PlacementState) GetMergedEntries() uint64 {
+	if x != nil {
+		return x.MergedEntries
+	}
+	return 0
+}
+
 type LastWriteRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// term is the Raft term of the calling sequencer.
@@ -2091,7 +2159,7 @@ var File_kvdpb_placement_proto protoreflect.FileDescriptor
 
 const file_kvdpb_placement_proto_rawDesc = "" +
 	"\n" +
-	"\x15kvdpb/placement.proto\x12\x05kvdpb\x1a\x11kvdpb/alarm.proto\x1a\x10kvdpb/auth.proto\x1a\x13kvdpb/elastic.proto\x1a\x12kvdpb/forced.proto\x1a\x0fkvdpb/kvd.proto\x1a\x11kvdpb/level.proto\x1a\x11kvdpb/limit.proto\x1a\x11kvdpb/merge.proto\x1a\x12kvdpb/safety.proto\x1a\x13kvdpb/standby.proto\x1a\x12kvdpb/tenant.proto\"\x9e\x11\n" +
+	"\x15kvdpb/placement.proto\x12\x05kvdpb\x1a\x11kvdpb/alarm.proto\x1a\x10kvdpb/auth.proto\x1a\x13kvdpb/elastic.proto\x1a\x12kvdpb/forced.proto\x1a\x0fkvdpb/kvd.proto\x1a\x11kvdpb/level.proto\x1a\x11kvdpb/limit.proto\x1a\x11kvdpb/merge.proto\x1a\x12kvdpb/safety.proto\x1a\x13kvdpb/standby.proto\x1a\x12kvdpb/tenant.proto\"\xde\x12\n" +
 	"\x10PlacementCommand\x12\x14\n" +
 	"\x05epoch\x18\v \x01(\x04R\x05epoch\x12*\n" +
 	"\x04init\x18\x01 \x01(\v2\x14.kvdpb.PlacementInitH\x00R\x04init\x12$\n" +
@@ -2143,7 +2211,10 @@ const file_kvdpb_placement_proto_rawDesc = "" +
 	"\vnote_backup\x18? \x01(\v2\x11.kvdpb.NoteBackupH\x00R\n" +
 	"noteBackup\x127\n" +
 	"\fchange_limit\x18@ \x01(\v2\x12.kvdpb.ChangeLimitH\x00R\vchangeLimit\x12=\n" +
-	"\x0echange_tenants\x18A \x01(\v2\x14.kvdpb.ChangeTenantsH\x00R\rchangeTenantsB\t\n" +
+	"\x0echange_tenants\x18A \x01(\v2\x14.kvdpb.ChangeTenantsH\x00R\rchangeTenants\x12C\n" +
+	"\x10finish_promotion\x18F \x01(\v2\x16.kvdpb.FinishPromotionH\x00R\x0ffinishPromotion\x12:\n" +
+	"\runlist_member\x18G \x01(\v2\x13.kvdpb.UnlistMemberH\x00R\funlistMember\x12=\n" +
+	"\x0elimit_replicas\x18H \x01(\v2\x14.kvdpb.LimitReplicasH\x00R\rlimitReplicasB\t\n" +
 	"\acommand\"`\n" +
 	"\vKeepHistory\x12\x14\n" +
 	"\x05floor\x18\x01 \x01(\x03R\x05floor\x12\x1a\n" +
@@ -2230,7 +2301,7 @@ const file_kvdpb_placement_proto_rawDesc = "" +
 	"\x0fPEER_URL_EXISTS\x10)\x12\x0f\n" +
 	"\vNOT_LEARNER\x10*\x12\x15\n" +
 	"\x11TOO_MANY_LEARNERS\x10+\x12\b\n" +
-	"\x04BUSY\x10,\"\xec\b\n" +
+	"\x04BUSY\x10,\"\xbe\t\n" +
 	"\x0ePlacementState\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x04R\tclusterId\x12\x18\n" +
@@ -2265,7 +2336,9 @@ const file_kvdpb_placement_proto_rawDesc = "" +
 	"\atenants\x18C \x03(\v2\r.kvdpb.TenantR\atenants\x12\x1f\n" +
 	"\vlast_tenant\x18D \x01(\rR\n" +
 	"lastTenant\x12*\n" +
-	"\x11used_tenant_ports\x18P \x01(\fR\x0fusedTenantPorts\"&\n" +
+	"\x11used_tenant_ports\x18P \x01(\fR\x0fusedTenantPorts\x12)\n" +
+	"\x10replicas_limited\x18Q \x01(\bR\x0freplicasLimited\x12%\n" +
+	"\x0emerged_entries\x18R \x01(\x04R\rmergedEntries\"&\n" +
 	"\x10LastWriteRequest\x12\x12\n" +
 	"\x04term\x18\x01 \x01(\x04R\x04term\"4\n" +
 	"\x11LastWriteResponse\x12\x1f\n" +
@@ -2339,21 +2412,24 @@ var file_kvdpb_placement_proto_goTypes = []any{
 	(*StandbyCommand)(nil),         // 43: kvdpb.StandbyCommand
 	(*ChangeLimit)(nil),            // 44: kvdpb.ChangeLimit
 	(*ChangeTenants)(nil),          // 45: kvdpb.ChangeTenants
-	(*Member)(nil),                 // 46: kvdpb.Member
-	(*Descriptor)(nil),             // 47: kvdpb.Descriptor
-	(*AuthState)(nil),              // 48: kvdpb.AuthState
-	(*Standby)(nil),                // 49: kvdpb.Standby
-	(*Ownership)(nil),              // 50: kvdpb.Ownership
-	(*Alarm)(nil),                  // 51: kvdpb.Alarm
-	(*ClusterSettings)(nil),        // 52: kvdpb.ClusterSettings
-	(*StandbyOrigin)(nil),          // 53: kvdpb.StandbyOrigin
-	(*Limit)(nil),                  // 54: kvdpb.Limit
-	(*Tenant)(nil),                 // 55: kvdpb.Tenant
-	(*CaughtUpRequest)(nil),        // 56: kvdpb.CaughtUpRequest
-	(*RemoveMemberRequest)(nil),    // 57: kvdpb.RemoveMemberRequest
-	(*LevelRequest)(nil),           // 58: kvdpb.LevelRequest
-	(*CaughtUpResponse)(nil),       // 59: kvdpb.CaughtUpResponse
-	(*LevelReport)(nil),            // 60: kvdpb.LevelReport
+	(*FinishPromotion)(nil),        // 46: kvdpb.FinishPromotion
+	(*UnlistMember)(nil),           // 47: kvdpb.UnlistMember
+	(*LimitReplicas)(nil),          // 48: kvdpb.LimitReplicas
+	(*Member)(nil),                 // 49: kvdpb.Member
+	(*Descriptor)(nil),             // 50: kvdpb.Descriptor
+	(*AuthState)(nil),              // 51: kvdpb.AuthState
+	(*Standby)(nil),                // 52: kvdpb.Standby
+	(*Ownership)(nil),              // 53: kvdpb.Ownership
+	(*Alarm)(nil),                  // 54: kvdpb.Alarm
+	(*ClusterSettings)(nil),        // 55: kvdpb.ClusterSettings
+	(*StandbyOrigin)(nil),          // 56: kvdpb.StandbyOrigin
+	(*Limit)(nil),                  // 57: kvdpb.Limit
+	(*Tenant)(nil),                 // 58: kvdpb.Tenant
+	(*CaughtUpRequest)(nil),        // 59: kvdpb.CaughtUpRequest
+	(*RemoveMemberRequest)(nil),    // 60: kvdpb.RemoveMemberRequest
+	(*LevelRequest)(nil),           // 61: kvdpb.LevelRequest
+	(*CaughtUpResponse)(nil),       // 62: kvdpb.CaughtUpResponse
+	(*LevelReport)(nil),            // 63: kvdpb.LevelReport
 }
 var file_kvdpb_placement_proto_depIdxs = []int32{
 	5,  // 0: kvdpb.PlacementCommand.init:type_name -> kvdpb.PlacementInit
@@ -2394,47 +2470,50 @@ var file_kvdpb_placement_proto_depIdxs = []int32{
 	3,  // 35: kvdpb.PlacementCommand.note_backup:type_name -> kvdpb.NoteBackup
 	44, // 36: kvdpb.PlacementCommand.change_limit:type_name -> kvdpb.ChangeLimit
 	45, // 37: kvdpb.PlacementCommand.change_tenants:type_name -> kvdpb.ChangeTenants
-	3,  // 38: kvdpb.NoteBackup.included:type_name -> kvdpb.NoteBackup
-	46, // 39: kvdpb.PlacementInit.members:type_name -> kvdpb.Member
-	47, // 40: kvdpb.PlacementInit.shards:type_name -> kvdpb.Descriptor
-	48, // 41: kvdpb.PlacementInit.auth:type_name -> kvdpb.AuthState
-	9,  // 42: kvdpb.PlacementRelease.answers:type_name -> kvdpb.SequencerAnswer
-	46, // 43: kvdpb.UpdateMember.member:type_name -> kvdpb.Member
-	0,  // 44: kvdpb.PlacementResult.rejection:type_name -> kvdpb.PlacementResult.Rejection
-	47, // 45: kvdpb.PlacementResult.descriptor:type_name -> kvdpb.Descriptor
-	46, // 46: kvdpb.PlacementResult.members:type_name -> kvdpb.Member
-	49, // 47: kvdpb.PlacementResult.standby:type_name -> kvdpb.Standby
-	3,  // 48: kvdpb.PlacementResult.backup:type_name -> kvdpb.NoteBackup
-	46, // 49: kvdpb.PlacementState.members:type_name -> kvdpb.Member
-	47, // 50: kvdpb.PlacementState.shards:type_name -> kvdpb.Descriptor
-	50, // 51: kvdpb.PlacementState.ownership:type_name -> kvdpb.Ownership
-	8,  // 52: kvdpb.PlacementState.released:type_name -> kvdpb.PlacementRelease
-	48, // 53: kvdpb.PlacementState.auth:type_name -> kvdpb.AuthState
-	51, // 54: kvdpb.PlacementState.alarms:type_name -> kvdpb.Alarm
-	23, // 55: kvdpb.PlacementState.downgrade:type_name -> kvdpb.Downgrade
-	46, // 56: kvdpb.PlacementState.departing:type_name -> kvdpb.Member
-	52, // 57: kvdpb.PlacementState.settings:type_name -> kvdpb.ClusterSettings
-	49, // 58: kvdpb.PlacementState.standby:type_name -> kvdpb.Standby
-	53, // 59: kvdpb.PlacementState.origin:type_name -> kvdpb.StandbyOrigin
-	4,  // 60: kvdpb.PlacementState.times:type_name -> kvdpb.RevisionTimes
-	3,  // 61: kvdpb.PlacementState.backup:type_name -> kvdpb.NoteBackup
-	54, // 62: kvdpb.PlacementState.limits:type_name -> kvdpb.Limit
-	55, // 63: kvdpb.PlacementState.tenants:type_name -> kvdpb.Tenant
-	1,  // 64: kvdpb.Placement.Update:input_type -> kvdpb.PlacementCommand
-	56, // 65: kvdpb.Placement.CaughtUp:input_type -> kvdpb.CaughtUpRequest
-	57, // 66: kvdpb.Placement.Remove:input_type -> kvdpb.RemoveMemberRequest
-	58, // 67: kvdpb.Placement.Level:input_type -> kvdpb.LevelRequest
-	17, // 68: kvdpb.Placement.LastWrite:input_type -> kvdpb.LastWriteRequest
-	15, // 69: kvdpb.Placement.Update:output_type -> kvdpb.PlacementResult
-	59, // 70: kvdpb.Placement.CaughtUp:output_type -> kvdpb.CaughtUpResponse
-	15, // 71: kvdpb.Placement.Remove:output_type -> kvdpb.PlacementResult
-	60, // 72: kvdpb.Placement.Level:output_type -> kvdpb.LevelReport
-	18, // 73: kvdpb.Placement.LastWrite:output_type -> kvdpb.LastWriteResponse
-	69, // [69:74] is the sub-list for method output_type
-	64, // [64:69] is the sub-list for method input_type
-	64, // [64:64] is the sub-list for extension type_name
-	64, // [64:64] is the sub-list for extension extendee
-	0,  // [0:64] is the sub-list for field type_name
+	46, // 38: kvdpb.PlacementCommand.finish_promotion:type_name -> kvdpb.FinishPromotion
+	47, // 39: kvdpb.PlacementCommand.unlist_member:type_name -> kvdpb.UnlistMember
+	48, // 40: kvdpb.PlacementCommand.limit_replicas:type_name -> kvdpb.LimitReplicas
+	3,  // 41: kvdpb.NoteBackup.included:type_name -> kvdpb.NoteBackup
+	49, // 42: kvdpb.PlacementInit.members:type_name -> kvdpb.Member
+	50, // 43: kvdpb.PlacementInit.shards:type_name -> kvdpb.Descriptor
+	51, // 44: kvdpb.PlacementInit.auth:type_name -> kvdpb.AuthState
+	9,  // 45: kvdpb.PlacementRelease.answers:type_name -> kvdpb.SequencerAnswer
+	49, // 46: kvdpb.UpdateMember.member:type_name -> kvdpb.Member
+	0,  // 47: kvdpb.PlacementResult.rejection:type_name -> kvdpb.PlacementResult.Rejection
+	50, // 48: kvdpb.PlacementResult.descriptor:type_name -> kvdpb.Descriptor
+	49, // 49: kvdpb.PlacementResult.members:type_name -> kvdpb.Member
+	52, // 50: kvdpb.PlacementResult.standby:type_name -> kvdpb.Standby
+	3,  // 51: kvdpb.PlacementResult.backup:type_name -> kvdpb.NoteBackup
+	49, // 52: kvdpb.PlacementState.members:type_name -> kvdpb.Member
+	50, // 53: kvdpb.PlacementState.shards:type_name -> kvdpb.Descriptor
+	53, // 54: kvdpb.PlacementState.ownership:type_name -> kvdpb.Ownership
+	8,  // 55: kvdpb.PlacementState.released:type_name -> kvdpb.PlacementRelease
+	51, // 56: kvdpb.PlacementState.auth:type_name -> kvdpb.AuthState
+	54, // 57: kvdpb.PlacementState.alarms:type_name -> kvdpb.Alarm
+	23, // 58: kvdpb.PlacementState.downgrade:type_name -> kvdpb.Downgrade
+	49, // 59: kvdpb.PlacementState.departing:type_name -> kvdpb.Member
+	55, // 60: kvdpb.PlacementState.settings:type_name -> kvdpb.ClusterSettings
+	52, // 61: kvdpb.PlacementState.standby:type_name -> kvdpb.Standby
+	56, // 62: kvdpb.PlacementState.origin:type_name -> kvdpb.StandbyOrigin
+	4,  // 63: kvdpb.PlacementState.times:type_name -> kvdpb.RevisionTimes
+	3,  // 64: kvdpb.PlacementState.backup:type_name -> kvdpb.NoteBackup
+	57, // 65: kvdpb.PlacementState.limits:type_name -> kvdpb.Limit
+	58, // 66: kvdpb.PlacementState.tenants:type_name -> kvdpb.Tenant
+	1,  // 67: kvdpb.Placement.Update:input_type -> kvdpb.PlacementCommand
+	59, // 68: kvdpb.Placement.CaughtUp:input_type -> kvdpb.CaughtUpRequest
+	60, // 69: kvdpb.Placement.Remove:input_type -> kvdpb.RemoveMemberRequest
+	61, // 70: kvdpb.Placement.Level:input_type -> kvdpb.LevelRequest
+	17, // 71: kvdpb.Placement.LastWrite:input_type -> kvdpb.LastWriteRequest
+	15, // 72: kvdpb.Placement.Update:output_type -> kvdpb.PlacementResult
+	62, // 73: kvdpb.Placement.CaughtUp:output_type -> kvdpb.CaughtUpResponse
+	15, // 74: kvdpb.Placement.Remove:output_type -> kvdpb.PlacementResult
+	63, // 75: kvdpb.Placement.Level:output_type -> kvdpb.LevelReport
+	18, // 76: kvdpb.Placement.LastWrite:output_type -> kvdpb.LastWriteResponse
+	72, // [72:77] is the sub-list for method output_type
+	67, // [67:72] is the sub-list for method input_type
+	67, // [67:67] is the sub-list for extension type_name
+	67, // [67:67] is the sub-list for extension extendee
+	0,  // [0:67] is the sub-list for field type_name
 }
 
 func init() { file_kvdpb_placement_proto_init() }
@@ -2492,6 +2571,9 @@ func file_kvdpb_placement_proto_init() {
 		(*PlacementCommand_NoteBackup)(nil),
 		(*PlacementCommand_ChangeLimit)(nil),
 		(*PlacementCommand_ChangeTenants)(nil),
+		(*PlacementCommand_FinishPromotion)(nil),
+		(*PlacementCommand_UnlistMember)(nil),
+		(*PlacementCommand_LimitReplicas)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

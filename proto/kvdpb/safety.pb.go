@@ -23,9 +23,11 @@ const (
 
 // ReachedRequest has one Raft index per group.
 type ReachedRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Groups        []uint64               `protobuf:"varint,1,rep,packed,name=groups,proto3" json:"groups,omitempty"`
-	Indexes       []uint64               `protobuf:"varint,2,rep,packed,name=indexes,proto3" json:"indexes,omitempty"`
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Groups  []uint64               `protobuf:"varint,1,rep,packed,name=groups,proto3" json:"groups,omitempty"`
+	Indexes []uint64               `protobuf:"varint,2,rep,packed,name=indexes,proto3" json:"indexes,omitempty"`
+	// check_sync asks for not_in_sync. Older releases ignore it.
+	CheckSync     bool `protobuf:"varint,3,opt,name=check_sync,json=checkSync,proto3" json:"check_sync,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -74,6 +76,13 @@ func (x *ReachedRequest) GetIndexes() []uint64 {
 	return nil
 }
 
+func (x *ReachedRequest) GetCheckSync() bool {
+	if x != nil {
+		return x.CheckSync
+	}
+	return false
+}
+
 type ReachedResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// behind lists the groups whose local replica is running but has not reached the index.
@@ -81,7 +90,9 @@ type ReachedResponse struct {
 	// unsound lists the groups whose local replica is missing or corrupt.
 	Unsound []uint64 `protobuf:"varint,2,rep,packed,name=unsound,proto3" json:"unsound,omitempty"`
 	// ready means that the member reports itself as ready.
-	Ready         bool `protobuf:"varint,3,opt,name=ready,proto3" json:"ready,omitempty"`
+	Ready bool `protobuf:"varint,3,opt,name=ready,proto3" json:"ready,omitempty"`
+	// not_in_sync describes the data that the member still has to receive. It is empty if there is none.
+	NotInSync     string `protobuf:"bytes,4,opt,name=not_in_sync,json=notInSync,proto3" json:"not_in_sync,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -135,6 +146,13 @@ func (x *ReachedResponse) GetReady() bool {
 		return x.Ready
 	}
 	return false
+}
+
+func (x *ReachedResponse) GetNotInSync() string {
+	if x != nil {
+		return x.NotInSync
+	}
+	return ""
 }
 
 type SafeToStopRequest struct {
@@ -389,14 +407,17 @@ var File_kvdpb_safety_proto protoreflect.FileDescriptor
 
 const file_kvdpb_safety_proto_rawDesc = "" +
 	"\n" +
-	"\x12kvdpb/safety.proto\x12\x05kvdpb\"B\n" +
+	"\x12kvdpb/safety.proto\x12\x05kvdpb\"a\n" +
 	"\x0eReachedRequest\x12\x16\n" +
 	"\x06groups\x18\x01 \x03(\x04R\x06groups\x12\x18\n" +
-	"\aindexes\x18\x02 \x03(\x04R\aindexes\"Y\n" +
+	"\aindexes\x18\x02 \x03(\x04R\aindexes\x12\x1d\n" +
+	"\n" +
+	"check_sync\x18\x03 \x01(\bR\tcheckSync\"y\n" +
 	"\x0fReachedResponse\x12\x16\n" +
 	"\x06behind\x18\x01 \x03(\x04R\x06behind\x12\x18\n" +
 	"\aunsound\x18\x02 \x03(\x04R\aunsound\x12\x14\n" +
-	"\x05ready\x18\x03 \x01(\bR\x05ready\"H\n" +
+	"\x05ready\x18\x03 \x01(\bR\x05ready\x12\x1e\n" +
+	"\vnot_in_sync\x18\x04 \x01(\tR\tnotInSync\"H\n" +
 	"\x11SafeToStopRequest\x12\x18\n" +
 	"\amembers\x18\x01 \x03(\tR\amembers\x12\x19\n" +
 	"\bfor_good\x18\x02 \x01(\bR\aforGood\"\xca\x01\n" +

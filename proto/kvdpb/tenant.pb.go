@@ -315,9 +315,12 @@ type Seat struct {
 	Host  uint64     `protobuf:"varint,1,opt,name=host,proto3" json:"host,omitempty"`
 	State Seat_State `protobuf:"varint,2,opt,name=state,proto3,enum=kvdpb.Seat_State" json:"state,omitempty"`
 	// replica is the seat's replica ID in the tenant's placement group, or 0 until it has joined.
-	Replica       uint64 `protobuf:"varint,3,opt,name=replica,proto3" json:"replica,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Replica uint64 `protobuf:"varint,3,opt,name=replica,proto3" json:"replica,omitempty"`
+	// awaits_promotion is set on a joining seat that has received its data while its host was a learner.
+	// Since level 7.
+	AwaitsPromotion bool `protobuf:"varint,4,opt,name=awaits_promotion,json=awaitsPromotion,proto3" json:"awaits_promotion,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *Seat) Reset() {
@@ -369,6 +372,13 @@ func (x *Seat) GetReplica() uint64 {
 		return x.Replica
 	}
 	return 0
+}
+
+func (x *Seat) GetAwaitsPromotion() bool {
+	if x != nil {
+		return x.AwaitsPromotion
+	}
+	return false
 }
 
 // TenantLimits limits a tenant's resource use. 0 means unlimited.
@@ -552,11 +562,12 @@ const file_kvdpb_tenant_proto_rawDesc = "" +
 	"\x05State\x12\v\n" +
 	"\aSERVING\x10\x00\x12\r\n" +
 	"\tRESTORING\x10\x01\x12\v\n" +
-	"\aDELETED\x10\x02\"\x96\x01\n" +
+	"\aDELETED\x10\x02\"\xc1\x01\n" +
 	"\x04Seat\x12\x12\n" +
 	"\x04host\x18\x01 \x01(\x04R\x04host\x12'\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x11.kvdpb.Seat.StateR\x05state\x12\x18\n" +
-	"\areplica\x18\x03 \x01(\x04R\areplica\"7\n" +
+	"\areplica\x18\x03 \x01(\x04R\areplica\x12)\n" +
+	"\x10awaits_promotion\x18\x04 \x01(\bR\x0fawaitsPromotion\"7\n" +
 	"\x05State\x12\n" +
 	"\n" +
 	"\x06SEATED\x10\x00\x12\v\n" +

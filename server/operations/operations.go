@@ -136,7 +136,7 @@ func (o *Operations) usable(id uint64) error {
 	case m == nil:
 		return status.Errorf(codes.NotFound, "kvd: no member %x", id)
 	case m.Learner:
-		return status.Errorf(codes.FailedPrecondition, "kvd: member %s is a learner and cannot hold shards", o.Name(id))
+		return status.Errorf(codes.FailedPrecondition, "kvd: member %s is a learner: promote it first", o.Name(id))
 	case !o.cfg.Alive(id):
 		return status.Errorf(codes.FailedPrecondition, "kvd: member %s is not connected", o.Name(id))
 	}
@@ -276,6 +276,9 @@ func (o *Operations) Move(ctx context.Context, id, from, to uint64, wait bool) (
 	if !ok {
 		return 0, status.Errorf(codes.FailedPrecondition, "kvd: member %s has no replica of shard %d", o.Name(from), id)
 	}
+	if leaves.Learner {
+		return 0, status.Errorf(codes.FailedPrecondition, "kvd: member %s is a learner: promote it before you move its replicas", o.Name(from))
+	}
 	if _, there := MemberOf(d, to); there {
 		return 0, status.Errorf(codes.FailedPrecondition, "kvd: member %s already has a replica of shard %d", o.Name(to), id)
 	}
@@ -297,7 +300,8 @@ func (o *Operations) Move(ctx context.Context, id, from, to uint64, wait bool) (
 		case !stays:
 			return true, nil
 		case !clusterstate.Pursues(d, replica, old):
-			return true, status.Errorf(codes.Aborted, "kvd: the move of shard %d to %s was aborted", id, o.Name(to))
+			return true, status.Errorf(codes.Aborted,
+				"kvd: the move of shard %d to %s was aborted: it was canceled, or that member is down or lacks the disk space", id, o.Name(to))
 		}
 		return false, nil
 	}, id)

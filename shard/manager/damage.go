@@ -185,10 +185,10 @@ func (m *Manager) replace(ctx context.Context, p replicaID, d *damage) {
 }
 
 // replacement returns the placement command that replaces a replica. Normally the replica is
-// rebuilt on the same member. That is impossible if it is still joining, or never got its initial
+// rebuilt on the same member. That is impossible if it does not vote, or never got its initial
 // store from a split. It is then removed, and the scheduler adds a new replica.
 func replacement(d *kvdpb.Descriptor, r *kvdpb.Replica, member uint64) *kvdpb.PlacementCommand {
-	if r.Joining || d.Parent != 0 && !slices.Contains(d.Seeded, member) {
+	if r.Joining || r.Learner || d.Parent != 0 && !slices.Contains(d.Seeded, member) {
 		return &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_RemoveReplica{
 			RemoveReplica: &kvdpb.RemoveReplica{Shard: d.Shard, Config: d.Config, Replica: r.Replica}}}
 	}

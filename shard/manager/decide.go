@@ -227,7 +227,7 @@ func decideSplit(v situation, parent *kvdpb.Descriptor, byID map[uint64]*kvdpb.D
 			return action{}, false
 		}
 		for _, r := range child.Replicas {
-			if !slices.Contains(child.Seeded, r.Member) {
+			if !r.Learner && !slices.Contains(child.Seeded, r.Member) {
 				return action{}, false
 			}
 		}

@@ -13,6 +13,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard"
 	"github.com/kvd-io/kvd/shard/shardstate"
+	"github.com/kvd-io/kvd/version"
 )
 
 // The owners of the two shards perform a merge together. Each owner writes only to its own shard's
@@ -300,8 +301,11 @@ func (m *Manager) mergeStep(ctx context.Context, g *kvdpb.Merge, step mergeStep)
 	}
 	switch step {
 	case mergeTellDone:
-		return m.update(ctx, &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_MergeDone{
-			MergeDone: &kvdpb.MergeDone{Left: g.Left, Attempt: g.Attempt}}})
+		done := &kvdpb.MergeDone{Left: g.Left, Attempt: g.Attempt}
+		if right != nil && left.Level() >= version.Level7 {
+			done.RightIndex, _ = right.Applied()
+		}
+		return m.update(ctx, &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_MergeDone{MergeDone: done}})
 	case mergeAbsorb:
 		return left.Absorb(ctx, g.Attempt, g.Spared)
 	case mergeDiscard:

@@ -32,7 +32,8 @@ const (
 	changeAsk change = "ask"
 	// changePromote makes the replica a voter.
 	changePromote change = "promote"
-	// changeTellPromoted reports to placement that the replica is a voter.
+	// changeTellPromoted reports to placement that the replica is a voter, or that a learner's
+	// replica has caught up.
 	changeTellPromoted change = "tell promoted"
 	// changeGiveUp asks the placement group to remove a joining replica that can never catch up.
 	changeGiveUp change = "give up"
@@ -72,7 +73,7 @@ func decideChange(d *kvdpb.Descriptor, g multiraft.Membership, self, home uint64
 		_, votes := g.Voters[r.Replica]
 		_, follows := g.NonVoting[r.Replica]
 		switch {
-		case r.Joining && votes:
+		case r.Joining && (votes || r.Learner && p == caughtUp):
 			return reshapeStep{changeTellPromoted, r}, true
 		case r.Joining && !follows:
 			return reshapeStep{changeAdd, r}, true
@@ -268,7 +269,7 @@ func (m *Manager) change(
 		return m.cfg.Raft.AddReplica(ctx, id, to.Replica, to.Member, g.ConfigChangeID)
 	case changeTellPromoted:
 		return m.update(ctx, &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_PromoteReplica{
-			PromoteReplica: &kvdpb.PromoteReplica{Shard: id, Replica: to.Replica}}})
+			PromoteReplica: &kvdpb.PromoteReplica{Shard: id, Replica: to.Replica, Learner: to.Learner}}})
 	case changeLetGo:
 		applied, _ := r.Applied()
 		if err := m.canSpare(ctx, replicaID{id, r.ID()}, applied, g, to, sound); err != nil {

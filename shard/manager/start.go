@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"slices"
 
 	"go.uber.org/zap"
 
@@ -39,7 +40,7 @@ func (m *Manager) start(ctx context.Context, a action) error {
 	if desc == nil {
 		return nil // merged into its neighbor since the step was decided
 	}
-	if len(desc.Replicas) == 1 {
+	if !slices.ContainsFunc(desc.Replicas, func(r *kvdpb.Replica) bool { return r.Replica != a.replica && !r.Learner }) {
 		rc.QuickFirstElection = true
 	}
 	if a.first {

@@ -1,0 +1,66 @@
+package placement
+
+import (
+	"slices"
+	"time"
+
+	"github.com/kvd-io/kvd/multiraft"
+	"github.com/kvd-io/kvd/placement/clusterstate"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/version"
+)
+
+// ListedMembers returns the member list that clients see. Unlike Members, it shows a promotion or a
+// removal only once it is complete.
+func (n *Node) ListedMembers() []*kvdpb.Member { return n.View().Listed(n.alive) }
+
+// lists reports whether clients see a member in the member list.
+func (l *local) lists(v *clusterstate.View, id uint64) bool {
+	return slices.ContainsFunc(v.Listed(l.alive), func(m *kvdpb.Member) bool { return m.Id == id })
+}
+
+// alive reports whether a member is running. Without Config.Alive, no scheduler moves the replicas of a
+// removed member, so it counts as down.
+func (l *local) alive(member uint64) bool {
+	if l.cfg.Alive == nil {
+		return l.View().Member(member) != nil
+	}
+	return member == l.cfg.Member || l.cfg.Alive(member)
+}
+
+// unlistGrace is how long a removed member that is down stays listed. Its replicas are usually dropped
+// sooner. Until then, they count toward the size of each quorum.
+const unlistGrace = 2 * time.Second
+
+// nextListing returns the next command that shows clients a finished promotion or removal, or nil.
+// waiting is true if such a command may become due without a change of the cluster state.
+func (k *groupKeeper) nextListing(v *clusterstate.View, g multiraft.Membership) (cmd *kvdpb.PlacementCommand, waiting bool) {
+	for _, m := range v.Members {
+		if m.Promoting && promoted(v, g, m) {
+			return clusterstate.Command(&kvdpb.FinishPromotion{Id: m.Id}), true
+		}
+		waiting = waiting || m.Promoting
+	}
+	if v.Level() < version.Level7 {
+		return nil, false
+	}
+	listed, now := slices.DeleteFunc(slices.Clone(v.Departing), (*kvdpb.Member).GetUnlisted), time.Now()
+	k.dispensable = k.dispensable.among(listed)
+	k.dispensable.observeMembers(listed, func(id uint64) bool { return !v.Dispensable(id, k.alive) }, now)
+	for _, m := range listed {
+		if k.dispensable.away(m.Id, now, unlistGrace) {
+			return clusterstate.Command(&kvdpb.UnlistMember{Id: m.Id}), true
+		}
+	}
+	return nil, waiting || len(listed) > 0
+}
+
+// promoted reports whether a former learner votes in all Raft groups that need it. g is the membership
+// of the placement group.
+func promoted(v *clusterstate.View, g multiraft.Membership, m *kvdpb.Member) bool {
+	_, votes := g.Voters[m.Replica]
+	return (votes || !m.Votes) && len(v.Missing(m.Id)) == 0 && !slices.ContainsFunc(v.Tenants(), func(t *kvdpb.Tenant) bool {
+		_, seat := clusterstate.SeatOn(t, m.Id)
+		return seat.GetAwaitsPromotion() && seat.State == kvdpb.Seat_JOINING
+	})
+}

@@ -1,0 +1,201 @@
+package scheduling
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/kvd-io/kvd/placement/clusterstate"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+// repairCandidate is a shard with missing, surplus or misplaced replicas.
+type repairCandidate struct {
+	*kvdpb.Descriptor
+	// staying counts the voters on members that have not been removed. healthy counts the staying
+	// voters whose member is alive.
+	staying, healthy int
+	// departing is a voter on a removed member, and gone is a voter on a member that has been
+	// unreachable for too long. Each is nil if there is no such replica.
+	departing, gone *kvdpb.Replica
+	// promoted is a non-voting replica on a running member that is no longer a learner. needless is a
+	// non-voting replica that must be removed.
+	promoted, needless *kvdpb.Replica
+}
+
+// examine classifies the replicas of a shard. ok is false if the shard needs no repair.
+func (s *Plan) examine(d *kvdpb.Descriptor) (p repairCandidate, ok bool) {
+	p.Descriptor = d
+	for _, r := range d.Replicas {
+		st := s.stateOf(r.Member)
+		switch {
+		case r.Learner:
+			s.examineNonVoting(&p, r)
+			continue
+		case !st.belongs:
+			if p.departing == nil || (s.stateOf(p.departing.Member).alive && !st.alive) {
+				p.departing = r
+			}
+			continue
+		case st.alive:
+			p.healthy++
+		case st.gone:
+			p.gone = r
+		}
+		p.staying++
+	}
+	return p, cmp.Or(p.departing, p.gone, p.promoted, p.needless) != nil || p.staying != s.target || s.pickLearner(d) != nil
+}
+
+// examineNonVoting classifies a replica that was added to a learner.
+func (s *Plan) examineNonVoting(p *repairCandidate, r *kvdpb.Replica) {
+	switch st := s.stateOf(r.Member); {
+	case !st.belongs, st.gone, st.learner && s.planned == s.target, s.view.Corrupt(p.Shard, r.Member):
+		p.needless = r
+	case !st.learner && st.alive:
+		p.promoted = r
+	}
+}
+
+// repair plans repairs, starting with the shards that have the fewest healthy replicas.
+func (s *Plan) repair() {
+	var candidates []repairCandidate
+	for _, d := range s.view.Map.Live() {
+		if p, ok := s.examine(d); ok && clusterstate.Doing(s.view.Map, d) == "" {
+			candidates = append(candidates, p)
+		}
+	}
+	slices.SortFunc(candidates, func(a, b repairCandidate) int {
+		return cmp.Or(cmp.Compare(a.healthy, b.healthy), cmp.Compare(a.Shard, b.Shard))
+	})
+	for i := range candidates {
+		if p := &candidates[i]; !s.followMembership(p) && len(s.commands) < s.budget {
+			s.repairShard(p)
+		}
+	}
+}
+
+// followMembership plans the changes that a promotion or the removal of a dead member waits for. They
+// copy no data, so they do not queue behind the copies in progress. It returns false if the shard needs
+// no such change.
+func (s *Plan) followMembership(p *repairCandidate) bool {
+	dead := p.departing != nil && !s.stateOf(p.departing.Member).alive
+	if dead && s.MayReturn != nil && s.MayReturn(p.departing.Member) && s.survives(p.Descriptor, p.departing) {
+		dead = false // replace the replica before it is removed
+	}
+	switch {
+	case !dead && p.promoted == nil && p.needless == nil:
+		return false
+	case len(s.commands) >= s.budget+maxWithoutCopy:
+	case dead:
+		if s.survives(p.Descriptor, p.departing) {
+			s.remove(p.Descriptor, p.departing)
+		}
+	case p.promoted != nil && p.staying < s.target:
+		s.add(p.Descriptor, s.stateOf(p.promoted.Member), p.departing)
+	default:
+		s.remove(p.Descriptor, cmp.Or(p.promoted, p.needless))
+	}
+	return true
+}
+
+func (s *Plan) repairShard(p *repairCandidate) {
+	to := s.pickReceiver(p.Descriptor, cmp.Or(p.departing, p.gone))
+	switch {
+	case p.departing == nil && p.gone != nil && !s.survives(p.Descriptor, p.gone):
+	case p.staying < s.target && to != nil:
+		// Add a replica. If the shard still has a replica on a removed member (p.departing), the
+		// new replica replaces it. The old replica is dropped once the new replica is a voter.
+		s.add(p.Descriptor, to, p.departing)
+	case p.departing != nil:
+		if p.staying > 0 && (p.staying >= s.target || !s.hasReceiver(p.Descriptor)) {
+			s.remove(p.Descriptor, p.departing)
+		}
+	case p.staying > s.target && s.target > 0:
+		s.remove(p.Descriptor, s.surplus(p.Descriptor))
+	case p.gone != nil && to != nil:
+		s.add(p.Descriptor, to, p.gone)
+	case p.staying == s.target || !s.hasReceiver(p.Descriptor):
+		if learner := s.pickLearner(p.Descriptor); learner != nil {
+			s.add(p.Descriptor, learner, nil)
+		}
+	}
+}
+
+// survives reports whether the shard has the quorum to remove the replica r, whose member is down.
+// A majority of the shard's voters must be running, where r still counts toward the total.
+// Otherwise the shard has to wait until r's member returns.
+func (s *Plan) survives(d *kvdpb.Descriptor, r *kvdpb.Replica) bool {
+	all, up := voters(d), 0
+	for _, o := range all {
+		if o != r && s.stateOf(o.Member).alive {
+			up++
+		}
+	}
+	return up > len(all)/2
+}
+
+// voters returns a shard's replicas without those that were added to learners.
+func voters(d *kvdpb.Descriptor) []*kvdpb.Replica {
+	if !slices.ContainsFunc(d.Replicas, (*kvdpb.Replica).GetLearner) {
+		return d.Replicas
+	}
+	return slices.DeleteFunc(slices.Clone(d.Replicas), (*kvdpb.Replica).GetLearner)
+}
+
+// pickLearner returns a learner that should receive a replica of the shard now, or nil.
+func (s *Plan) pickLearner(d *kvdpb.Descriptor) *memberState {
+	for _, st := range s.learners {
+		if s.planned > s.target && st.alive && st.incoming < maxIncoming && d.ReplicaOn(st.id) == nil {
+			return st
+		}
+	}
+	return nil
+}
+
+// pickReceiver chooses the member that gets a new replica of the shard. The parameter "out" is the
+// replica to be replaced, or nil.
+//
+// It prefers the zones with the fewest of the shard's replicas, and picks the least loaded member
+// there. It returns nil if all members in those zones are busy receiving other replicas
+// (maxIncoming). They will be free soon, so waiting is better than using another zone.
+//
+// It skips the members on which the shard does not fit, unless it fits nowhere. The copy then waits at
+// its receiver, which reports the missing space.
+func (s *Plan) pickReceiver(d *kvdpb.Descriptor, out *kvdpb.Replica) (to *memberState) {
+	fewest, choice := len(d.Replicas)+1, s.fitsElsewhere(d)
+	for _, st := range s.receivers {
+		if !st.alive || d.ReplicaOn(st.id) != nil || choice && !s.fits(d, st) {
+			continue
+		}
+		n := s.inZone(d, st.zone, out)
+		if n < fewest {
+			fewest, to = n, nil
+		}
+		if n == fewest && to == nil && st.incoming < maxIncoming {
+			if to = st; n == 0 {
+				break
+			}
+		}
+	}
+	return to
+}
+
+// hasReceiver reports whether a member could take a replica of the shard, ignoring maxIncoming.
+func (s *Plan) hasReceiver(d *kvdpb.Descriptor) bool {
+	return slices.ContainsFunc(s.receivers, func(st *memberState) bool { return st.alive && d.ReplicaOn(st.id) == nil })
+}
+
+// surplus returns the best replica of the shard to remove. It prefers a replica on a member that is
+// down. Otherwise it picks the most loaded member in the zones that have the most replicas of the
+// shard.
+func (s *Plan) surplus(d *kvdpb.Descriptor) *kvdpb.Replica {
+	for _, r := range voters(d) {
+		if !s.stateOf(r.Member).alive {
+			return r
+		}
+	}
+	return slices.MaxFunc(voters(d), func(a, b *kvdpb.Replica) int {
+		x, y := s.stateOf(a.Member), s.stateOf(b.Member)
+		return cmp.Or(cmp.Compare(s.inZone(d, x.zone, a), s.inZone(d, y.zone, b)), cmp.Compare(x.replicas, y.replicas))
+	})
+}

@@ -1,0 +1,123 @@
+package scheduling
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/kvd-io/kvd/internal/replication"
+	"github.com/kvd-io/kvd/placement/clusterstate"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/version"
+)
+
+// measure loads the members' disk space, and subtracts the copies that have yet to arrive. It returns
+// false if the plan has no way to measure.
+func (s *Plan) measure() bool {
+	if s.Space == nil || s.space != nil {
+		return s.space != nil
+	}
+	s.space = s.Space()
+	for id, st := range s.members {
+		st.disk, st.measured = s.space.Disks[id]
+	}
+	for _, d := range s.view.Map.Live() {
+		for _, r := range d.Replicas {
+			st, held := s.stateOf(r.Member), s.space.Held[replication.Copy{Shard: d.Shard, Member: r.Member}]
+			st.disk = st.disk.With(max(s.space.Shards[d.Shard]-held, 0))
+		}
+	}
+	return true
+}
+
+// fits reports whether a member is known to have the space for a replica of a shard.
+func (s *Plan) fits(d *kvdpb.Descriptor, st *memberState) bool {
+	return !s.measure() || st.measured && st.disk.Left() >= s.space.Shards[d.Shard]
+}
+
+// fitsElsewhere reports whether a shard fits on a running member that has no replica of it.
+func (s *Plan) fitsElsewhere(d *kvdpb.Descriptor) bool {
+	return slices.ContainsFunc(s.receivers, func(st *memberState) bool { return st.alive && d.ReplicaOn(st.id) == nil && s.fits(d, st) })
+}
+
+// leavesHeadroom is a stricter version of fits, for copies that are not repairs.
+func (s *Plan) leavesHeadroom(d *kvdpb.Descriptor, st *memberState) bool {
+	if !s.measure() {
+		return true
+	}
+	size, known := s.space.Shards[d.Shard]
+	return known && st.measured && st.disk.With(size).HasHeadroom()
+}
+
+// cancelStuck cancels the copies that wait for disk space, unless they are repairs for which there is
+// no better place. A stuck copy blocks its shard and counts toward the limit on concurrent changes.
+func (s *Plan) cancelStuck() {
+	for _, d := range s.view.Map.Live() {
+		r := d.Changing()
+		if !r.GetJoining() || !s.measure() || !s.space.Stuck[replication.Copy{Shard: d.Shard, Member: r.Member}] {
+			continue
+		}
+		sound := replication.Voters(d, func(id uint64) bool { return id != r.Member && s.stateOf(id).belongs && !s.stateOf(id).gone })
+		needed := sound < s.target || r.Learner && s.planned > s.target
+		if !needed || s.fitsElsewhere(d) {
+			s.remove(d, r)
+		}
+	}
+}
+
+// limitRise keeps the default replica count at three unless all additional replicas fit. Once the first
+// of them has been added, the rise is not reconsidered.
+func (s *Plan) limitRise() {
+	const small = clusterstate.DefaultReplicas
+	unlimited := *s.view
+	unlimited.ReplicasLimited = false
+	limited, goal := false, unlimited.PlannedReplicas()
+	if s.view.Settings.Replicas == nil && goal > small && !replication.Exceeds(s.view.Map.Live(), small) && s.measure() {
+		members := slices.Concat(s.receivers, s.learners)
+		silent := slices.ContainsFunc(members, func(st *memberState) bool { return st.alive && !st.measured })
+		if limited = silent || !s.riseFits(members, goal); limited {
+			s.target, s.planned = min(s.target, small), small
+		}
+		if silent || s.view.ReplicasLimited && slices.ContainsFunc(members, func(st *memberState) bool { return !st.alive }) {
+			return // decide when these members respond
+		}
+	}
+	if limited != s.view.ReplicasLimited && s.view.Level() >= version.Level7 {
+		s.commands = append(s.commands, clusterstate.Command(&kvdpb.LimitReplicas{Limited: limited}))
+	}
+}
+
+// riseFits reports whether every shard and tenant can get that many replicas on the given members, and
+// leave them headroom. Members that are down receive nothing.
+func (s *Plan) riseFits(members []*memberState, replicas int) bool {
+	disks := map[uint64]replication.Disk{}
+	for _, st := range members {
+		disks[st.id] = st.disk
+	}
+	place := func(size int64, inQuota bool, holds func(member uint64) bool) bool {
+		others := slices.DeleteFunc(slices.Clone(members), func(st *memberState) bool { return holds(st.id) })
+		missing := max(replicas-(len(members)-len(others)), 0)
+		others = slices.DeleteFunc(others, func(st *memberState) bool { return !st.alive })
+		slices.SortStableFunc(others, func(a, b *memberState) int { return cmp.Compare(disks[b.id].Left(), disks[a.id].Left()) })
+		for _, st := range others[:min(missing, len(others))] {
+			disk := disks[st.id].With(size)
+			if !inQuota {
+				disk.Quota = 0
+			}
+			if disks[st.id] = disk; !disk.HasHeadroom() {
+				return false
+			}
+		}
+		return true
+	}
+	for _, d := range s.view.Map.Live() {
+		if !place(s.space.Shards[d.Shard], true, func(member uint64) bool { return d.ReplicaOn(member) != nil }) {
+			return false
+		}
+	}
+	return !slices.ContainsFunc(s.view.Tenants(), func(t *kvdpb.Tenant) bool {
+		return !place(s.space.Tenants[t.Number], false, func(host uint64) bool {
+			_, seat := clusterstate.SeatOn(t, host)
+			return seat != nil
+		})
+	})
+}

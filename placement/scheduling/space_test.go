@@ -1,0 +1,126 @@
+package scheduling
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/kvd-io/kvd/internal/replication"
+	"github.com/kvd-io/kvd/placement/clusterstate"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/version"
+)
+
+// sizedCluster is a cluster at the newest level whose shards have 100 bytes each.
+type sizedCluster struct {
+	*clusterstate.State
+	t *testing.T
+	// disks holds the disk size of each member that responds.
+	disks map[uint64]int64
+	stuck map[replication.Copy]bool
+	down  uint64
+}
+
+func newSizedCluster(t *testing.T, members, shards int, disk int64) *sizedCluster {
+	c := &sizedCluster{State: evenState(t, members, shards), t: t, disks: map[uint64]int64{}}
+	c.Level = version.Newest
+	c.Shards[clusterstate.FirstShard].Config = replication.WithScalingDefault(&kvdpb.PlacementInit{Shards: []*kvdpb.Descriptor{{}}}).Shards[0].Config
+	for id := range c.Members {
+		c.disks[id] = disk
+	}
+	return c
+}
+
+func (c *sizedCluster) view() *clusterstate.View { return c.View(nil, 1) }
+
+func (c *sizedCluster) replicasOn(member uint64) int {
+	return clusterstate.ReplicasOn(c.Shards, member)
+}
+
+func (c *sizedCluster) add(id uint64, disk int64, learner bool) {
+	addMembers(c.t, c.State, id)
+	c.disks[id] = disk
+	if learner {
+		c.Members[id].Learner, c.Members[id].Votes = true, false
+	}
+}
+
+func (c *sizedCluster) decide() []*kvdpb.PlacementCommand {
+	space := &replication.Space{Disks: map[uint64]replication.Disk{}, Shards: map[uint64]int64{}, Held: map[replication.Copy]int64{}, Stuck: c.stuck}
+	stored := map[uint64]int64{}
+	for _, d := range c.Shards {
+		space.Shards[d.Shard] = 100
+		for _, r := range d.Replicas {
+			if !r.Joining {
+				space.Held[replication.Copy{Shard: d.Shard, Member: r.Member}] = 100
+				stored[r.Member] += 100
+			}
+		}
+	}
+	for id, size := range c.disks {
+		space.Disks[id] = replication.Disk{Free: size}.With(stored[id])
+	}
+	plan := NewPlan(c.view(), func(id uint64) bool { return id != c.down }, noMembers)
+	plan.Space = func() *replication.Space { return space }
+	return plan.Decide(true)
+}
+
+// settle runs the scheduler until it has nothing to do, and checks that it overfills no disk.
+func (c *sizedCluster) settle() {
+	for range 100 {
+		commands := c.decide()
+		if len(commands) == 0 {
+			return
+		}
+		begin(c.t, c.State, commands)
+		for id, size := range c.disks {
+			require.LessOrEqual(c.t, int64(100*c.replicasOn(id)), size, "member %d", id)
+		}
+		for _, d := range c.Shards {
+			carryOut(c.State, d)
+		}
+	}
+	c.t.Fatal("the scheduler never settles")
+}
+
+func TestReplicaCountRisesOnlyIfAllCopiesFit(t *testing.T) {
+	c := newSizedCluster(t, 4, 8, 700)
+	c.add(5, 700, false)
+	delete(c.disks, 5)
+	require.Empty(t, c.decide(), "the new member has not reported its disk")
+	c.disks[5] = 700
+	c.settle()
+	require.Equal(t, 3, c.view().WantedReplicas())
+	require.Equal(t, 4, c.replicasOn(5), "the fifth member relieves the others instead")
+
+	for id := range c.disks {
+		c.disks[id] = 1000
+	}
+	c.settle()
+	for id := range c.disks {
+		require.Equal(t, 8, c.replicasOn(id))
+	}
+}
+
+func TestBalancingLeavesHeadroomOnSmallDisk(t *testing.T) {
+	c := newSizedCluster(t, 3, 8, 10000)
+	c.add(4, 300, false)
+	c.settle()
+	require.Equal(t, 2, c.replicasOn(4))
+}
+
+func TestStuckRepairMovesToMemberWithSpace(t *testing.T) {
+	c := newSizedCluster(t, 3, 1, 1000)
+	c.add(4, 50, false)
+	c.RemoveMember(&kvdpb.RemoveMember{Id: 3})
+	begin(t, c.State, c.decide())
+	c.stuck = map[replication.Copy]bool{{Shard: clusterstate.FirstShard, Member: 4}: true}
+	require.Empty(t, c.decide(), "there is no better place")
+	require.Equal(t, 1, c.replicasOn(3), "the removed member keeps its replica")
+
+	c.add(5, 1000, false)
+	begin(t, c.State, c.decide())
+	carryOut(c.State, c.Shards[clusterstate.FirstShard])
+	c.settle()
+	require.Equal(t, []int{0, 0, 1}, []int{c.replicasOn(3), c.replicasOn(4), c.replicasOn(5)})
+}
