@@ -132,6 +132,8 @@ type Storage struct {
 	// Applied counts the applied Raft entries. Revision is the largest applied revision.
 	Applied  uint64
 	Revision int64
+	// Lag describes the data that this member has yet to receive. Only Config.Progress sets it.
+	Lag string
 }
 
 // Port is a listener for clients.
@@ -175,6 +177,12 @@ type Config struct {
 	// has a serving owner that this member can reach. Sequenced checks that the sequencer responds.
 	// A nil function skips the check.
 	ShardsServed, Sequenced func(context.Context) error
+	// CaughtUp returns an error if this member lacks data, and may wait briefly for it. Health checks then
+	// fail, although the member can serve requests through other members. CaughtUp may be nil.
+	CaughtUp func(context.Context) error
+	// Progress replaces Storage in Status and in the metrics. Its revision and index do not go beyond the
+	// data that this member has received. The default is Storage.
+	Progress func() Storage
 	// HoldsKey reports whether this member has a replica of the shard that contains a key. If
 	// HoldsKey is nil, the member is assumed to have all keys.
 	HoldsKey func(key []byte) bool
@@ -323,6 +331,12 @@ func (c *Config) fill() error {
 	c.ElectionTimeout = cmp.Or(c.ElectionTimeout, time.Second)
 	c.RequestTimeout = cmp.Or(c.RequestTimeout, 5*time.Second+2*c.ElectionTimeout)
 	c.Logger = cmp.Or(c.Logger, zap.NewNop())
+	if c.CaughtUp == nil {
+		c.CaughtUp = func(context.Context) error { return nil }
+	}
+	if c.Progress == nil {
+		c.Progress = c.Storage
+	}
 	if c.Alarms == nil {
 		c.Alarms = func() []*pb.AlarmMember { return AlarmMembers(c.Cluster.StandingAlarms()) }
 	}

@@ -12,6 +12,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.uber.org/zap"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"github.com/kvd-io/kvd/auth"
 	"github.com/kvd-io/kvd/internal/feature"
@@ -40,7 +42,8 @@ func (s *Server) healthRoutes(mux *routes) {
 }
 
 // serveHealth is etcd's older health endpoint. It checks alarms, the leader, and a read. Because
-// one read covers only one shard, it checks the owners of all shards as well.
+// one read covers only one shard, it checks the owners of all shards as well. Because a read may
+// be served by another member, it also checks that this member has its data.
 func (s *Server) serveHealth(w http.ResponseWriter, r *http.Request) {
 	serializable := r.URL.Query().Get("serializable") == "true"
 	reason := s.alarmReason(r.URL.Query()["exclude"])
@@ -53,6 +56,9 @@ func (s *Server) serveHealth(w http.ResponseWriter, r *http.Request) {
 		err := s.readCheck(serializable)(r.Context())
 		if err == nil && !serializable && s.cfg.ShardsServed != nil {
 			err = s.cfg.ShardsServed(r.Context())
+		}
+		if err == nil && !serializable {
+			err = s.cfg.CaughtUp(r.Context())
 		}
 		if err != nil {
 			reason = fmt.Sprintf("RANGE ERROR:%s", err)
@@ -72,6 +78,16 @@ func (s *Server) serveHealth(w http.ResponseWriter, r *http.Request) {
 	s.meters.healthy.Add(1)
 	// Ignore the error: the client may have disconnected.
 	_, _ = w.Write(b)
+}
+
+// errCatchingUp has a code on which clients try another endpoint.
+var errCatchingUp = status.Error(codes.Unavailable, "kvd: this member has not received all its data yet; kvctl status shows the progress")
+
+// isHealthProbe reports whether a request is the read with which `etcdctl endpoint health` and etcd's
+// operators check a member. An etcd member responds to it only once it has caught up.
+func isHealthProbe(req any) bool {
+	r, ok := req.(*pb.RangeRequest)
+	return ok && string(r.Key) == "health" && len(r.RangeEnd) == 0 && !r.Serializable
 }
 
 // alarmReason names the first alarm that is not excluded.

@@ -32,6 +32,8 @@ type kvServer struct {
 	busy            *busy.Sampler
 	maxTxnOps       int
 	maxRequestBytes int
+	// caughtUp is Config.CaughtUp.
+	caughtUp func(context.Context) error
 	// turn, if not nil, waits until the tenant may run another request. See Tenancy.Turn.
 	turn func(context.Context) (done func(), err error)
 }
@@ -101,6 +103,11 @@ func (s *kvServer) record(ctx context.Context, stat callStat, c slowCall) {
 func (s *kvServer) serve(ctx context.Context, m proto.Message, raw []byte, reply *codec.Reply, by *execution, r *admission.Request) error {
 	if err := s.gate.check(ctx, availability(m, feature.WithQuorum)); err != nil {
 		return err
+	}
+	if isHealthProbe(m) {
+		if err := s.caughtUp(ctx); err != nil {
+			return errCatchingUp
+		}
 	}
 	if err := s.admit.CheckAlarms(ctx, m, len(raw)); err != nil {
 		return err

@@ -3,7 +3,6 @@ package api
 import (
 	"cmp"
 	"context"
-	"sync/atomic"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -24,15 +23,13 @@ type maintenanceServer struct {
 	defragment func(context.Context) error
 	// timeout limits cluster operations: Alarm, MoveLeader and Downgrade.
 	timeout time.Duration
-	// index is the highest Raft index that Status has reported. The reported index is a sum over
-	// all shards, so it would otherwise decrease when shards are merged.
-	index atomic.Uint64
+	// progress is Config.Progress.
+	progress func() Storage
 }
 
 // Status implements pb.MaintenanceServer. It works without quorum.
 func (s *maintenanceServer) Status(context.Context, *pb.StatusRequest) (*pb.StatusResponse, error) {
-	st := s.storage()
-	index := s.raise(st.Applied)
+	st := s.progress()
 	resp := &pb.StatusResponse{
 		Header:           s.header(st.Revision),
 		Version:          version.Etcd(),
@@ -41,8 +38,8 @@ func (s *maintenanceServer) Status(context.Context, *pb.StatusRequest) (*pb.Stat
 		DbSizeInUse:      st.LiveBytes,
 		DbSizeQuota:      s.guard.Quota(),
 		Leader:           s.cluster.SequencerMember(),
-		RaftIndex:        index,
-		RaftAppliedIndex: index,
+		RaftIndex:        st.Applied,
+		RaftAppliedIndex: st.Applied,
 		RaftTerm:         s.cluster.Term(),
 		IsLearner:        isLearner(s.cluster, s.member),
 		DowngradeInfo:    &pb.DowngradeInfo{},
@@ -53,22 +50,13 @@ func (s *maintenanceServer) Status(context.Context, *pb.StatusRequest) (*pb.Stat
 	if resp.Leader == 0 {
 		resp.Errors = append(resp.Errors, rpctypes.ErrNoLeader.Error())
 	}
+	if st.Lag != "" {
+		resp.Errors = append(resp.Errors, st.Lag)
+	}
 	for _, a := range AlarmMembers(s.cluster.StandingAlarms()) {
 		resp.Errors = append(resp.Errors, a.String())
 	}
 	return resp, nil
-}
-
-func (s *maintenanceServer) raise(index uint64) uint64 {
-	for {
-		old := s.index.Load()
-		if index <= old {
-			return old
-		}
-		if s.index.CompareAndSwap(old, index) {
-			return index
-		}
-	}
 }
 
 // Defragment implements pb.MaintenanceServer. It frees the disk space of compacted data, and blocks

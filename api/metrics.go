@@ -127,7 +127,7 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	flag(hasLeaderDesc, leader != 0)
 	flag(isLeaderDesc, leader == c.s.cfg.Member)
 	flag(isLearnerDesc, isLearner(c.s.cfg.Cluster, c.s.cfg.Member))
-	st := c.s.cfg.Storage()
+	st := c.s.cfg.Progress()
 	gauge(dbSizeDesc, float64(st.DiskBytes))
 	gauge(dbInUseDesc, float64(st.LiveBytes))
 	gauge(quotaDesc, float64(c.s.cfg.Guard.Quota()))

@@ -277,7 +277,7 @@ func (s *Server) register() {
 	both := registrars{outer, s.inner}
 	both.RegisterService(s.auditor.wrapKV(kvDesc()), &kvServer{
 		headers: h, router: outageRouter{s.cfg.Router, s.authorizer.outages}, gate: s.gate, admit: s.admit,
-		stats: &s.stats, meters: &s.meters, busy: &s.Busy,
+		stats: &s.stats, meters: &s.meters, busy: &s.Busy, caughtUp: s.cfg.CaughtUp,
 		turn: s.cfg.Tenancy.Turn, maxTxnOps: int(s.cfg.MaxTxnOps), maxRequestBytes: int(s.cfg.MaxRequestBytes),
 	})
 	if s.cfg.Auth != nil {
@@ -299,7 +299,7 @@ func (s *Server) register() {
 	pb.RegisterClusterServer(outer, &clusterServer{headers: h, membership: s.cfg.Membership})
 	pb.RegisterMaintenanceServer(outer, &maintenanceServer{
 		headers: h, router: s.cfg.Router, storage: s.cfg.Storage, snapshots: s.cfg.Snapshots, guard: s.cfg.Guard, timeout: s.cfg.RequestTimeout,
-		defragment: s.cfg.Defragment,
+		defragment: s.cfg.Defragment, progress: s.cfg.Progress,
 	})
 	for _, desc := range s.features.services {
 		outer.RegisterService(desc, nil)

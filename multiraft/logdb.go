@@ -60,6 +60,9 @@ func (l *logDB) SaveRaftState(updates []raftpb.Update, worker uint64) error {
 		u := &updates[i]
 		l.h.largeWriters.note(u)
 		if r := l.h.replica(u.ShardID); r != nil && r.id == u.ReplicaID {
+			if u.Commit != 0 {
+				r.commit.Store(u.Commit)
+			}
 			l.h.filters.Backlog.Stepped(&r.filters, u, r.leading.Load())
 		}
 	}

@@ -134,6 +134,7 @@ func (m *machine) Update(in []sm.Entry) ([]sm.Entry, error) {
 		all = append(all, Entry{Index: in[i].Index, Cmd: in[i].Cmd})
 	}
 	began := time.Now()
+	m.r.applyingFrom.Store(in[0].Index)
 	m.r.applying.Begin()
 	defer m.r.applying.End()
 	if err := m.sm.Apply(all); errors.Is(err, ErrBroken) {

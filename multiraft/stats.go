@@ -24,6 +24,8 @@ type Stats struct {
 	// counts those above SlowApply.
 	Applied, SlowApplies uint64
 	Applies              histogram.Snapshot
+	// Unapplied counts the committed entries that are being applied or wait behind those.
+	Unapplied uint64
 	// ReadIndexes counts the calls of ReadIndex, and ReadIndexesFailed the calls that failed.
 	// ReadIndexesRepeated counts the internal retries of those calls.
 	ReadIndexes, ReadIndexesFailed, ReadIndexesRepeated uint64
@@ -67,6 +69,13 @@ func (h *Host) Stats() Stats {
 		Withheld: h.filters.Withheld.Load(), Repeated: h.filters.Injected.Load(), Deferred: h.filters.Deferred.Load(),
 		Restoring: c.restoring.Load(), Restored: c.restored.Load(),
 	}
+	h.replicas.Range(func(_, value any) bool {
+		r := value.(*replica)
+		if from, commit := r.applyingFrom.Load(), r.commit.Load(); r.applying.Stands() > 0 && commit >= from {
+			s.Unapplied += commit - from + 1
+		}
+		return true
+	})
 	if logs := h.logs.Load(); logs != nil {
 		if err := h.enter(); err == nil { // enter keeps the log open while Stats reads it
 			s.Log = logs.Stats()

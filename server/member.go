@@ -112,6 +112,12 @@ func (m *Member) becomeReady(ctx context.Context) error {
 	if err := m.tenants.Start(); err != nil {
 		return err
 	}
+	c.Go(m.server.Safety.BecomeReady)
+	if c.Identity.Fresh {
+		// A new cluster should pass /readyz as soon as it serves clients. A member that has much to copy
+		// serves in the meantime.
+		_ = m.server.AwaitReady(ctx)
+	}
 	if err := m.server.Serve(); err != nil {
 		return err
 	}

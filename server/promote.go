@@ -11,15 +11,18 @@ import (
 
 const (
 	// promoteRetry is how often a learner asks to be promoted.
-	promoteRetry = time.Second
+	promoteRetry = 250 * time.Millisecond
 	// promoteTimeout limits one promotion request.
-	promoteTimeout = 5 * time.Second
+	promoteTimeout = 30 * time.Second
 )
 
 // promoteWhenReady asks the cluster to promote this member to a voter. It is used after --join.
 func (m *Member) promoteWhenReady(ctx context.Context) {
 	c := m.cluster
-	for c.Placement.View().Member(c.Identity.Member).GetLearner() {
+	for {
+		if me := c.Placement.View().Member(c.Identity.Member); !me.GetLearner() && !me.GetPromoting() {
+			return
+		}
 		attempt, cancel := context.WithTimeout(ctx, promoteTimeout)
 		_, err := c.Membership.PromoteMember(attempt, c.Identity.Member)
 		cancel()

@@ -17,7 +17,7 @@ import (
 const (
 	// minRemovalRetry and maxRemovalRetry bound the pause between checks for this member's removal.
 	minRemovalRetry = 100 * time.Millisecond
-	maxRemovalRetry = 5 * time.Second
+	maxRemovalRetry = time.Second
 	// disconnectDelay is how long the other members stay connected to a removed member. The removed
 	// member needs these connections to finish its clients' last requests while it shuts down.
 	disconnectDelay = 2 * serving.ClientGrace

@@ -58,6 +58,9 @@ func count(infos []router.ShardInfo, up map[uint64]bool, want int, name func(uin
 				continue
 			}
 			k.replicas[r.Member]++
+			if r.Learner {
+				continue
+			}
 			all++
 			if up[r.Member] {
 				running++

@@ -101,6 +101,9 @@ func (l layout) advice() (advice, command string) {
 	tolerates := replication.Tolerates
 	possible, wanted := tolerates(min(l.voters, replication.Large)), safety.Wanted(l.view)
 	switch {
+	case l.view.ReplicasLimited && tolerates(wanted) < possible:
+		return "five replicas do not fit on the members' disks, so the replica count stays at 3. " +
+			"It rises automatically once you add disk space or members", ""
 	case tolerates(wanted) < possible:
 		return fmt.Sprintf("the replica count is %d: check that the members have disk space for more replicas, then run", wanted),
 			suggest.Host.Command("cluster settings set replicas %d", 2*possible+1)

@@ -1,7 +1,6 @@
 package metrics
 
 import (
-	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -14,10 +13,6 @@ type Collector struct {
 	sources Sources
 	// tenant hides the metrics of resources that all clusters on a host share.
 	tenant bool
-	// committed and applied are the highest values exported so far for the sum of the local
-	// replicas' committed, and applied, Raft indexes. The real sums drop when a replica leaves this
-	// member, but the exported metrics must never decrease.
-	committed, applied atomic.Uint64
 }
 
 // New returns a Collector that exports the metrics of s.
@@ -73,9 +68,8 @@ func (c *Collector) Describe(ch chan<- *prometheus.Desc) {
 	for i := range distributions {
 		ch <- distributions[i].desc()
 	}
-	for _, r := range []raised{committed, applied} {
-		ch <- r.desc()
-	}
+	ch <- committedDesc
+	ch <- appliedDesc
 	ch <- rttDesc
 }
 
@@ -103,11 +97,8 @@ func (c *Collector) Collect(ch chan<- prometheus.Metric) {
 		}
 	}
 	collectRTTs(s, ch)
-	// Report at least as many committed entries as applied ones. The log store's committed index
-	// may lag, but every applied entry is committed.
-	all := max(s.raft.Log.Committed, s.replicas.applied)
-	ch <- prometheus.MustNewConstMetric(committed.desc(), gauge, float64(raise(&c.committed, all)))
-	ch <- prometheus.MustNewConstMetric(applied.desc(), gauge, float64(raise(&c.applied, s.replicas.applied)))
+	ch <- prometheus.MustNewConstMetric(committedDesc, gauge, float64(s.replicas.applied+s.raft.Unapplied))
+	ch <- prometheus.MustNewConstMetric(appliedDesc, gauge, float64(s.replicas.applied))
 }
 
 func (m *distribution) metric(s *snapshot) prometheus.Metric {
@@ -119,27 +110,9 @@ func (m *distribution) metric(s *snapshot) prometheus.Metric {
 	return prometheus.MustNewConstHistogram(m.desc(), h.Count, float64(h.Sum)/float64(m.unit), buckets, m.values...)
 }
 
-// raised describes a metric that is exported as its highest value so far, so that it never
-// decreases.
-type raised struct{ name, help string }
-
-func (r raised) desc() *prometheus.Desc { return prometheus.NewDesc(r.name, r.help, nil, nil) }
-
 var (
-	committed = raised{"etcd_server_proposals_committed_total",
-		"The total number of consensus proposals committed, summed over the raft groups that this member has replicas of."}
-	applied = raised{"etcd_server_proposals_applied_total",
-		"The total number of consensus proposals applied, summed over the raft groups that this member has replicas of."}
+	committedDesc = prometheus.NewDesc("etcd_server_proposals_committed_total",
+		"The total number of consensus proposals committed, summed over the cluster's raft groups.", nil, nil)
+	appliedDesc = prometheus.NewDesc("etcd_server_proposals_applied_total",
+		"The total number of consensus proposals applied, summed over the cluster's raft groups.", nil, nil)
 )
-
-func raise(shown *atomic.Uint64, now uint64) uint64 {
-	for {
-		old := shown.Load()
-		if now <= old {
-			return old
-		}
-		if shown.CompareAndSwap(old, now) {
-			return now
-		}
-	}
-}

@@ -27,6 +27,8 @@ type Sources struct {
 	Counters *sequencer.Counters
 	// Replicas calls a function with each replica of the member.
 	Replicas func(func(*shard.Replica) bool)
+	// Applied returns the Raft index of etcd's Status. If it is nil, the local replicas are summed.
+	Applied func() uint64
 	// LeaderChanges returns how often the leader, as reported to clients, has changed.
 	LeaderChanges func() uint64
 	// Ranges reports which replicas served clients' range requests. It may be nil.
@@ -138,6 +140,9 @@ func (s Sources) takeSnapshot() *snapshot {
 		sums.stats.RevisionAlarms += st.RevisionAlarms
 		return true
 	})
+	if s.Applied != nil {
+		sums.applied = s.Applied()
+	}
 	sums.applied += snap.view.Index
 	return snap
 }

@@ -17,9 +17,16 @@ func (s *Safety) Reached(ctx context.Context, req *kvdpb.ReachedRequest) (*kvdpb
 		return nil, status.Errorf(codes.InvalidArgument, "kvd: the request has %d groups but %d indexes",
 			len(req.Groups), len(req.Indexes))
 	}
+	resp := &kvdpb.ReachedResponse{Ready: s.CaughtUp() == nil}
+	if req.CheckSync {
+		if err := s.lacks(ctx); err != nil {
+			resp.NotInSync = err.Error()
+		} else {
+			s.ready.why.Store(nil)
+		}
+	}
 	ctx, cancel := context.WithTimeout(ctx, catchUpTimeout)
 	defer cancel()
-	resp := &kvdpb.ReachedResponse{Ready: s.Ready() == nil}
 	// Waiting for the groups one at a time is enough: the replicas catch up concurrently, and all
 	// waits share one deadline.
 	for i, id := range req.Groups {

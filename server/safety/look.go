@@ -31,6 +31,9 @@ const (
 	// barrierTimeout limits the wait for this member to catch up with the cluster state. Without a
 	// quorum, that wait would never end.
 	barrierTimeout = time.Second
+	// syncTimeout replaces these two timeouts in a member's check of its own replicas, which takes
+	// several round trips and has no result unless all of them succeed.
+	syncTimeout = 4 * time.Second
 	// describeInterval is how often a member of an older release is polled for its progress.
 	describeInterval = 100 * time.Millisecond
 )
@@ -56,9 +59,14 @@ type Tenants interface {
 	Lacks() error
 }
 
-// Config configures a Safety. All fields except Tenants, Fitness and Election are required.
+// Config configures a Safety. Tenants, MissingTenants, Receiving, Fitness and Election are optional.
 type Config struct {
 	Tenants Tenants
+	// MissingTenants returns an error while tenants wait for copies: for copies to this host if own is
+	// set, and for copies to any host if anywhere is set. It contacts no other member.
+	MissingTenants func(own, anywhere bool) error
+	// Receiving lists the shards of which this member is receiving a copy.
+	Receiving func() []uint64
 	// Member is this member's id.
 	Member    uint64
 	Placement Placement
@@ -95,7 +103,7 @@ type Safety struct {
 // New returns a Safety. Call Register so that other members can query it.
 func New(cfg Config) *Safety {
 	s := &Safety{cfg: cfg}
-	s.ready.because(errLooking)
+	s.ready.why.Store(&errLooking)
 	return s
 }
 
@@ -117,6 +125,7 @@ type Picture struct {
 type answer struct {
 	standings map[uint64]Standing
 	ready     bool
+	notInSync string
 }
 
 // Look queries all members and returns how up to date each voter of each Raft group is. It uses the
@@ -223,7 +232,7 @@ func (p *Picture) shard(i router.ShardInfo) Group {
 		switch {
 		case r.Joining && v.Standing != Current:
 			continue // a joining replica votes only after it has caught up
-		case r.NonVoting && !r.Joining:
+		case r.Learner, r.NonVoting && !r.Joining:
 			continue
 		case r.Rebuild, p.View.Corrupt(d.Shard, r.Member):
 			v.Standing = Absent
@@ -244,7 +253,11 @@ var errDown = errors.New("it is down")
 
 // ask queries whether a member's replicas have reached the given raft indexes.
 func (s *Safety) ask(ctx context.Context, member uint64, q *kvdpb.ReachedRequest) (*answer, error) {
-	ctx, cancel := context.WithTimeout(ctx, catchUpTimeout+timeouts.Scale(responseTimeout, s.cfg.Election))
+	timeout := responseTimeout
+	if q.CheckSync {
+		timeout = syncTimeout
+	}
+	ctx, cancel := context.WithTimeout(ctx, catchUpTimeout+timeouts.Scale(timeout, s.cfg.Election))
 	defer cancel()
 	if member == s.cfg.Member {
 		r, err := s.Reached(ctx, q)
@@ -265,7 +278,7 @@ func (s *Safety) ask(ctx context.Context, member uint64, q *kvdpb.ReachedRequest
 }
 
 func answerOf(q *kvdpb.ReachedRequest, r *kvdpb.ReachedResponse) *answer {
-	a := &answer{standings: make(map[uint64]Standing, len(q.Groups)), ready: r.GetReady()}
+	a := &answer{standings: make(map[uint64]Standing, len(q.Groups)), ready: r.GetReady(), notInSync: r.GetNotInSync()}
 	for _, id := range q.Groups {
 		a.standings[id] = Current
 	}

@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 
+	"github.com/kvd-io/kvd/internal/replication"
 	"github.com/kvd-io/kvd/placement"
 )
 
@@ -13,6 +14,8 @@ type hooks struct {
 	// accepts reports whether a member is fit to take over the sequencer.
 	accepts       func(ctx context.Context, member uint64) bool
 	removal       func(ctx context.Context, member uint64) (*placement.Refusal, error)
+	inSync        func(ctx context.Context, learner uint64) error
+	space         func(ctx context.Context) *replication.Space
 	beforeForget  []func(ctx context.Context, revision int64) error
 	leasesChanged []func()
 }
@@ -22,6 +25,15 @@ type hooks struct {
 func (c *Cluster) CheckRemovalWith(f func(ctx context.Context, member uint64) (*placement.Refusal, error)) {
 	c.hooks.removal = f
 }
+
+// CheckPromotionWith registers a function that returns an error until a learner has received its data. It
+// must be called before Start.
+func (c *Cluster) CheckPromotionWith(f func(ctx context.Context, learner uint64) error) {
+	c.hooks.inSync = f
+}
+
+// MeasureSpaceWith registers the implementation of placement.Config.Space. It must be called before Start.
+func (c *Cluster) MeasureSpaceWith(f func(ctx context.Context) *replication.Space) { c.hooks.space = f }
 
 // BeforeForget registers f to run before a physical compaction discards the history below a
 // revision. If f fails, the history is kept. Call BeforeForget before Start.

@@ -14,6 +14,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvd-io/kvd/internal/feature"
+	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/placement"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/server/config"
@@ -106,6 +108,12 @@ func (s *Membership) AddMember(ctx context.Context, peerURLs []string, learner b
 	if err != nil {
 		return nil, nil, rpctypes.ErrGRPCMemberBadURLs
 	}
+	v := s.placement.View()
+	if slices.ContainsFunc(s.placement.ListedMembers(), func(m *kvdpb.Member) bool {
+		return v.Departs(m.Id) && joining.SharesURL(m.PeerUrls, urls.StringSlice())
+	}) {
+		return nil, nil, rpctypes.ErrGRPCPeerURLExist
+	}
 	if s.cfg.StrictReconfigCheck {
 		if err := s.health(ctx).MayAdd(s.placement.Members(), learner); err != nil {
 			return nil, nil, s.reject("add", 0, err)
@@ -118,8 +126,8 @@ func (s *Membership) AddMember(ctx context.Context, peerURLs []string, learner b
 
 // RemoveMember implements api.Membership.
 func (s *Membership) RemoveMember(ctx context.Context, id uint64) ([]*kvdpb.Member, error) {
-	if !s.cfg.StrictReconfigCheck {
-		return s.remove(ctx, id, s.placement.ForceRemoveMember)
+	if !s.cfg.StrictReconfigCheck || s.placement.View().Departs(id) { // a removal in progress has passed its checks
+		return s.remove(ctx, id, s.placement.RemoveMemberUnchecked)
 	}
 	if err := s.health(ctx).MayRemove(s.placement.Members(), id); err != nil {
 		// The health check has rejected the removal. If shards also still need the member's
@@ -162,7 +170,7 @@ func (s *Membership) remove(
 	}
 	select {
 	case <-s.removed:
-		others := slices.DeleteFunc(slices.Clone(s.placement.Members()), func(m *kvdpb.Member) bool { return m.Id == id })
+		others := slices.DeleteFunc(s.placement.ListedMembers(), func(m *kvdpb.Member) bool { return m.Id == id })
 		return others, nil
 	default:
 		return nil, err
@@ -180,20 +188,20 @@ func (s *Membership) UpdateMember(ctx context.Context, id uint64, peerURLs []str
 
 // PromoteMember implements api.Membership.
 func (s *Membership) PromoteMember(ctx context.Context, id uint64) ([]*kvdpb.Member, error) {
-	known := s.placement.View().Member(id)
-	switch {
-	case known == nil:
-		if err := s.placement.Barrier(ctx); err != nil {
-			return nil, err
-		}
-		if known = s.placement.View().Member(id); known == nil {
-			return nil, rpctypes.ErrGRPCMemberNotFound
-		}
-	case !known.Learner:
-		return nil, rpctypes.ErrGRPCMemberNotLearner
+	if err := s.placement.Barrier(ctx); err != nil {
+		return nil, err
 	}
-	if known.Learner && !s.placement.Ready(ctx, id) {
+	switch known := s.placement.View().Member(id); {
+	case known == nil:
+		return nil, rpctypes.ErrGRPCMemberNotFound
+	case !known.Learner:
+		return s.placement.PromoteMember(ctx, id) // fails, or waits for the promotion in progress
+	case !s.placement.Ready(ctx, id):
 		return nil, rpctypes.ErrGRPCLearnerNotReady
+	}
+	if err := s.awaitInSync(ctx, id); err != nil {
+		return nil, feature.WithAdvice(rpctypes.ErrGRPCLearnerNotReady,
+			fmt.Sprintf("the learner has not received all its data: %v. Try again later; kvctl status shows the progress", err))
 	}
 	if s.cfg.StrictReconfigCheck {
 		if err := s.health(ctx).MayPromote(s.placement.Members()); err != nil {
@@ -201,6 +209,26 @@ func (s *Membership) PromoteMember(ctx context.Context, id uint64) ([]*kvdpb.Mem
 		}
 	}
 	return s.placement.PromoteMember(ctx, id)
+}
+
+// A promotion waits up to syncWait for the learner's data, but for no more than half of the caller's
+// timeout. As in etcd, a learner of a small store can then be promoted as soon as it has started.
+const (
+	syncWait = 3 * time.Second
+	syncPoll = 50 * time.Millisecond
+)
+
+// awaitInSync returns nil if a learner has its data, or receives it soon.
+func (s *Membership) awaitInSync(ctx context.Context, learner uint64) error {
+	wait := syncWait
+	if deadline, ok := ctx.Deadline(); ok {
+		wait = min(wait, time.Until(deadline)/2)
+	}
+	for began := time.Now(); ; {
+		if err := s.hooks.inSync(ctx, learner); err == nil || time.Since(began) >= wait || !pause.For(ctx, syncPoll) {
+			return err
+		}
+	}
 }
 
 func (s *Membership) reject(what string, id uint64, err error) error {

@@ -89,6 +89,15 @@ func (c *Cluster) openNode(store *mvcc.Store, replica uint64) (err error) {
 		RaiseTo: c.Config.RaiseTo, Stamp: c.LevelMark.Raise, Stamped: c.LevelMark.Level,
 		LastWrite: c.Host.Disks.LastWrite.Take(c.Groups.Cluster), Logger: c.Log.Named("placement"),
 	}
+	if c.Tenant == nil {
+		cfg.Space = func(ctx context.Context) *replication.Space { return c.hooks.space(ctx) }
+	} else {
+		// A tenant removes its member on a host that has been down for long, but that host may return.
+		cfg.MayReturn = func(member uint64) bool {
+			_, down := c.HostCluster.Absences()[clusterstate.SeatOf(c.Tenant(), member).GetHost()]
+			return down
+		}
+	}
 	if c.Config.ReadMode == config.ReadModeQuorum {
 		cfg.ReadMode = placement.ReadQuorum
 	}

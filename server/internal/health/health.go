@@ -76,10 +76,7 @@ func (h *Health) Feature() feature.Feature {
 	f := status.New(status.Sources{Status: h.hostStatus, Versions: h.c.Placement.Levels, Ready: h.Safety.Ready, SafeToStop: h.Safety.SafeToStop})
 	f.Liveness = map[string]feature.Check{"serializable_read": live.checkRead, "progress": live.checkProgress}
 	f.Metrics = copyMetrics(h.c.Host.Raft.Copies())
-	f.Periodic = []feature.Loop{h.Safety.Watch, h.watchOperations, func(ctx context.Context) {
-		h.Safety.BecomeReady(ctx)
-		h.Safety.RecheckWhenPromoted(ctx)
-	}}
+	f.Periodic = []feature.Loop{h.Safety.Watch, h.watchOperations}
 	return f
 }
 

@@ -2,14 +2,19 @@ package health
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"sync"
 	"time"
 
 	"go.uber.org/zap"
 
+	"github.com/kvd-io/kvd/api"
+	"github.com/kvd-io/kvd/internal/backoff"
+	"github.com/kvd-io/kvd/internal/replication"
 	"github.com/kvd-io/kvd/placement"
 	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/server/internal/groups"
 	"github.com/kvd-io/kvd/server/safety"
 )
 
@@ -19,15 +24,55 @@ func (h *Health) openSafety() {
 		Voters: func() (map[uint64]uint64, error) { return h.c.Groups.KnownVoters(placement.Shard) },
 		Shards: h.settledShards, Alive: h.c.Alive, Conn: h.c.Ask,
 		Leads: h.c.Placement.Serving, Election: h.c.Config.ElectionTimeout, Fitness: h.askFitness,
-		Logger: h.c.Log.Named("safety"),
+		Receiving: h.receiving, Logger: h.c.Log.Named("safety"),
 	}
 	if h.sources.Tenants != nil {
-		cfg.Tenants = h.sources.Tenants
+		cfg.Tenants, cfg.MissingTenants = h.sources.Tenants, h.sources.Tenants.Missing
 	}
 	h.Safety = safety.New(cfg)
 	h.Safety.Register(h.c.Mesh.Registrar())
 	h.Safety.Register(h.c.Calls)
 	h.c.CheckRemovalWith(h.Safety.Removal)
+	h.c.CheckPromotionWith(h.Safety.InSync)
+	h.c.MeasureSpaceWith(h.measureSpace)
+}
+
+// receiving lists the shards of which this member is receiving a copy.
+func (h *Health) receiving() (shards []uint64) {
+	for _, p := range h.c.Host.Raft.Copies().Incoming() {
+		if cluster, shard := groups.Split(p.Group); cluster == h.c.Groups.Cluster {
+			shards = append(shards, shard)
+		}
+	}
+	return shards
+}
+
+// readyPoll is how often AwaitReady checks.
+const readyPoll = 10 * time.Millisecond
+
+// AwaitReady returns nil as soon as this member is ready. It waits for two election timeouts, which is
+// enough for a member that has just started and has little to catch up with.
+func (h *Health) AwaitReady(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, 2*h.c.Config.ElectionTimeout)
+	defer cancel()
+	for delay := backoff.New(readyPoll, 10*readyPoll); ; {
+		if err := h.Safety.Ready(); err == nil || !delay.Wait(ctx) {
+			return err
+		}
+	}
+}
+
+// Progress returns the store statistics for etcd's Status and metrics. While this member lacks data, they
+// do not include the progress of other members.
+func (h *Health) Progress() api.Storage {
+	st := h.sources.Storage.Report()
+	if lag, ok := errors.AsType[*replication.Lag](h.Safety.CaughtUp()); ok {
+		st.Revision, st.Lag = max(lag.Revision, 1), "kvd: the member is catching up: "+lag.Reason
+		if lag.Revision == 0 {
+			st.Applied = 1
+		}
+	}
+	return st
 }
 
 // stopCostTimeout limits how long a stopping member checks whether the cluster still needs it (see

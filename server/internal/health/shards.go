@@ -14,8 +14,9 @@ import (
 // healthRetry is the pause before a health check queries shards without an owner again.
 const healthRetry = 100 * time.Millisecond
 
-// CheckShards checks that every shard has a serving owner that this member can reach. A check costs
-// one message per member regardless of the number of shards, and concurrent checks share it.
+// CheckShards checks that every shard has a serving owner that this member can reach, and that the local
+// replicas keep up. A check costs one message per member regardless of the number of shards, and
+// concurrent checks share it.
 func (h *Health) CheckShards(ctx context.Context) error {
 	select {
 	case result := <-h.shardCheck.DoChan("", func() (any, error) { return nil, h.awaitShards() }):
@@ -37,12 +38,29 @@ func (h *Health) awaitShards() error {
 			return verdict // the timeout interrupted this query, so use the previous result
 		}
 		if verdict = err; err == nil {
-			verdict = unserved(infos, h.c.Alive)
+			if verdict = unserved(slices.Clone(infos), h.c.Alive); verdict == nil {
+				return h.awaitApplied(ctx, infos)
+			}
 		}
-		if verdict == nil || !pause.For(ctx, healthRetry) {
+		if !pause.For(ctx, healthRetry) {
 			return verdict
 		}
 	}
+}
+
+// awaitApplied waits until the local voters have applied what their owners have reported. The read in
+// etcd's health check waits for the same, but kvd's reads do not use the local replicas.
+func (h *Health) awaitApplied(ctx context.Context, infos []router.ShardInfo) error {
+	for _, i := range infos {
+		r, ok := h.c.Manager.Replica(i.Descriptor.Shard)
+		if !ok || i.Descriptor.VoterOn(h.c.Identity.Member) == nil || h.c.Manager.Harmed(r.Shard()) {
+			continue
+		}
+		if err := r.AwaitApplied(ctx, i.Status.AppliedIndex); err != nil && ctx.Err() != nil {
+			return fmt.Errorf("this member's replica of shard %d has not caught up", r.Shard())
+		}
+	}
+	return nil
 }
 
 // unserved returns an error if a shard has no serving owner that is connected to this member.

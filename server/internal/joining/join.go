@@ -6,6 +6,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -173,11 +174,16 @@ func matchFlags(ctx context.Context, cfg *config.Config, b *config.Bootstrap, re
 		return fmt.Errorf("error validating peerURLs %s: %w: run kvctl member add and list exactly the cluster's members in "+
 			"--initial-cluster, or start this member with --join instead", formatMembers(resp), err)
 	}
-	if len(resp.Members) != len(b.Members) {
+	// A member that is being removed stays in the member list for a while, so the flags may have it or not.
+	flagged := maps.Clone(b.Members)
+	maps.DeleteFunc(flagged, func(name string, urls types.URLs) bool {
+		return name != cfg.Name && hasMemberAt(resp.Departing, urls.StringSlice()) && !hasMemberAt(resp.Members, urls.StringSlice())
+	})
+	if len(resp.Members) != len(flagged) {
 		return nil, wrong(errors.New("member count is unequal"))
 	}
 	var me *kvdpb.Member
-	for name, urls := range b.Members {
+	for name, urls := range flagged {
 		m := memberAt(ctx, cfg.Logger, urls, resp.Members)
 		if m == nil {
 			return nil, wrong(fmt.Errorf("unmatched member while checking PeerURLs (%s of --initial-cluster has %s)", name, urls))

@@ -19,7 +19,7 @@ func (c *Server) openAPI(r role) (err error) {
 	c.API, err = api.New(api.Config{
 		Member: c.Identity.Member, Router: c.Router, Watcher: c.Hub, Auth: c.Auth, Level: c.Level, Features: features,
 		Cluster: r.cluster, Membership: r.membership, CertificateNames: r.certificateNames, Tenancy: r.tenancy, Ports: r.ports, TLS: r.tls,
-		Storage: c.storage.Report, Defragment: c.storage.Defragment, Guard: c.Space,
+		Storage: c.storage.Report, Progress: c.Progress, CaughtUp: c.AwaitReady, Defragment: c.storage.Defragment, Guard: c.Space,
 		Leases:    &migration.Leases{Manager: c.Leases, Placement: c.Placement},
 		Snapshots: migration.Snapshots{Saver: c.backups.Saver, View: c.Placement.View},
 
@@ -47,6 +47,7 @@ func (c *Server) metricSources() metrics.Sources {
 		Integrity: func() (compared, differed uint64) { s := c.integrity.Stats(); return s.Compared, s.Differed },
 		Ballast:   c.Host.Disks.BallastBytes, Descriptors: c.Host.Descriptors.Stats, Damaged: c.Manager.Damaged,
 		Fragile: c.Safety.Fragile, Certificates: c.Certificates, Archiver: c.backups.Archiver.Describe,
+		Applied: func() uint64 { return c.Progress().Applied },
 	}
 }
 

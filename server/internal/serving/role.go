@@ -12,6 +12,7 @@ import (
 	"github.com/kvd-io/kvd/internal/feature/debug"
 	"github.com/kvd-io/kvd/internal/feature/shards"
 	"github.com/kvd-io/kvd/internal/feature/tenantadmin"
+	"github.com/kvd-io/kvd/placement"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/server/config"
 	"github.com/kvd-io/kvd/server/internal/cluster"
@@ -34,11 +35,16 @@ type role struct {
 	features   []feature.Feature
 }
 
+// listedPlacement is a placement node with the member list that etcd's clients see.
+type listedPlacement struct{ *placement.Node }
+
+func (p listedPlacement) Members() []*kvdpb.Member { return p.ListedMembers() }
+
 // hostRole opens the client ports and returns the API configuration of the host cluster.
 func hostRole(c *cluster.Cluster, hosted Hosted) (r role, err error) {
 	tenants := hosted.Tenants
 	r = role{
-		cluster: c.Placement, membership: c.Membership, tls: hosted.TLS, newCollector: metrics.New,
+		cluster: listedPlacement{c.Placement}, membership: c.Membership, tls: hosted.TLS, newCollector: metrics.New,
 		certificateNames: func() bool { return c.ClientCertAuth && c.Placement.Auth().Enabled() },
 		shards: shards.Config{
 			Router: c.Router, Cluster: c.Placement, Alive: c.Alive, Operations: c.Operations, SplitAt: c.Operations.Split,

@@ -21,7 +21,14 @@ func (s *Storage) Report() api.Storage {
 	remote := s.remoteSum()
 	sum := s.Sum()
 	sum.Revision = max(sum.Revision, remote.revision)
-	sum.Applied += remote.applied
+	sum.Applied = s.index.sum(s.c.Placement.View, func(id uint64) uint64 {
+		r, running := s.c.Manager.Replica(id)
+		if index, ok := remote.applied[id]; ok || !running {
+			return index
+		}
+		index, _ := r.Applied()
+		return index
+	})
 	if len(s.c.Stores()) == 0 {
 		// This member has no replicas. The quota applies per member, so report the size of the
 		// member that stores the most data. Never report zero: etcd never does, and maintenance
@@ -50,7 +57,8 @@ func (s *Storage) HoldsKey(key []byte) bool {
 // added to the local totals.
 type shardSum struct {
 	revision, keys int64
-	applied        uint64
+	// applied is the Raft index of each of these shards.
+	applied map[uint64]uint64
 	// fullest is the largest number of bytes that any single member stores for these shards.
 	fullest int64
 }
@@ -63,8 +71,10 @@ func (s *Storage) remoteSum() (sum shardSum) {
 		return sum
 	}
 	statuses, sizes := s.remote.statuses(), map[uint64]int64{}
+	sum.applied = make(map[uint64]uint64, len(missing))
 	for _, d := range missing {
 		status := statuses[d.Shard]
+		sum.applied[d.Shard] = status.GetAppliedIndex()
 		if status == nil {
 			// The shard's status is unknown. Fall back to the revision in the cluster state, which
 			// is recorded about once per second.
@@ -79,7 +89,6 @@ func (s *Storage) remoteSum() (sum shardSum) {
 			sum.fullest = max(sum.fullest, sizes[r.Member])
 		}
 		if _, counted := s.c.Manager.Replica(d.Shard); !counted {
-			sum.applied += status.AppliedIndex
 			sum.keys += max(status.Keys, 0)
 		}
 	}

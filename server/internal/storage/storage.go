@@ -23,6 +23,7 @@ type Storage struct {
 	// defragmentation.
 	shown   atomic.Int64
 	history historyMeter
+	index   raftIndex
 	remote  *remoteShards
 	eraser  *eraser
 	erasure erasure

@@ -16,6 +16,7 @@
 //	formerdomains.go         remembering the tenant domains of earlier runs
 //	survey.go, status.go     tenant health; stalled.go: operations without progress
 //	safety.go                how stopping a host affects the tenants
+//	readiness.go             whether a host has received its tenants' data
 //
 // There is no job queue. The desired state of a tenant is its record in the host cluster's
 // placement group, and the responsible member derives the next step from that record. A crash
@@ -33,6 +34,7 @@
 //     It deletes the Raft logs before the directory, so that a leftover directory shows that the
 //     deletion is unfinished.
 //   - A seat is marked as gone only after the tenant has removed the member and all its replicas.
+//   - A seat on a learner is a learner of its tenant, and stays joining until its host is promoted.
 //   - A restored tenant serves only after all its initial members have loaded the snapshot.
 //   - A deleted tenant is purged automatically only if a majority of the hosts' wall clocks show
 //     that its retention has ended, and the sequencer's clock has shown that for the duration

@@ -98,7 +98,7 @@ func (d *Door) serveLocally(head *kvdpb.SeatsCarryRequest, conn net.Conn) bool {
 		return false
 	}
 	r := l.serving()
-	if r == nil || r.Placement().View().Member(l.member) == nil { // the tenant member is starting or leaving
+	if r == nil || r.Placement().View().Member(l.member) == nil || r.Placement().Learner() { // it is starting, leaving or joining
 		l.prioritize()
 		return false
 	}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -317,9 +318,12 @@ func (l *localSeat) tick() {
 // the host cluster. It does so only while the local member is the tenant's sequencer.
 func (l *localSeat) reconcileMembers(r *run) {
 	own := r.Placement()
+	promoted := func(s *kvdpb.Seat) bool {
+		return s.State == kvdpb.Seat_JOINING && !l.k.cfg.HostCluster.View().Member(s.Host).GetLearner()
+	}
 	due := func() bool {
 		t := l.record.Load()
-		return own.Serving() && (changing(t) || len(own.Members()) != seatCount(t))
+		return own.Serving() && (changing(t) || slices.ContainsFunc(t.Seats, promoted) || len(own.Members()) != seatCount(t))
 	}
 	if !due() {
 		return
@@ -328,7 +332,7 @@ func (l *localSeat) reconcileMembers(r *run) {
 		var refused uint64
 		for wait := stepRetry; ctx.Err() == nil && due(); {
 			t := l.record.Load()
-			step, id := nextStep(t, own.View(), seat.Votes, refused)
+			step, id := nextStep(t, l.k.cfg.HostCluster.View(), own.View(), seat.Votes, refused)
 			if refused = 0; step != stepNone {
 				err := step.take(ctx, l.k.cfg.HostCluster, own, t, id)
 				if l.k.follow(false); err == nil {
@@ -347,14 +351,7 @@ func (l *localSeat) reconcileMembers(r *run) {
 }
 
 // changing reports whether any member of tenant t is joining or leaving.
-func changing(t *kvdpb.Tenant) bool {
-	for _, seat := range clusterstate.Seats(t) {
-		if seat.State != kvdpb.Seat_SEATED {
-			return true
-		}
-	}
-	return false
-}
+func changing(t *kvdpb.Tenant) bool { return slices.ContainsFunc(t.Seats, (*kvdpb.Seat).Changing) }
 
 func seatCount(t *kvdpb.Tenant) (n int) {
 	for range clusterstate.Seats(t) {

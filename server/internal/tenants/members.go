@@ -21,11 +21,13 @@ type memberStep uint8
 
 const (
 	stepNone memberStep = iota
-	// stepAdd and stepRemove change the tenant's own member list. The other steps update the
-	// tenant's record in the host cluster.
+	// stepAdd, stepPromote and stepRemove change the tenant's own member list. The other steps update
+	// the tenant's record in the host cluster.
 	stepAdd
+	stepPromote
 	stepRemove
 	stepNoteReplica
+	stepAwaitPromotion
 	stepSeated
 	stepGone
 )
@@ -39,12 +41,16 @@ const (
 // zones, there is no fourth voter until the leaving member is removed, so waiting for the new
 // member's vote would never end.
 //
+// hosts is the state of the host cluster. A member on a learner joins as a learner and replaces no other
+// member.
+//
 // The parameter refused is the member whose removal has just failed, or 0. The other members are
 // then handled first. The removal may have failed because another leaving member is down, so that
 // quorum depends on the refused member.
-func nextStep(t *kvdpb.Tenant, v *clusterstate.View, votes func(replica uint64) bool, refused uint64) (memberStep, uint64) {
+func nextStep(t *kvdpb.Tenant, hosts, v *clusterstate.View, votes func(replica uint64) bool, refused uint64) (memberStep, uint64) {
 	var again uint64
-	joins := slices.ContainsFunc(t.Seats, func(s *kvdpb.Seat) bool { return s.State == kvdpb.Seat_JOINING })
+	onLearner := func(s *kvdpb.Seat) bool { return hosts.Peer(s.Host).GetLearner() }
+	joins := slices.ContainsFunc(t.Seats, func(s *kvdpb.Seat) bool { return s.State == kvdpb.Seat_JOINING && !onLearner(s) })
 	for i, seat := range t.Seats {
 		id := t.ClusterId + uint64(i) + 1
 		m, leaves := v.Member(id), seat.State == kvdpb.Seat_LEAVING || seat.State == kvdpb.Seat_GONE
@@ -62,7 +68,14 @@ func nextStep(t *kvdpb.Tenant, v *clusterstate.View, votes func(replica uint64) 
 			return stepAdd, id
 		case seat.Replica == 0:
 			return stepNoteReplica, id
-		case m.Name != "" && (!m.Votes || votes(m.Replica)):
+		case m.Name == "" || m.Promoting:
+		case m.Learner && !onLearner(seat):
+			return stepPromote, id
+		case m.Learner:
+			if !seat.AwaitsPromotion && !joins && len(v.Missing(id)) == 0 {
+				return stepAwaitPromotion, id
+			}
+		case !m.Votes || votes(m.Replica):
 			return stepSeated, id
 		}
 	}
@@ -78,7 +91,11 @@ func (step memberStep) take(ctx context.Context, hostCluster, own *placement.Nod
 	defer cancel()
 	switch step {
 	case stepAdd:
-		_, err = own.AddMember(ctx, &kvdpb.Member{Id: id, PeerUrls: []string{clusterstate.SeatURL(t, id)}}, 0)
+		learner := hostCluster.View().Peer(clusterstate.SeatOf(t, id).Host).GetLearner()
+		_, err = own.AddMember(ctx, &kvdpb.Member{Id: id, PeerUrls: []string{clusterstate.SeatURL(t, id)}, Learner: learner}, uint64(len(t.Seats)))
+		return err
+	case stepPromote:
+		_, err = own.PromoteMember(ctx, id)
 		return err
 	case stepRemove:
 		_, err = own.RemoveMember(ctx, id)
@@ -100,7 +117,9 @@ func (step memberStep) take(ctx context.Context, hostCluster, own *placement.Nod
 		case step == stepNoteReplica && v.Member(id) != nil:
 			seat.Replica = v.Member(id).Replica
 		case step == stepSeated && seat.State == kvdpb.Seat_JOINING:
-			seat.State = kvdpb.Seat_SEATED
+			seat.State, seat.AwaitsPromotion = kvdpb.Seat_SEATED, false
+		case step == stepAwaitPromotion && seat.State == kvdpb.Seat_JOINING:
+			seat.AwaitsPromotion = true
 		default:
 			return false
 		}

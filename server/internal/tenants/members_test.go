@@ -22,7 +22,7 @@ func TestTenantMoveRemovesOldMemberOnlyAfterNewOneVotes(t *testing.T) {
 	votes := false
 	next := func(want memberStep, wantID uint64) {
 		t.Helper()
-		step, id := nextStep(record, own.View(nil, 1), func(uint64) bool { return votes }, 0)
+		step, id := nextStep(record, clusterstate.NewState().View(nil, 1), own.View(nil, 1), func(uint64) bool { return votes }, 0)
 		require.Equal(t, []any{want, wantID}, []any{step, id})
 	}
 	next(stepNone, 0)
@@ -65,7 +65,7 @@ func TestRejectedMemberRemovalDoesNotBlockOtherRemovals(t *testing.T) {
 	own := clusterstate.NewState()
 	require.Zero(t, own.Apply(clusterstate.Command(birth.Init)).Rejection)
 	for refused, want := range map[uint64]uint64{0: 101, 101: 103, 103: 101} {
-		step, id := nextStep(record, own.View(nil, 1), func(uint64) bool { return true }, refused)
+		step, id := nextStep(record, clusterstate.NewState().View(nil, 1), own.View(nil, 1), func(uint64) bool { return true }, refused)
 		require.Equal(t, []any{stepRemove, want}, []any{step, id})
 	}
 }
@@ -85,7 +85,7 @@ func TestTenantMoveInThreeZonesDoesNotWaitForNewMemberToBecomeVoter(t *testing.T
 			own.UpdateMember(&kvdpb.UpdateMember{Member: &kvdpb.Member{Id: id, Name: "m", Zone: zone}})
 		}
 		next := func() memberStep {
-			step, _ := nextStep(record, own.View(nil, 1), func(replica uint64) bool { return replica < 4 }, 0)
+			step, _ := nextStep(record, clusterstate.NewState().View(nil, 1), own.View(nil, 1), func(replica uint64) bool { return replica < 4 }, 0)
 			return step
 		}
 		for i, zone := range []string{"a", "b", "c"} {

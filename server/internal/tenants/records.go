@@ -13,6 +13,7 @@ import (
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/placement/seating"
 	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/version"
 )
 
 // changeTimeout limits one change of the tenant records, including its retries.
@@ -127,7 +128,7 @@ func (c *Config) plan(v *clusterstate.View) *seating.Plan {
 	repairs := clusterstate.OrDefault(v.Settings.Repair, true)
 	var hosts []seating.Host
 	for _, m := range v.Members {
-		if m.Learner || m.Name == "" {
+		if m.Learner && v.Level() < version.Level7 || m.Name == "" {
 			continue
 		}
 		h := seating.Host{ID: m.Id, Zone: m.Zone, Alive: c.Alive(m.Id)}

@@ -2,7 +2,6 @@ package tenants
 
 import (
 	"context"
-	"fmt"
 	"maps"
 	"slices"
 	"sync"
@@ -131,76 +130,4 @@ func (k *supervisor) look(ctx context.Context, req *kvdpb.SeatsLookRequest) *kvd
 // minSeats returns the number of members that every tenant gets. Some tenants get more.
 func (k *supervisor) minSeats(v *clusterstate.View) int {
 	return min(k.cfg.plan(v).Wanted(), seating.Seats)
-}
-
-// Lacks implements safety.Tenants. It returns an error while tenant members that belong on this
-// host are still starting or catching up. It ignores tenants without quorum and members that have
-// failed, because waiting does not help them.
-func (t *Tenants) Lacks() error {
-	k := t.supervisor
-	v := k.cfg.HostCluster.View()
-	me, wanted := v.Member(k.cfg.Host), k.minSeats(v)
-	var names []string
-	for _, one := range v.Tenants() {
-		staying, voters, up := 0, 0, 0
-		for _, seat := range clusterstate.Seats(one) {
-			if seat.State == kvdpb.Seat_SEATED && v.Member(seat.Host) != nil {
-				staying++
-			}
-			if seat.State != kvdpb.Seat_JOINING {
-				if voters++; k.cfg.Alive(seat.Host) {
-					up++
-				}
-			}
-		}
-		if one.State == kvdpb.Tenant_RESTORING || up <= voters/2 {
-			continue
-		}
-		_, seat := clusterstate.SeatOn(one, k.cfg.Host)
-		missing := seat == nil && staying < wanted && me != nil && !me.Learner
-		if missing || (seat != nil && seat.State != kvdpb.Seat_LEAVING && k.awaits(one.Number, !rebalancing(v, one))) {
-			names = append(names, one.Name)
-		}
-	}
-	if len(names) == 0 {
-		return nil
-	}
-	return fmt.Errorf("%d tenants (for example, %s) have members that are still starting or catching up", len(names), names[0])
-}
-
-// rebalancing reports whether a tenant is moving one of its members off a host that stays in the
-// cluster. The tenant keeps all its replicas during such a move.
-func rebalancing(v *clusterstate.View, t *kvdpb.Tenant) bool {
-	return slices.ContainsFunc(t.Seats, func(s *kvdpb.Seat) bool { return s.State == kvdpb.Seat_LEAVING && v.Member(s.Host) != nil })
-}
-
-// awaits reports whether this host's member of the given tenant is not ready yet. If needsData is
-// set, the member is ready only once it has received its replicas of the tenant's shards.
-func (k *supervisor) awaits(number uint32, needsData bool) bool {
-	l := k.seat(number)
-	if l == nil || l.report(true).Lacks != "" {
-		return true
-	}
-	r := l.serving()
-	return needsData && r != nil && lacksShard(l.record.Load(), r.Placement().View(), l.member)
-}
-
-// lacksShard reports whether the given tenant member has yet to receive a replica of some shard.
-// That is the case if the member's replica is still being added. It is also the case if the member
-// has no replica of a shard that has fewer than three replicas on members that are neither joining
-// nor leaving. A shard with three such replicas may never get more, so the member does not wait for
-// it.
-func lacksShard(t *kvdpb.Tenant, v *clusterstate.View, member uint64) bool {
-	for _, d := range v.Map.Live() {
-		staying := 0
-		for _, r := range d.Replicas {
-			if seat := clusterstate.SeatOf(t, r.Member); seat != nil && seat.State == kvdpb.Seat_SEATED {
-				staying++
-			}
-		}
-		if r := d.ReplicaOn(member); r.GetJoining() || r == nil && staying < seating.Seats {
-			return true
-		}
-	}
-	return false
 }

@@ -178,6 +178,15 @@ func (s *survey) ask(ctx context.Context, req *kvdpb.SeatsReportRequest) answers
 	return all
 }
 
+// Sizes returns the size of each tenant's data in bytes, by tenant number.
+func (t *Tenants) Sizes(ctx context.Context) map[uint32]int64 {
+	sizes := map[uint32]int64{}
+	for _, r := range t.survey.ask(ctx, &kvdpb.SeatsReportRequest{}).seats {
+		sizes[r.Number] = max(sizes[r.Number], r.Bytes)
+	}
+	return sizes
+}
+
 // facts queries each host's tenant flags and wall clock, without reports on its tenant members. It
 // uses a short timeout, so that a frozen host does not delay it for long.
 func (s *survey) facts(ctx context.Context) []*kvdpb.HostFacts {
