@@ -177,11 +177,12 @@ type Config struct {
 	// has a serving owner that this member can reach. Sequenced checks that the sequencer responds.
 	// A nil function skips the check.
 	ShardsServed, Sequenced func(context.Context) error
-	// CaughtUp returns an error if this member lacks data, and may wait briefly for it. Health checks then
-	// fail, although the member can serve requests through other members. CaughtUp may be nil.
+	// CaughtUp returns an error if this member lacks data, and may wait briefly for it. Health
+	// checks then fail, although the member can serve requests through other members. CaughtUp may
+	// be nil.
 	CaughtUp func(context.Context) error
-	// Progress replaces Storage in Status and in the metrics. Its revision and index do not go beyond the
-	// data that this member has received. The default is Storage.
+	// Progress replaces Storage in Status and in the metrics. Its revision and index do not go
+	// beyond the data that this member has received. The default is Storage.
 	Progress func() Storage
 	// HoldsKey reports whether this member has a replica of the shard that contains a key. If
 	// HoldsKey is nil, the member is assumed to have all keys.

@@ -83,8 +83,8 @@ func (s *Server) serveHealth(w http.ResponseWriter, r *http.Request) {
 // errCatchingUp has a code on which clients try another endpoint.
 var errCatchingUp = status.Error(codes.Unavailable, "kvd: this member has not received all its data yet; kvctl status shows the progress")
 
-// isHealthProbe reports whether a request is the read with which `etcdctl endpoint health` and etcd's
-// operators check a member. An etcd member responds to it only once it has caught up.
+// isHealthProbe reports whether a request is the read with which `etcdctl endpoint health` and
+// etcd's operators check a member. An etcd member responds to it only once it has caught up.
 func isHealthProbe(req any) bool {
 	r, ok := req.(*pb.RangeRequest)
 	return ok && string(r.Key) == "health" && len(r.RangeEnd) == 0 && !r.Serializable

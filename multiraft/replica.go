@@ -64,7 +64,8 @@ type replica struct {
 	filters    filter.Replica
 	// arriving counts the messages that are being added to the replica's queue.
 	arriving atomic.Int64
-	// commit is the replica's commit index, and applyingFrom the first index of the latest call of Apply.
+	// commit is the replica's commit index, and applyingFrom the first index of the latest call of
+	// Apply.
 	commit, applyingFrom atomic.Uint64
 	// restarted is set for a tenant's replica that has run on this member before. Dragonboat's
 	// workers are notified of such replicas in batches, which speeds up a restart (see restart.go).

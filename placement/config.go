@@ -54,11 +54,11 @@ type Config struct {
 	// Removal returns the reason why a member must not be removed now, or nil. It may take several
 	// seconds. If nil, removals are not checked.
 	Removal func(ctx context.Context, member uint64) (*Refusal, error)
-	// Space measures the members' disk space and the size of the data, so that the scheduler starts only
-	// copies that fit. It returns within a few seconds. If nil, space is not checked.
+	// Space measures the members' disk space and the size of the data, so that the scheduler starts
+	// only copies that fit. It returns within a few seconds. If nil, space is not checked.
 	Space func(ctx context.Context) *replication.Space
-	// MayReturn reports whether a removed member that is down may come back with its data, so that its
-	// replicas are worth keeping until they have successors. It may be nil.
+	// MayReturn reports whether a removed member that is down may come back with its data, so that
+	// its replicas are worth keeping until they have successors. It may be nil.
 	MayReturn func(member uint64) bool
 	// RaiseTo is the highest compatibility level to which this member automatically raises the
 	// cluster while it is the sequencer.

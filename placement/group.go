@@ -104,7 +104,8 @@ type groupKeeper struct {
 	updates  *updater
 	claimant *claimant
 	follow   wake
-	// dispensable records since when the cluster could do without each member that is being removed.
+	// dispensable records since when the cluster could do without each member that is being
+	// removed.
 	dispensable absences
 }
 

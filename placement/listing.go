@@ -19,8 +19,8 @@ func (l *local) lists(v *clusterstate.View, id uint64) bool {
 	return slices.ContainsFunc(v.Listed(l.alive), func(m *kvdpb.Member) bool { return m.Id == id })
 }
 
-// alive reports whether a member is running. Without Config.Alive, no scheduler moves the replicas of a
-// removed member, so it counts as down.
+// alive reports whether a member is running. Without Config.Alive, no scheduler moves the replicas
+// of a removed member, so it counts as down.
 func (l *local) alive(member uint64) bool {
 	if l.cfg.Alive == nil {
 		return l.View().Member(member) != nil
@@ -28,8 +28,8 @@ func (l *local) alive(member uint64) bool {
 	return member == l.cfg.Member || l.cfg.Alive(member)
 }
 
-// unlistGrace is how long a removed member that is down stays listed. Its replicas are usually dropped
-// sooner. Until then, they count toward the size of each quorum.
+// unlistGrace is how long a removed member that is down stays listed. Its replicas are usually
+// dropped sooner. Until then, they count toward the size of each quorum.
 const unlistGrace = 2 * time.Second
 
 // nextListing returns the next command that shows clients a finished promotion or removal, or nil.
@@ -55,8 +55,8 @@ func (k *groupKeeper) nextListing(v *clusterstate.View, g multiraft.Membership) 
 	return nil, waiting || len(listed) > 0
 }
 
-// promoted reports whether a former learner votes in all Raft groups that need it. g is the membership
-// of the placement group.
+// promoted reports whether a former learner votes in all Raft groups that need it. g is the
+// membership of the placement group.
 func promoted(v *clusterstate.View, g multiraft.Membership, m *kvdpb.Member) bool {
 	_, votes := g.Voters[m.Replica]
 	return (votes || !m.Votes) && len(v.Missing(m.Id)) == 0 && !slices.ContainsFunc(v.Tenants(), func(t *kvdpb.Tenant) bool {

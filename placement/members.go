@@ -21,8 +21,8 @@ func MemberID(peerURLs []string, now time.Time) uint64 {
 	return clusterstate.MemberID(peerURLs, fmt.Sprint(now.Unix()))
 }
 
-// AddMember adds a member and returns the members for its --initial-cluster, which omit those that are
-// being removed. It fails with etcd's errors.
+// AddMember adds a member and returns the members for its --initial-cluster, which omit those that
+// are being removed. It fails with etcd's errors.
 func (n *Node) AddMember(ctx context.Context, m *kvdpb.Member, maxLearners uint64) ([]*kvdpb.Member, error) {
 	if err := n.updates.skipSpentIDs(ctx); err != nil {
 		return nil, err
@@ -31,9 +31,9 @@ func (n *Node) AddMember(ctx context.Context, m *kvdpb.Member, maxLearners uint6
 		Command: &kvdpb.PlacementCommand_AddMember{AddMember: &kvdpb.AddMember{Member: m, MaxLearners: maxLearners}}})
 }
 
-// PromoteMember promotes a learner, and returns once its replicas vote. If ctx ends first, the promotion
-// may continue, and a repeated call waits for it. PromoteMember does not check that the learner has
-// caught up.
+// PromoteMember promotes a learner, and returns once its replicas vote. If ctx ends first, the
+// promotion may continue, and a repeated call waits for it. PromoteMember does not check that the
+// learner has caught up.
 func (n *Node) PromoteMember(ctx context.Context, id uint64) ([]*kvdpb.Member, error) {
 	promoting := func(v *clusterstate.View) bool { return v.Member(id).GetPromoting() }
 	_, err := n.updates.changeMembers(ctx, kvdpb.PlacementResult_NOT_LEARNER, &kvdpb.PlacementCommand{
@@ -55,9 +55,10 @@ func (n *Node) SetPeerURLs(ctx context.Context, id uint64, urls []string) ([]*kv
 	return n.ListedMembers(), nil
 }
 
-// RemoveMember removes a member from the cluster, and returns once it has left [Node.ListedMembers], so
-// that its machine is safe to delete. If ctx ends first, the removal may continue, and a repeated call
-// waits for it. A removal that would lose data is rejected and changes nothing.
+// RemoveMember removes a member from the cluster, and returns once it has left
+// [Node.ListedMembers], so that its machine is safe to delete. If ctx ends first, the removal may
+// continue, and a repeated call waits for it. A removal that would lose data is rejected and
+// changes nothing.
 func (n *Node) RemoveMember(ctx context.Context, id uint64) ([]*kvdpb.Member, error) {
 	return n.removeMember(ctx, id, false)
 }
@@ -72,8 +73,8 @@ func (n *Node) removeMember(ctx context.Context, id uint64, unchecked bool) ([]*
 	return n.awaitChange(ctx, err, rpctypes.ErrGRPCMemberNotFound, func(v *clusterstate.View) bool { return n.lists(v, id) })
 }
 
-// ForceRemoveMember removes a member without the safety check, and takes it off the member list even if
-// the cluster needs it. It returns once every Raft group has a quorum without the member.
+// ForceRemoveMember removes a member without the safety check, and takes it off the member list
+// even if the cluster needs it. It returns once every Raft group has a quorum without the member.
 func (n *Node) ForceRemoveMember(ctx context.Context, id uint64) ([]*kvdpb.Member, error) {
 	if !n.View().Departs(id) {
 		if _, err := n.updates.remove(ctx, id, true); err != nil {
@@ -91,9 +92,10 @@ func (n *Node) ForceRemoveMember(ctx context.Context, id uint64) ([]*kvdpb.Membe
 	return n.ListedMembers(), nil
 }
 
-// awaitChange waits until a promotion or removal is no longer pending, and returns the member list. err
-// is the result of its command. The command fails with the error repeated if an earlier call has
-// started the change. Tools take that error as success, so it is returned only if the change is complete.
+// awaitChange waits until a promotion or removal is no longer pending, and returns the member list.
+// err is the result of its command. The command fails with the error repeated if an earlier call
+// has started the change. Tools take that error as success, so it is returned only if the change is
+// complete.
 func (n *Node) awaitChange(ctx context.Context, err, repeated error, pending func(*clusterstate.View) bool) ([]*kvdpb.Member, error) {
 	if errors.Is(err, repeated) {
 		if err = n.Barrier(ctx); err == nil && !pending(n.View()) {

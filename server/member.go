@@ -114,8 +114,8 @@ func (m *Member) becomeReady(ctx context.Context) error {
 	}
 	c.Go(m.server.Safety.BecomeReady)
 	if c.Identity.Fresh {
-		// A new cluster should pass /readyz as soon as it serves clients. A member that has much to copy
-		// serves in the meantime.
+		// A new cluster should pass /readyz as soon as it serves clients. A member that has much to
+		// copy serves in the meantime.
 		_ = m.server.AwaitReady(ctx)
 	}
 	if err := m.server.Serve(); err != nil {

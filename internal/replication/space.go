@@ -1,7 +1,7 @@
 package replication
 
-// Space is a measurement of the members' free disk space and of the data that may be copied to them.
-// All sizes are in bytes.
+// Space is a measurement of the members' free disk space and of the data that may be copied to
+// them. All sizes are in bytes.
 type Space struct {
 	// Disks omits the members that did not respond.
 	Disks   map[uint64]Disk
@@ -24,8 +24,8 @@ type Disk struct {
 	Quota int64
 }
 
-// headroomDivisor defines the free space that a member needs for compactions and growth, as a fraction
-// of its data.
+// headroomDivisor defines the free space that a member needs for compactions and growth, as a
+// fraction of its data.
 const headroomDivisor = 4
 
 // With returns the disk after it has received a copy of the given size.

@@ -56,6 +56,8 @@
 //	PromoteMember      promotes a learner to a voter           a client              member, which
 //	RemoveMember       starts removing a member                a client              changes the
 //	                                                                                 group
+//	FinishPromotion    lists a promoted member as a voter      the sequencer's       api
+//	UnlistMember       hides a member that is being removed    member, a client      api
 //	ForgetMember       finishes removing a member              the sequencer's       all members
 //	                                                           member
 //	SetPeerURLs        replaces a member's peer URLs           a client, the member  all members
@@ -74,6 +76,7 @@
 //	DropReplica        records that it left its raft group     shard/manager         its member
 //	RebuildReplica     starts rebuilding a replica             server/operations,    the shard's owner
 //	                                                           shard/manager
+//	LimitReplicas      keeps the default at three replicas     scheduling            scheduling
 //	PreferOwner        sets the preferred owner of a           server/operations,    the shard's owner
 //	                   shard                                   shard/manager
 //

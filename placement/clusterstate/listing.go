@@ -10,9 +10,9 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// Tools act on etcd's member list: they delete the machine of a member that is no longer listed, and
-// rely on a member that is no longer a learner. A change therefore appears in that list only after
-// it has taken effect in the Raft groups of the cluster and its tenants:
+// Tools act on etcd's member list: they delete the machine of a member that is no longer listed,
+// and rely on a member that is no longer a learner. A change therefore appears in that list only
+// after it has taken effect in the Raft groups of the cluster and its tenants:
 //
 //   - A promoted member is listed as a learner until FinishPromotion.
 //   - A removed member is listed until ForgetMember. If its replicas cannot be moved off it, it is

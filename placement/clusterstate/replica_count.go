@@ -14,10 +14,10 @@ import (
 // limited by the number of members that are not learners.
 func (v *View) WantedReplicas() int { return min(v.PlannedReplicas(), v.places(v.Members)) }
 
-// PlannedReplicas returns what WantedReplicas will be once the running learners are promoted. If it is
-// higher than WantedReplicas, a promotion raises the number of failures that clients expect the cluster
-// to survive, or the number of members that they expect to have the data. Each learner then receives a
-// non-voting replica of every shard in advance.
+// PlannedReplicas returns what WantedReplicas will be once the running learners are promoted. If it
+// is higher than WantedReplicas, a promotion raises the number of failures that clients expect the
+// cluster to survive, or the number of members that they expect to have the data. Each learner then
+// receives a non-voting replica of every shard in advance.
 func (v *View) PlannedReplicas() int {
 	members, voters, promoted := slices.Clone(v.Members), 0, false
 	for i, m := range members {
@@ -39,9 +39,9 @@ func (v *View) PlannedReplicas() int {
 	return min(v.defaultReplicas(min(voters, places)), places)
 }
 
-// places counts the members that can hold a voting replica. A member that has never started does not
-// count, unless a replica is already assigned to it. A tenant's initial members, for example, get their
-// replicas before they start.
+// places counts the members that can hold a voting replica. A member that has never started does
+// not count, unless a replica is already assigned to it. A tenant's initial members, for example,
+// get their replicas before they start.
 func (v *View) places(members []*kvdpb.Member) (n int) {
 	for _, m := range members {
 		if !m.Learner && (m.Name != "" || v.keepsReplica(m.Id)) {
@@ -51,8 +51,9 @@ func (v *View) places(members []*kvdpb.Member) (n int) {
 	return n
 }
 
-// Missing returns the shards of which a member has yet to receive a replica: for a learner, those that
-// it needs before its promotion, and for another member, those that have too few voters without it.
+// Missing returns the shards of which a member has yet to receive a replica: for a learner, those
+// that it needs before its promotion, and for another member, those that have too few voters
+// without it.
 func (v *View) Missing(member uint64) (shards []uint64) {
 	m, wanted := v.Member(member), v.WantedReplicas()
 	if m == nil || m.Learner && v.PlannedReplicas() == wanted {

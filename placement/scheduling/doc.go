@@ -5,6 +5,6 @@
 // splits, merges and owners.
 //
 // It must never request a change that leaves a shard without a majority of intact replicas, a
-// change that it would revert in the next pass, or a move between remaining members that puts more
+// change that it would revert in the next pass, or a move between running members that puts more
 // replicas into the same zone.
 package scheduling

@@ -60,7 +60,8 @@ func (z *zoned) settle() (shards map[string]int, counts []int) {
 			res, _ := z.ApplyElastic(cmd)
 			require.Equal(z.t, kvdpb.PlacementResult_NONE, res.Rejection, res.Reason)
 			carryOut(z.State, res.Descriptor_)
-			if c := cmd.GetAddReplica(); c.GetReplaces() != 0 && len(before.Departing) == 0 {
+			if c := cmd.GetAddReplica(); c.GetReplaces() != 0 && len(before.Departing) == 0 &&
+				!z.down[before.Map.ByID(c.Shard).ReplicaByID(c.Replaces).Member] { // a repair may have no other zone left
 				require.LessOrEqual(z.t, before.Crowding(z.Shards[c.Shard]), before.Crowding(before.Map.ByID(c.Shard)), "a move made it worse")
 			}
 		}

@@ -17,8 +17,8 @@ type repairCandidate struct {
 	// departing is a voter on a removed member, and gone is a voter on a member that has been
 	// unreachable for too long. Each is nil if there is no such replica.
 	departing, gone *kvdpb.Replica
-	// promoted is a non-voting replica on a running member that is no longer a learner. needless is a
-	// non-voting replica that must be removed.
+	// promoted is a non-voting replica on a running member that is no longer a learner. needless is
+	// a non-voting replica that must be removed.
 	promoted, needless *kvdpb.Replica
 }
 
@@ -74,9 +74,9 @@ func (s *Plan) repair() {
 	}
 }
 
-// followMembership plans the changes that a promotion or the removal of a dead member waits for. They
-// copy no data, so they do not queue behind the copies in progress. It returns false if the shard needs
-// no such change.
+// followMembership plans the changes that a promotion or the removal of a dead member waits for.
+// They copy no data, so they do not queue behind the copies in progress. It returns false if the
+// shard needs no such change.
 func (s *Plan) followMembership(p *repairCandidate) bool {
 	dead := p.departing != nil && !s.stateOf(p.departing.Member).alive
 	if dead && s.MayReturn != nil && s.MayReturn(p.departing.Member) && s.survives(p.Descriptor, p.departing) {
@@ -159,8 +159,8 @@ func (s *Plan) pickLearner(d *kvdpb.Descriptor) *memberState {
 // there. It returns nil if all members in those zones are busy receiving other replicas
 // (maxIncoming). They will be free soon, so waiting is better than using another zone.
 //
-// It skips the members on which the shard does not fit, unless it fits nowhere. The copy then waits at
-// its receiver, which reports the missing space.
+// It skips the members on which the shard does not fit, unless it fits nowhere. The copy then waits
+// at its receiver, which reports the missing space.
 func (s *Plan) pickReceiver(d *kvdpb.Descriptor, out *kvdpb.Replica) (to *memberState) {
 	fewest, choice := len(d.Replicas)+1, s.fitsElsewhere(d)
 	for _, st := range s.receivers {

@@ -26,8 +26,8 @@ import (
 // If nothing needs repair, replicas that share a zone are moved apart. Last, replicas move off
 // members that hold at least two more replicas than other members.
 //
-// The replica of a member that is gone stays until its successor votes, because that member may return
-// with its data during the copy.
+// The replica of a member that is gone stays until its successor votes, because that member may
+// return with its data during the copy.
 //
 // Each shard has one change at a time, each member receives [maxIncoming] replicas at a time, and
 // the cluster has at most Settings.MaxChanges changes per [changesMembers] members. Balancing needs
@@ -88,7 +88,8 @@ type memberState struct {
 	replicas int
 	// incoming is the number of replicas that are being added to the member.
 	incoming int
-	// disk is the member's space once those replicas have arrived. It is valid only if measured is set.
+	// disk is the member's space once those replicas have arrived. It is valid only if measured is
+	// set.
 	disk     replication.Disk
 	measured bool
 }
@@ -96,11 +97,11 @@ type memberState struct {
 // Plan holds a snapshot of the cluster's members and replicas, and the replica changes that were
 // decided from that snapshot.
 type Plan struct {
-	// MayReturn reports whether a removed member that is down may still come back with its data. Its
-	// replicas are then treated like those of a member that is gone. MayReturn may be nil.
+	// MayReturn reports whether a removed member that is down may still come back with its data.
+	// Its replicas are then treated like those of a member that is gone. MayReturn may be nil.
 	MayReturn func(member uint64) bool
-	// Space returns a recent measurement of disk space. Decide calls it at most once, and only if a copy
-	// is due or in progress. If Space is nil, everything fits.
+	// Space returns a recent measurement of disk space. Decide calls it at most once, and only if a
+	// copy is due or in progress. If Space is nil, everything fits.
 	Space func() *replication.Space
 
 	space   *replication.Space

@@ -40,7 +40,8 @@ func TestSchedulerConvergesToBalancedReplicaCounts(t *testing.T) {
 		for range 1000 {
 			v := s.View(nil, 1)
 			begun := Schedule(v, func(m uint64) bool { return !dead[m] }, noMembers)
-			require.LessOrEqual(t, len(begun), clusterstate.DefaultMaxChanges)
+			copies := slices.DeleteFunc(slices.Clone(begun), func(c *kvdpb.PlacementCommand) bool { return c.GetAddReplica() == nil })
+			require.LessOrEqual(t, len(copies), clusterstate.DefaultMaxChanges)
 			if len(begun) == 0 {
 				return v
 			}

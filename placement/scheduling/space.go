@@ -10,8 +10,8 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// measure loads the members' disk space, and subtracts the copies that have yet to arrive. It returns
-// false if the plan has no way to measure.
+// measure loads the members' disk space, and subtracts the copies that have yet to arrive. It
+// returns false if the plan has no way to measure.
 func (s *Plan) measure() bool {
 	if s.Space == nil || s.space != nil {
 		return s.space != nil
@@ -48,8 +48,9 @@ func (s *Plan) leavesHeadroom(d *kvdpb.Descriptor, st *memberState) bool {
 	return known && st.measured && st.disk.With(size).HasHeadroom()
 }
 
-// cancelStuck cancels the copies that wait for disk space, unless they are repairs for which there is
-// no better place. A stuck copy blocks its shard and counts toward the limit on concurrent changes.
+// cancelStuck cancels the copies that wait for disk space, unless they are repairs for which there
+// is no better place. A stuck copy blocks its shard and counts toward the limit on concurrent
+// changes.
 func (s *Plan) cancelStuck() {
 	for _, d := range s.view.Map.Live() {
 		r := d.Changing()
@@ -64,8 +65,8 @@ func (s *Plan) cancelStuck() {
 	}
 }
 
-// limitRise keeps the default replica count at three unless all additional replicas fit. Once the first
-// of them has been added, the rise is not reconsidered.
+// limitRise keeps the default replica count at three unless all additional replicas fit. Once the
+// first of them has been added, the rise is not reconsidered.
 func (s *Plan) limitRise() {
 	const small = clusterstate.DefaultReplicas
 	unlimited := *s.view
@@ -86,8 +87,8 @@ func (s *Plan) limitRise() {
 	}
 }
 
-// riseFits reports whether every shard and tenant can get that many replicas on the given members, and
-// leave them headroom. Members that are down receive nothing.
+// riseFits reports whether every shard and tenant can get that many replicas on the given members,
+// and leave them headroom. Members that are down receive nothing.
 func (s *Plan) riseFits(members []*memberState, replicas int) bool {
 	disks := map[uint64]replication.Disk{}
 	for _, st := range members {

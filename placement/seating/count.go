@@ -56,8 +56,8 @@ func (p *Plan) Voters(t *kvdpb.Tenant) int {
 	return min(low, len(p.hosts))
 }
 
-// ForLearners reports whether the tenant needs more members than there are voting hosts. Each learner
-// then gets a member of the tenant, which votes once that learner is promoted.
+// ForLearners reports whether the tenant needs more members than there are voting hosts. Each
+// learner then gets a member of the tenant, which votes once that learner is promoted.
 func (p *Plan) ForLearners(t *kvdpb.Tenant) bool {
 	low, _ := p.bounds(t)
 	return low > len(p.hosts)

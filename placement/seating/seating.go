@@ -19,8 +19,8 @@ const (
 	unevenShare = 10
 )
 
-// Host is a member of the host cluster that can run tenant members: it has started, and is not being
-// removed.
+// Host is a member of the host cluster that can run tenant members: it has started, and is not
+// being removed.
 type Host struct {
 	ID   uint64
 	Zone string

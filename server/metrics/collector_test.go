@@ -85,23 +85,22 @@ kvd_router_ranges_total{read_by="owner_here"} 3
 		"etcd_disk_backend_commit_duration_seconds", "kvd_router_calls_total", "kvd_router_ranges_total"))
 }
 
-// The exported counters must not decrease when a shard, and with it its raft indexes, leaves the
-// member.
-func TestRaftCountersNeverDecrease(t *testing.T) {
-	raft := &multiraft.Stats{}
-	c := New(fakeSources(raft))
-	for _, row := range []struct{ committed, shown uint64 }{{0, 4}, {50, 50}, {9, 50}, {51, 51}} {
-		raft.Log.Committed = row.committed
-		registry := prometheus.NewRegistry()
-		registry.MustRegister(c)
-		families, err := registry.Gather()
-		require.NoError(t, err)
-		for _, f := range families {
-			if f.GetName() == committed.name {
-				require.EqualValues(t, row.shown, f.GetMetric()[0].GetGauge().GetValue())
-			}
-		}
+// The counters must not depend on which replicas and tenants the member holds.
+func TestRaftCountersFollowTheClusterIndex(t *testing.T) {
+	raft := &multiraft.Stats{Unapplied: 3}
+	raft.Log.Committed = 9000
+	sources := fakeSources(raft)
+	sources.Applied = func() uint64 { return 50 }
+	registry := prometheus.NewRegistry()
+	registry.MustRegister(New(sources))
+	families, err := registry.Gather()
+	require.NoError(t, err)
+	values := map[string]float64{}
+	for _, f := range families {
+		values[f.GetName()] = f.GetMetric()[0].GetGauge().GetValue()
 	}
+	require.EqualValues(t, 54, values["etcd_server_proposals_applied_total"], "the placement group has applied 4 entries")
+	require.EqualValues(t, 57, values["etcd_server_proposals_committed_total"])
 }
 
 // Metric names follow Prometheus's conventions, and the help text of a metric that is always zero

@@ -23,8 +23,8 @@
 //   - "Safe" is based only on what was observed. A member that did not respond, and any unknown
 //     state, count against it. Problems in groups that have no voter on the given members are
 //     ignored.
-//   - A member is ready only after it has reached a quorum and compared its replicas with their owners.
-//     A query that gets no response never makes it ready.
+//   - A member is ready only after it has reached a quorum and compared its replicas with their
+//     owners. A query that gets no response never makes it ready.
 //   - The voters of a shard are those in its descriptor. While a voter is being moved, raft's own
 //     membership may differ from the descriptor by that voter. The result holds for both
 //     memberships ([Group.holds]), and likewise for a pending promotion in the placement group.

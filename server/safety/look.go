@@ -59,11 +59,12 @@ type Tenants interface {
 	Lacks() error
 }
 
-// Config configures a Safety. Tenants, MissingTenants, Receiving, Fitness and Election are optional.
+// Config configures a Safety. Tenants, MissingTenants, Receiving, Fitness and Election are
+// optional.
 type Config struct {
 	Tenants Tenants
-	// MissingTenants returns an error while tenants wait for copies: for copies to this host if own is
-	// set, and for copies to any host if anywhere is set. It contacts no other member.
+	// MissingTenants returns an error while tenants wait for copies: for copies to this host if own
+	// is set, and for copies to any host if anywhere is set. It contacts no other member.
 	MissingTenants func(own, anywhere bool) error
 	// Receiving lists the shards of which this member is receiving a copy.
 	Receiving func() []uint64

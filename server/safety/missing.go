@@ -18,8 +18,8 @@ import (
 
 var errCutOff = errors.New("the member cannot reach a quorum to check whether its replicas are up to date")
 
-// lacks compares this member's replicas with the current state of the cluster. It returns nil only if it
-// has observed that they have all caught up.
+// lacks compares this member's replicas with the current state of the cluster. It returns nil only
+// if it has observed that they have all caught up.
 func (s *Safety) lacks(ctx context.Context) error {
 	fresh, cancel := context.WithTimeout(ctx, timeouts.Scale(syncTimeout, s.cfg.Election))
 	defer cancel()
@@ -70,15 +70,17 @@ func (s *Safety) lacks(ctx context.Context) error {
 	return unchecked
 }
 
-// missing returns a *replication.Lag if the local state shows that this member must wait for copies:
+// missing returns a *replication.Lag if the local state shows that this member must wait for
+// copies:
 //
-//   - A learner, and a member that has not caught up since its start (starting), waits for the replicas
-//     that it should get.
-//   - Any member waits while one of its voters is rebuilt, or is so far behind that it receives a new copy.
-//   - The newest member also waits while a shard or tenant survives fewer failures than the member list
-//     suggests. That happens when the replica count rises, and when a dead member is removed after its
-//     successor has joined. All members may then be receiving copies. One unready member is enough to
-//     pause a tool, and the others stay available to load balancers.
+//   - A learner, and a member that has not caught up since its start (starting), waits for the
+//     replicas that it should get.
+//   - Any member waits while one of its voters is rebuilt, or is so far behind that it receives a
+//     new copy.
+//   - The newest member also waits while a shard or tenant survives fewer failures than the member
+//     list suggests. That happens when the replica count rises, and when a dead member is removed
+//     after its successor has joined. All members may then be receiving copies. One unready member
+//     is enough to pause a tool, and the others stay available to load balancers.
 func (s *Safety) missing(starting bool) error {
 	v := s.cfg.Placement.View()
 	me, all := v.Member(s.cfg.Member), votingMembers(v)
@@ -126,7 +128,8 @@ func (s *Safety) missing(starting bool) error {
 // awaited returns the shards of which this member must receive a replica before it is ready.
 func (s *Safety) awaited(v *clusterstate.View) []uint64 {
 	wanted, me := awaitedReplicas(v), v.Member(s.cfg.Member)
-	// A restored cluster of five starts with three replicas, so all of its initial members lack some.
+	// A restored cluster of five starts with three replicas, so all of its initial members lack
+	// some.
 	initial := len(v.Departing)+len(v.RemovedMembers()) == 0
 	return slices.DeleteFunc(v.Missing(s.cfg.Member), func(id uint64) bool {
 		d := v.Map.ByID(id)
@@ -139,8 +142,8 @@ func (s *Safety) awaited(v *clusterstate.View) []uint64 {
 // is normally the cluster's replica count.
 //
 // If the "replicas" setting is not set, the default count may be above three. However, a sequencer
-// of an earlier release never adds a fourth replica, so this member could wait forever. Below level 7,
-// the default count therefore exceeds three only while some shard's replicas are being changed.
+// of an earlier release never adds a fourth replica, so this member could wait forever. Below level
+// 7, the default count therefore exceeds three only while some shard's replicas are being changed.
 func awaitedReplicas(v *clusterstate.View) int {
 	if v.Settings.Replicas != nil || v.Level() >= version.Level7 {
 		return Wanted(v)

@@ -21,16 +21,17 @@ const (
 	readyPollMax   = 500 * time.Millisecond
 	// logInterval is how often a member that is not ready logs what it is waiting for.
 	logInterval = 30 * time.Second
-	// lastResortAfter is how long members that start together get to become ready in the normal way.
+	// lastResortAfter is how long members that start together get to become ready in the normal
+	// way.
 	lastResortAfter = 5 * time.Second
 )
 
 var errLooking = errors.New("the member has just started and is checking whether its replicas are up to date")
 
 // readiness tracks whether this member is ready, which means that a rolling restart may continue
-// with the next member. Once it has caught up, a member stays ready even if its log lags later, because
-// lag is no reason to send its clients to other members. SafeToStop reports such lag instead. Only
-// missing replicas make it unready again (see Safety.missing).
+// with the next member. Once it has caught up, a member stays ready even if its log lags later,
+// because lag is no reason to send its clients to other members. SafeToStop reports such lag
+// instead. Only missing replicas make it unready again (see Safety.missing).
 type readiness struct {
 	// why is the result of the last check. It is nil once the member has caught up.
 	why atomic.Pointer[error]
@@ -39,8 +40,8 @@ type readiness struct {
 	lastResort atomic.Bool
 }
 
-// Ready returns nil if this member has its replicas and they have caught up. Otherwise its error says
-// what is missing. It contacts no other member.
+// Ready returns nil if this member has its replicas and they have caught up. Otherwise its error
+// says what is missing. It contacts no other member.
 func (s *Safety) Ready() error {
 	if s.ready.lastResort.Load() {
 		return nil
@@ -57,16 +58,16 @@ func (s *Safety) CaughtUp() error {
 	return *why
 }
 
-// BecomeReady returns once this member has caught up, or ctx ends. All of the following must have been
-// observed:
+// BecomeReady returns once this member has caught up, or ctx ends. All of the following must have
+// been observed:
 //
 //   - Its replicas have caught up.
 //   - No shard is missing a replica that this member could hold. A replacement member has therefore
 //     received the lost member's data.
 //   - The same is true for the tenants that have, or should have, a member on this host.
 //
-// Ready succeeds earlier in two cases, but only for as long as they last: if only groups without a quorum
-// remain, and if this member is the last resort.
+// Ready succeeds earlier in two cases, but only for as long as they last: if only groups without a
+// quorum remain, and if this member is the last resort.
 func (s *Safety) BecomeReady(ctx context.Context) {
 	began, told, said := time.Now(), time.Now(), false
 	delay := backoff.New(readyPollFirst, readyPollMax)
@@ -94,8 +95,8 @@ func (s *Safety) BecomeReady(ctx context.Context) {
 	s.cfg.Logger.Info("this member's replicas have caught up", zap.Duration("took", time.Since(began)))
 }
 
-// isLastResort reports whether a majority of the members has responded, none of them has caught up, and
-// this member is the oldest among them.
+// isLastResort reports whether a majority of the members has responded, none of them has caught up,
+// and this member is the oldest among them.
 func (s *Safety) isLastResort(ctx context.Context) bool {
 	v := s.cfg.Placement.View()
 	me, all := v.Member(s.cfg.Member), votingMembers(v)

@@ -26,13 +26,14 @@ func (c *Cluster) CheckRemovalWith(f func(ctx context.Context, member uint64) (*
 	c.hooks.removal = f
 }
 
-// CheckPromotionWith registers a function that returns an error until a learner has received its data. It
-// must be called before Start.
+// CheckPromotionWith registers a function that returns an error until a learner has received its
+// data. It must be called before Start.
 func (c *Cluster) CheckPromotionWith(f func(ctx context.Context, learner uint64) error) {
 	c.hooks.inSync = f
 }
 
-// MeasureSpaceWith registers the implementation of placement.Config.Space. It must be called before Start.
+// MeasureSpaceWith registers the implementation of placement.Config.Space. It must be called before
+// Start.
 func (c *Cluster) MeasureSpaceWith(f func(ctx context.Context) *replication.Space) { c.hooks.space = f }
 
 // BeforeForget registers f to run before a physical compaction discards the history below a

@@ -211,8 +211,9 @@ func (s *Membership) PromoteMember(ctx context.Context, id uint64) ([]*kvdpb.Mem
 	return s.placement.PromoteMember(ctx, id)
 }
 
-// A promotion waits up to syncWait for the learner's data, but for no more than half of the caller's
-// timeout. As in etcd, a learner of a small store can then be promoted as soon as it has started.
+// A promotion waits up to syncWait for the learner's data, but for no more than half of the
+// caller's timeout. As in etcd, a learner of a small store can then be promoted as soon as it has
+// started.
 const (
 	syncWait = 3 * time.Second
 	syncPoll = 50 * time.Millisecond

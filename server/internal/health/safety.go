@@ -50,8 +50,8 @@ func (h *Health) receiving() (shards []uint64) {
 // readyPoll is how often AwaitReady checks.
 const readyPoll = 10 * time.Millisecond
 
-// AwaitReady returns nil as soon as this member is ready. It waits for two election timeouts, which is
-// enough for a member that has just started and has little to catch up with.
+// AwaitReady returns nil as soon as this member is ready. It waits for two election timeouts, which
+// is enough for a member that has just started and has little to catch up with.
 func (h *Health) AwaitReady(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 2*h.c.Config.ElectionTimeout)
 	defer cancel()
@@ -62,8 +62,8 @@ func (h *Health) AwaitReady(ctx context.Context) error {
 	}
 }
 
-// Progress returns the store statistics for etcd's Status and metrics. While this member lacks data, they
-// do not include the progress of other members.
+// Progress returns the store statistics for etcd's Status and metrics. While this member lacks
+// data, they do not include the progress of other members.
 func (h *Health) Progress() api.Storage {
 	st := h.sources.Storage.Report()
 	if lag, ok := errors.AsType[*replication.Lag](h.Safety.CaughtUp()); ok {

@@ -14,9 +14,9 @@ import (
 // healthRetry is the pause before a health check queries shards without an owner again.
 const healthRetry = 100 * time.Millisecond
 
-// CheckShards checks that every shard has a serving owner that this member can reach, and that the local
-// replicas keep up. A check costs one message per member regardless of the number of shards, and
-// concurrent checks share it.
+// CheckShards checks that every shard has a serving owner that this member can reach, and that the
+// local replicas keep up. A check costs one message per member regardless of the number of shards,
+// and concurrent checks share it.
 func (h *Health) CheckShards(ctx context.Context) error {
 	select {
 	case result := <-h.shardCheck.DoChan("", func() (any, error) { return nil, h.awaitShards() }):
@@ -48,8 +48,8 @@ func (h *Health) awaitShards() error {
 	}
 }
 
-// awaitApplied waits until the local voters have applied what their owners have reported. The read in
-// etcd's health check waits for the same, but kvd's reads do not use the local replicas.
+// awaitApplied waits until the local voters have applied what their owners have reported. The read
+// in etcd's health check waits for the same, but kvd's reads do not use the local replicas.
 func (h *Health) awaitApplied(ctx context.Context, infos []router.ShardInfo) error {
 	for _, i := range infos {
 		r, ok := h.c.Manager.Replica(i.Descriptor.Shard)

@@ -57,8 +57,8 @@ func (h *Health) measureSpace(ctx context.Context) *replication.Space {
 	return s
 }
 
-// addReport records a member's disk and its copies in progress. A member that has no way to measure its
-// disk accepts any copy.
+// addReport records a member's disk and its copies in progress. A member that has no way to measure
+// its disk accepts any copy.
 func addReport(s *replication.Space, member uint64, report *kvdpb.MemberReport) {
 	disk := replication.Disk{Free: math.MaxInt64, Stored: report.StoreBytes, Quota: report.QuotaBytes}
 	if len(report.Disks) > 0 { // the first disk has the data directory

@@ -174,7 +174,8 @@ func matchFlags(ctx context.Context, cfg *config.Config, b *config.Bootstrap, re
 		return fmt.Errorf("error validating peerURLs %s: %w: run kvctl member add and list exactly the cluster's members in "+
 			"--initial-cluster, or start this member with --join instead", formatMembers(resp), err)
 	}
-	// A member that is being removed stays in the member list for a while, so the flags may have it or not.
+	// A member that is being removed stays in the member list for a while, so the flags may have it
+	// or not.
 	flagged := maps.Clone(b.Members)
 	maps.DeleteFunc(flagged, func(name string, urls types.URLs) bool {
 		return name != cfg.Name && hasMemberAt(resp.Departing, urls.StringSlice()) && !hasMemberAt(resp.Members, urls.StringSlice())

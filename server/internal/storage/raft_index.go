@@ -6,12 +6,13 @@ import (
 	"github.com/kvd-io/kvd/placement/clusterstate"
 )
 
-// raftIndex computes the Raft index that clients see: the sum of the indexes of all shards, including
-// those that merges have removed. It does not depend on what this process has seen before, so idle members
-// agree on it after restarts too.
+// raftIndex computes the Raft index that clients see: the sum of the indexes of all shards,
+// including those that merges have removed. It does not depend on what this process has seen
+// before, so idle members agree on it after restarts too.
 type raftIndex struct {
 	mu sync.Mutex
-	// highest keeps a shard's index from falling while its replica moves and no other member responds.
+	// highest keeps a shard's index from falling while its replica moves and no other member
+	// responds.
 	highest map[uint64]uint64
 }
 

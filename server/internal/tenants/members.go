@@ -21,8 +21,8 @@ type memberStep uint8
 
 const (
 	stepNone memberStep = iota
-	// stepAdd, stepPromote and stepRemove change the tenant's own member list. The other steps update
-	// the tenant's record in the host cluster.
+	// stepAdd, stepPromote and stepRemove change the tenant's own member list. The other steps
+	// update the tenant's record in the host cluster.
 	stepAdd
 	stepPromote
 	stepRemove
@@ -41,8 +41,8 @@ const (
 // zones, there is no fourth voter until the leaving member is removed, so waiting for the new
 // member's vote would never end.
 //
-// hosts is the state of the host cluster. A member on a learner joins as a learner and replaces no other
-// member.
+// hosts is the state of the host cluster. A member on a learner joins as a learner and replaces no
+// other member.
 //
 // The parameter refused is the member whose removal has just failed, or 0. The other members are
 // then handled first. The removal may have failed because another leaving member is down, so that

@@ -104,8 +104,8 @@ func (c *Config) mayHaveQuorum(t *kvdpb.Tenant) bool {
 
 // tenantCopies is what one host knows about the copies of a tenant's data.
 type tenantCopies struct {
-	// hosts is the state of the host cluster. view is the tenant's own state, or nil if the tenant has no
-	// running member on this host.
+	// hosts is the state of the host cluster. view is the tenant's own state, or nil if the tenant
+	// has no running member on this host.
 	hosts, view *clusterstate.View
 	tenant      *kvdpb.Tenant
 	// wanted is the number of voting members that the tenant should have.
@@ -115,7 +115,8 @@ type tenantCopies struct {
 	seat   *kvdpb.Seat
 }
 
-// missingHere reports whether this host has yet to receive a copy without which the tenant has too few.
+// missingHere reports whether this host has yet to receive a copy without which the tenant has too
+// few.
 func (c tenantCopies) missingHere() bool {
 	others := func(member uint64) bool {
 		return member != c.member && c.hosts.Member(clusterstate.SeatOf(c.tenant, member).GetHost()) != nil
@@ -157,8 +158,8 @@ func (c tenantCopies) members(include func(member uint64) bool) (n int) {
 	return n
 }
 
-// anyShard reports whether short is true for one of the tenant's shards, given the number of replicas
-// that the shard will get.
+// anyShard reports whether short is true for one of the tenant's shards, given the number of
+// replicas that the shard will get.
 func (c tenantCopies) anyShard(short func(d *kvdpb.Descriptor, wanted int) bool) bool {
 	if c.view == nil {
 		return false
