@@ -36,7 +36,7 @@ func TestBrokenStateMachineGetsNoFurtherCalls(t *testing.T) {
 	require.Empty(t, *fatal)
 
 	m, fatal = adapted(&failing{ErrBroken})
-	require.ErrorIs(t, m.SaveSnapshot(nil, io.Discard, nil), sm.ErrSnapshotStopped)
+	require.ErrorIs(t, m.SaveSnapshot(capture{hold: &hold{}}, io.Discard, nil), sm.ErrSnapshotStopped)
 	require.False(t, m.r.broken.Load(), "what cannot be read may be applied to")
 	require.Empty(t, *fatal)
 }

@@ -60,14 +60,13 @@ type compactor struct {
 	// goroutine.
 	threshold atomic.Int64
 	wake      chan struct{}
-	// flushes queues the state machine flushes that run shortly before Dragonboat takes one of its
-	// periodic snapshots (see flushSoon).
-	flushes chan func()
+	// scheduled queues the replicas whose periodic snapshot is due.
+	scheduled chan *replica
 }
 
 func newCompactor(h *Host) *compactor {
 	c := &compactor{h: h, minBytes: min(minCompactBytes, h.cfg.SnapshotBytes), wake: make(chan struct{}, 1),
-		flushes: make(chan func(), snapshotWorkers)}
+		scheduled: make(chan *replica, maxScheduled)}
 	c.threshold.Store(h.cfg.SnapshotBytes)
 	return c
 }
@@ -98,8 +97,6 @@ func (c *compactor) run() {
 			return
 		case <-c.wake:
 			c.compact()
-		case flush := <-c.flushes:
-			flush()
 		}
 	}
 }
@@ -143,7 +140,7 @@ func (c *compactor) compactLongest() bool {
 	var r *replica
 	longest := c.h.logs.Load().MostUnsaved(func(shard, id uint64) bool {
 		of := c.h.replica(shard)
-		if of == nil || of.id != id || !of.ready.Load() || of.broken.Load() {
+		if of == nil || of.id != id || !of.ready.Load() || of.broken.Load() || of.streaming.Load() {
 			return false
 		}
 		r = of
@@ -152,16 +149,22 @@ func (c *compactor) compactLongest() bool {
 	if !worthCompacting(longest, c.bytes(), c.h.cfg.SnapshotBytes) {
 		return false
 	}
+	return c.snapshot(r, c.retained(longest))
+}
+
+// snapshot makes a replica take a snapshot, and reports success. It flushes the state machine
+// first, because no entry is applied while the snapshot syncs it.
+func (c *compactor) snapshot(r *replica, overhead uint64) bool {
 	if r.flush != nil {
 		r.flush()
 	}
-	ctx, cancel := context.WithTimeout(c.h.ctx, compactTimeout)
+	ctx, cancel := context.WithTimeout(r.ctx, compactTimeout)
 	defer cancel()
-	err := c.h.RequestSnapshot(ctx, r.shard, true, c.retained(longest))
+	err := c.h.RequestSnapshot(ctx, r.shard, true, overhead)
 	switch {
 	case err == nil:
 		return true
-	case errors.Is(err, ErrStopped), errors.Is(err, ErrNotFound):
+	case r.ctx.Err() != nil, errors.Is(err, ErrStopped), errors.Is(err, ErrNotFound), errors.Is(err, ErrRejected):
 		return false
 	}
 	c.h.log.Warn("could not truncate a raft log", zap.Uint64("shard", r.shard), zap.Uint64("replica", r.id), zap.Error(err))

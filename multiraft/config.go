@@ -13,6 +13,7 @@ import (
 	"github.com/lni/vfs"
 	"go.uber.org/zap"
 
+	"github.com/kvd-io/kvd/internal/transfer"
 	"github.com/kvd-io/kvd/multiraft/internal/quiesce"
 	"github.com/kvd-io/kvd/multiraft/logstore"
 	"github.com/kvd-io/kvd/multiraft/peer"
@@ -117,6 +118,12 @@ type Config struct {
 	// fails for lack of disk space or of a file descriptor. They wait for the resource and report
 	// whether to retry. If nil, the operation is retried until Close.
 	AwaitSpace, AwaitDescriptor func() (retry bool)
+	// Disks returns the disk of Dir, followed by that of WALDir if it is set. Replica copies stay
+	// clear of their reserves. If Disks is nil or returns nothing, space is not checked.
+	Disks func() []transfer.Disk
+	// CopyRate returns the limit for the replica copies that this host sends, and for those that it
+	// receives, in bytes per second. Nil or 0 means no limit.
+	CopyRate func() int64
 	// Throttled, if not nil, reports whether a tenant is being throttled in favor of another one.
 	// That tenant's large log writes then slow down. It must be cheap.
 	Throttled func(tenant uint32) bool
@@ -189,6 +196,12 @@ func (c *Config) fill() error {
 	if c.Home == nil {
 		c.Home = func(uint64, uint64) (uint64, bool) { return 0, false }
 	}
+	if c.Disks == nil {
+		c.Disks = func() []transfer.Disk { return nil }
+	}
+	if c.CopyRate == nil {
+		c.CopyRate = func() int64 { return 0 }
+	}
 	if c.Room == nil {
 		c.Room = func() {}
 	}
@@ -256,7 +269,6 @@ func (c *Config) replicaConfig(shard, replica uint64, nonVoting bool) config.Con
 		PreVote:             c.PreVote,
 		ElectionRTT:         c.electionTicks(),
 		HeartbeatRTT:        1,
-		SnapshotEntries:     c.snapshotEntries(shard, replica),
 		CompactionOverhead:  c.CompactionOverhead,
 		OrderedConfigChange: true,
 		// MaxInMemLogSize is deliberately not set, because it would make leaders wait for their

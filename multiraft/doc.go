@@ -43,6 +43,19 @@
 //   - A leader never waits for its slowest follower. A member with a slow disk limits its own
 //     memory by dropping entries, which the leader sends again later (filter.Backlog).
 //
+// # Replica copies
+//
+// A replica that needs entries which the leader's log no longer has gets a copy of the state. From
+// level 7 on, a shard is copied as files (package internal/transfer):
+//
+//  1. The leader takes a checkpoint. The Raft snapshot holds only a reference to it.
+//  2. The transport holds the snapshot back and offers the files (copy_send.go).
+//  3. The receiver fetches the files, and only then passes the snapshot to Raft (copy_receive.go).
+//     So Raft never acknowledges data that is not durable, and installing never needs the network.
+//
+// Other state is streamed within the snapshot (snapshot.go). Either way, the leader keeps its log
+// until the receiver has caught up, is gone or stalls, or the disk runs low (copy_hold.go).
+//
 // # What it must never do
 //
 // It must never retry a proposal, interpret commands, or be called from inside a state machine.

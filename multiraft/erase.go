@@ -30,6 +30,9 @@ func (h *Host) TruncateLog(ctx context.Context, shard, index, applied uint64) er
 	}
 	truncated := func() bool { first, _ := reader.GetRange(); return first > index }
 	if !truncated() {
+		if r.holds.floor() < index {
+			return errors.New("a replica that is being copied still needs the entries")
+		}
 		if err := h.RequestSnapshot(ctx, shard, true, applied-index); err != nil {
 			return fmt.Errorf("take a snapshot: %w", err)
 		}

@@ -41,54 +41,6 @@ func (h *Host) flushPeriodically() {
 	}
 }
 
-// Dragonboat takes a snapshot every Config.SnapshotEntries entries, which can be every few seconds,
-// and applies no entries while it syncs the state machine for the snapshot. Writes would wait for
-// the flush of a whole memtable, so the host flushes the state machine shortly before each
-// snapshot.
-
-const (
-	// The early flush starts when Config.SnapshotEntries / aheadDivisor entries remain until the
-	// next snapshot. If that is fewer than minAhead entries, there is no early flush.
-	aheadDivisor = 16
-	minAhead     = 16
-)
-
-// flushAhead predicts a replica's next snapshot, so that the state machine can be flushed shortly
-// before. Only the replica's apply worker uses it.
-type flushAhead struct {
-	// every is the number of entries between snapshots. next is the applied index at which to check
-	// again whether a flush is due.
-	every, next uint64
-}
-
-// due reports whether the state machine should be flushed now, which is the case once before each
-// snapshot. It is called after each applied batch. The snapshot function returns the index of the
-// last snapshot.
-func (a *flushAhead) due(applied uint64, snapshot func() uint64) bool {
-	ahead := a.every / aheadDivisor
-	if applied < a.next || ahead < minAhead {
-		return false
-	}
-	if a.next = snapshot() + a.every - ahead; applied < a.next {
-		return false
-	}
-	a.next = applied + a.every/2
-	return true
-}
-
-// flushSoon asks the compactor's goroutine to flush the state machine if a snapshot is coming up.
-// It never blocks, because a late or skipped flush only makes the snapshot slower.
-func (m *machine) flushSoon(applied uint64) {
-	r := m.r
-	if r.flush == nil || !m.ahead.due(applied, r.snapshotIndex) {
-		return
-	}
-	select {
-	case r.host.compactor.flushes <- r.flush:
-	default:
-	}
-}
-
 // snapshotIndex returns the index of the last snapshot, or 0 if there is none or it is unreadable.
 func (r *replica) snapshotIndex() uint64 {
 	snapshot, _ := r.host.logs.Load().GetSnapshot(r.shard, r.id)

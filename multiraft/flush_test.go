@@ -45,25 +45,3 @@ func TestPeriodicFlushDoesNotBlockWrites(t *testing.T) {
 	// If Dragonboat's periodic sync were enabled, it would have called Sync at the start.
 	require.Zero(t, m.syncs.Load())
 }
-
-func TestStateMachineIsFlushedOnceBeforeEachScheduledSnapshot(t *testing.T) {
-	const every = 1600
-	a := flushAhead{every: every}
-	var snapshot uint64
-	var flushes []uint64
-	looks := 0
-	for applied := uint64(10); applied <= 5000; applied += 10 {
-		if a.due(applied, func() uint64 { looks++; return snapshot }) {
-			flushes = append(flushes, applied)
-		}
-		// Simulate an unscheduled snapshot at index 2000.
-		if applied == snapshot+every || applied == 2000 {
-			snapshot = applied
-		}
-	}
-	require.Equal(t, []uint64{1500, 3500}, flushes)
-	require.Less(t, looks, 10)
-
-	few := flushAhead{every: 100}
-	require.False(t, few.due(99, func() uint64 { return 0 }))
-}

@@ -16,10 +16,10 @@ import (
 
 	"github.com/kvd-io/kvd/internal/histogram"
 	"github.com/kvd-io/kvd/internal/process"
-	"github.com/kvd-io/kvd/internal/transfer"
 	"github.com/kvd-io/kvd/multiraft/inside"
 	"github.com/kvd-io/kvd/multiraft/internal/filter"
 	"github.com/kvd-io/kvd/multiraft/logstore"
+	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
 // Host runs this member's replicas of any number of raft groups. It is safe for concurrent use.
@@ -37,7 +37,7 @@ type Host struct {
 	logsErr  error
 	counters counters
 	voters   voterCache
-	copies   transfer.Tracker
+	copier   *copier
 	// compactor limits the size of the logs.
 	compactor *compactor
 	failover  *failover
@@ -90,6 +90,8 @@ func NewHost(cfg Config) (h *Host, err error) {
 	h.transport = &transport{h: h, stop: make(chan struct{})}
 	cfg.Mesh.Registrar().RegisterService(&chunkDesc, h.transport)
 	h.ctx, h.cancel = context.WithCancel(context.Background())
+	h.copier = newCopier(h)
+	kvdpb.RegisterCopiesServer(cfg.Mesh.Registrar(), h.copier)
 	h.clock = &clock{h: h, began: time.Now()}
 	h.compactor = newCompactor(h)
 	h.failover = newFailover(h)
@@ -105,8 +107,11 @@ func NewHost(cfg Config) (h *Host, err error) {
 		}
 		return nil, err
 	}
-	for _, loop := range []func(){h.clock.run, h.compactor.run, h.failover.run, h.largeWriters.run, h.flushPeriodically} {
+	for _, loop := range []func(){h.clock.run, h.compactor.run, h.copier.run, h.failover.run, h.largeWriters.run, h.flushPeriodically} {
 		h.loops.Go(loop)
+	}
+	for range scheduleWorkers {
+		h.loops.Go(h.compactor.runScheduled)
 	}
 	h.stamp.Complete = true
 	err = writeStamp(cfg.Dir, h.stamp)

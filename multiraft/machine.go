@@ -1,6 +1,7 @@
 package multiraft
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"io"
@@ -56,7 +57,6 @@ type machine struct {
 	sm      StateMachine
 	r       *replica
 	entries []Entry
-	ahead   flushAhead
 }
 
 var _ sm.IOnDiskStateMachine = (*machine)(nil)
@@ -104,6 +104,12 @@ func (m *machine) Open(stop <-chan struct{}) (uint64, error) {
 	if f, ok := m.sm.(Flusher); ok {
 		m.r.flush = f.Flush
 	}
+	if c, ok := m.sm.(copyable); ok {
+		m.r.store = c.Copies()
+		m.r.inbox.keepFor(resumeTimeout) // a restart may have interrupted a copy
+	}
+	m.r.applied.Store(applied)
+	m.r.snapshotAt.Store(m.r.snapshotIndex())
 	return applied, nil
 }
 
@@ -133,6 +139,7 @@ func (m *machine) Update(in []sm.Entry) ([]sm.Entry, error) {
 	for i := range in {
 		all = append(all, Entry{Index: in[i].Index, Cmd: in[i].Cmd})
 	}
+	m.r.applied.Store(in[len(in)-1].Index)
 	began := time.Now()
 	m.r.applyingFrom.Store(in[0].Index)
 	m.r.applying.Begin()
@@ -150,7 +157,7 @@ func (m *machine) Update(in []sm.Entry) ([]sm.Entry, error) {
 	clear(all)
 	m.entries = all
 	m.r.host.compactor.check()
-	m.flushSoon(in[len(in)-1].Index)
+	m.r.host.compactor.scheduleIfDue(m.r)
 	return in, nil
 }
 
@@ -173,9 +180,20 @@ func (m *machine) Sync() error {
 	return nil
 }
 
+// capture is the state for one outgoing snapshot: the hold's checkpoint if it has one, and
+// otherwise the result of the state machine's PrepareSnapshot.
+type capture struct {
+	hold  *hold
+	state any
+}
+
 func (m *machine) PrepareSnapshot() (any, error) {
 	if m.r.broken.Load() {
 		return nil, sm.ErrSnapshotStopped
+	}
+	o := m.r.beginCopy()
+	if o.checkpoint != nil {
+		return capture{hold: o}, nil
 	}
 	captured, err := m.sm.PrepareSnapshot()
 	if errors.Is(err, ErrBroken) {
@@ -185,12 +203,21 @@ func (m *machine) PrepareSnapshot() (any, error) {
 	if err != nil {
 		return nil, m.fail("prepare a snapshot", err)
 	}
-	return captured, nil
+	return capture{o, captured}, nil
 }
 
 func (m *machine) SaveSnapshot(captured any, w io.Writer, stop <-chan struct{}) error {
 	sink := &sinkWriter{w: w}
-	err := m.sm.SaveSnapshot(captured, sink, stop)
+	c := captured.(capture)
+	var err error
+	if o := c.hold; o.checkpoint != nil {
+		_, err = sink.Write(reference{o.id, o.checkpoint.Index}.encode())
+	} else {
+		m.r.streaming.Store(true)
+		err = m.sm.SaveSnapshot(c.state, sink, stop)
+		m.r.streaming.Store(false)
+	}
+	m.r.holds.update(c.hold, func() error { return err })
 	switch {
 	case err == nil:
 		return nil
@@ -213,7 +240,7 @@ func (m *machine) RecoverFromSnapshot(r io.Reader, stop <-chan struct{}) error {
 	if m.r.broken.Load() {
 		return skipSnapshot(r)
 	}
-	err := m.sm.RecoverFromSnapshot(r, stop)
+	err := m.restore(r, stop)
 	if errors.Is(err, ErrBroken) {
 		m.r.markBroken("recover from a snapshot", err)
 		return skipSnapshot(r)
@@ -225,7 +252,20 @@ func (m *machine) RecoverFromSnapshot(r io.Reader, stop <-chan struct{}) error {
 		return m.fail("recover from a snapshot", err)
 	}
 	c.restored.Add(1)
+	m.r.snapshotAt.Store(m.r.snapshotIndex())
 	return nil
+}
+
+// restore installs the copy that a snapshot refers to, or the state that it contains.
+func (m *machine) restore(r io.Reader, stop <-chan struct{}) error {
+	head, err := io.ReadAll(io.LimitReader(r, int64(referenceBytes)))
+	if err != nil {
+		return err
+	}
+	if ref, ok := decodeReference(head); ok && m.r.store != nil {
+		return errors.Join(m.r.store.Install(ref.index), skipSnapshot(r))
+	}
+	return m.sm.RecoverFromSnapshot(io.MultiReader(bytes.NewReader(head), r), stop)
 }
 
 // skipSnapshot discards a snapshot. Dragonboat requires it to be read to the end.
@@ -236,6 +276,7 @@ func skipSnapshot(r io.Reader) error {
 
 func (m *machine) Close() error {
 	defer m.r.finished()
+	m.r.stopCopies()
 	if err := m.sm.Close(); err != nil {
 		return m.fail("close", err)
 	}

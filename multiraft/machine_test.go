@@ -41,7 +41,9 @@ func adapted(f *failing) (*machine, *[]error) {
 	h := &Host{log: zap.NewNop(), end: func(err error) { fatal = append(fatal, err) }}
 	h.filters = filter.NewChain(context.Background(), filter.Config{})
 	h.compactor = newCompactor(h)
-	return &machine{sm: f, r: &replica{host: h, shard: 4, id: 2, closed: make(chan struct{})}}, &fatal
+	_ = h.cfg.fill() // only the defaults are needed
+	h.ctx, h.copier = context.Background(), newCopier(h)
+	return &machine{sm: f, r: h.newReplica(4, 2)}, &fatal
 }
 
 func TestStateMachineErrorsAreFatal(t *testing.T) {
@@ -50,7 +52,7 @@ func TestStateMachineErrorsAreFatal(t *testing.T) {
 	_, openErr := m.Open(nil)
 	_, updateErr := m.Update([]sm.Entry{{Index: 1}})
 	_, prepareErr := m.PrepareSnapshot()
-	all := []error{openErr, updateErr, prepareErr, m.Sync(), m.SaveSnapshot(nil, io.Discard, nil),
+	all := []error{openErr, updateErr, prepareErr, m.Sync(), m.SaveSnapshot(capture{hold: &hold{}}, io.Discard, nil),
 		m.RecoverFromSnapshot(strings.NewReader(""), nil), m.Close()}
 	for _, err := range all {
 		require.ErrorIs(t, err, disk)
@@ -68,9 +70,9 @@ func TestStoppedStateMachineOrFailedSnapshotStreamDoesNotExitProcess(t *testing.
 	m, fatal := adapted(&failing{fmt.Errorf("given up: %w", ErrStopped)})
 	_, err := m.Open(nil)
 	require.ErrorIs(t, err, sm.ErrOpenStopped)
-	require.ErrorIs(t, m.SaveSnapshot(nil, io.Discard, nil), sm.ErrSnapshotStopped)
+	require.ErrorIs(t, m.SaveSnapshot(capture{hold: &hold{}}, io.Discard, nil), sm.ErrSnapshotStopped)
 	require.ErrorIs(t, m.RecoverFromSnapshot(strings.NewReader(""), nil), sm.ErrSnapshotStopped)
-	require.ErrorIs(t, m.SaveSnapshot(nil, brokenWriter{}, nil), sm.ErrSnapshotStreaming)
+	require.ErrorIs(t, m.SaveSnapshot(capture{hold: &hold{}}, brokenWriter{}, nil), sm.ErrSnapshotStreaming)
 	_, err = m.Lookup(nil)
 	require.Error(t, err)
 	require.Empty(t, *fatal)

@@ -134,17 +134,3 @@ func (h *Host) RemoveReplica(ctx context.Context, shard, replica, configChangeID
 		return h.nh.SyncRequestDeleteReplica(ctx, shard, replica, configChangeID)
 	})
 }
-
-// RequestSnapshot makes the local replica take a snapshot and then truncate its log. Taking the
-// snapshot syncs the state machine. It returns ErrRejected if nothing has changed since the last
-// snapshot.
-//
-// By default, the log keeps Config.CompactionOverhead entries from before the snapshot. If the
-// argument override is true, the argument overhead replaces that number.
-func (h *Host) RequestSnapshot(ctx context.Context, shard uint64, override bool, overhead uint64) error {
-	return h.await(ctx, func(ctx context.Context) error {
-		option := dragonboat.SnapshotOption{OverrideCompactionOverhead: override, CompactionOverhead: overhead}
-		_, err := h.nh.SyncRequestSnapshot(ctx, shard, option)
-		return err
-	})
-}

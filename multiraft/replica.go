@@ -18,6 +18,7 @@ import (
 
 	"github.com/kvd-io/kvd/internal/durable"
 	"github.com/kvd-io/kvd/internal/progress"
+	"github.com/kvd-io/kvd/internal/transfer"
 	"github.com/kvd-io/kvd/multiraft/inside"
 	"github.com/kvd-io/kvd/multiraft/internal/filter"
 	"github.com/kvd-io/kvd/multiraft/internal/quiesce"
@@ -87,6 +88,24 @@ type replica struct {
 	// flush is the state machine's Flush method, or nil if it has none. It is assigned before ready
 	// becomes true.
 	flush func()
+	// applied is the index of the last command that was applied. snapshotAt is the index from which
+	// the entries until the next periodic snapshot are counted.
+	applied, snapshotAt atomic.Uint64
+	// snapshotting is held during RequestSnapshot, because Dragonboat rejects a second request.
+	snapshotting chan struct{}
+	// scheduled is set while a periodic snapshot is queued or running. streaming is set during
+	// SaveSnapshot, for which a snapshot would have to wait. truncationHeld is set if the last
+	// snapshot kept entries for a hold.
+	scheduled, streaming, truncationHeld atomic.Bool
+	// store is set like flush, if the state machine is copyable.
+	store transfer.Store
+	holds holds
+	inbox inbox
+	// failedCopies counts the consecutive copies that this replica could not send.
+	failedCopies atomic.Int32
+	// ctx ends when the replica or the host closes.
+	ctx    context.Context
+	cancel context.CancelFunc
 	// changed is signaled after each change of leader or membership, and when the replica ends.
 	changed broadcast
 	// stop calls requestStop, but only the first time. A second request could stop a newer replica
@@ -96,6 +115,13 @@ type replica struct {
 	closed    chan struct{}
 	closeOnce sync.Once
 	stopped   atomic.Bool
+}
+
+func (h *Host) newReplica(shard, id uint64) *replica {
+	r := &replica{host: h, shard: shard, id: id, closed: make(chan struct{})}
+	r.ctx, r.cancel = context.WithCancel(h.ctx)
+	r.snapshotting, r.inbox.turn = make(chan struct{}, 1), make(chan struct{}, 1)
+	return r
 }
 
 // leadership is a LeaderEvent with its time of arrival.
@@ -110,7 +136,8 @@ func (r *replica) finished() {
 		r.stopped.Store(true)
 		r.leading.Store(false)
 		r.host.filters.Backlog.Stopped(&r.filters)
-		r.host.copies.Forget(r.shard)
+		r.cancel()
+		r.host.Copies().Forget(r.shard)
 		r.host.replicas.CompareAndDelete(r.shard, r)
 		r.host.filters.Forget(r.shard)
 		close(r.closed)
@@ -157,12 +184,14 @@ func (h *Host) StartReplica(rc ReplicaConfig, create func() StateMachine) error 
 			return fmt.Errorf("multiraft: replica %d of shard %d is not this member's", rc.Replica, rc.Shard)
 		}
 	}
-	r := &replica{host: h, shard: rc.Shard, id: rc.Replica, session: h.nh.GetNoOPSession(rc.Shard), closed: make(chan struct{})}
+	r := h.newReplica(rc.Shard, rc.Replica)
+	r.session = h.nh.GetNoOPSession(rc.Shard)
 	r.broken.Store(rc.Broken)
 	r.quiescence.Unattended = rc.Unattended
 	r.filters.ID, r.filters.Leading = r.id, r.leading.Load
 	r.stop, r.restarted = sync.OnceValue(r.requestStop), known && clusterOf(rc.Shard) != 0
 	if _, taken := h.replicas.LoadOrStore(rc.Shard, r); taken {
+		r.cancel()
 		return ErrExists
 	}
 	err = h.start(rc, r, initial, rc.Join && !known, nonVoting, create)
@@ -199,7 +228,7 @@ func (h *Host) start(
 		if r.restarted {
 			h.engine.HideStart()
 		}
-		return &machine{sm: create(), r: r, ahead: flushAhead{every: h.cfg.snapshotEntries(r.shard, r.id)}}
+		return &machine{sm: create(), r: r}
 	}, h.cfg.replicaConfig(rc.Shard, rc.Replica, nonVoting))
 	if err != nil {
 		return fmt.Errorf("multiraft: starting replica %d of shard %d: %w", rc.Replica, rc.Shard, translate(err))
@@ -320,6 +349,7 @@ func (h *Host) awaitWorkers(ctx context.Context, r *replica) error {
 	select {
 	case <-rs.AppliedC():
 		rs.Release()
+	case <-r.closed: // a request that races with an earlier stop may never get a result
 	case <-h.ctx.Done():
 		return ErrStopped
 	case <-ctx.Done():

@@ -9,18 +9,13 @@ import (
 
 	"github.com/lni/dragonboat/v4/raftio"
 	"github.com/lni/dragonboat/v4/raftpb"
-	"go.uber.org/zap"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/wrapperspb"
-
-	"github.com/kvd-io/kvd/internal/transfer"
-	"github.com/kvd-io/kvd/multiraft/peer"
 )
 
-// A Raft snapshot is sent as a gRPC client stream of chunks, and acknowledged at the end. It uses
-// the members' gRPC connection instead of the connection for Raft messages, so that it cannot delay
+// A Raft snapshot that contains the state is sent as a gRPC client stream of chunks, and
+// acknowledged at the end. One that refers to a checkpoint is passed to the copier. Both use the
+// members' gRPC connection instead of the one for Raft messages, so that they cannot delay
 // heartbeats.
 
 const (
@@ -46,38 +41,77 @@ func (t *transport) GetSnapshotConnection(ctx context.Context, target string) (r
 	if err != nil {
 		return nil, err
 	}
-	cc, err := t.h.cfg.Mesh.Conn(to)
-	if err != nil {
-		return nil, err
-	}
-	ctx, cancel := context.WithCancel(ctx)
-	watchdog := time.AfterFunc(chunkTimeout, cancel)
-	stream, err := cc.NewStream(ctx, &chunkDesc.Streams[0], "/"+chunkService+"/"+chunkMethod)
-	if err != nil {
-		watchdog.Stop()
-		cancel()
-		return nil, fmt.Errorf("multiraft: opening a snapshot stream to member %016x: %w", to, err)
-	}
-	return &snapshotConnection{stream: stream, cancel: cancel, watchdog: watchdog}, nil
+	c := &snapshotConnection{h: t.h, to: to}
+	c.ctx, c.cancel = context.WithCancel(ctx)
+	return c, nil
 }
 
-// snapshotConnection sends the chunks of one snapshot.
+// snapshotConnection sends the chunks of one snapshot. The first chunk decides how.
 type snapshotConnection struct {
-	stream   grpc.ClientStream
-	cancel   context.CancelFunc
-	watchdog *time.Timer
+	h      *Host
+	to     uint64
+	ctx    context.Context
+	cancel context.CancelFunc
+	// offered collects the chunks of a reference.
+	offered []raftpb.Chunk
+	// The remaining fields are for a stream. hold is nil once the stream is complete.
+	stream grpc.ClientStream
+	holds  *holds
+	hold   *hold
 }
 
 // Close implements raftio.ISnapshotConnection.
 func (c *snapshotConnection) Close() {
-	c.watchdog.Stop()
 	c.cancel()
+	if c.hold != nil {
+		c.holds.finish(c.hold, false, errChunkRefused)
+	}
 }
 
 // SendChunk implements raftio.ISnapshotConnection. For the last chunk, it returns only once the
-// receiver has the whole snapshot.
+// attempt has ended.
 func (c *snapshotConnection) SendChunk(chunk raftpb.Chunk) error {
-	c.watchdog.Reset(chunkTimeout)
+	if _, ok := referenceIn(&chunk); ok || c.offered != nil {
+		if c.offered = append(c.offered, chunk); chunk.IsLastChunk() {
+			ref, _ := referenceIn(&c.offered[0])
+			c.h.copier.send(c.to, ref, c.offered)
+		}
+		return nil
+	}
+	defer time.AfterFunc(chunkTimeout, c.cancel).Stop()
+	if c.stream == nil {
+		if err := c.open(&chunk); err != nil {
+			return fmt.Errorf("multiraft: opening a snapshot stream to member %016x: %w", c.to, err)
+		}
+	}
+	if err := c.write(&chunk); err != nil {
+		return err
+	}
+	c.h.Copies().Sent.Add(int64(len(chunk.Data)))
+	if chunk.IsLastChunk() {
+		c.holds.finish(c.hold, chunk.ChunkId >= smallSnapshotChunks, nil)
+		c.hold = nil
+	} else {
+		c.holds.update(c.hold, func() error { c.hold.heardAt = time.Now(); return nil })
+	}
+	return nil
+}
+
+func (c *snapshotConnection) open(first *raftpb.Chunk) error {
+	r := c.h.replica(first.ShardID)
+	if r == nil {
+		return ErrNotFound
+	}
+	c.holds = &r.holds
+	c.hold, _ = r.holds.claim(0, first, c.to)
+	cc, err := c.h.cfg.Mesh.Conn(c.to)
+	if err == nil {
+		c.stream, err = cc.NewStream(c.ctx, &chunkDesc.Streams[0], "/"+chunkService+"/"+chunkMethod)
+	}
+	return err
+}
+
+func (c *snapshotConnection) write(chunk *raftpb.Chunk) error {
 	b, err := chunk.Marshal()
 	if err != nil {
 		return fmt.Errorf("multiraft: encoding a snapshot chunk: %w", err)
@@ -97,65 +131,3 @@ func (c *snapshotConnection) SendChunk(chunk raftpb.Chunk) error {
 	}
 	return nil
 }
-
-// install is the gRPC handler that receives a snapshot's chunks.
-func (t *transport) install(s grpc.ServerStream) (err error) {
-	var group uint64
-	var done int64
-	defer func() { t.h.copies.End(group, err) }()
-	from, _ := peer.MemberFrom(s.Context())
-	for {
-		var m wrapperspb.BytesValue
-		err := s.RecvMsg(&m)
-		if errors.Is(err, io.EOF) {
-			return s.SendMsg(&wrapperspb.BytesValue{})
-		}
-		if err != nil {
-			return err
-		}
-		chunk, err := decodeChunk(m.Value, t.h.cfg.DeploymentID)
-		if err != nil {
-			t.logDropped(from, err)
-			return status.Error(codes.InvalidArgument, err.Error())
-		}
-		if err := t.takeChunk(chunk); err != nil {
-			t.h.log.Warn("snapshot chunk refused", zap.String("member", fmt.Sprintf("%016x", from)), zap.Uint64("shard", chunk.ShardID),
-				zap.Uint64("replica", chunk.ReplicaID), zap.Uint64("chunk", chunk.ChunkId), zap.Error(err))
-			return status.Error(codes.Aborted, err.Error())
-		}
-		if group == 0 {
-			group = chunk.ShardID
-			t.h.copies.Begin(group, chunk.ReplicaID, from)
-		}
-		done += int64(len(m.Value))
-		t.h.copies.Received.Add(int64(len(m.Value)))
-		t.h.copies.Advance(group, done, 0)
-	}
-}
-
-func (t *transport) takeChunk(chunk raftpb.Chunk) (err error) {
-	t.gate.RLock()
-	defer t.gate.RUnlock()
-	if t.gate.closed {
-		return ErrStopped
-	}
-	if !t.h.runs(chunk.ShardID, chunk.ReplicaID) {
-		return ErrNotFound
-	}
-	defer func() {
-		if r := recover(); r != nil {
-			err = fmt.Errorf("%w: %v", errChunkRefused, r)
-		}
-	}()
-	if !t.chunks(chunk) {
-		return errChunkRefused
-	}
-	return nil
-}
-
-// Copies returns the progress of the replica copies that this host receives, and its byte counters.
-func (h *Host) Copies() *transfer.Tracker { return &h.copies }
-
-// SnapshotAdvancedAt returns when a snapshot that this host receives for a shard last made
-// progress; the zero time if there has been none recently.
-func (h *Host) SnapshotAdvancedAt(shard uint64) time.Time { return h.copies.AdvancedAt(shard) }

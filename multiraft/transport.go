@@ -222,6 +222,7 @@ func (t *transport) receive(from uint64, frame []byte) {
 	if len(in.Messages) == 0 {
 		return
 	}
+	t.h.copier.heard(in.Messages, in.Now)
 	// Set the source address only if the batch has the first message from some remote replica.
 	// Setting it always would be wasteful, because Dragonboat then updates its address registry for
 	// each message of the batch.

@@ -97,6 +97,12 @@
 // For a split, Seed creates the child's store (seed.go). That store starts as a copy of the parent
 // that has dropped everything but the child's span, with sweeps pending for the dropped keys.
 //
+// # Copies
+//
+// Store.Copies sends the files of a checkpoint to another member (copy_send.go). The receiver
+// verifies them (copy_verify.go) and makes their directory its database (copy_receive.go).
+// WriteSnapshot and ReadSnapshot copy the rows instead, for older releases and from corrupt stores.
+//
 // # Building directories
 //
 // Nothing in a directory is synced while it is being built. Once it is complete, all of it is

@@ -25,8 +25,8 @@ const deletionTimeout = time.Minute
 // or of a removed key range, and no deleted local record. It waits for the reads that still use the
 // old files.
 //
-// Erase fails while a [Pin] is open, a shard merge is in progress, or disk space is lacking. It can
-// be repeated later.
+// Erase fails while a [Pin] is open, a shard merge or a copy is in progress, or disk space is
+// lacking. It can be repeated later.
 func (s *Store) Erase(ctx context.Context) error {
 	g, err := s.acquire()
 	if err != nil {
@@ -35,6 +35,9 @@ func (s *Store) Erase(ctx context.Context) error {
 	defer g.release()
 	target := g.published.Load().compact
 	if err := s.Reclaim(ctx); err != nil {
+		return err
+	}
+	if err := s.checkNoCopies(g); err != nil {
 		return err
 	}
 	switch {
@@ -51,7 +54,7 @@ func (s *Store) Erase(ctx context.Context) error {
 	if s.current.Load() != g {
 		return errors.New("the store was closed or replaced meanwhile")
 	}
-	return nil
+	return s.checkNoCopies(g)
 }
 
 func (g *generation) erase(ctx context.Context) error {

@@ -385,7 +385,7 @@ func (g *generation) reclaimDue(now time.Time) (effort, bool) {
 		w.droppedAt = now
 	}
 	switch {
-	case now.Sub(w.failedAt) < reclaimRetry, len(g.sweeps.list()) > 0:
+	case g.awaitsSiblings(now), now.Sub(w.failedAt) < reclaimRetry, len(g.sweeps.list()) > 0:
 		return effort{}, false
 	case dropped && now.Sub(w.droppedAt) >= droppedTimeout:
 		return backgroundEffort, true

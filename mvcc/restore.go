@@ -28,6 +28,22 @@ const restoreTableBytes = 32 << 20
 //
 // Only the store's writer goroutine may call it.
 func (s *Store) ReadSnapshot(r io.Reader, stop <-chan struct{}) error {
+	return s.replace(func(old *generation) (*generation, error) {
+		name, err := nextGeneration(old.name)
+		if err != nil {
+			return nil, err
+		}
+		g, err := s.buildGeneration(name, r, stop)
+		if err != nil {
+			s.discard(name)
+			return nil, fmt.Errorf("mvcc: read replica stream: %w", err)
+		}
+		return g, nil
+	})
+}
+
+// replace switches the store to the durable database that build returns.
+func (s *Store) replace(build func(old *generation) (*generation, error)) error {
 	s.replacing.Lock()
 	defer s.replacing.Unlock()
 	old := s.current.Load()
@@ -37,16 +53,11 @@ func (s *Store) ReadSnapshot(r io.Reader, stop <-chan struct{}) error {
 	if err := s.failure(); err != nil {
 		return err
 	}
-	name, err := nextGeneration(old.name)
+	g, err := build(old)
 	if err != nil {
 		return err
 	}
-	g, err := s.buildGeneration(name, r, stop)
-	if err != nil {
-		s.discard(name)
-		return fmt.Errorf("mvcc: read replica stream: %w", err)
-	}
-	if err := s.marker.Move(name); err != nil {
+	if err := s.marker.Move(g.name); err != nil {
 		// The marker file that names the current database directory may or may not have been
 		// updated, so a restart could open either the old or the new state. Mark the store as
 		// failed.
@@ -56,8 +67,10 @@ func (s *Store) ReadSnapshot(r io.Reader, stop <-chan struct{}) error {
 	}
 	s.current.Store(g)
 	s.replaced.Add(1)
+	s.retired.Store(old.name, nil)
 	go func() {
 		defer s.replaced.Done()
+		defer s.retired.Delete(old.name)
 		if err := old.close(); err != nil {
 			s.engine.log.Warn("replaced state did not close cleanly", zap.String("dir", s.dir), zap.Error(err))
 		}
@@ -67,8 +80,11 @@ func (s *Store) ReadSnapshot(r io.Reader, stop <-chan struct{}) error {
 }
 
 // nextGeneration returns the name of the database directory that follows the given one: "data-1"
-// after "data-0".
+// after "data-0", and "data-7" after "data-copy-7".
 func nextGeneration(name string) (string, error) {
+	if index := copyIndex(name); index > 0 {
+		return generationPrefix + strconv.FormatUint(index, 10), nil
+	}
 	n, err := strconv.ParseUint(strings.TrimPrefix(name, generationPrefix), 10, 63)
 	if err != nil {
 		return "", corruptf("generation name %q", name)

@@ -55,11 +55,16 @@ const (
 )
 
 // readAllValues reads every block of a blob file, so that valuesFile verifies their checksums.
-func readAllValues(fs vfs.FS, path string) (err error) {
+func readAllValues(fs vfs.FS, path string) error {
 	file, err := fs.Open(path)
 	if err != nil {
 		return err
 	}
+	return readValueBlocks(file)
+}
+
+// readValueBlocks is like readAllValues for an open file, which it closes.
+func readValueBlocks(file vfs.File) (err error) {
 	defer func() { err = errors.Join(err, file.Close()) }()
 	readable, err := sstable.NewSimpleReadable(file)
 	if err != nil {
@@ -79,6 +84,9 @@ func readAllValues(fs vfs.FS, path string) (err error) {
 	var buf []byte
 	for i := range columns.Rows() {
 		size := int(offsets.At(i+1) - offsets.At(i))
+		if size < 0 || int64(size) > readable.Size() {
+			return corruptf("a block has %d bytes", size)
+		}
 		buf = slices.Grow(buf[:0], size)[:size]
 		if _, err := file.ReadAt(buf, int64(offsets.At(i))); err != nil {
 			return err

@@ -52,6 +52,10 @@ func referencedBytes(m *pebble.Metrics) int64 {
 	for i := range m.Levels {
 		references += m.Levels[i].EstimatedReferencesSize
 	}
+	if references == 0 {
+		// Pebble computes the sums only when its set of files changes, so a new copy has none.
+		references = uint64(float64(m.BlobFiles.LiveSize) * (1 - blobGarbage(m)))
+	}
 	// Cap the sum, because it can be too high. When Pebble cuts a key range out of a table (an
 	// excise), each remaining part of the table is credited with all of the table's blob
 	// references.

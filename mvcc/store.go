@@ -41,7 +41,10 @@ type Store struct {
 	replacing sync.Mutex
 	// replaced tracks the old databases that ReadSnapshot has replaced and that are still being
 	// closed.
-	replaced         sync.WaitGroup
+	replaced sync.WaitGroup
+	// retired is the set of their directory names.
+	retired          sync.Map
+	copies           storeCopies
 	marker           *atomicfs.Marker
 	pins             pinSet
 	valueCompression valueCompression
@@ -116,7 +119,7 @@ func (s *Store) open() error {
 	}
 	// Remove other database directories only now. Holding the file lock of the current database
 	// proves that no other process is building one.
-	if err := s.removeOtherGenerations(name); err != nil {
+	if err := s.removeOtherGenerations(g); err != nil {
 		return errors.Join(err, g.close(), marker.Close())
 	}
 	s.marker = marker
@@ -124,15 +127,15 @@ func (s *Store) open() error {
 	return nil
 }
 
-// removeOtherGenerations deletes all database directories of the store except the named one. An
-// interrupted ReadSnapshot leaves such directories behind.
-func (s *Store) removeOtherGenerations(name string) error {
+// removeOtherGenerations deletes all database directories of the store except that of g, and
+// except newer copies, which Raft may still install. An interrupted copy leaves them behind.
+func (s *Store) removeOtherGenerations(g *generation) error {
 	names, err := s.engine.fs.List(s.dir)
 	if err != nil {
 		return diskError("list", err)
 	}
 	for _, n := range names {
-		if n != name && isGeneration(n) {
+		if n != g.name && isGeneration(n) && copyIndex(n) <= g.published.Load().applied {
 			if err := s.engine.fs.RemoveAll(s.engine.fs.PathJoin(s.dir, n)); err != nil {
 				return diskError("remove old generation", err)
 			}

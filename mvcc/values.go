@@ -67,7 +67,7 @@ func (s *Store) separation(valueBytes int64) pebble.ValueSeparationPolicy {
 	}
 	if target := s.rewrites.target.Load(); target != nil {
 		policy.TargetGarbageRatio = *target
-	} else if s.holdsForeignValues() {
+	} else if s.holdsForeignValues() || s.copies.expectsSiblings() {
 		policy.TargetGarbageRatio = 1 // The files stay shared, or their values will be regrouped soon.
 	}
 	if s.Damage() != nil || s.isOpen() != nil || s.rewrites.paused() {

@@ -52,7 +52,12 @@ func (r *Replica) SaveSnapshot(captured any, w io.Writer, stop <-chan struct{}) 
 
 // RecoverFromSnapshot implements multiraft.StateMachine.
 func (r *Replica) RecoverFromSnapshot(src io.Reader, stop <-chan struct{}) error {
-	if err := r.store.Load().ReadSnapshot(src, stop); err != nil {
+	return r.replaceState(func() error { return r.store.Load().ReadSnapshot(src, stop) })
+}
+
+// replaceState calls install, which replaces the store's contents, and then loads the new state.
+func (r *Replica) replaceState(install func() error) error {
+	if err := install(); err != nil {
 		return snapshotError(r.breakDown(fmt.Errorf("shard %d: recover from snapshot: %w", r.cfg.Shard, err)))
 	}
 	had := r.fsm.Pending

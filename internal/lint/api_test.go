@@ -43,6 +43,12 @@ var apiExceptions = map[string]string{
 	"server/safety.Config.Receiving":              "the interfaces in Config are released",
 	"server/safety.Safety.CaughtUp":               "package safety owns readiness",
 	"server/safety.Safety.InSync":                 "package safety owns readiness",
+
+	"multiraft.Config.CopyRate": "the server configures multiraft only through Config",
+	"multiraft.Config.Disks":    "the server configures multiraft only through Config",
+	"mvcc.Store.Copies":         "a shard copies its store through an internal interface",
+	"shard.Replica.Copies":      "multiraft copies a shard through an internal interface",
+	"server/space.ReserveOf":    "copies need the reserve before the guard exists",
 }
 
 func TestNewExportedNamesAreOnlyInInternalPackages(t *testing.T) {

@@ -96,7 +96,7 @@ var onlyImporters = map[string][]string{
 	"github.com/lni/": {"multiraft", "tests/promised/programs"},
 	"github.com/cockroachdb/pebble": {
 		"mvcc", "multiraft/logstore", "internal/scarce", "internal/gather", "internal/inventory", "internal/pebblemem",
-		"internal/pebbleerase", "tests/promised/programs",
+		"internal/pebbleerase", "internal/transfer", "tests/promised/programs",
 	},
 	"go.etcd.io/etcd/etcdctl/":        {"cmd/kvctl"},
 	"github.com/minio/":               {"backup/archive/store"},

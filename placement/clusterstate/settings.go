@@ -58,6 +58,7 @@ const (
 	maxMergeAfter      = 7 * 24 * 60 * 60
 	minMergeBytes      = 1 << 20
 	maxMergeBytes      = 64 << 20
+	maxCopyRate        = 1 << 40
 	maxKeepDays        = 3650
 	maxHistory         = 30 * 24 * 60 * 60
 )
@@ -163,6 +164,10 @@ var settings = []setting{
 		"how long compacted history stays readable with kvctl get --at; shortened automatically when space runs low",
 		defaultHistory, 0, maxHistory,
 		func(c *kvdpb.ClusterSettings) **uint32 { return &c.HistorySeconds }, plain).from(version.Level3),
+	number("copy-bytes-per-second",
+		"rate limit for the replica copies that each member sends or receives, including those of tenants; 0 means no limit",
+		0, 0, maxCopyRate,
+		func(c *kvdpb.ClusterSettings) **uint64 { return &c.CopyBytesPerSecond }, size).from(version.Level7),
 }
 
 func checkTarget(url string) error {

@@ -845,8 +845,11 @@ type ClusterSettings struct {
 	BackupEncryptTo *string `protobuf:"bytes,27,opt,name=backup_encrypt_to,json=backupEncryptTo,proto3,oneof" json:"backup_encrypt_to,omitempty"`
 	// backup_tenants includes all tenants in the continuous backup. Since level 5. Default off.
 	BackupTenants *bool `protobuf:"varint,40,opt,name=backup_tenants,json=backupTenants,proto3,oneof" json:"backup_tenants,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	// copy_bytes_per_second limits the replica copies that each host sends, and those that it
+	// receives. Only the host cluster's value is used. Since level 7. Default 0: no limit.
+	CopyBytesPerSecond *uint64 `protobuf:"varint,41,opt,name=copy_bytes_per_second,json=copyBytesPerSecond,proto3,oneof" json:"copy_bytes_per_second,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *ClusterSettings) Reset() {
@@ -1045,6 +1048,13 @@ func (x *ClusterSettings) GetBackupTenants() bool {
 		return *x.BackupTenants
 	}
 	return false
+}
+
+func (x *ClusterSettings) GetCopyBytesPerSecond() uint64 {
+	if x != nil && x.CopyBytesPerSecond != nil {
+		return *x.CopyBytesPerSecond
+	}
+	return 0
 }
 
 // SetClusterSettings replaces the settings, unless they have changed since they were read.
@@ -1410,7 +1420,7 @@ const file_kvdpb_elastic_proto_rawDesc = "" +
 	"\vPreferOwner\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\x04R\x05shard\x12\x16\n" +
 	"\x06member\x18\x02 \x01(\x04R\x06member\x12\x1c\n" +
-	"\tautomatic\x18\x03 \x01(\bR\tautomatic\"\xb2\f\n" +
+	"\tautomatic\x18\x03 \x01(\bR\tautomatic\"\x84\r\n" +
 	"\x0fClusterSettings\x12\x1f\n" +
 	"\breplicas\x18\x01 \x01(\rH\x00R\breplicas\x88\x01\x01\x12\x1b\n" +
 	"\x06repair\x18\x02 \x01(\bH\x01R\x06repair\x88\x01\x01\x12.\n" +
@@ -1442,7 +1452,8 @@ const file_kvdpb_elastic_proto_rawDesc = "" +
 	"\x10backup_keep_days\x18\x19 \x01(\rH\x14R\x0ebackupKeepDays\x88\x01\x01\x12,\n" +
 	"\x0fhistory_seconds\x18\x1a \x01(\rH\x15R\x0ehistorySeconds\x88\x01\x01\x12/\n" +
 	"\x11backup_encrypt_to\x18\x1b \x01(\tH\x16R\x0fbackupEncryptTo\x88\x01\x01\x12*\n" +
-	"\x0ebackup_tenants\x18( \x01(\bH\x17R\rbackupTenants\x88\x01\x01B\v\n" +
+	"\x0ebackup_tenants\x18( \x01(\bH\x17R\rbackupTenants\x88\x01\x01\x126\n" +
+	"\x15copy_bytes_per_second\x18) \x01(\x04H\x18R\x12copyBytesPerSecond\x88\x01\x01B\v\n" +
 	"\t_replicasB\t\n" +
 	"\a_repairB\x13\n" +
 	"\x11_balance_replicasB\x1a\n" +
@@ -1466,7 +1477,8 @@ const file_kvdpb_elastic_proto_rawDesc = "" +
 	"\x11_backup_keep_daysB\x12\n" +
 	"\x10_history_secondsB\x14\n" +
 	"\x12_backup_encrypt_toB\x11\n" +
-	"\x0f_backup_tenantsJ\x04\b\x14\x10\x15\"b\n" +
+	"\x0f_backup_tenantsB\x18\n" +
+	"\x16_copy_bytes_per_secondJ\x04\b\x14\x10\x15\"b\n" +
 	"\x12SetClusterSettings\x122\n" +
 	"\bsettings\x18\x01 \x01(\v2\x16.kvdpb.ClusterSettingsR\bsettings\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\"@\n" +

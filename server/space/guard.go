@@ -289,15 +289,7 @@ func (g *Guard) checkDisks() {
 	}
 }
 
-func (g *Guard) reserve(d Disk) int64 {
-	switch {
-	case g.cfg.Reserve > 0:
-		return g.cfg.Reserve
-	case g.cfg.Reserve < 0:
-		return 0
-	}
-	return min(maxReserve, d.Total/reserveShare)
-}
+func (g *Guard) reserve(d Disk) int64 { return ReserveOf(d, g.cfg.Reserve) }
 
 func (g *Guard) alarm(cause kvdpb.Alarm_Cause) *kvdpb.Alarm {
 	return &kvdpb.Alarm{Member: g.cfg.Member, Type: kvdpb.Alarm_NO_SPACE, Cause: cause}

@@ -21,3 +21,11 @@ func (g *Guard) Rooms() ([]Reserved, error) {
 	}
 	return rooms, nil
 }
+
+// ReserveOf returns the space to keep free on a disk, for the given value of Config.Reserve.
+func ReserveOf(d Disk, configured int64) int64 {
+	if configured != 0 {
+		return max(configured, 0)
+	}
+	return min(maxReserve, d.Total/reserveShare)
+}

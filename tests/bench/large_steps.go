@@ -103,7 +103,7 @@ func (l *largeRun) restart(ctx context.Context) error {
 }
 
 // replace destroys the last member and adds an empty one. It measures the time from the start of
-// the new member until that member has all data and votes.
+// the new member until that member has all data and votes, and the latency of puts meanwhile.
 func (l *largeRun) replace(ctx context.Context) error {
 	c := l.s.cluster
 	if len(c.Members) < 3 {
@@ -143,7 +143,7 @@ func (l *largeRun) replace(ctx context.Context) error {
 	}); err != nil {
 		return fmt.Errorf("adding a member: %w", err)
 	}
-	return l.timed("replacing a member", func() error {
+	join := func() error {
 		if err := added.Start(); err != nil {
 			return err
 		}
@@ -151,7 +151,8 @@ func (l *largeRun) replace(ctx context.Context) error {
 			return err
 		}
 		return poll(ctx, 500*time.Millisecond, func() error { return l.checkReplicas(ctx) })
-	})
+	}
+	return l.withPuts(ctx, "while replacing a member", func() error { return l.timed("replacing a member", join) })
 }
 
 // changeMembership retries a membership change until it succeeds. The error alreadyDone also counts

@@ -204,6 +204,9 @@ func (o seatOperations) ChangeSetting(ctx context.Context, name, value string, r
 	case "replicas", "repair":
 		return clusterstate.Setting{}, status.Errorf(codes.FailedPrecondition,
 			"kvd: %s cannot be set in a tenant: every member of a tenant holds a replica of every shard", name)
+	case "copy-bytes-per-second":
+		return clusterstate.Setting{}, status.Errorf(codes.FailedPrecondition,
+			"kvd: %s cannot be set in a tenant: set it in the host cluster, whose limit covers all tenants", name)
 	case "history-seconds": // allowed, because history counts toward the quota
 	default:
 		if err := requireAdministrator(ctx, "change this setting"); err != nil {

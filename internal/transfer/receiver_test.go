@@ -1,0 +1,158 @@
+package transfer
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/stretchr/testify/require"
+
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+const fileBytes = 2 << 20
+
+var errLink = errors.New("the link is down")
+
+// fixture copies one file.
+type fixture struct {
+	*Receiver
+	t           *testing.T
+	content     []byte
+	source      *Source
+	to          *Staging
+	spare, rate atomic.Int64
+	committed   bool
+}
+
+func newFixture(t *testing.T, content []byte) *fixture {
+	if content == nil {
+		content = make([]byte, fileBytes)
+		_, _ = rand.NewChaCha8([32]byte{}).Read(content)
+	}
+	f, dir := &fixture{t: t, content: content}, t.TempDir()
+	require.NoError(t, os.WriteFile(dir+"/data", content, 0o600))
+	var err error
+	f.source, err = NewSource(&Checkpoint{FS: vfs.Default, Dir: dir, Names: []string{"data"}})
+	require.NoError(t, err)
+	f.to = &Staging{FS: vfs.Default, Dir: t.TempDir(), Accepts: func(name string) bool { return name == "data" },
+		Elsewhere: func(*kvdpb.CopyFile) []string { return nil }, Verify: func(string) error { return nil },
+		Commit: func() error { f.committed = true; return nil }}
+	f.spare.Store(fileBytes * 3 / 2)
+	f.Receiver = NewReceiver(&Tracker{}, func() Disk { return Disk{Free: f.spare.Load() + Disk{}.Margin()} }, f.rate.Load)
+	return f
+}
+
+// fetch passes each piece of the file's second half to late, if that is not nil.
+func (f *fixture) fetch(late func(*kvdpb.CopyPiece) error) error {
+	err := f.Fetch(f.t.Context(), 1, f.to, f.source.Files, func(_ context.Context, req *kvdpb.CopyRead) (*kvdpb.CopyPiece, error) {
+		piece, err := f.source.Read(req)
+		if err == nil && late != nil && req.Offset >= fileBytes/2 {
+			err = late(piece)
+		}
+		return piece, err
+	})
+	require.Equal(f.t, err == nil, f.committed)
+	require.Zero(f.t, f.ledger.reserved())
+	if err == nil {
+		got, _ := os.ReadFile(f.to.Dir + "/data")
+		require.True(f.t, bytes.Equal(f.content, got), "the copy differs")
+	}
+	return err
+}
+
+func TestInterruptedCopyResumesWithinAFile(t *testing.T) {
+	f := newFixture(t, nil)
+	require.ErrorIs(t, f.fetch(func(*kvdpb.CopyPiece) error { return errLink }), errLink)
+	f.spare.Store(fileBytes / 2)
+	require.NoError(t, f.fetch(nil))
+	require.InEpsilon(t, fileBytes, f.tracker.Received.Load(), 0.01)
+}
+
+func TestBytesLostInACrashAreFetchedAgain(t *testing.T) {
+	f := newFixture(t, nil)
+	require.Error(t, f.fetch(func(*kvdpb.CopyPiece) error { return errLink }))
+	parts, _ := filepath.Glob(f.to.Dir + "/*")
+	require.NoError(t, os.WriteFile(parts[0], make([]byte, 5000), 0o600))
+	require.NoError(t, f.fetch(nil))
+}
+
+func TestLocalFileIsReusedOnlyIfEqual(t *testing.T) {
+	for flip, want := range []int{0, fileBytes} {
+		f, other := newFixture(t, nil), t.TempDir()
+		local := bytes.Clone(f.content)
+		local[0] ^= byte(flip)
+		require.NoError(t, os.WriteFile(other+"/data", local, 0o600))
+		f.to.Elsewhere = func(*kvdpb.CopyFile) []string { return []string{other} }
+		require.NoError(t, f.fetch(nil))
+		require.InDelta(t, want, f.tracker.Received.Load(), 1000)
+		after, _ := os.ReadFile(other + "/data")
+		require.True(t, bytes.Equal(local, after), "the other store's file was changed")
+	}
+}
+
+func TestPiecesAreCompressedAndVerified(t *testing.T) {
+	f := newFixture(t, bytes.Repeat([]byte("pods"), fileBytes/4))
+	require.ErrorIs(t, f.fetch(func(p *kvdpb.CopyPiece) error { p.Data[len(p.Data)/2]++; return nil }), errPiece)
+	require.NoError(t, f.fetch(nil))
+	require.Less(t, f.tracker.Received.Load(), int64(fileBytes/10))
+}
+
+func TestCopyStaysClearOfTheReserve(t *testing.T) {
+	f := newFixture(t, nil)
+	f.spare.Store(fileBytes - 1)
+	require.ErrorIs(t, f.fetch(nil), ErrNoSpace)
+	require.Zero(t, f.tracker.Received.Load())
+	f.spare.Store(fileBytes)
+	require.ErrorIs(t, f.fetch(func(*kvdpb.CopyPiece) error { f.spare.Store(0); return nil }), ErrNoSpace)
+}
+
+func TestRunningCopiesCountOnceForEachFile(t *testing.T) {
+	l, spare := ledger{claims: map[fileKey]*claim{}}, func() int64 { return 150 }
+	of := func(name string) []*file {
+		return []*file{{CopyFile: &kvdpb.CopyFile{Size: 100}, key: fileKey{name: name}}}
+	}
+	first, sibling := of("a"), of("a")
+	require.NoError(t, l.reserve(first, spare))
+	require.NoError(t, l.reserve(sibling, spare))
+	l.release(first)
+	require.ErrorIs(t, l.reserve(of("b"), spare), ErrNoSpace)
+	l.release(sibling)
+	require.NoError(t, l.reserve(of("b"), spare))
+}
+
+func TestFullDiskAcceptsOnlyACopyThatFreesSpace(t *testing.T) {
+	full := Disk{Free: 50 << 20, Reserve: 100 << 20}
+	require.Greater(t, full.spareFor(10<<20, 1<<30), int64(10<<20))
+	require.Negative(t, full.spareFor(10<<20, 0))
+}
+
+func TestInvalidOffersAndRequestsAreRejected(t *testing.T) {
+	f := newFixture(t, nil)
+	for _, files := range [][]*kvdpb.CopyFile{
+		{{Name: "../data"}}, {{Name: "data", Size: -1}}, {{Name: "data", Size: 1 << 62}}, {{Name: "data"}, {Name: "data"}},
+	} {
+		require.ErrorContains(t, f.Fetch(t.Context(), 1, f.to, files, nil), "invalid file")
+	}
+	for _, req := range []*kvdpb.CopyRead{{File: 1}, {Offset: -1}, {Length: -1}, {Offset: fileBytes, Length: 1}, {Length: fileBytes}, {Kind: 9}} {
+		_, err := f.source.Read(req)
+		require.Error(t, err)
+	}
+}
+
+func TestCopyFollowsTheRateLimit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f, began := newFixture(t, nil), time.Now()
+		f.rate.Store(fileBytes / 20)
+		require.NoError(t, f.fetch(func(*kvdpb.CopyPiece) error { f.rate.Store(0); return nil }))
+		require.InDelta(t, 10, time.Since(began).Seconds(), 1)
+	})
+}

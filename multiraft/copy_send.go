@@ -1,0 +1,155 @@
+package multiraft
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"time"
+
+	"github.com/lni/dragonboat/v4/raftpb"
+	"go.uber.org/zap"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/kvd-io/kvd/internal/backoff"
+	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/transfer"
+	"github.com/kvd-io/kvd/multiraft/peer"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/version"
+)
+
+const (
+	// An interrupted copy is offered again after firstCopyRetry, and then at least every
+	// maxOfferRetry. A failed copy needs a new checkpoint, so its delay grows to maxCopyRetry.
+	firstCopyRetry = 100 * time.Millisecond
+	maxOfferRetry  = time.Second
+	maxCopyRetry   = 15 * time.Second
+	// maxBackingOff leaves half of Dragonboat's 64 snapshot connections to the copies that can run.
+	maxBackingOff = 32
+)
+
+// beginCopy holds the log from the applied index on, and takes a checkpoint if the state can be
+// sent as files. No entry may be applied during the call.
+func (r *replica) beginCopy() *hold {
+	h := r.host
+	o := &hold{floor: r.applied.Load(), sent: make(chan struct{})}
+	o.ctx, o.cancel = context.WithCancelCause(r.ctx)
+	h.copier.holding.Add(1)
+	context.AfterFunc(o.ctx, func() {
+		h.copier.holding.Add(-1)
+		if r.truncationHeld.Load() {
+			h.compactor.schedule(r)
+		}
+	})
+	if r.store != nil && h.copiesFiles() {
+		if o.checkpoint = r.store.Checkpoint(); o.checkpoint != nil {
+			o.id = rand.Uint64() | 1
+		}
+	}
+	o.disks, o.heardAt = h.cfg.Disks(), time.Now()
+	r.holds.add(o)
+	return o
+}
+
+func (h *Host) copiesFiles() bool { return h.cfg.Level != nil && h.cfg.Level() >= version.Level7 }
+
+// send copies the checkpoint that a snapshot refers to, and then delivers the snapshot.
+//
+// It reports no error, because Dragonboat would drop the messages of all groups to that member for
+// about a second. Raft does not rely on the result: it probes the receiver, and requests another
+// snapshot if the receiver still needs one.
+func (c *copier) send(member uint64, ref reference, chunks []raftpb.Chunk) {
+	r := c.h.replica(chunks[0].ShardID)
+	if r == nil {
+		return
+	}
+	o, running := r.holds.claim(ref.id, &chunks[0], member)
+	if o == nil {
+		if running != nil {
+			select {
+			case <-running.sent:
+			case <-r.ctx.Done():
+			}
+		}
+		return
+	}
+	defer close(o.sent)
+	err := c.offer(r, o, chunks)
+	if err != nil {
+		err = cmp.Or(context.Cause(o.ctx), err)
+	}
+	r.holds.finish(o, false, err)
+	o.checkpoint.Close()
+	if err == nil || r.ctx.Err() != nil || errors.Is(err, ErrNotLeader) {
+		r.failedCopies.Store(0)
+		return
+	}
+	if status.Code(err) == codes.ResourceExhausted {
+		o.checkpoint.Shrink()
+	}
+	c.h.log.Warn("could not copy a replica; will retry", zap.Uint64("shard", r.shard),
+		zap.String("member", fmt.Sprintf("%016x", member)), zap.Error(err))
+	defer c.backingOff.Add(-1)
+	if c.backingOff.Add(1) <= maxBackingOff {
+		pause.For(r.ctx, backoff.Delay(firstCopyRetry, maxCopyRetry, int(r.failedCopies.Add(1))))
+	}
+}
+
+// offer repeats an offer after each interruption, until the hold ends.
+func (c *copier) offer(r *replica, o *hold, chunks []raftpb.Chunk) error {
+	source, err := transfer.NewSource(o.checkpoint)
+	if err != nil {
+		return err
+	}
+	offer := &kvdpb.CopyOffer{Files: source.Files}
+	for i := range chunks {
+		b, err := chunks[i].Marshal()
+		if err != nil {
+			return err
+		}
+		offer.Chunks = append(offer.Chunks, b)
+	}
+	serve := func(s *transfer.Source) { r.holds.update(o, func() error { o.source = s; return nil }) }
+	for delay := backoff.New(firstCopyRetry, maxOfferRetry); ; {
+		conn, err := c.h.cfg.Mesh.Conn(o.member)
+		if err != nil {
+			return err
+		}
+		serve(source)
+		_, err = kvdpb.NewCopiesClient(conn).Offer(o.ctx, offer)
+		serve(nil)
+		if status.Code(err) != codes.Unavailable || !delay.Wait(o.ctx) {
+			return err
+		}
+	}
+}
+
+// Read implements kvdpb.CopiesServer.
+func (c *copier) Read(ctx context.Context, req *kvdpb.CopyRead) (*kvdpb.CopyPiece, error) {
+	from, _ := peer.MemberFrom(ctx)
+	var source *transfer.Source
+	if r := c.h.replica(req.Group); r != nil {
+		r.holds.each(func(o *hold) error {
+			if o.id == req.Checkpoint && o.member == from {
+				source, o.heardAt = o.source, time.Now()
+			}
+			return nil
+		})
+	}
+	if source == nil {
+		return nil, status.Error(codes.NotFound, "the sender no longer offers the copy")
+	}
+	c.readAt.Store(from, time.Now())
+	piece, err := source.Read(req)
+	if err != nil {
+		return nil, err
+	}
+	if err := c.limiter.Wait(ctx, int64(len(piece.Data))); err != nil {
+		return nil, status.FromContextError(err).Err()
+	}
+	c.tracker.Sent.Add(int64(len(piece.Data)))
+	return piece, nil
+}

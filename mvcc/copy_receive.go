@@ -1,0 +1,151 @@
+package mvcc
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/kvd-io/kvd/internal/transfer"
+)
+
+// A copy arrives in stagingDir. Once it is complete and durable, the directory is renamed to
+// copyPrefix plus the copy's applied index. Installing the copy only points the generation marker
+// at that directory. Both kinds of directory survive a restart.
+const (
+	stagingDir = "incoming"
+	copyPrefix = generationPrefix + "copy-"
+)
+
+func copyName(index uint64) string { return copyPrefix + strconv.FormatUint(index, 10) }
+
+// copyIndex is the inverse of copyName. It returns 0 for any other name.
+func copyIndex(name string) uint64 {
+	digits, ok := strings.CutPrefix(name, copyPrefix)
+	if index, err := strconv.ParseUint(digits, 10, 64); ok && err == nil {
+		return index
+	}
+	return 0
+}
+
+// Stage implements transfer.Store.
+func (c copier) Stage(index, keep uint64) (*transfer.Staging, error) {
+	s, fs := c.s, c.s.engine.fs
+	if err := s.recycleCopies(keep); err != nil {
+		return nil, err
+	}
+	if index <= s.AppliedIndex() {
+		return nil, s.Flush()
+	}
+	dir, complete := fs.PathJoin(s.dir, stagingDir), fs.PathJoin(s.dir, copyName(index))
+	if exists, err := s.engine.exists(complete); err != nil || exists {
+		return nil, diskError("find copy", err)
+	}
+	if err := fs.MkdirAll(dir, 0o700); err != nil {
+		return nil, diskError("make directory", err)
+	}
+	s.copies.arriving.Store(index)
+	return &transfer.Staging{
+		FS: fs.FS, Dir: dir, Scope: fs.PathDir(s.dir), Replaces: s.Sizes().DiskBytes,
+		Accepts: copiedFile.MatchString, Elsewhere: s.dirsThatMayHave, Verify: s.engine.verifyFile,
+		Commit: func() error {
+			if err := errors.Join(s.checkCopy(dir), syncDir(fs, dir)); err != nil {
+				return err
+			}
+			if err := fs.Rename(dir, complete); err != nil {
+				return diskError("rename copy", err)
+			}
+			return syncDir(fs, s.dir)
+		},
+	}, nil
+}
+
+// checkCopy fails unless dir holds a database. Pebble would create an empty one.
+func (s *Store) checkCopy(dir string) error {
+	names, err := s.engine.fs.List(dir)
+	if err != nil {
+		return openError(dir, err)
+	}
+	if !slices.ContainsFunc(names, func(name string) bool { return strings.HasPrefix(name, manifestMarker) }) {
+		return corruptf("%s has no file %s*", dir, manifestMarker)
+	}
+	return checkFiles(s.engine.fs, dir, names)
+}
+
+// Install implements transfer.Store. Only the store's writer goroutine may call it.
+func (c copier) Install(index uint64) error {
+	s := c.s
+	return s.replace(func(old *generation) (*generation, error) {
+		if applied := old.published.Load().applied; applied >= index {
+			return nil, corruptf("a copy at index %d cannot replace the state at index %d", index, applied)
+		}
+		if err := s.checkCopy(s.engine.fs.PathJoin(s.dir, copyName(index))); err != nil {
+			return nil, err
+		}
+		s.copies.expectSiblings()
+		g, err := s.openGeneration(copyName(index))
+		if err != nil {
+			return nil, fmt.Errorf("mvcc: open copy: %w", err)
+		}
+		if applied := g.published.Load().applied; applied != index {
+			return nil, errors.Join(corruptf("the copy for index %d is at index %d", index, applied), g.close())
+		}
+		if g.published.Load().drops == 0 || g.db.Metrics().BlobFiles.LiveSize < minSharedBytes {
+			s.copies.keepUntil.Store(nil) // nothing is worth sharing
+		}
+		return g, nil
+	})
+}
+
+// Discard implements transfer.Store.
+func (c copier) Discard(keep uint64) error {
+	fs := c.s.engine.fs
+	return errors.Join(c.s.recycleCopies(keep), diskError("remove partial copy", fs.RemoveAll(fs.PathJoin(c.s.dir, stagingDir))))
+}
+
+// recycleCopies deletes the complete copies that will not be installed. One of them becomes the
+// staging directory if there is none, because the next copy may have the same files.
+func (s *Store) recycleCopies(keep uint64) error {
+	s.replacing.Lock()
+	defer s.replacing.Unlock()
+	g, fs := s.current.Load(), s.engine.fs
+	if g == nil {
+		return ErrClosed
+	}
+	if err := s.failure(); err != nil {
+		return err
+	}
+	names, err := fs.List(s.dir)
+	if err != nil {
+		return diskError("list", err)
+	}
+	for _, name := range names {
+		index, path := copyIndex(name), fs.PathJoin(s.dir, name)
+		_, closing := s.retired.Load(name)
+		if index == 0 || name == g.name || closing || index <= keep && index > g.published.Load().applied {
+			continue
+		}
+		// The store must not fall back behind a deleted copy in a crash.
+		if err := s.flush(g); err != nil {
+			return err
+		}
+		if fs.Rename(path, fs.PathJoin(s.dir, stagingDir)) != nil {
+			if err := fs.RemoveAll(path); err != nil {
+				return diskError("remove unused copy", err)
+			}
+		}
+	}
+	return nil
+}
+
+// checkNoCopies fails while the store's directory holds a copy that is being sent or received.
+func (s *Store) checkNoCopies(g *generation) error {
+	names, err := s.engine.fs.List(s.dir)
+	for _, name := range names {
+		if name == stagingDir || strings.HasPrefix(name, sendPrefix) || copyIndex(name) > 0 && name != g.name {
+			return errors.New("the replica is being copied")
+		}
+	}
+	return diskError("list", err)
+}

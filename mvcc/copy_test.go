@@ -1,0 +1,126 @@
+package mvcc
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"os"
+	"testing"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/stretchr/testify/require"
+
+	"github.com/kvd-io/kvd/internal/transfer"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+// stageCopy copies a store's files without installing them, and returns the bytes sent.
+func stageCopy(t *testing.T, from, to *Store) (int64, error) {
+	cp := from.Copies().Checkpoint()
+	defer cp.Close()
+	source, err := transfer.NewSource(cp)
+	require.NoError(t, err)
+	staging, err := to.Copies().Stage(cp.Index, 0)
+	require.NoError(t, err)
+	var tracker transfer.Tracker
+	r := transfer.NewReceiver(&tracker, func() transfer.Disk { return transfer.Disk{Free: 1 << 40} }, func() int64 { return 0 })
+	err = r.Fetch(t.Context(), 1, staging, source.Files, func(_ context.Context, req *kvdpb.CopyRead) (*kvdpb.CopyPiece, error) {
+		return source.Read(req)
+	})
+	return tracker.Received.Load(), err
+}
+
+func TestCommittedCopyIsInstalledAfterACrash(t *testing.T) {
+	mem := vfs.NewCrashableMem()
+	from, to := openStore(t, newTestEngine(t), "from"), openStore(t, newTestEngineOn(t, mem), "to")
+	crash := func() {
+		mem = mem.CrashClone(vfs.CrashCloneCfg{})
+		to = openStore(t, newTestEngineOn(t, mem), "to")
+	}
+	want := putLarge(t, from, "a", 1)
+	_, err := stageCopy(t, from, to)
+	require.NoError(t, err)
+	crash()
+	require.Zero(t, to.AppliedIndex())
+	require.NoError(t, to.Copies().Discard(1))
+	require.NoError(t, to.Copies().Install(1))
+	crash()
+	require.Equal(t, want, getValue(t, to, "a", 1))
+
+	// A stream can replace a copy.
+	want = putLarge(t, from, "b", 1)
+	var stream bytes.Buffer
+	sn := from.NewSnapshot()
+	defer sn.Close()
+	require.NoError(t, from.WriteSnapshot(sn, &stream, nil))
+	require.NoError(t, to.ReadSnapshot(&stream, nil))
+	require.Equal(t, want, getValue(t, to, "b", 2))
+}
+
+func TestUnusedCopyIsReusedOrDiscarded(t *testing.T) {
+	from, to := openStore(t, newTestEngine(t), "from"), openStore(t, newTestEngine(t), "to")
+	value := putLarge(t, from, "a", 1)
+	_, err := stageCopy(t, from, to)
+	require.NoError(t, err)
+	apply(t, from, 2, put("b", "small", 1))
+	sent, err := stageCopy(t, from, to)
+	require.NoError(t, err)
+	require.Less(t, int(sent), len(value)/2)
+
+	require.ErrorContains(t, to.Erase(t.Context()), "being copied")
+	require.NoError(t, to.Copies().Discard(0))
+	require.NoError(t, to.checkNoCopies(to.current.Load()))
+	require.ErrorIs(t, to.Copies().Install(2), ErrCorrupt)
+}
+
+func TestEraseFailsWhileACheckpointIsSent(t *testing.T) {
+	s := openStore(t, newTestEngine(t), "store")
+	cp := s.Copies().Checkpoint()
+	require.ErrorContains(t, s.Erase(t.Context()), "being copied")
+	cp.Close()
+	require.NoError(t, s.checkNoCopies(s.current.Load()))
+}
+
+func TestCorruptBlockInACopyIsBlamedOnTheSender(t *testing.T) {
+	for _, suffix := range []string{tableSuffix, valuesSuffix} {
+		dir := t.TempDir()
+		e := newTestEngineOn(t, vfs.Default)
+		from, to := openStore(t, e, dir+"/a/store"), openStore(t, e, dir+"/b/store")
+		putLarge(t, from, "a", 1)
+		require.NoError(t, from.Flush())
+		f, err := os.OpenFile(filesOf(t, vfs.Default, from.dir+"/"+firstGeneration, suffix)[0], os.O_WRONLY, 0)
+		require.NoError(t, err)
+		_, err = f.WriteAt([]byte("damage"), 20)
+		require.NoError(t, err)
+		require.NoError(t, f.Close())
+
+		_, err = stageCopy(t, from, to)
+		require.ErrorContains(t, err, "on the sender")
+		require.ErrorIs(t, from.Damage(), ErrCorrupt)
+		require.NoError(t, to.Damage())
+		require.Nil(t, from.Copies().Checkpoint())
+	}
+}
+
+func TestFilesSharedAfterASplitAreCopiedOnce(t *testing.T) {
+	s, dir := newSplitStore(t), t.TempDir()
+	e, total := newTestEngineOn(t, s.disk), int64(0)
+	for i, from := range s.parts {
+		apply(t, from, from.LastRevision())
+		to := openStore(t, e, fmt.Sprint(dir, "/", i))
+		sent, err := stageCopy(t, from, to)
+		require.NoError(t, err)
+		require.NoError(t, to.Copies().Install(from.AppliedIndex()))
+		require.EqualValues(t, 1, to.separation(0).TargetGarbageRatio, "the files must wait for the sibling")
+		s.parts[i], total = to, total+sent
+	}
+	require.Less(t, total, int64(splitStoreBytes*11/10))
+	s.settle(t)
+	s.check(t, splitStoreBytes, true)
+}
+
+func TestCopyAcceptsOnlyTheNamesOfDatabaseFiles(t *testing.T) {
+	for _, name := range []string{"", "..", "../000001.sst", "/000001.sst", "000001.sst\n", "LOCK", "marker.manifest.1.../MANIFEST-1"} {
+		require.False(t, copiedFile.MatchString(name), "%q", name)
+	}
+}
