@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -20,9 +21,14 @@ func (*slowMove) Move(context.Context, *kvdpb.ShardMoveRequest) (*kvdpb.ShardMov
 	return nil, status.FromContextError(context.DeadlineExceeded).Err()
 }
 
-type slowRemoval struct{ fakeCluster }
+type slowRemoval struct {
+	fakeCluster
+	deadlines chan time.Time
+}
 
-func (*slowRemoval) MemberRemove(context.Context, *etcdserverpb.MemberRemoveRequest) (*etcdserverpb.MemberRemoveResponse, error) {
+func (r *slowRemoval) MemberRemove(ctx context.Context, _ *etcdserverpb.MemberRemoveRequest) (*etcdserverpb.MemberRemoveResponse, error) {
+	deadline, _ := ctx.Deadline()
+	r.deadlines <- deadline
 	return nil, rpctypes.ErrGRPCTimeout
 }
 
@@ -32,16 +38,19 @@ func TestStatusAndTimeoutsShowProgressOfCopies(t *testing.T) {
 		waiting = "shard 7 of tenant a to m1: 0 B, stalled for 4 min, attempt 3, waiting: the copy does not fit\n"
 	)
 	s := healthy()
+	s.LeaderMemberId = 0x789
 	s.Removals = []*kvdpb.MemberRemoval{{MemberId: 0x789, Name: "cafe", Replicas: 2, Tenants: 1}}
 	s.Members[0].Report.Copies = []*kvdpb.ReplicaCopy{
 		{Shard: 7, Sender: "m3", DoneBytes: 250e6, TotalBytes: 1e9, BytesPerSecond: 50e6, LeftSeconds: 15, Attempts: 1},
 		{Shard: 7, Tenant: "a", Attempts: 3, Stalled: true, IdleSeconds: 240, Waiting: "the copy does not fit"},
 	}
+	removal := &slowRemoval{deadlines: make(chan time.Time, 2)}
 	endpoint := "--endpoints=" + serveAlso(t, &slowMove{fakeStatus{answer: s}}, func(s *grpc.Server) {
-		etcdserverpb.RegisterClusterServer(s, &slowRemoval{})
+		etcdserverpb.RegisterClusterServer(s, removal)
 	})
 
 	out, _, _ := kvctl(endpoint, "status")
+	require.Contains(t, out, "Leader  cafe;")
 	require.Contains(t, out, "Doing   removing cafe, which still has 2 shard replicas and 1 tenant\nCopies  "+running+"        "+waiting)
 
 	out, errs, code := kvctl(endpoint, "shard", "move", "7", "cafe", "m1")
@@ -55,7 +64,10 @@ func TestStatusAndTimeoutsShowProgressOfCopies(t *testing.T) {
 	require.Empty(t, out)
 	require.Contains(t, errs, "continues: keep the member running while kvctl member list shows it")
 	require.Contains(t, errs, waiting)
+	require.Greater(t, time.Until(<-removal.deadlines), 5*time.Minute)
 
+	t.Setenv("ETCDCTL_COMMAND_TIMEOUT", "1m")
 	_, errs, _ = kvctl(endpoint, "member", "remove", "m1")
 	require.Contains(t, errs, "continues if the cluster has accepted it")
+	require.Less(t, time.Until(<-removal.deadlines), 2*time.Minute)
 }

@@ -19,7 +19,7 @@ const handoverInterval = 250 * time.Millisecond
 
 // awaitHandover waits until a removed member that is still running has moved all its replicas and
 // tenants to other members, or until ctx is canceled. The wait is needed because the removal itself
-// returns as soon as no Raft group needs the member for quorum. The result is a note for the
+// may return as soon as no Raft group needs the member for quorum. The result is a note for the
 // operator, or empty if the member can be stopped.
 func awaitHandover(ctx context.Context, conn grpc.ClientConnInterface, member uint64) (note string) {
 	const advice = "keep it running until it exits, or the cluster has fewer copies of that data for a while"

@@ -21,16 +21,22 @@ func extendMemberRemove(cmd *cobra.Command, global *command.GlobalFlags) {
 	cmd.Long = `Removes a member from the cluster. If a shard would lose quorum, the request is rejected and nothing
 changes.
 
-The command waits, up to --command-timeout, for the member to hand over its replicas and tenants. On
-a terminal, it shows the progress of the copies. The removal continues after a timeout: keep the
-member running while kvctl member list shows it. The member exits when the handover is complete.`
-	acceptMemberName(cmd, global, func(ctx context.Context, client *clientv3.Client, id uint64) error {
+The command waits for the member to hand over its replicas and tenants, for up to 10 minutes by
+default. On a terminal, it shows the progress of the copies. The removal continues
+after a timeout: keep the member running while kvctl member list shows it. The member exits when
+the handover is complete.`
+	acceptMemberName(cmd, global, func(_ context.Context, client *clientv3.Client, id uint64) error {
 		remove := client.MemberRemove
 		if *force {
 			remove = forceRemove(client)
 		}
 		progress := copyProgress{admin: kvdpb.NewShardAdminClient(client.ActiveConnection())}
-		defer progress.follow(ctx, cmd.ErrOrStderr())()
+		defer progress.follow(cmd.Context(), cmd.ErrOrStderr())()
+		// Only the removal gets the long default, so that an unreachable cluster fails quickly.
+		handoverTimeout := global.CommandTimeOut
+		allow(cmd, global, moveTimeout)
+		ctx, cancel := context.WithTimeout(cmd.Context(), global.CommandTimeOut)
+		defer cancel()
 		response, err := remove(ctx, id)
 		if requestTimedOut(err) {
 			s := progress.status(cmd.Context())
@@ -40,6 +46,8 @@ member running while kvctl member list shows it. The member exits when the hando
 			return err
 		}
 		command.NewPrinter(global.OutputFormat, global.IsHex).MemberRemove(id, response)
+		ctx, cancel = context.WithTimeout(ctx, handoverTimeout)
+		defer cancel()
 		if note := awaitHandover(ctx, client.ActiveConnection(), id); note != "" {
 			show(cmd.ErrOrStderr(), progress.appendTo(note, progress.status(cmd.Context())))
 		}

@@ -83,10 +83,8 @@ func showZones(w io.Writer, s *kvdpb.StatusResponse) {
 
 func showCluster(w io.Writer, s *kvdpb.StatusResponse) {
 	leader := "none"
-	for _, m := range s.Members {
-		if m.MemberId == s.LeaderMemberId {
-			leader = oneLine(memberName(m.Name, m.MemberId))
-		}
+	if s.LeaderMemberId != 0 {
+		leader = oneLine(nameOf(s, s.LeaderMemberId))
 	}
 	fmt.Fprintf(w, "Leader\t%s; %d of %d voting members are up\n", leader, s.VotersUp, s.Voters)
 	showTolerance(w, s)
@@ -121,6 +119,11 @@ func nameOf(s *kvdpb.StatusResponse, member uint64) string {
 	for _, m := range s.Members {
 		if m.MemberId == member {
 			return memberName(m.Name, member)
+		}
+	}
+	for _, r := range s.Removals {
+		if r.MemberId == member {
+			return memberName(r.Name, member)
 		}
 	}
 	return memberName("", member)

@@ -61,7 +61,7 @@ function Condition({ status, work }: { status: Status, work: Load | undefined })
       )}
       <dl class="tiles">
         <Tile name="Members" tone={up < members.length ? 'bad' : 'plain'} value={`${up} of ${members.length}`} note={`up; ${status.voters_up ?? 0} of ${status.voters ?? 0} voters` + survives(tolerance)} />
-        <Tile name="Leader" tone={status.leader_member_id ? 'plain' : 'bad'} value={status.leader_member_id ? nameIn(members, status.leader_member_id) : 'none'}
+        <Tile name="Leader" tone={status.leader_member_id ? 'plain' : 'bad'} value={status.leader_member_id ? nameIn([...members, ...status.removals ?? []], status.leader_member_id) : 'none'}
           note={`level ${status.level ?? 0}` + (status.held_back ? ', held back' : '')} title={status.held_back} />
         <Tile name="Shards" tone={(shards.lost || shards.blocked) ? 'bad' : (shards.electing || shards.under_replicated) ? 'warn' : 'plain'}
           value={shards.serving === shards.total ? count(shards.total) : `${count(shards.serving)} of ${count(shards.total)}`} note={(shards.serving === shards.total ? 'all serving' : 'serving') + troubles(shards)} />
