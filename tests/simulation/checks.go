@@ -154,7 +154,9 @@ func (r *round) finalChecks() {
 		check(log)
 	}
 	r.Counts["requests"], r.Counts["watches"] = report.Operations, watches
-	r.until(completionTimeout, "all replicas are equal", r.replicasEqual)
+	r.until(completionTimeout, "all replicas are equal", func(ctx context.Context) error {
+		return r.replicasEqual(ctx, r.watchers.Position())
+	})
 	r.until(completionTimeout, "the cluster becomes healthy", r.healthy)
 	// --force-new-cluster needs a member with a replica of every shard, which is guaranteed only
 	// with at most three members.
@@ -163,8 +165,8 @@ func (r *round) finalChecks() {
 	}
 }
 
-func (r *round) replicasEqual(ctx context.Context) error {
-	revision, hashes := r.watchers.Position(), map[uint32][]string{}
+func (r *round) replicasEqual(ctx context.Context, revision int64) error {
+	hashes := map[uint32][]string{}
 	for _, m := range r.gateways() {
 		h, err := m.maintenance().HashKV(ctx, &pb.HashKVRequest{Revision: revision})
 		if err != nil {

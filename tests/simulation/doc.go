@@ -7,7 +7,8 @@
 // A round consists of several episodes (episodes.go). An episode starts an operation, and injects
 // one or two faults during a burst of requests. It then heals the faults, and checks that the
 // cluster serves again. The round ends with the checks in checks.go. A separate kind of round
-// (hosts.go) tests tenants while their hosts are added and removed.
+// (hosts.go) tests tenants while their hosts are added and removed. Directed scenarios
+// (scenarios.go) have their own steps and checks, such as replacing every machine (replace.go).
 //
 // Every check must pass with any timing. A seed that fails therefore shows a bug in kvd or in the
 // check, and is never retried.

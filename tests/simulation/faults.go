@@ -97,7 +97,9 @@ var faults = []fault{
 		m.PowerOff()
 	}, allButVictim},
 	// Allow the member to exit, which it does when it cannot write its Raft log.
-	{"full-disk", func(_ *round, m, _ *member) { m.mayExit = true; m.Disk.Fill() }, nil},
+	{"full-disk", func(_ *round, m, _ *member) { m.mayExit = true; m.Disk.Fill(0) }, nil},
+	// Leave about as much free space as the disk reserve, so that a copy may not fit.
+	{"low-disk", func(r *round, m, _ *member) { m.mayExit = true; m.Disk.Fill(r.rng.Int64N(m.Disk.Capacity() / 20)) }, nil},
 	{"slow-cpu", func(r *round, m, _ *member) { m.SlowDown(between(r.rng, 50*time.Microsecond, 2*time.Millisecond)) }, nil},
 	{"clock-jump", func(r *round, m, _ *member) {
 		m.SetWallClock(pick(r.rng, []time.Duration{-1, 1}) * between(r.rng, time.Second, 24*time.Hour))

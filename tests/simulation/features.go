@@ -54,6 +54,8 @@ var features = []feature{
 	// The token TTL is longer than any simulated clock jump, so that tokens never expire.
 	{name: "auth", flags: func(*member) []string { return []string{"--auth-token-ttl=1000000"} },
 		setUp: enableAuth, work: changePermissions},
+	// With slow copies, copyUnderWrites replaces one episode.
+	{name: slowCopiesFeature, flags: func(*member) []string { return briefRetention }, setUp: slowDownCopies, check: countCopies},
 	{name: "leases", work: useLeases, check: checkLeasesExpire},
 	{name: "locks", work: contendForLock, check: checkLeasesExpire},
 	{name: "undo", work: undoChanges},
@@ -176,7 +178,9 @@ func (r *round) setReplicas(n int) {
 
 // mayRunOutOfSpace reports whether this round can fill a disk or exceed the quota. The cluster may
 // then discard history before the continuous backup has stored it.
-func (r *round) mayRunOutOfSpace() bool { return r.has("full-disk") || r.has("quota") }
+func (r *round) mayRunOutOfSpace() bool {
+	return r.has("full-disk") || r.has("low-disk") || r.has("quota")
+}
 
 // checkBackup checks that the host cluster's backup has stored every revision, and restores it.
 func checkBackup(r *round) {

@@ -55,8 +55,8 @@ func playHosts(w *whole.World, seed uint64) {
 	r.awaitReady("at the start")
 	r.changeSetting("repair-after-seconds", fmt.Sprint(repairAfter.Seconds()))
 	r.setReplicas(len(zones))
-	for range 2 + rng.IntN(2) {
-		r.createTenant()
+	for i := range 2 + rng.IntN(2) {
+		r.tenants = append(r.tenants, r.createTenant(fmt.Sprint("t", i)))
 	}
 	// Write to the first tenant only. The other tenants have no clients, so they become idle and
 	// sleep.
@@ -88,8 +88,6 @@ func (r *hostRound) newHost(zone string) *member {
 	r.members, r.zone[m] = append(r.members, m), zone
 	return m
 }
-
-func (r *hostRound) anyHost() *member { return pick(r.rng, r.members) }
 
 func (r *hostRound) hostsIn(zone string) []*member {
 	return slices.DeleteFunc(slices.Clone(r.members), func(m *member) bool { return r.zone[m] != zone })

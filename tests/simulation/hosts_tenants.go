@@ -8,64 +8,12 @@ import (
 	"slices"
 	"time"
 
-	clientv3 "go.etcd.io/etcd/client/v3"
-
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
 // restTime is how long the tenant members must stay on the same hosts before their placement counts
 // as stable.
 const restTime = 3 * time.Second
-
-// tenant is the test's record of one tenant in a hostRound.
-type tenant struct {
-	name string
-	port int
-	// acknowledged lists the keys whose writes were acknowledged. The value of each key is the
-	// tenant's name.
-	acknowledged []string
-}
-
-func (m *member) tenantAdmin() kvdpb.TenantAdminClient {
-	return kvdpb.NewTenantAdminClient(m.cli.ActiveConnection())
-}
-
-// createTenant creates a tenant with one key, and one or two shards.
-func (r *hostRound) createTenant() {
-	t := &tenant{name: fmt.Sprint("t", len(r.tenants))}
-	r.until(0, "creating a tenant", func(ctx context.Context) error {
-		created, err := r.anyHost().tenantAdmin().Create(ctx, &kvdpb.TenantCreateRequest{Name: t.name})
-		t.port = int(created.GetTenant().GetPortNumber())
-		return err
-	})
-	r.tenants = append(r.tenants, t)
-	r.until(recoveryTimeout, "the first write to "+t.name, func(ctx context.Context) error {
-		return r.visit(t, r.anyHost(), func(seat *member) error { return t.put(ctx, seat, "first") })
-	})
-	if r.rng.IntN(3) == 0 {
-		r.until(0, "splitting "+t.name, func(ctx context.Context) error {
-			return r.visit(t, r.anyHost(), func(seat *member) error {
-				_, err := seat.admin().Split(ctx, &kvdpb.ShardSplitRequest{Key: []byte("k")})
-				return err
-			})
-		})
-	}
-}
-
-// visit connects to the tenant's port on the given host, and calls do with that connection.
-func (r *hostRound) visit(t *tenant, host *member, do func(seat *member) error) error {
-	cli := r.connect(host.URL(t.port), "")
-	defer cli.Close()
-	return do(&member{Machine: host.Machine, cli: cli})
-}
-
-func (t *tenant) put(ctx context.Context, seat *member, key string) error {
-	_, err := seat.cli.Put(ctx, key, t.name)
-	if err == nil {
-		t.acknowledged = append(t.acknowledged, key)
-	}
-	return err
-}
 
 func (r *hostRound) keepWriting(t *tenant) {
 	r.repeat("tenant writes", func(ctx context.Context, rng *rand.Rand, n int) error {
@@ -187,23 +135,4 @@ func (r *hostRound) checkTenantsSurviveZone(zone string) {
 			})
 		})
 	}
-}
-
-func (r *hostRound) checkKeys(ctx context.Context, t *tenant, seat *member) error {
-	all, err := seat.cli.Get(ctx, "", clientv3.WithPrefix())
-	if err != nil {
-		return err
-	}
-	stored := map[string]bool{}
-	for _, kv := range all.Kvs {
-		if stored[string(kv.Key)] = true; string(kv.Value) != t.name {
-			r.Fail("tenant %s has the key %s of tenant %s", t.name, kv.Key, kv.Value)
-		}
-	}
-	for _, key := range t.acknowledged {
-		if !stored[key] {
-			r.Fail("tenant %s has lost the acknowledged key %s", t.name, key)
-		}
-	}
-	return nil
 }

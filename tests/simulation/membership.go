@@ -48,13 +48,25 @@ func (m *member) listed(ctx context.Context, peerURL string) (*pb.Member, error)
 
 func (r *round) join(via *member) {
 	m := r.newMember()
-	r.until(membershipTimeout, "adding "+m.Name, func(ctx context.Context) error {
-		entry, err := via.listed(ctx, m.PeerURL())
-		if err == nil && entry == nil {
-			_, err = via.cli.MemberAddAsLearner(ctx, []string{m.PeerURL()})
-		}
-		return err
-	})
+	r.until(membershipTimeout, "adding "+m.Name, func(ctx context.Context) error { return via.enlist(ctx, m, true) })
+	r.startAdded(m)
+}
+
+// enlist adds a member to the member list, unless an earlier attempt has done so.
+func (m *member) enlist(ctx context.Context, added *member, learner bool) error {
+	add := m.cli.MemberAdd
+	if learner {
+		add = m.cli.MemberAddAsLearner
+	}
+	entry, err := m.listed(ctx, added.PeerURL())
+	if err == nil && entry == nil {
+		_, err = add(ctx, []string{added.PeerURL()})
+	}
+	return err
+}
+
+// startAdded starts a member that has just been added to the member list.
+func (r *round) startAdded(m *member) {
 	r.members = append(r.members, m)
 	m.Flags = append(m.Flags, r.initialCluster(), "--initial-cluster-state=existing")
 	// Allow the new member to exit, because its first start fails if a fault keeps it from reaching

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/kvd-io/kvd/tests/internal/whole/disk"
 	"github.com/kvd-io/kvd/tests/traffic"
 )
 
@@ -27,6 +28,8 @@ type plan struct {
 	// spreadOwners spreads shard ownership over the members, instead of leaving all shards on the
 	// sequencer's member.
 	spreadOwners bool
+	// diskBytes is the size of each member's disk. 0 means the default size.
+	diskBytes int64
 
 	features   []feature
 	operations []operation
@@ -61,7 +64,11 @@ func newPlan(seed uint64, only []string) (*plan, error) {
 		p.founders, p.threeReplicas = pick(rng, []int{3, 3, 5}), false
 		// Drop the quota feature, because its flag sets the quota of the host cluster, not that of
 		// the tenant.
-		p.features = slices.DeleteFunc(p.features, func(f feature) bool { return f.name == "quota" })
+		p.dropFeature("quota")
+	}
+	if p.has(slowCopiesFeature) {
+		// Filling the quota over slow connections would take minutes.
+		p.dropFeature("quota")
 	}
 	// In a single-member cluster, always inject the fault that loses unsynced writes in a power
 	// loss, because no other voter has a copy of those writes. Also enable the workload that
@@ -81,7 +88,16 @@ func newPlan(seed uint64, only []string) (*plan, error) {
 	}
 	slices.Sort(p.splitKeys)
 	p.splitKeys = slices.Compact(p.splitKeys)
+	p.diskBytes = pick(rng, diskSizes)
 	return p, nil
+}
+
+// diskSizes are the sizes of disks in random rounds. On the smallest, one copy of the bulk data is
+// about half as large as the disk reserve.
+var diskSizes = []int64{64 << 20, 256 << 20, disk.DefaultCapacity}
+
+func (p *plan) dropFeature(name string) {
+	p.features = slices.DeleteFunc(p.features, func(f feature) bool { return f.name == name })
 }
 
 func (p *plan) has(name string) bool { return slices.Contains(p.names(), name) }

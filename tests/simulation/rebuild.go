@@ -165,7 +165,7 @@ func (r *rebuildRound) toggleStorage() {
 	}
 	r.storageDown, r.outage.from = true, r.unstoredSince(time.Now())
 	if r.SharedFails = r.rng.IntN(2) == 0; !r.SharedFails {
-		r.Shared.Fill()
+		r.Shared.Fill(0)
 	}
 	r.Note("FAULT storage outage; reads fail too: %t", r.SharedFails)
 	r.Counts["storage outages"]++

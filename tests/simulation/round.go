@@ -56,6 +56,10 @@ type round struct {
 	// padding is the total number of bytes that the clients have appended to their values to test
 	// large values.
 	padding int
+	// bulkBytes is the size of the data that makes copies slow.
+	bulkBytes int
+	// bulkShardWrites has the time of each steady write to the shard with the bulk data.
+	bulkShardWrites []time.Duration
 	// hashes maps a revision to the hash that a HashKV request returned for it.
 	hashes       map[int64]uint32
 	snapshots    []snapshot
@@ -78,9 +82,10 @@ type member struct {
 
 func (p *plan) play(w *whole.World) {
 	r := &round{plan: p, World: w, rng: rand.New(rand.NewPCG(p.seed, 2)), traffic: traffic.New(), stop: make(chan struct{})}
-	r.Note("seed %d: %d members, three replicas %t, split keys %v, quorum reads %t, spread owners %t, %s",
-		p.seed, p.founders, p.threeReplicas, p.splitKeys, p.quorumReads, p.spreadOwners, strings.Join(p.names(), ","))
+	r.Note("seed %d: %d members, disks of %d MiB, three replicas %t, split keys %v, quorum reads %t, spread owners %t, %s",
+		p.seed, p.founders, p.diskBytes>>20, p.threeReplicas, p.splitKeys, p.quorumReads, p.spreadOwners, strings.Join(p.names(), ","))
 	r.OnExit, r.hashes = r.exited, map[int64]uint32{}
+	r.Network.Bandwidth = fastBandwidth
 	r.startCluster()
 	if r.threeReplicas && r.founders > 3 {
 		r.setReplicas(3)
@@ -101,6 +106,8 @@ func (p *plan) play(w *whole.World) {
 		if i == special && r.has("quota") {
 			exceedQuota(r)
 			r.checkService()
+		} else if i == special && r.has(slowCopiesFeature) && r.toleratesOneFault() {
+			r.copyUnderWrites()
 		} else {
 			r.episode()
 		}
@@ -128,6 +135,9 @@ func (r *round) startCluster() {
 // newMember returns a member on a new machine. It is not started.
 func (r *round) newMember() *member {
 	m := &member{Machine: r.AddMachine()}
+	if r.diskBytes > 0 {
+		m.Disk.SetCapacity(r.diskBytes)
+	}
 	m.Flags = []string{
 		// Keep the Raft logs short, so that a member that was down needs a snapshot.
 		"--snapshot-count=100", "--snapshot-catchup-entries=10",

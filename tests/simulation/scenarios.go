@@ -2,12 +2,9 @@ package simulation
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"math/rand/v2"
-	"net/http"
 	"slices"
 	"time"
 
@@ -30,6 +27,10 @@ type scenario struct {
 	// If together is set, the sequencer's member keeps owning all shards. Otherwise shard ownership
 	// is spread over all members.
 	together bool
+	// allReplicas keeps the default of five replicas in a cluster of five members, instead of three.
+	allReplicas bool
+	// smallDisks lets the seed choose the size of the disks.
+	smallDisks bool
 	// manual excludes the scenario from CI, so that it runs only when it is selected by name.
 	manual bool
 	story  func(*spread)
@@ -82,6 +83,9 @@ var scenarios = []scenario{
 	{name: "power-loss-in-shrink", members: 2, shards: 4, story: powerOffWhileShrinking},
 	{name: "grow-after-shrink", members: 2, shards: 2, flags: []string{"--read-mode=quorum"}, story: growAfterShrinking},
 	{name: "dense-revisions", members: 4, shards: 2, together: true, story: operateWithoutFaults},
+	replacementScenario(1),
+	replacementScenario(3),
+	replacementScenario(5),
 }
 
 // spread is the cluster that a scenario runs on. By default, shard ownership is spread over all
@@ -105,6 +109,9 @@ func (c scenario) play(w *whole.World, seed uint64) {
 	p := &plan{seed: seed, founders: c.members, splitKeys: s.keys[1:]}
 	s.round = &round{plan: p, World: w, rng: rand.New(rand.NewPCG(seed, 2)), traffic: traffic.New(), stop: make(chan struct{})}
 	s.OnExit = s.exited
+	if c.smallDisks {
+		p.diskBytes = pick(s.rng, diskSizes)
+	}
 	s.Note("seed %d: scenario %s", seed, c.name)
 	for range c.members {
 		s.members = append(s.members, s.newMember())
@@ -117,7 +124,7 @@ func (c scenario) play(w *whole.World, seed uint64) {
 	}
 	s.awaitReady("at the start")
 	s.reconnect((*member).ClientURL, "")
-	if c.members >= 5 {
+	if c.members >= 5 && !c.allReplicas {
 		s.setReplicas(3) // so that members depend on others for some shards
 	}
 	if !c.together {
@@ -250,25 +257,6 @@ func (s *spread) putAndGet(ctx context.Context, m *member, key string) error {
 		s.Fail("a stale read of %s through %s: %v after revision %d", key, m.Name, got.Kvs, put.Header.Revision)
 	}
 	return nil
-}
-
-// probe returns an error unless /health or /readyz reports success.
-func (m *member) probe(ctx context.Context, path string) error {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, m.ClientURL()+path, nil)
-	if err != nil {
-		return err
-	}
-	resp, err := (&http.Transport{DisableKeepAlives: true}).RoundTrip(req)
-	if err != nil {
-		return err
-	}
-	defer resp.Body.Close()
-	body, err := io.ReadAll(resp.Body)
-	var report struct{ Health string }
-	if resp.StatusCode != http.StatusOK || path == "/health" && (json.Unmarshal(body, &report) != nil || report.Health != "true") {
-		return fmt.Errorf("%s of %s: %s %s", path, m.Name, resp.Status, body)
-	}
-	return err
 }
 
 // checkProbeFails fails the scenario if the member reports success.

@@ -83,7 +83,7 @@ func (s *spread) reportsSlowDisk(ctx context.Context, via *member) error {
 // removeFullMember checks that writes resume once the member whose disk is full has been removed.
 func removeFullMember(s *spread) {
 	via, full := s.members[0], s.members[3]
-	full.Disk.Fill()
+	full.Disk.Fill(0)
 	s.eventually("the alarm blocks writes", func(ctx context.Context) error {
 		if _, err := via.cli.Put(ctx, s.keys[0], "v"); !errors.Is(err, rpctypes.ErrNoSpace) {
 			return fmt.Errorf("a put returned %v", err)

@@ -102,7 +102,7 @@ func (r *round) checkRestore(what string, least int64, write func(file string) e
 	err := m.Exec(func(root string) (err error) {
 		if err = write(root + "/snapshot.db"); err == nil {
 			restored, err = backup.Restore(context.Background(), backup.RestoreConfig{
-				File: root + "/snapshot.db", Name: m.Name, DataDir: root + "/data", ShardBytes: int64(32<<10+r.padding/2) << r.rng.IntN(4),
+				File: root + "/snapshot.db", Name: m.Name, DataDir: root + "/data", ShardBytes: int64(32<<10+(r.padding+r.bulkBytes)/2) << r.rng.IntN(4),
 				InitialCluster: m.Name + "=" + m.PeerURL(), InitialClusterToken: what, PeerURLs: []string{m.PeerURL()},
 			})
 		}

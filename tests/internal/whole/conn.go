@@ -140,6 +140,10 @@ type conn struct {
 	// size in bytes.
 	in     []segment
 	unread int
+	// drainedAt is the virtual time at which the last byte written to this end leaves the machine.
+	drainedAt int64
+	// transfer is the latest bulk transfer from this end, or nil.
+	transfer *Transfer
 	// closed is set once this end has been closed. broken is set once this end has read the end of
 	// the stream.
 	closed, broken  bool
@@ -150,7 +154,7 @@ type conn struct {
 
 func (c *conn) send(s segment) {
 	to := c.other
-	s.due = rt.now() + int64(c.n.latency(c.p.machine, to.p.machine))
+	s.due = max(rt.now(), c.drainedAt) + int64(c.n.latency(c.p.machine, to.p.machine))
 	to.in, to.unread = append(to.in, s), to.unread+len(s.data)
 	if len(to.in) == 1 {
 		to.readable.raiseAt(s.due)
@@ -213,6 +217,7 @@ func (c *conn) Write(b []byte) (int, error) {
 	}
 	for {
 		c.p.gate()
+		until := c.writeBy
 		switch {
 		case c.closed:
 			return 0, net.ErrClosed
@@ -222,12 +227,14 @@ func (c *conn) Write(b []byte) (int, error) {
 			return 0, os.ErrDeadlineExceeded
 		case len(b) == 0:
 			return 0, nil
+		case rt.now() < c.writableAt():
+			until = min(until, c.writableAt())
 		case c.other.unread < maxInFlight:
 			c.n.w.trace(c.p, b)
-			c.send(segment{data: bytes.Clone(b)})
+			c.transmit(bytes.Clone(b))
 			return len(b), nil
 		}
-		c.writable.wait(c.writeBy, nil)
+		c.writable.wait(until, nil)
 	}
 }
 

@@ -275,5 +275,5 @@ func setCount[T uint32 | uint64](field *T, count int) { *field = T(count) }
 
 func statfs(d *disk.Disk) unix.Statfs_t {
 	free := uint64(d.Free() / disk.PageSize)
-	return unix.Statfs_t{Bsize: disk.PageSize, Frsize: disk.PageSize, Blocks: disk.Capacity / disk.PageSize, Bfree: free, Bavail: free}
+	return unix.Statfs_t{Bsize: disk.PageSize, Frsize: disk.PageSize, Blocks: uint64(d.Capacity() / disk.PageSize), Bfree: free, Bavail: free}
 }

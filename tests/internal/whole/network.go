@@ -26,6 +26,12 @@ func (l Link) cuts(kind ConnKind) bool { return l.Cut && (l.Only == AllConns || 
 
 // Network carries TCP connections between machines. Clients can reach every machine that has power.
 type Network struct {
+	// Bandwidth limits each direction of each connection between machines, in bytes per second. 0
+	// means no limit. The test's own clients are never limited.
+	Bandwidth int64
+	// Transfers lists the bulk transfers so far.
+	Transfers []*Transfer
+
 	w *World
 	// meanLatency is the mean of the random part of a healthy link's latency.
 	meanLatency time.Duration

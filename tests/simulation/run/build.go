@@ -14,6 +14,15 @@ import (
 // workDir holds the overlay, the binaries and the logs of failed seeds.
 const workDir = ".tools/simulation"
 
+// withoutProcessMetrics is a patch that removes the metrics of the Go runtime and the process from
+// /metrics, because they differ between runs of one seed.
+const withoutProcessMetrics = `--- a/api/metrics.go
++++ b/api/metrics.go
+@@
+-		all = append(all, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
++		_ = collectors.NewGoCollector
+`
+
 // toolchain is the Go installation that builds the simulator.
 type toolchain struct{ GOROOT, GOVERSION, GOMODCACHE, GOOS string }
 
@@ -57,6 +66,9 @@ func copyOnce(from, to string) (string, error) {
 func (s simulator) build(name string, o *overlay.Overlay) (string, error) {
 	if err := overrideLimits(s.source, o); err != nil {
 		return "", err
+	}
+	if _, err := o.Patch(s.source, withoutProcessMetrics); err != nil {
+		return "", fmt.Errorf("%w; update tests/simulation/run/build.go", err)
 	}
 	args := []string{"test", "-c", "-tags", "simulation,invariants", "-vet=off", "-trimpath", "-buildvcs=false",
 		"-gcflags=all=-dwarf=false", "-ldflags=-w -checklinkname=0"}

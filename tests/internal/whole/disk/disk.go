@@ -9,14 +9,14 @@ import (
 	"time"
 )
 
-// Capacity is the size of every disk, in bytes.
-const Capacity = 64 << 30
-
 // Disk is one file system.
 type Disk struct {
 	Root *Node
 
-	inodes uint64
+	inodes   uint64
+	capacity int64
+	// minFree is a lower bound of the free space. It saves most writes a walk over all files.
+	minFree int64
 	// foreign is the number of bytes that Fill has taken to simulate another program's files.
 	foreign int64
 	// changes counts all directory changes so far. journal lists the changes that have not been
@@ -42,7 +42,7 @@ type entry struct {
 
 // New returns an empty disk.
 func New() *Disk {
-	return &Disk{Root: &Node{Inode: 1, Links: 1, entries: map[string]*Node{}}, inodes: 1}
+	return &Disk{Root: &Node{Inode: 1, Links: 1, entries: map[string]*Node{}}, inodes: 1, capacity: DefaultCapacity}
 }
 
 // Names lists a directory in sorted order.
@@ -105,7 +105,7 @@ func (d *Disk) Link(at Place, n *Node) syscall.Errno {
 		return syscall.EEXIST
 	case at.Dir.Links == 0:
 		return syscall.ENOENT
-	case !d.fits(1):
+	case !d.allocate(1):
 		return syscall.ENOSPC
 	}
 	d.change(entry{at.Dir, at.Name, n})
@@ -177,7 +177,7 @@ func (e entry) apply() entry {
 
 // WriteAt writes all of b to a file, or nothing.
 func (d *Disk) WriteAt(n *Node, b []byte, offset int64) syscall.Errno {
-	if !d.fits(roundUp(offset+int64(len(b))) - n.Allocated()) {
+	if !d.allocate(roundUp(offset+int64(len(b))) - n.Allocated()) {
 		return syscall.ENOSPC
 	}
 	n.writeAt(b, offset)
@@ -186,7 +186,7 @@ func (d *Disk) WriteAt(n *Node, b []byte, offset int64) syscall.Errno {
 
 // Resize changes the size of a file. The new size is durable at once.
 func (d *Disk) Resize(n *Node, size int64) syscall.Errno {
-	if !d.fits(roundUp(size) - n.Allocated()) {
+	if !d.allocate(roundUp(size) - n.Allocated()) {
 		return syscall.ENOSPC
 	}
 	n.resize(size)
@@ -235,7 +235,7 @@ func (d *Disk) LosePower(rng *rand.Rand) {
 			e.apply()
 		}
 	}
-	d.journal = nil
+	d.journal, d.minFree = nil, 0
 	d.Root.walk(func(n *Node) { n.loseWrites(rng) })
 }
 
@@ -247,32 +247,3 @@ func (n *Node) walk(visit func(*Node)) {
 		}
 	}
 }
-
-// Free returns the free space in bytes.
-func (d *Disk) Free() int64 {
-	return max(Capacity-d.foreign-d.Root.used(map[uint64]bool{}), 0)
-}
-
-// used returns the disk space, in bytes, of a node and everything below it. A file with several
-// hard links is counted once.
-func (n *Node) used(counted map[uint64]bool) int64 {
-	if n.Links > 1 {
-		if counted[n.Inode] {
-			return 0
-		}
-		counted[n.Inode] = true
-	}
-	bytes := n.Allocated()
-	for _, child := range n.entries {
-		bytes += child.used(counted)
-	}
-	return bytes
-}
-
-func (d *Disk) fits(bytes int64) bool { return d.foreign == 0 || bytes <= 0 || bytes <= d.Free() }
-
-// Fill takes all free space, as another program would. Deleting files frees space again.
-func (d *Disk) Fill() { d.foreign += d.Free() }
-
-// Unfill returns the space that Fill took.
-func (d *Disk) Unfill() { d.foreign = 0 }

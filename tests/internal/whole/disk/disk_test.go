@@ -71,10 +71,27 @@ func TestFullDiskFreesSpaceOnlyWhenLastHardLinkIsRemoved(t *testing.T) {
 	ballast, f := create(t, d, "ballast", false), create(t, d, "f", false)
 	require.Zero(t, d.Resize(ballast, 1<<20))
 	require.Zero(t, d.Link(at(t, d, "link"), ballast))
-	d.Fill()
+	d.Fill(0)
 	for _, name := range []string{"ballast", "link"} {
 		require.Equal(t, syscall.ENOSPC, d.WriteAt(f, []byte("x"), 0))
 		require.Zero(t, d.Remove(at(t, d, name), false))
 	}
 	require.Zero(t, d.WriteAt(f, []byte("x"), 0))
+}
+
+func TestWritesFailAtCapacityUntilSpaceIsFreed(t *testing.T) {
+	d := New()
+	f, page := create(t, d, "f", false), make([]byte, PageSize)
+	d.SetCapacity(4 * PageSize)
+	pagesThatFit := func() (pages int) {
+		for pages < 10 && d.WriteAt(f, page, f.Size) == 0 {
+			pages++
+		}
+		require.Zero(t, d.Resize(f, 0))
+		return pages
+	}
+	require.Equal(t, 4, pagesThatFit())
+	require.Equal(t, 4, pagesThatFit())
+	d.Fill(PageSize)
+	require.Equal(t, 1, pagesThatFit())
 }

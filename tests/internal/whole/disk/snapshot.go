@@ -4,7 +4,7 @@ package disk
 // keeps hard links, and all of it is synced.
 func (d *Disk) Snapshot() *Disk {
 	copied := New()
-	copied.Root, copied.inodes, copied.foreign = d.Root.clone(map[*Node]*Node{}), d.inodes, d.foreign
+	copied.Root, copied.inodes, copied.capacity, copied.foreign = d.Root.clone(map[*Node]*Node{}), d.inodes, d.capacity, d.foreign
 	return copied
 }
 
