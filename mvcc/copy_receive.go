@@ -91,7 +91,7 @@ func (c copier) Install(index uint64) error {
 		if applied := g.published.Load().applied; applied != index {
 			return nil, errors.Join(corruptf("the copy for index %d is at index %d", index, applied), g.close())
 		}
-		if g.published.Load().drops == 0 || g.db.Metrics().BlobFiles.LiveSize < minSharedBytes {
+		if g.published.Load().drops == 0 || int64(g.db.Metrics().BlobFiles.LiveSize) < minSharedBytes {
 			s.copies.keepUntil.Store(nil) // nothing is worth sharing
 		}
 		return g, nil

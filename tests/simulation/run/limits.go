@@ -38,7 +38,6 @@ var limits = []limit{
 	{"multiraft", "defaultSnapshotBytes", "int64", 16 << 10, 256 << 10},
 	{"multiraft", "largeEntryBytes", "int64", 64, 1 << 10},
 	{"multiraft", "defaultFlushEvery", "time.Duration", 5e9, 30e9},
-	{"multiraft", "minAhead", "uint64", 1, 6},
 	{"multiraft/internal/filter", "largeAppendBytes", "int64", 64, 2 << 10},
 	{"multiraft/logstore", "filedBytes worthBytes:int64 assumedDiskRate:float64", "int", 128, 2 << 10},
 	{"multiraft/logstore", "MemtableBytes", "int64", 64 << 10, 512 << 10},
