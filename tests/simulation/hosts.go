@@ -184,14 +184,7 @@ func (r *hostRound) removeLostHosts() {
 
 func (r *hostRound) unlist(m *member) {
 	_ = m.cli.Close()
-	r.until(completionTimeout, "removing "+m.Name, func(ctx context.Context) error {
-		via := r.anyHost()
-		entry, err := via.listed(ctx, m.PeerURL())
-		if err == nil && entry != nil {
-			_, err = via.cli.MemberRemove(ctx, entry.ID)
-		}
-		return err
-	})
+	r.until(completionTimeout, "removing "+m.Name, func(ctx context.Context) error { return r.anyHost().delist(ctx, m) })
 }
 
 // awaitSafeToLose waits until a host is safe to stop permanently, like "kvctl member safe-to-stop

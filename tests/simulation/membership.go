@@ -95,20 +95,16 @@ func (r *round) promote(via, m *member) (wasLearner bool) {
 
 func (r *round) remove(via, m *member) {
 	m.mayExit, m.leaving = true, true
-	confirmed := false
-	r.until(membershipTimeout, "removing "+m.Name, func(ctx context.Context) error {
-		entry, err := via.listed(ctx, m.PeerURL())
-		if err == nil && entry != nil {
-			_, err = via.cli.MemberRemove(ctx, entry.ID)
-			confirmed = err == nil
-		}
-		return err
-	})
-	// A member that is being removed disappears from the member list before it has handed over its
-	// replicas. It is safe to stop only after the removal request has returned successfully.
-	for end := r.Now() + completionTimeout; !confirmed && !m.removed && r.Now() < end; {
-		time.Sleep(100 * time.Millisecond)
-	}
+	r.until(membershipTimeout, "removing "+m.Name, func(ctx context.Context) error { return via.delist(ctx, m) })
 	r.members = r.others(m)
 	m.Kill()
+}
+
+// delist removes a member, unless it is no longer listed.
+func (m *member) delist(ctx context.Context, removed *member) error {
+	entry, err := m.listed(ctx, removed.PeerURL())
+	if err == nil && entry != nil {
+		_, err = m.cli.MemberRemove(ctx, entry.ID)
+	}
+	return err
 }

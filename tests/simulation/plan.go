@@ -72,8 +72,7 @@ func newPlan(seed uint64, only []string) (*plan, error) {
 	}
 	// In a single-member cluster, always inject the fault that loses unsynced writes in a power
 	// loss, because no other voter has a copy of those writes. Also enable the workload that
-	// creates roles, so that a learner has writes to replicate. A learner replicates only the
-	// cluster state, which includes roles but not keys.
+	// creates roles, so that a learner has changes of the cluster state to replicate.
 	if p.founders == 1 && len(only) == 0 {
 		p.features, p.faults = including(p.features, features, "roles"), including(p.faults, faults, "slow-disk-power-loss")
 	}

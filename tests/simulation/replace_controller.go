@@ -86,9 +86,7 @@ func (c *controller) retire(m *member) {
 	m.mayExit = true
 	c.call("removing "+m.Name, func(ctx context.Context, via *member) error {
 		if c.readsList {
-			if entry, err := via.listed(ctx, m.PeerURL()); entry == nil {
-				return err
-			}
+			return via.delist(ctx, m)
 		}
 		_, err := via.cli.MemberRemove(ctx, id)
 		if errors.Is(err, rpctypes.ErrMemberNotFound) {

@@ -76,8 +76,6 @@ type member struct {
 	mayExit bool
 	// leaving is set once the member's removal has been requested.
 	leaving bool
-	// removed is set once the member has exited because of its removal.
-	removed bool
 }
 
 func (p *plan) play(w *whole.World) {
@@ -180,8 +178,6 @@ func (r *round) member(name string) *member {
 func (r *round) exited(machine *whole.Machine, err error) {
 	if m := r.member(machine.Name); m != nil && !m.mayExit {
 		r.Fail("member %s exited: %v", m.Name, err)
-	} else if m != nil && strings.Contains(fmt.Sprint(err), "permanently removed") {
-		m.removed = true
 	}
 }
 
