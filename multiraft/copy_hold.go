@@ -34,7 +34,7 @@ var (
 // hold keeps a leader's log for one receiver, from the moment at which the state is captured until
 // the receiver has caught up. The fields below ctx are guarded by holds.mu.
 type hold struct {
-	// id is the ID of the checkpoint. If the state is sent as a stream, it is 0 and checkpoint is nil.
+	// id is the ID of the checkpoint. For a stream, it is 0 and checkpoint is nil.
 	id         uint64
 	checkpoint *transfer.Checkpoint
 	// disks is the state of the sender's disks at the start.

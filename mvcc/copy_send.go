@@ -55,7 +55,9 @@ func (s *Store) checkpointToSend() (*transfer.Checkpoint, error) {
 	fs := s.engine.fs
 	dir := fs.PathJoin(s.dir, fmt.Sprint(sendPrefix, s.engine.checkpoints.Add(1)))
 	cp := &transfer.Checkpoint{FS: fs.FS, Dir: fs.PathJoin(dir+partialSuffix, firstGeneration), Index: g.published.Load().applied}
+	s.copies.sending.Add(1)
 	cp.Close = sync.OnceFunc(func() {
+		defer s.copies.sending.Add(-1)
 		_ = fs.FS.RemoveAll(dir + partialSuffix) // end repeats this, but blocks all stores meanwhile
 		fs.end(dir)
 	})

@@ -1,6 +1,7 @@
 package mvcc
 
 import (
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -17,6 +18,8 @@ const siblingTimeout = time.Minute
 
 // storeCopies is what the copies of other stores need to know about a store.
 type storeCopies struct {
+	// sending is the number of checkpoints that are being sent.
+	sending atomic.Int32
 	// arriving is the index of the last copy that was staged, or 0.
 	arriving atomic.Uint64
 	// keepUntil is set while the store keeps its blob files unchanged for its siblings.
@@ -43,6 +46,15 @@ func (g *generation) awaitsSiblings(now time.Time) bool {
 	g.resumeSharing(blobChargesIn(s.engine.fs, s.engine.fs.PathJoin(s.dir, g.name)), g.db.Metrics())
 	s.copies.keepUntil.Store(nil)
 	return false
+}
+
+// siblingSends reports whether a store of the same cluster has a checkpoint. Its links distort the
+// stores' portions of the shared files, and rewriting those files would free nothing.
+func (s *Store) siblingSends() bool {
+	fs := s.engine.fs
+	return slices.ContainsFunc(s.engine.stores(), func(other *Store) bool {
+		return other.copies.sending.Load() > 0 && fs.PathDir(other.dir) == fs.PathDir(s.dir)
+	})
 }
 
 // dirsThatMayHave implements transfer.Staging.Elsewhere. Files are never shared between clusters,

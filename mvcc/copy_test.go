@@ -119,6 +119,17 @@ func TestFilesSharedAfterASplitAreCopiedOnce(t *testing.T) {
 	s.check(t, splitStoreBytes, true)
 }
 
+func TestSenderKeepsSharingItsFiles(t *testing.T) {
+	s := newSplitStore(t)
+	func() {
+		for range 4 {
+			defer s.parts[0].Copies().Checkpoint().Close()
+		}
+		s.settle(t)
+	}()
+	s.check(t, splitStoreBytes, true)
+}
+
 func TestCopyAcceptsOnlyTheNamesOfDatabaseFiles(t *testing.T) {
 	for _, name := range []string{"", "..", "../000001.sst", "/000001.sst", "000001.sst\n", "LOCK", "marker.manifest.1.../MANIFEST-1"} {
 		require.False(t, copiedFile.MatchString(name), "%q", name)

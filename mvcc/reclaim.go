@@ -387,6 +387,8 @@ func (g *generation) reclaimDue(now time.Time) (effort, bool) {
 	switch {
 	case g.awaitsSiblings(now), now.Sub(w.failedAt) < reclaimRetry, len(g.sweeps.list()) > 0:
 		return effort{}, false
+	case (dropped || w.sharing.Load() != nil) && !w.requested.Load() && g.store.siblingSends():
+		return effort{}, false
 	case dropped && now.Sub(w.droppedAt) >= droppedTimeout:
 		return backgroundEffort, true
 	case g.collected.Load() < g.published.Load().compact:

@@ -20,8 +20,8 @@ const (
 	maxPieceBytes = 1 << 20
 	pieceTime     = 500 * time.Millisecond
 	// Most files consist of compressed blocks. Compressing them again pays only if the blocks
-	// resemble each other. After a piece that shrinks by less than 1/minSaving, skipFactor times its
-	// size is sent as it is.
+	// resemble each other. After a piece that shrinks by less than 1/minSaving, skipFactor times
+	// its size is sent as it is.
 	minSaving  = 8
 	skipFactor = 8
 )
