@@ -26,6 +26,7 @@ type copier struct {
 	tracker  transfer.Tracker
 	receiver *transfer.Receiver
 	limiter  *transfer.Limiter
+	packer   transfer.Packer
 	// holding is the number of holds, over all replicas.
 	holding atomic.Int32
 	// backingOff is the number of failed copies that wait before Raft may try again.

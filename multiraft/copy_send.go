@@ -100,7 +100,7 @@ func (c *copier) send(member uint64, ref reference, chunks []raftpb.Chunk) {
 
 // offer repeats an offer after each interruption, until the hold ends.
 func (c *copier) offer(r *replica, o *hold, chunks []raftpb.Chunk) error {
-	source, err := transfer.NewSource(o.checkpoint)
+	source, err := transfer.NewSource(o.checkpoint, &c.packer)
 	if err != nil {
 		return err
 	}

@@ -18,7 +18,7 @@ import (
 func stageCopy(t *testing.T, from, to *Store) (int64, error) {
 	cp := from.Copies().Checkpoint()
 	defer cp.Close()
-	source, err := transfer.NewSource(cp)
+	source, err := transfer.NewSource(cp, &transfer.Packer{})
 	require.NoError(t, err)
 	staging, err := to.Copies().Stage(cp.Index, 0)
 	require.NoError(t, err)

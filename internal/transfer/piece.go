@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"errors"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/cespare/xxhash/v2"
@@ -19,11 +18,10 @@ const (
 	minPieceBytes = 16 << 10
 	maxPieceBytes = 1 << 20
 	pieceTime     = 500 * time.Millisecond
-	// Most files consist of compressed blocks. Compressing them again pays only if the blocks
-	// resemble each other. After a piece that shrinks by less than 1/minSaving, skipFactor times
-	// its size is sent as it is.
-	minSaving  = 8
-	skipFactor = 8
+	// Compression takes at most 1/packShare of one core, averaged over packWindow. That covers all
+	// pieces on a slow link. On a fast link, compressing them all would only slow the copy down.
+	packShare  = 4
+	packWindow = time.Second
 )
 
 type buffer [maxPieceBytes]byte
@@ -43,20 +41,35 @@ func nextPieceBytes(size int64, took time.Duration) int64 {
 	return size
 }
 
-// packer encodes the pieces of one copy.
-type packer struct{ skip atomic.Int64 }
+// Packer encodes the pieces that one host sends. The zero value is ready.
+type Packer struct {
+	mu sync.Mutex
+	// paid is the time up to which the share of the CPU has been used.
+	paid time.Time
+}
+
+// charge records time spent compressing, and reports whether more may be spent now.
+func (p *Packer) charge(spent time.Duration) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	now := time.Now()
+	if p.paid.Before(now) {
+		p.paid = now
+	}
+	p.paid = p.paid.Add(packShare * spent)
+	return p.paid.Sub(now) < packWindow
+}
 
 // pack does not retain data.
-func (p *packer) pack(data []byte) *kvdpb.CopyPiece {
-	piece := &kvdpb.CopyPiece{Hash: xxhash.Sum64(data)}
-	if p.skip.Add(-int64(len(data))) >= 0 {
+func (p *Packer) pack(data []byte) *kvdpb.CopyPiece {
+	piece := &kvdpb.CopyPiece{Hash: xxhash.Sum64(data), Compressed: p.charge(0)}
+	if !piece.Compressed {
 		piece.Data = bytes.Clone(data)
 		return piece
 	}
-	piece.Data, piece.Compressed = s2.Encode(nil, data), true
-	if len(piece.Data) > len(data)-len(data)/minSaving {
-		p.skip.Store(skipFactor * int64(len(data)))
-	}
+	began := time.Now()
+	piece.Data = s2.Encode(nil, data)
+	p.charge(time.Since(began))
 	return piece
 }
 

@@ -41,7 +41,7 @@ func newFixture(t *testing.T, content []byte) *fixture {
 	f, dir := &fixture{t: t, content: content}, t.TempDir()
 	require.NoError(t, os.WriteFile(dir+"/data", content, 0o600))
 	var err error
-	f.source, err = NewSource(&Checkpoint{FS: vfs.Default, Dir: dir, Names: []string{"data"}})
+	f.source, err = NewSource(&Checkpoint{FS: vfs.Default, Dir: dir, Names: []string{"data"}}, &Packer{})
 	require.NoError(t, err)
 	f.to = &Staging{FS: vfs.Default, Dir: t.TempDir(), Accepts: func(name string) bool { return name == "data" },
 		Elsewhere: func(*kvdpb.CopyFile) []string { return nil }, Verify: func(string) error { return nil },
@@ -100,10 +100,25 @@ func TestLocalFileIsReusedOnlyIfEqual(t *testing.T) {
 }
 
 func TestPiecesAreCompressedAndVerified(t *testing.T) {
-	f := newFixture(t, bytes.Repeat([]byte("pods"), fileBytes/4))
-	require.ErrorIs(t, f.fetch(func(p *kvdpb.CopyPiece) error { p.Data[len(p.Data)/2]++; return nil }), errPiece)
-	require.NoError(t, f.fetch(nil))
-	require.Less(t, f.tracker.Received.Load(), int64(fileBytes/10))
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t, bytes.Repeat([]byte("pods"), fileBytes/4))
+		require.ErrorIs(t, f.fetch(func(p *kvdpb.CopyPiece) error { p.Data[len(p.Data)/2]++; return nil }), errPiece)
+		require.NoError(t, f.fetch(nil))
+		require.Less(t, f.tracker.Received.Load(), int64(fileBytes/10))
+	})
+}
+
+func TestCompressionPausesWhenItsCPUShareIsUsed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var p Packer
+		p.charge(packWindow / packShare)
+		data, err := unpack(p.pack([]byte("pod")), make([]byte, 3))
+		require.NoError(t, err)
+		require.Equal(t, "pod", string(data))
+		require.False(t, p.pack(data).Compressed)
+		<-time.After(packWindow)
+		require.True(t, p.pack(data).Compressed)
+	})
 }
 
 func TestCopyStaysClearOfTheReserve(t *testing.T) {

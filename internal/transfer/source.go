@@ -12,12 +12,12 @@ import (
 type Source struct {
 	*Checkpoint
 	Files  []*kvdpb.CopyFile
-	packer packer
+	packer *Packer
 }
 
 // NewSource describes the files of a checkpoint.
-func NewSource(c *Checkpoint) (*Source, error) {
-	s := &Source{Checkpoint: c}
+func NewSource(c *Checkpoint, packer *Packer) (*Source, error) {
+	s := &Source{Checkpoint: c, packer: packer}
 	for _, name := range c.Names {
 		path := c.FS.PathJoin(c.Dir, name)
 		info, err := c.FS.Stat(path)
