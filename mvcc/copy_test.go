@@ -57,6 +57,19 @@ func TestCommittedCopyIsInstalledAfterACrash(t *testing.T) {
 	require.Equal(t, want, getValue(t, to, "b", 2))
 }
 
+func TestCopyCanBeCheckpointedBeforeItsFirstWrite(t *testing.T) {
+	from := openStore(t, newTestEngine(t), "from")
+	want := putLarge(t, from, "a", 1)
+	for range 2 {
+		to := openStore(t, newTestEngine(t), "to")
+		_, err := stageCopy(t, from, to)
+		require.NoError(t, err)
+		require.NoError(t, to.Copies().Install(1))
+		require.Equal(t, want, getValue(t, to, "a", 1))
+		from = to
+	}
+}
+
 func TestUnusedCopyIsReusedOrDiscarded(t *testing.T) {
 	from, to := openStore(t, newTestEngine(t), "from"), openStore(t, newTestEngine(t), "to")
 	value := putLarge(t, from, "a", 1)

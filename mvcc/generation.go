@@ -132,6 +132,11 @@ func (s *Store) openGeneration(name string) (*generation, error) {
 	if err := g.load(); err != nil {
 		return nil, errors.Join(err, db.Close())
 	}
+	if copyIndex(name) > 0 {
+		// A copy has no log file, so Pebble starts a manifest only with its first flush. A
+		// checkpoint that is taken before would have an empty manifest.
+		g.writes.Add(1)
+	}
 	if charges != (blobCharges{}) {
 		m := db.Metrics()
 		g.slots.noteValueBytes(m)

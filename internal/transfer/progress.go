@@ -57,7 +57,7 @@ type Tracker struct {
 
 type tracked struct {
 	Progress
-	// furthest is the largest Done of any attempt.
+	// furthest is the largest Done of any attempt from the current sender.
 	furthest int64
 	// ended is when the last attempt ended. It is zero while an attempt runs.
 	ended    time.Time
@@ -86,6 +86,9 @@ func (t *Tracker) Begin(group, replica, sender uint64) {
 		t.copies[group] = c
 	} else {
 		t.Retries.Add(1)
+	}
+	if c.Sender != sender {
+		c.furthest = 0 // another replica has other files, so starting over is no sign of a loop
 	}
 	c.Attempts++
 	c.Sender, c.ended, c.complete, c.older = sender, time.Time{}, false, sample{}
