@@ -18,7 +18,7 @@ import (
 // decides which replicas vote. A new replica starts as non-voting and is promoted only after it
 // reports that it has caught up, so no quorum counts a process that never started. A removed
 // member's placement replica is removed last, because the member needs the map until all its shard
-// replicas have moved away.
+// replicas have moved away. Only a member that is down can lose it earlier (see nextListing).
 
 // groupAction is a kind of change to the placement group's membership.
 type groupAction string
@@ -31,6 +31,9 @@ const (
 	// member is the owner and is being removed.
 	groupHandOver groupAction = "hand over"
 	groupForget   groupAction = "forget"
+	// groupFinishPromotion and groupUnlist change only the member list that clients see.
+	groupFinishPromotion groupAction = "finish promoting"
+	groupUnlist          groupAction = "unlist"
 	// groupRemovePlaceholder removes a leftover dummy member, which was added only to use up a
 	// replica ID that raft would reject (see spent_replica_ids.go).
 	groupRemovePlaceholder groupAction = "dismiss"
@@ -154,12 +157,10 @@ func (k *groupKeeper) stepGroup(v *clusterstate.View) (acted, waiting bool, err 
 	if err != nil {
 		return false, true, fmt.Errorf("read the group's membership: %w", err)
 	}
-	listing, listLater := k.nextListing(v, g)
-	if listing != nil {
-		_, _, err := k.updates.update(ctx, listing)
-		return err == nil, true, err
+	step, listLater := k.nextListing(v, g)
+	if step == nil {
+		step, waiting = nextGroupStep(v, k.cfg.Member, g, func(m *kvdpb.Member) bool { return k.ready(ctx, m) })
 	}
-	step, waiting := nextGroupStep(v, k.cfg.Member, g, func(m *kvdpb.Member) bool { return k.ready(ctx, m) })
 	if step == nil {
 		return false, waiting || listLater, nil
 	}
@@ -175,6 +176,10 @@ func (k *groupKeeper) stepGroup(v *clusterstate.View) (acted, waiting bool, err 
 		err = k.handOverToAny(ctx, v, g)
 	case groupForget:
 		_, _, err = k.updates.update(ctx, &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_ForgetMember{ForgetMember: &kvdpb.ForgetMember{Id: m.Id}}})
+	case groupFinishPromotion:
+		_, _, err = k.updates.update(ctx, clusterstate.Command(&kvdpb.FinishPromotion{Id: m.Id}))
+	case groupUnlist:
+		_, _, err = k.updates.update(ctx, clusterstate.Command(&kvdpb.UnlistMember{Id: m.Id}))
 	case groupRemovePlaceholder:
 		_, _, err = k.updates.update(ctx, &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_RemoveMember{RemoveMember: &kvdpb.RemoveMember{Id: m.Id}}})
 	case groupRefuse:

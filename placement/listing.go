@@ -32,12 +32,12 @@ func (l *local) alive(member uint64) bool {
 // dropped sooner. Until then, they count toward the size of each quorum.
 const unlistGrace = 2 * time.Second
 
-// nextListing returns the next command that shows clients a finished promotion or removal, or nil.
-// waiting is true if such a command may become due without a change of the cluster state.
-func (k *groupKeeper) nextListing(v *clusterstate.View, g multiraft.Membership) (cmd *kvdpb.PlacementCommand, waiting bool) {
+// nextListing returns the next step toward showing clients a finished promotion or removal, or nil.
+// waiting is true if such a step may become due without a change of the cluster state.
+func (k *groupKeeper) nextListing(v *clusterstate.View, g multiraft.Membership) (step *groupStep, waiting bool) {
 	for _, m := range v.Members {
 		if m.Promoting && promoted(v, g, m) {
-			return clusterstate.Command(&kvdpb.FinishPromotion{Id: m.Id}), true
+			return &groupStep{groupFinishPromotion, m}, true
 		}
 		waiting = waiting || m.Promoting
 	}
@@ -46,10 +46,16 @@ func (k *groupKeeper) nextListing(v *clusterstate.View, g multiraft.Membership) 
 	}
 	listed, now := slices.DeleteFunc(slices.Clone(v.Departing), (*kvdpb.Member).GetUnlisted), time.Now()
 	k.dispensable = k.dispensable.among(listed)
-	k.dispensable.observeMembers(listed, func(id uint64) bool { return !v.Dispensable(id, k.alive) }, now)
+	k.dispensable.observeMembers(listed, func(id uint64) bool {
+		return !v.Dispensable(id, k.alive) || k.cfg.MayReturn != nil && k.cfg.MayReturn(id)
+	}, now)
 	for _, m := range listed {
-		if k.dispensable.away(m.Id, now, unlistGrace) {
-			return clusterstate.Command(&kvdpb.UnlistMember{Id: m.Id}), true
+		switch _, votes := g.Voters[m.Replica]; {
+		case !k.dispensable.away(m.Id, now, unlistGrace):
+		case votes && !k.alive(m.Id): // its vote would make the quorum larger than clients expect
+			return &groupStep{groupRemove, m}, true
+		default:
+			return &groupStep{groupUnlist, m}, true
 		}
 	}
 	return nil, waiting || len(listed) > 0

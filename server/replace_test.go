@@ -14,15 +14,16 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvd-io/kvd/placement/clusterstate"
+	"github.com/kvd-io/kvd/server/config"
 	"github.com/kvd-io/kvd/version"
 )
 
-// startWithSlowCopies starts one member with 20 keys in two shards. Copies take many minutes until
+// startWithSlowCopies starts one member with 20 keys in two shards. Copies take four minutes until
 // the returned function is called.
 func startWithSlowCopies(t *testing.T) (c *testCluster, finishCopies func()) {
 	c = startAtLevel(t, 1, version.Newest, "k10")
-	t.Cleanup(func() { c.stop(1) })
-	cli, value := c.client(t, 0), make([]byte, 256<<10)
+	t.Cleanup(func() { c.stop(0, 1) })
+	cli, value := c.client(t, 0), make([]byte, 768<<10)
 	for i := range 20 {
 		_, _ = rand.Read(value) // never fails
 		_, err := cli.Put(t.Context(), fmt.Sprintf("k%02d", i), string(value))
@@ -32,7 +33,7 @@ func startWithSlowCopies(t *testing.T) (c *testCluster, finishCopies func()) {
 		_, err := c.members[0].cluster.Operations.ChangeSetting(t.Context(), "copy-bytes-per-second", rate, false)
 		require.NoError(t, err)
 	}
-	limit("8KiB")
+	limit("64KiB")
 	return c, func() { limit("0") }
 }
 
@@ -62,9 +63,10 @@ func (c *testCluster) signals(t *testing.T) (positive []string) {
 	return positive
 }
 
-func TestRemovedMemberStaysListedWhileItHasTheOnlyCopy(t *testing.T) {
-	t.Parallel()
-	c, finishCopies := startWithSlowCopies(t)
+// startSlowRemoval starts replacing member 0 by member 1, and checks that no signal reports
+// success.
+func startSlowRemoval(t *testing.T) (c *testCluster, finishCopies func()) {
+	c, finishCopies = startWithSlowCopies(t)
 	c.grow(t, 0, false)
 	c.startJoining(t, 1)
 	require.Empty(t, c.signals(t))
@@ -84,7 +86,13 @@ func TestRemovedMemberStaysListedWhileItHasTheOnlyCopy(t *testing.T) {
 		}
 	}
 	require.Empty(t, c.signals(t))
+	return c, finishCopies
+}
 
+func TestRemovedMemberStaysListedWhileItHasTheOnlyCopy(t *testing.T) {
+	t.Parallel()
+	c, finishCopies := startSlowRemoval(t)
+	cli := c.client(t, 1)
 	finishCopies()
 	require.Eventually(t, func() bool {
 		list, err := cli.MemberList(t.Context())
@@ -92,6 +100,18 @@ func TestRemovedMemberStaysListedWhileItHasTheOnlyCopy(t *testing.T) {
 	}, 2*time.Minute, 10*time.Millisecond)
 	c.members[0].close()
 	c.members[0] = nil
+	requireAllKeys(t, cli)
+}
+
+func TestListedMemberRecoversIfItsSuccessorIsLost(t *testing.T) {
+	t.Parallel()
+	c, _ := startSlowRemoval(t)
+	c.stop(0, 1)
+	c.launch(t, []string{"--force-new-cluster"}, func(*config.Config) {}, 0)
+	requireAllKeys(t, c.client(t, 0))
+}
+
+func requireAllKeys(t *testing.T, cli *clientv3.Client) {
 	got, err := cli.Get(t.Context(), "k", clientv3.WithPrefix(), clientv3.WithCountOnly())
 	require.NoError(t, err)
 	require.EqualValues(t, 20, got.Count)

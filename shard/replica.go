@@ -198,7 +198,7 @@ func (r *Replica) Status() *kvdpb.ReplicaStatus {
 	s := r.Brief()
 	if store := r.store.Load(); store != nil {
 		sizes := r.Sizes()
-		s.SizeBytes, s.Keys = sizes.DiskBytes, r.liveKeys(store, sizes)
+		s.SizeBytes, s.Keys = max(sizes.DiskBytes, sizes.LiveBytes), r.liveKeys(store, sizes)
 	}
 	return s
 }

@@ -34,7 +34,9 @@ the handover is complete.`
 		defer progress.follow(cmd.Context(), cmd.ErrOrStderr())()
 		// Only the removal gets the long default, so that an unreachable cluster fails quickly.
 		handoverTimeout := global.CommandTimeOut
-		allow(cmd, global, moveTimeout)
+		if !*force { // the quorum that a forced removal waits for may never return
+			allow(cmd, global, moveTimeout)
+		}
 		ctx, cancel := context.WithTimeout(cmd.Context(), global.CommandTimeOut)
 		defer cancel()
 		response, err := remove(ctx, id)

@@ -24,6 +24,9 @@ const forcedWindows = 4
 // the only replicas of their shards.
 func (s *State) forceNewCluster(c *kvdpb.ForceNewCluster) *kvdpb.PlacementResult {
 	me := s.Members[c.GetMember()]
+	if leaving := s.Elastic.departing[c.GetMember()]; leaving != nil && !leaving.Unlisted && s.Level >= version.Level7 {
+		me = leaving // it may have the only copy
+	}
 	switch {
 	case me == nil:
 		return Reject(kvdpb.PlacementResult_NOT_FOUND, "member %016x does not exist", c.GetMember())
@@ -42,8 +45,11 @@ func (s *State) forceNewCluster(c *kvdpb.ForceNewCluster) *kvdpb.PlacementResult
 			return Reject(kvdpb.PlacementResult_NOT_FOUND, "member %016x has no replica of shard %d", me.Id, id)
 		}
 	}
-	if len(s.Members) > 1 {
+	if len(s.Members) > 1 || s.Members[me.Id] == nil {
 		s.forgetBackup()
+	}
+	if s.Members[me.Id] == nil {
+		s.keepTenantsOn(me.Id)
 	}
 	s.forgetOthers(me)
 	for _, d := range s.Shards {
@@ -97,6 +103,17 @@ func (s *State) abortCopies() {
 	}
 }
 
+// keepTenantsOn cancels the departure of the tenant members on a host.
+func (s *State) keepTenantsOn(host uint64) {
+	s.tenants = slices.Clone(s.tenants)
+	for i, t := range s.tenants {
+		if member, seat := SeatOn(t, host); seat.GetState() == kvdpb.Seat_LEAVING {
+			s.tenants[i], s.dirty.tenants[t.Number] = NextVersion(t), struct{}{}
+			SeatOf(s.tenants[i], member).State = kvdpb.Seat_SEATED
+		}
+	}
+}
+
 // forgetOthers permanently removes all members except me, and makes me a voter.
 func (s *State) forgetOthers(me *kvdpb.Member) {
 	// Record the next replica ID first, so that the removed members' IDs are never reused.
@@ -108,6 +125,7 @@ func (s *State) forgetOthers(me *kvdpb.Member) {
 			s.Elastic.removed[id] = struct{}{}
 		}
 	}
+	delete(s.Elastic.departing, me.Id)
 	for id := range s.Elastic.departing {
 		s.Elastic.removed[id] = struct{}{}
 	}

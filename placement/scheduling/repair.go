@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/kvd-io/kvd/internal/replication"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
@@ -32,7 +33,7 @@ func (s *Plan) examine(d *kvdpb.Descriptor) (p repairCandidate, ok bool) {
 			s.examineNonVoting(&p, r)
 			continue
 		case !st.belongs:
-			if p.departing == nil || (s.stateOf(p.departing.Member).alive && !st.alive) {
+			if p.departing == nil || s.dead(r.Member) || s.stateOf(p.departing.Member).alive && !st.alive {
 				p.departing = r
 			}
 			continue
@@ -62,6 +63,8 @@ func (s *Plan) repair() {
 	for _, d := range s.view.Map.Live() {
 		if p, ok := s.examine(d); ok && clusterstate.Doing(s.view.Map, d) == "" {
 			candidates = append(candidates, p)
+		} else if r := d.Changing(); r.GetJoining() && s.weakenedByDeadVoters(d) {
+			s.remove(d, r) // a shard has one change at a time, and the copy may take hours
 		}
 	}
 	slices.SortFunc(candidates, func(a, b repairCandidate) int {
@@ -74,14 +77,25 @@ func (s *Plan) repair() {
 	}
 }
 
+// weakenedByDeadVoters reports whether a shard would survive more failures if its voters on removed
+// members that are down were dropped.
+func (s *Plan) weakenedByDeadVoters(d *kvdpb.Descriptor) bool {
+	all, dead := replication.Voters(d, func(uint64) bool { return true }), replication.Voters(d, s.dead)
+	left := replication.Tolerates(all) - dead
+	return left >= 0 && left < replication.Tolerates(all-dead)
+}
+
+// dead reports whether a member was removed, is down, and is not expected to return.
+func (s *Plan) dead(member uint64) bool {
+	st := s.stateOf(member)
+	return !st.belongs && !st.alive && (s.MayReturn == nil || !s.MayReturn(member))
+}
+
 // followMembership plans the changes that a promotion or the removal of a dead member waits for.
 // They copy no data, so they do not queue behind the copies in progress. It returns false if the
 // shard needs no such change.
 func (s *Plan) followMembership(p *repairCandidate) bool {
-	dead := p.departing != nil && !s.stateOf(p.departing.Member).alive
-	if dead && s.MayReturn != nil && s.MayReturn(p.departing.Member) && s.survives(p.Descriptor, p.departing) {
-		dead = false // replace the replica before it is removed
-	}
+	dead := p.departing != nil && s.dead(p.departing.Member)
 	switch {
 	case !dead && p.promoted == nil && p.needless == nil:
 		return false
@@ -99,9 +113,10 @@ func (s *Plan) followMembership(p *repairCandidate) bool {
 }
 
 func (s *Plan) repairShard(p *repairCandidate) {
-	to := s.pickReceiver(p.Descriptor, cmp.Or(p.departing, p.gone))
+	out := cmp.Or(p.departing, p.gone)
+	to := s.pickReceiver(p.Descriptor, out)
 	switch {
-	case p.departing == nil && p.gone != nil && !s.survives(p.Descriptor, p.gone):
+	case out != nil && !s.stateOf(out.Member).alive && !s.survives(p.Descriptor, out):
 	case p.staying < s.target && to != nil:
 		// Add a replica. If the shard still has a replica on a removed member (p.departing), the
 		// new replica replaces it. The old replica is dropped once the new replica is a voter.

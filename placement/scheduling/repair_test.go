@@ -63,3 +63,16 @@ func TestReplicaOfRemovedMemberThatMayReturnIsReplacedFirst(t *testing.T) {
 	plan.MayReturn = allMembers
 	require.Equal(t, uint64(1), plan.Decide(false)[0].GetAddReplica().GetReplaces())
 }
+
+func TestCopyYieldsToRemovalOfDeadVoterThatWeakensQuorum(t *testing.T) {
+	c := newSizedCluster(t, 5, 1, 10000)
+	c.settle()
+	c.RemoveMember(&kvdpb.RemoveMember{Id: 5})
+	c.settle()
+	c.add(6, 10000, true)
+	begin(t, c.State, c.decide())
+	c.down = 4
+	require.Empty(t, c.decide(), "clients still count the member")
+	c.RemoveMember(&kvdpb.RemoveMember{Id: 4})
+	require.Equal(t, c.Shards[clusterstate.FirstShard].ReplicaOn(6).Replica, c.decide()[0].GetRemoveReplica().GetReplica())
+}

@@ -64,7 +64,8 @@ type Tenants interface {
 type Config struct {
 	Tenants Tenants
 	// MissingTenants returns an error while tenants wait for copies: for copies to this host if own
-	// is set, and for copies to any host if anywhere is set. It contacts no other member.
+	// is set, and for copies to any host if anywhere is set. A local voter that receives a copy
+	// always counts. It contacts no other member.
 	MissingTenants func(own, anywhere bool) error
 	// Receiving lists the shards of which this member is receiving a copy.
 	Receiving func() []uint64

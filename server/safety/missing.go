@@ -95,16 +95,16 @@ func (s *Safety) missing(starting bool) error {
 	if own {
 		shards = slices.DeleteFunc(s.awaited(v), func(id uint64) bool {
 			d := v.Map.ByID(id)
-			return spare && d.ReplicaOn(me.Id) == nil && !s.elects(d)
+			return lost(v, d) || spare && d.ReplicaOn(me.Id) == nil && !s.elects(d)
 		})
 	}
 	// While a member is down, tools already see a problem, and its copies cannot finish.
 	allUp := !slices.ContainsFunc(all, func(m *kvdpb.Member) bool { return m != me && !s.cfg.Alive(m.Id) })
 	if len(shards) == 0 {
-		listed := func(id uint64) bool { return !v.Peer(id).GetUnlisted() }
 		wanted, repairs := awaitedReplicas(v), clusterstate.OrDefault(v.Settings.Repair, true)
 		for _, d := range v.Map.Live() {
-			weak := newest && repairs && replication.Weaker(replication.Voters(d, listed), wanted)
+			listed, unlisted := countVoters(v, d)
+			weak := newest && (repairs || unlisted > 0) && replication.Weaker(listed, wanted) && !lost(v, d)
 			lacking := d.VoterOn(me.Id) == nil
 			if weak && (allUp && s.elects(d) || !spare && lacking) || lacking && d.ReplicaOn(me.Id).GetRebuild() {
 				shards = append(shards, d.Shard)
@@ -119,10 +119,24 @@ func (s *Safety) missing(starting bool) error {
 			return s.lagOf(behind)
 		}
 	}
-	if s.cfg.MissingTenants != nil && (own || newest) {
+	if s.cfg.MissingTenants != nil {
 		return s.cfg.MissingTenants(own, newest && allUp)
 	}
 	return nil
+}
+
+// countVoters counts a shard's voters on the members that clients see, and on those that they do
+// not.
+func countVoters(v *clusterstate.View, d *kvdpb.Descriptor) (listed, unlisted int) {
+	unlisted = replication.Voters(d, func(id uint64) bool { return v.Peer(id).GetUnlisted() })
+	return replication.Voters(d, func(uint64) bool { return true }) - unlisted, unlisted
+}
+
+// lost reports whether a shard's quorum was removed by force. Waiting for such a shard does not
+// help.
+func lost(v *clusterstate.View, d *kvdpb.Descriptor) bool {
+	listed, unlisted := countVoters(v, d)
+	return listed <= unlisted
 }
 
 // awaited returns the shards of which this member must receive a replica before it is ready.

@@ -170,7 +170,11 @@ func (f *plan) replayPlacement() error {
 		return err
 	}
 	f.state = f.replayed.State()
-	me := slices.ContainsFunc(f.state.Members, func(m *kvdpb.Member) bool { return m.Id == f.member })
+	listed := f.state.Members
+	if version.Level(f.state.Level) >= version.Level7 {
+		listed = slices.Concat(listed, f.state.Departing)
+	}
+	me := slices.ContainsFunc(listed, func(m *kvdpb.Member) bool { return m.Id == f.member && !m.Unlisted })
 	switch {
 	case !f.state.Initialized:
 		return errors.New("this member never received the cluster's initial state: restore a snapshot")

@@ -27,7 +27,7 @@ func (h *Health) openSafety() {
 		Receiving: h.receiving, Logger: h.c.Log.Named("safety"),
 	}
 	if h.sources.Tenants != nil {
-		cfg.Tenants, cfg.MissingTenants = h.sources.Tenants, h.sources.Tenants.Missing
+		cfg.Tenants, cfg.MissingTenants = h.sources.Tenants, h.missingTenants
 	}
 	h.Safety = safety.New(cfg)
 	h.Safety.Register(h.c.Mesh.Registrar())
@@ -45,6 +45,16 @@ func (h *Health) receiving() (shards []uint64) {
 		}
 	}
 	return shards
+}
+
+// missingTenants implements safety.Config.MissingTenants.
+func (h *Health) missingTenants(own, anywhere bool) error {
+	for _, p := range h.c.Host.Raft.Copies().Incoming() {
+		if err := h.sources.Tenants.Receiving(groups.Split(p.Group)); err != nil {
+			return err
+		}
+	}
+	return h.sources.Tenants.Missing(own, anywhere)
 }
 
 // readyPoll is how often AwaitReady checks.

@@ -44,11 +44,22 @@ func notCaughtUp(names []string) error {
 	return fmt.Errorf("%d tenants (for example, %s) have members that are still starting or catching up", len(names), names[0])
 }
 
-// Missing implements safety.Config.MissingTenants.
+// Receiving returns the error of a host that is receiving a copy of a tenant's shard, or nil if the
+// tenant's quorum does not count on that replica yet.
+func (t *Tenants) Receiving(number uint32, shard uint64) error {
+	if l := t.supervisor.seat(number); l != nil {
+		if r := l.serving(); r != nil && replication.Voters(r.Placement().Map().ByID(shard), func(id uint64) bool { return id == l.member }) > 0 {
+			return &replication.Lag{Reason: notCaughtUp([]string{l.record.Load().Name}).Error()}
+		}
+	}
+	return nil
+}
+
+// Missing returns an error while tenants have too few replicas. See safety.Config.MissingTenants.
 func (t *Tenants) Missing(own, anywhere bool) error {
 	k := t.supervisor
 	v := k.cfg.HostCluster.View()
-	if len(v.Tenants()) == 0 {
+	if len(v.Tenants()) == 0 || !own && !anywhere {
 		return nil
 	}
 	plan := k.cfg.plan(v)
