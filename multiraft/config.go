@@ -124,6 +124,10 @@ type Config struct {
 	// CopyRate returns the limit for the replica copies that this host sends, and for those that it
 	// receives, in bytes per second. Nil or 0 means no limit.
 	CopyRate func() int64
+	// Joined, if not nil, is closed once this host has caught up with the cluster state. Until
+	// then, it rejects copies of files. They could occupy all snapshot connections of a sender that
+	// also has to send the cluster state.
+	Joined <-chan struct{}
 	// Throttled, if not nil, reports whether a tenant is being throttled in favor of another one.
 	// That tenant's large log writes then slow down. It must be cheap.
 	Throttled func(tenant uint32) bool

@@ -20,6 +20,9 @@ import (
 // resumeTimeout is how long the files of an interrupted copy are kept, if the disk has space.
 const resumeTimeout = 10 * time.Minute
 
+// joinTimeout is how long an offer waits for Config.Joined.
+const joinTimeout = 3 * time.Second
+
 // inbox is the state of the copies that one replica receives.
 type inbox struct {
 	// turn is held while the replica's staged files are used. It guards handed, the index of the
@@ -46,6 +49,15 @@ func (c *copier) Offer(ctx context.Context, offer *kvdpb.CopyOffer) (*kvdpb.Copy
 	if err != nil {
 		c.h.transport.logDropped(from, err)
 		return nil, status.Error(codes.InvalidArgument, err.Error())
+	}
+	if joined := c.h.cfg.Joined; joined != nil {
+		select {
+		case <-joined:
+		case <-ctx.Done():
+			return nil, status.FromContextError(ctx.Err()).Err()
+		case <-time.After(joinTimeout):
+			return nil, status.Error(codes.Aborted, "the member has not caught up with the cluster state")
+		}
 	}
 	r := c.h.replica(chunks[0].ShardID)
 	switch {

@@ -45,6 +45,7 @@ var apiExceptions = map[string]string{
 	"server/safety.Safety.InSync":                 "package safety owns readiness",
 
 	"multiraft.Config.CopyRate": "the server configures multiraft only through Config",
+	"multiraft.Config.Joined":   "the server configures multiraft only through Config",
 	"multiraft.Config.Disks":    "the server configures multiraft only through Config",
 	"mvcc.Store.Copies":         "a shard copies its store through an internal interface",
 	"shard.Replica.Copies":      "multiraft copies a shard through an internal interface",

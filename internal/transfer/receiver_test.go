@@ -148,6 +148,9 @@ func TestFullDiskAcceptsOnlyACopyThatFreesSpace(t *testing.T) {
 	full := Disk{Free: 50 << 20, Reserve: 100 << 20}
 	require.Greater(t, full.spareFor(10<<20, 1<<30), int64(10<<20))
 	require.Negative(t, full.spareFor(10<<20, 0))
+	nearlyFull := Disk{Free: 112 << 20, Reserve: 100 << 20}
+	require.Greater(t, nearlyFull.spareFor(3<<20, 10<<20), int64(3<<20))
+	require.Negative(t, nearlyFull.spareFor(3<<20, 0))
 }
 
 func TestInvalidOffersAndRequestsAreRejected(t *testing.T) {

@@ -32,7 +32,7 @@ func (d Disk) spareFor(size, replaces int64) int64 {
 		// Writes have already stopped. The copy may be the only way in which this replica learns of
 		// the deletions that free its disk.
 		return d.Free / 2
-	case size <= smallBytes:
+	case size <= max(replaces/2, smallBytes): // a copy that frees much space may use the margin
 		return d.Free - d.Reserve
 	}
 	return d.Spare()

@@ -32,6 +32,8 @@ type ledger struct {
 
 	mu struct {
 		sync.Mutex
+		// unsynced is set until the first record of each file is durable.
+		unsynced   bool
 		generation uint64
 		// claims holds the synced length of each file, ordered from the oldest file to the newest.
 		claims []claim
@@ -178,10 +180,11 @@ func (l *ledger) confirmed(manifest bool, number uint64, bytes int64) {
 		l.mu.claims = append(l.mu.claims, claim{manifest: manifest, number: number})
 	}
 	l.mu.claims[i].bytes = max(l.mu.claims[i].bytes, bytes)
-	if l.writeLocked() == nil && first {
+	l.mu.unsynced = l.mu.unsynced || first
+	if l.writeLocked() == nil && l.mu.unsynced {
 		// Sync the ledger when it gets its first record of a write-ahead log or manifest. Even
 		// after a power loss, the ledger then shows that this log or manifest must exist.
-		_ = l.file.SyncData()
+		l.mu.unsynced = l.file.SyncData() != nil
 	}
 }
 

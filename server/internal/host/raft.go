@@ -29,7 +29,7 @@ func (h *Host) openRaft(context.Context) (err error) {
 	cfg.Home, cfg.OnLeader, cfg.OnReplica = h.residents.home, h.residents.onLeader, h.residents.onReplica
 	cfg.Room, cfg.AwaitSpace = h.Disks.awaitStartupSpace, h.Disks.awaitSpace
 	cfg.OpenLogTables, cfg.AwaitDescriptor = h.Descriptors.LogTables, h.Descriptors.Crowded
-	cfg.Disks, cfg.CopyRate = h.disksForCopies, h.copyRate
+	cfg.Disks, cfg.CopyRate, cfg.Joined = h.disksForCopies, h.copyRate, h.Roster.Confirmed()
 	cfg.Throttled = h.Admission.Throttled
 	files, err := h.newFileWatch(cfg)
 	if err != nil {
