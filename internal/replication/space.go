@@ -45,3 +45,7 @@ func (d Disk) Left() int64 {
 // HasHeadroom reports whether the member has the space for compactions and growth. A copy that the
 // cluster can do without must leave that space.
 func (d Disk) HasHeadroom() bool { return d.Left() >= d.Stored/headroomDivisor }
+
+// OverQuota reports whether the data fits on the disk, but not into the quota. The receiver of a
+// copy checks only its disk.
+func (d Disk) OverQuota() bool { return d.Free >= 0 && d.Left() < 0 }

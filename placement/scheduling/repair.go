@@ -160,7 +160,7 @@ func voters(d *kvdpb.Descriptor) []*kvdpb.Replica {
 // pickLearner returns a learner that should receive a replica of the shard now, or nil.
 func (s *Plan) pickLearner(d *kvdpb.Descriptor) *memberState {
 	for _, st := range s.learners {
-		if s.planned > s.target && st.alive && st.incoming < maxIncoming && d.ReplicaOn(st.id) == nil {
+		if s.planned > s.target && st.alive && st.incoming < maxIncoming && d.ReplicaOn(st.id) == nil && !s.exceedsQuota(d, st) {
 			return st
 		}
 	}

@@ -34,6 +34,12 @@ func (s *Plan) fits(d *kvdpb.Descriptor, st *memberState) bool {
 	return !s.measure() || st.measured && st.disk.Left() >= s.space.Shards[d.Shard]
 }
 
+// exceedsQuota reports whether a copy would stop a cluster that still accepts writes, because of
+// the receiver's quota.
+func (s *Plan) exceedsQuota(d *kvdpb.Descriptor, st *memberState) bool {
+	return len(s.view.Alarms) == 0 && s.measure() && st.disk.With(s.space.Shards[d.Shard]).OverQuota()
+}
+
 // fitsElsewhere reports whether a shard fits on a running member that has no replica of it.
 func (s *Plan) fitsElsewhere(d *kvdpb.Descriptor) bool {
 	return slices.ContainsFunc(s.receivers, func(st *memberState) bool { return st.alive && d.ReplicaOn(st.id) == nil && s.fits(d, st) })

@@ -19,6 +19,7 @@ type sizedCluster struct {
 	disks map[uint64]int64
 	stuck map[replication.Copy]bool
 	down  uint64
+	quota int64
 }
 
 func newSizedCluster(t *testing.T, members, shards int, disk int64) *sizedCluster {
@@ -58,7 +59,7 @@ func (c *sizedCluster) decide() []*kvdpb.PlacementCommand {
 		}
 	}
 	for id, size := range c.disks {
-		space.Disks[id] = replication.Disk{Free: size}.With(stored[id])
+		space.Disks[id] = replication.Disk{Free: size, Quota: c.quota}.With(stored[id])
 	}
 	plan := NewPlan(c.view(), func(id uint64) bool { return id != c.down }, noMembers)
 	plan.Space = func() *replication.Space { return space }
@@ -123,4 +124,12 @@ func TestStuckRepairMovesToMemberWithSpace(t *testing.T) {
 	carryOut(c.State, c.Shards[clusterstate.FirstShard])
 	c.settle()
 	require.Equal(t, []int{0, 0, 1}, []int{c.replicasOn(3), c.replicasOn(4), c.replicasOn(5)})
+}
+
+func TestLearnerReceivesNoMoreThanItsQuota(t *testing.T) {
+	c := newSizedCluster(t, 1, 4, 1000)
+	c.add(2, 1000, true)
+	c.quota = 250
+	c.settle()
+	require.Equal(t, 2, c.replicasOn(2))
 }

@@ -67,6 +67,18 @@ func (r *capacity) ask(ctx context.Context, member uint64) string {
 	return resp.NoRoom
 }
 
+// CheckQuota fails if a replica of a shard would make a member exceed its quota, which stops all
+// writes.
+func (c *Cluster) CheckQuota(ctx context.Context, shard, member uint64) error {
+	v, space := c.Placement.View(), c.hooks.space(ctx)
+	if v.Map.ByID(shard).ReplicaOn(member) == nil && space.Disks[member].With(space.Shards[shard]).OverQuota() {
+		return status.Errorf(codes.FailedPrecondition,
+			"kvd: shard %d does not fit into the quota of member %s: choose another member, or raise its --quota-backend-bytes",
+			shard, safety.Name(v, member))
+	}
+	return nil
+}
+
 // localRefusal returns why this member cannot take another shard, or an empty string.
 func (r *capacity) localRefusal() string {
 	if err := r.budget.Shard(); err != nil {

@@ -201,7 +201,8 @@ func (s *Membership) PromoteMember(ctx context.Context, id uint64) ([]*kvdpb.Mem
 	}
 	if err := s.awaitInSync(ctx, id); err != nil {
 		return nil, feature.WithAdvice(rpctypes.ErrGRPCLearnerNotReady,
-			fmt.Sprintf("the learner has not received all its data: %v. Try again later; kvctl status shows the progress", err))
+			fmt.Sprintf("the learner has not received all its data: %v. Try again later. "+
+				"If kvctl status shows no progress, check the learner's disk space and --quota-backend-bytes", err))
 	}
 	if s.cfg.StrictReconfigCheck {
 		if err := s.health(ctx).MayPromote(s.placement.Members()); err != nil {

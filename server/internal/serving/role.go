@@ -1,6 +1,7 @@
 package serving
 
 import (
+	"context"
 	"crypto/tls"
 	"net"
 
@@ -40,6 +41,19 @@ type listedPlacement struct{ *placement.Node }
 
 func (p listedPlacement) Members() []*kvdpb.Member { return p.ListedMembers() }
 
+// hostOperations adds a check of the receiver's quota to an operator's moves.
+type hostOperations struct {
+	shards.Operations
+	c *cluster.Cluster
+}
+
+func (o hostOperations) Move(ctx context.Context, shard, from, to uint64, wait bool) (uint64, error) {
+	if err := o.c.CheckQuota(ctx, shard, to); err != nil {
+		return 0, err
+	}
+	return o.Operations.Move(ctx, shard, from, to, wait)
+}
+
 // hostRole opens the client ports and returns the API configuration of the host cluster.
 func hostRole(c *cluster.Cluster, hosted Hosted) (r role, err error) {
 	tenants := hosted.Tenants
@@ -47,7 +61,8 @@ func hostRole(c *cluster.Cluster, hosted Hosted) (r role, err error) {
 		cluster: listedPlacement{c.Placement}, membership: c.Membership, tls: hosted.TLS, newCollector: metrics.New,
 		certificateNames: func() bool { return c.ClientCertAuth && c.Placement.Auth().Enabled() },
 		shards: shards.Config{
-			Router: c.Router, Cluster: c.Placement, Alive: c.Alive, Operations: c.Operations, SplitAt: c.Operations.Split,
+			Router: c.Router, Cluster: listedPlacement{c.Placement}, Alive: c.Alive,
+			Operations: hostOperations{c.Operations, c}, SplitAt: c.Operations.Split,
 			Remove: c.Membership.RemoveMember, ForceRemove: c.Placement.ForceRemoveMember,
 		},
 		tenancy: api.Tenancy{Room: c.Host.Responses, CheckAuthDisable: tenants.CheckAuthDisable},
