@@ -85,8 +85,8 @@ func (x *replacement) add() {
 	x.addVoter(x.added, x.learner)
 }
 
-// crashDuringCopy crashes and restarts a member soon after the new member has started. It spares the
-// old member, which could otherwise be removed as dead.
+// crashDuringCopy crashes and restarts a member soon after the new member has started. It spares
+// the old member, which could otherwise be removed as dead.
 func (x *replacement) crashDuringCopy() {
 	for !x.added.Ready() {
 		time.Sleep(50 * time.Millisecond)
@@ -121,7 +121,8 @@ func (x *replacement) wait() {
 }
 
 // recheck checks every member after the removal of a dead member from a cluster with a spare one.
-// etcd does not need this step. kvd removes a dead member at once, and only then copies its replicas.
+// etcd does not need this step. kvd removes a dead member at once, and only then copies its
+// replicas.
 func (x *replacement) recheck() {
 	for _, m := range x.members {
 		x.call("reading the member list of "+m.Name, func(ctx context.Context, _ *member) error {

@@ -9,8 +9,8 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 )
 
-// controller changes members as kubeadm or an etcd operator does. It must use only what etcd offers,
-// and never kvd's own API or the simulator's knowledge of a member.
+// controller changes members as kubeadm or an etcd operator does. It must use only what etcd
+// offers, and never kvd's own API or the simulator's knowledge of a member.
 type controller struct {
 	*round
 	signal catchUpSignal
@@ -27,8 +27,8 @@ func newController(r *round) *controller {
 	}
 }
 
-// call repeats a step until it succeeds. Each attempt uses a random endpoint, which may be that of a
-// member that is joining or leaving.
+// call repeats a step until it succeeds. Each attempt uses a random endpoint, which may be that of
+// a member that is joining or leaving.
 func (c *controller) call(what string, try func(ctx context.Context, via *member) error) {
 	began := c.Now()
 	c.until(completionTimeout, what, func(context.Context) error {

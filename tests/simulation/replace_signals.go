@@ -13,8 +13,8 @@ type catchUpSignal struct {
 	name string
 	// check succeeds once the member has caught up.
 	check func(context.Context, *member) error
-	// position returns a growing number. A member has caught up once it has reached a recent position
-	// of the other members.
+	// position returns a growing number. A member has caught up once it has reached a recent
+	// position of the other members.
 	position func(context.Context, *member) (int64, error)
 }
 

@@ -67,8 +67,8 @@ func (s *replacedStores) checkServe(when string, members []*member) {
 	}
 }
 
-// checkComplete ends the writes, and checks that every store has all acknowledged keys, with the same
-// hash on every member.
+// checkComplete ends the writes, and checks that every store has all acknowledged keys, with the
+// same hash on every member.
 func (s *replacedStores) checkComplete() {
 	close(s.stop)
 	s.working.Wait()

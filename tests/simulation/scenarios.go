@@ -27,7 +27,8 @@ type scenario struct {
 	// If together is set, the sequencer's member keeps owning all shards. Otherwise shard ownership
 	// is spread over all members.
 	together bool
-	// allReplicas keeps the default of five replicas in a cluster of five members, instead of three.
+	// allReplicas keeps the default of five replicas in a cluster of five members, instead of
+	// three.
 	allReplicas bool
 	// smallDisks lets the seed choose the size of the disks.
 	smallDisks bool

@@ -17,8 +17,8 @@ func (r *round) anyHost() *member { return pick(r.rng, r.members) }
 type tenant struct {
 	name string
 	port int
-	// acknowledged has the keys and values whose writes were acknowledged. Each value begins with the
-	// tenant's name.
+	// acknowledged has the keys and values whose writes were acknowledged. Each value begins with
+	// the tenant's name.
 	acknowledged map[string]string
 }
 

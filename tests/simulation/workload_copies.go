@@ -17,7 +17,8 @@ const (
 	// These bandwidths are in bytes per second.
 	fastBandwidth = 100 << 20
 	slowBandwidth = 128 << 10
-	// bulkPrefix begins the keys of the bulk data. They are in the first shard, whatever splits occur.
+	// bulkPrefix begins the keys of the bulk data. They are in the first shard, whatever splits
+	// occur.
 	bulkPrefix     = "bulk/"
 	bulkValueBytes = 32 << 10
 	// requestTimeout is kvd's and etcd's default time limit for a request.
@@ -66,7 +67,8 @@ func (r *round) steadily(interval time.Duration, stop <-chan struct{}, write fun
 }
 
 // copyUnderWrites is an episode in which a member falls behind the Raft log of the shard with the
-// bulk data. The member must catch up while the writes continue. Faults interrupt half of the copies.
+// bulk data. The member must catch up while the writes continue. Faults interrupt half of the
+// copies.
 func (r *round) copyUnderWrites() {
 	lagging := r.bulkHolder()
 	via := r.others(lagging)[0]

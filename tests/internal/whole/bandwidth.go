@@ -3,8 +3,8 @@ package whole
 import "time"
 
 const (
-	// sendBuffer is the size of a connection's send buffer, as the time that it takes to drain. It is
-	// also the interval at which the parts of a large write arrive.
+	// sendBuffer is the size of a connection's send buffer, as the time that it takes to drain. It
+	// is also the interval at which the parts of a large write arrive.
 	sendBuffer = 50 * time.Millisecond
 	// maxTransferPause is the longest pause within one Transfer.
 	maxTransferPause = 500 * time.Millisecond
