@@ -10,13 +10,17 @@ import (
 )
 
 // ForCluster is like New, but takes the tenants from the host cluster's state. The host cluster's
-// replica count determines how many members each tenant gets. hosts may include learners.
+// replica count determines how many members each tenant gets. hosts may include learners, and hosts
+// that are being removed.
 func ForCluster(hosts []Host, v *clusterstate.View) *Plan {
 	p := New(nil, v.Tenants())
 	for _, h := range hosts {
-		if v.Member(h.ID).GetLearner() {
+		switch {
+		case v.Departs(h.ID):
+			p.departing = append(p.departing, h)
+		case v.Member(h.ID).GetLearner():
 			p.learners = append(p.learners, h)
-		} else {
+		default:
 			p.hosts = append(p.hosts, h)
 		}
 	}

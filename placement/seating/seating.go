@@ -19,8 +19,7 @@ const (
 	unevenShare = 10
 )
 
-// Host is a member of the host cluster that can run tenant members: it has started, and is not
-// being removed.
+// Host is a member of the host cluster that has started.
 type Host struct {
 	ID   uint64
 	Zone string
@@ -34,7 +33,9 @@ type Host struct {
 type Plan struct {
 	// hosts are the voting hosts. Tenant members on learners do not vote.
 	hosts, learners []Host
-	tenants         []*kvdpb.Tenant
+	// departing are the hosts that are being removed.
+	departing []Host
+	tenants   []*kvdpb.Tenant
 	// load counts the tenant members on each host, without the members that are leaving.
 	load map[uint64]int
 	// replicas is the number of replicas per shard in the host cluster. scales is true if the host
@@ -215,6 +216,12 @@ func (p *Plan) repair(t *kvdpb.Tenant) (next *kvdpb.Tenant) {
 			continue
 		}
 		h, stays := p.host(seat.Host)
+		if old, _ := find(p.departing, seat.Host); old.Alive && seat.State == kvdpb.Seat_SEATED && p.vacates(t) {
+			// The tenant is still moving off another host, which may be the only possible
+			// successor. Leaving both hosts at once would drop a replica before its successor
+			// exists.
+			h, stays = old, true
+		}
 		if stays && h.Lost {
 			// The host is lost: it has been down for too long. Keep the tenant's member there
 			// anyway if no other host can replace it, or if the tenant has no quorum. Without

@@ -105,3 +105,14 @@ func TestNewTenantPrefersRunningHostsInDifferentZones(t *testing.T) {
 	require.Equal(t, "2 3", founders("1:down 2 3", 2, false))
 	require.Equal(t, "1 3 5", founders("1:a 2:a 3:b 4:b 5:c", 3, true))
 }
+
+func TestTenantFinishesMoveBeforeItLeavesRemovedHost(t *testing.T) {
+	moving := &kvdpb.Tenant{Number: 1, Seats: []*kvdpb.Seat{{Host: 1, State: kvdpb.Seat_LEAVING}, {Host: 2}, {Host: 3}, {Host: 4}}}
+	p := New([]Host{{ID: 1, Alive: true}, {ID: 3, Alive: true}, {ID: 4, Alive: true}}, []*kvdpb.Tenant{moving})
+	p.departing = []Host{{ID: 2, Alive: true}}
+	require.Empty(t, p.Decide(false))
+	moving.Seats[0].State = kvdpb.Seat_GONE
+	next := p.Decide(false)[0]
+	require.Equal(t, kvdpb.Seat_LEAVING, next.Seats[1].State)
+	require.EqualValues(t, 1, next.Seats[4].Host)
+}

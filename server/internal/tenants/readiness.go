@@ -149,7 +149,14 @@ func (c tenantCopies) weak() bool {
 		host := c.hosts.Peer(clusterstate.SeatOf(c.tenant, member).GetHost())
 		return host != nil && !host.Unlisted
 	}
-	return replication.Weaker(c.members(listed), c.wanted) || c.anyShard(func(d *kvdpb.Descriptor, wanted int) bool {
+	// A member that leaves a remaining host will soon be gone, whether or not it has a successor.
+	lasting := 0
+	for member, seat := range clusterstate.Seats(c.tenant) {
+		if listed(member) && (seat.State != kvdpb.Seat_LEAVING || c.hosts.Departs(seat.Host)) {
+			lasting++
+		}
+	}
+	return replication.Weaker(min(c.members(listed), lasting), c.wanted) || c.anyShard(func(d *kvdpb.Descriptor, wanted int) bool {
 		return replication.Weaker(replication.Voters(d, listed), wanted)
 	})
 }

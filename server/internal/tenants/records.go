@@ -3,6 +3,7 @@ package tenants
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -127,7 +128,7 @@ func (c *Config) plan(v *clusterstate.View) *seating.Plan {
 	absences := c.HostCluster.Absences()
 	repairs := clusterstate.OrDefault(v.Settings.Repair, true)
 	var hosts []seating.Host
-	for _, m := range v.Members {
+	for _, m := range slices.Concat(v.Members, v.Departing) {
 		if m.Learner && v.Level() < version.Level7 || m.Name == "" {
 			continue
 		}
