@@ -9,8 +9,8 @@ import (
 // if the disk reserve is turned off.
 func (h *Host) disksForCopies() (all []transfer.Disk) {
 	disks, _ := h.Disks.Space() // the space guard reports a disk that cannot be measured
-	for _, d := range disks {
-		all = append(all, transfer.Disk{Free: d.Free, Reserve: max(space.ReserveOf(d, h.Config.DiskReserveBytes), h.Disks.BallastBytes())})
+	for i, d := range disks {
+		all = append(all, transfer.Disk{Free: d.Free, Reserve: max(space.ReserveOf(d, h.Config.DiskReserveBytes), h.Disks.ballasts[i].Held())})
 	}
 	return all
 }
