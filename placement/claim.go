@@ -8,11 +8,13 @@ import (
 	"time"
 
 	"go.uber.org/zap"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/placement/sequencer"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard/ownership"
+	"github.com/kvd-io/kvd/version"
 )
 
 // OnLeader notifies the node that the placement group's raft leader may have changed. It does not
@@ -197,7 +199,9 @@ func (c *claimant) claim(v *clusterstate.View) error {
 		if c.cfg.Init == nil {
 			return fmt.Errorf("this member leads a group without a first entry and has none to propose")
 		}
-		if out := c.proposeInTerm(clusterstate.Command(c.cfg.Init)); !out.ok() {
+		first := proto.CloneOf(c.cfg.Init)
+		first.Incarnation = newIncarnation(version.Level(first.Level))
+		if out := c.proposeInTerm(clusterstate.Command(first)); !out.ok() {
 			return c.failed("first entry", out)
 		}
 	}

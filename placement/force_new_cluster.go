@@ -44,8 +44,11 @@ func Foresee(st clusterstate.Storage, commands func(after uint64, fn func(cmd []
 func (f *Foreseen) State() *kvdpb.PlacementState { return f.state.Proto() }
 
 // ForceNewCluster applies c to the in-memory state, and returns the encoded command to append to
-// the log. It returns an error if the replica would reject the command.
+// the log. The command gives the cluster a new incarnation ID. ForceNewCluster returns an error if
+// the replica would reject the command.
 func (f *Foreseen) ForceNewCluster(c *kvdpb.ForceNewCluster) ([]byte, error) {
+	c = proto.CloneOf(c)
+	c.Incarnation = newIncarnation(f.state.Level)
 	cmd := &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_ForceNewCluster{ForceNewCluster: c}}
 	if res := f.state.Apply(cmd); res.GetRejection() != kvdpb.PlacementResult_NONE {
 		return nil, &RejectedError{res.GetRejection(), res.GetReason()}

@@ -217,7 +217,9 @@ func (r *raiser) raise(ctx context.Context) (heldBack string, err error) {
 			return "", fmt.Errorf("have member %s mark its data directory with level %d: %w", m.Member.Name, l.Next, m.Err)
 		}
 	}
-	res, _, err := r.updates.updateHere(ctx, clusterstate.Command(&kvdpb.RaiseLevel{Level: uint32(l.Next), Members: v.Everybody()}))
+	res, _, err := r.updates.updateHere(ctx, clusterstate.Command(&kvdpb.RaiseLevel{
+		Level: uint32(l.Next), Members: v.Everybody(), Incarnation: newIncarnation(l.Next),
+	}))
 	if err == nil && res.GetRejection() != kvdpb.PlacementResult_NONE {
 		err = &RejectedError{res.GetRejection(), res.GetReason()}
 	}

@@ -62,6 +62,7 @@ const (
 	// Level7 adds the following:
 	//   - Learners receive shard replicas and tenants before they are promoted.
 	//   - Replica copies are compressed, can be resumed and have a rate limit.
+	//   - Each cluster and tenant has a random incarnation ID.
 	Level7
 
 	// Newest is the highest compatibility level that this build supports.

@@ -34,6 +34,7 @@ var apiExceptions = map[string]string{
 	"placement/clusterstate.View.PlannedReplicas": "other packages read the cluster state only through View",
 	"placement/clusterstate.View.ReplicasLimited": "other packages read the cluster state only through View",
 	"placement/clusterstate.View.MergedEntries":   "other packages read the cluster state only through View",
+	"placement/clusterstate.View.Incarnation":     "other packages read the cluster state only through View",
 	"placement/scheduling.Plan.Space":             "the signature of NewPlan is released",
 	"placement/scheduling.Plan.MayReturn":         "the signature of NewPlan is released",
 	"placement/seating.Plan.Voters":               "readiness must wait for exactly what the plan will do",

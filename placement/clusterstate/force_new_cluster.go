@@ -35,6 +35,10 @@ func (s *State) forceNewCluster(c *kvdpb.ForceNewCluster) *kvdpb.PlacementResult
 	case c.GetCompactRevision() < 0 || c.GetCompactRevision() > max(c.GetRevision(), s.compactRevision):
 		return Reject(kvdpb.PlacementResult_INVALID, "compaction revision %d of revision %d", c.GetCompactRevision(), c.GetRevision())
 	}
+	if c.GetAlreadyAlone() {
+		s.renewIncarnation(c.Incarnation)
+		return s.memberList()
+	}
 	if c.GetEmptyShard() && (s.Level < version.Level5 || len(s.Shards) != 1) {
 		return Reject(kvdpb.PlacementResult_INVALID, "an empty shard requires level %d and exactly one shard", version.Level5)
 	}
@@ -51,6 +55,7 @@ func (s *State) forceNewCluster(c *kvdpb.ForceNewCluster) *kvdpb.PlacementResult
 	if s.Members[me.Id] == nil {
 		s.keepTenantsOn(me.Id)
 	}
+	s.renewIncarnation(c.Incarnation)
 	s.forgetOthers(me)
 	for _, d := range s.Shards {
 		s.setShard(Alone(d, me.Id))

@@ -28,6 +28,9 @@ func (s *State) raiseLevel(c *kvdpb.RaiseLevel) *kvdpb.PlacementResult {
 		s.historyFloor = s.compactRevision // below level 3, replicas keep no compacted history
 	}
 	s.Level = level
+	if s.incarnation == 0 {
+		s.renewIncarnation(c.Incarnation)
+	}
 	s.Changed()
 	return applied()
 }

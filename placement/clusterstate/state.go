@@ -30,6 +30,7 @@ const FirstRevision = 1
 // views may share them.
 type State struct {
 	clusterID   uint64
+	incarnation uint64
 	initialized bool
 	// Level is the cluster compatibility level. It selects the behavior of commands that changed
 	// between releases.
@@ -219,6 +220,7 @@ func (s *State) init(c *kvdpb.PlacementInit) *kvdpb.PlacementResult {
 	if s.Level = version.Level(c.Level); s.Level >= version.Level3 {
 		s.historyFloor = c.CompactRevision
 	}
+	s.renewIncarnation(c.Incarnation)
 	if c.Auth != nil {
 		// checkInit has already validated c.Auth.
 		if auth, err := authstate.FromProto(c.Auth); err == nil {
@@ -344,6 +346,7 @@ func (s *State) Proto() *kvdpb.PlacementState {
 func (s *State) meta() *kvdpb.PlacementState {
 	p := &kvdpb.PlacementState{
 		ClusterId:       s.clusterID,
+		Incarnation:     s.incarnation,
 		Version:         s.version,
 		NextShard:       s.NextShard,
 		WindowEnd:       s.WindowEnd,
@@ -397,7 +400,7 @@ func StateFromProto(p *kvdpb.PlacementState) (*State, error) {
 }
 
 func (s *State) setMeta(p *kvdpb.PlacementState) {
-	s.clusterID = p.GetClusterId()
+	s.clusterID, s.incarnation = p.GetClusterId(), p.GetIncarnation()
 	s.version = p.GetVersion()
 	s.NextShard = p.GetNextShard()
 	s.WindowEnd = p.GetWindowEnd()

@@ -16,6 +16,9 @@ import (
 type View struct {
 	// ClusterID is zero until the bootstrap entry is applied.
 	ClusterID uint64
+	// Incarnation tells this cluster from others with the same ClusterID (see incarnation.go). It is
+	// zero below level 7.
+	Incarnation uint64
 	// Index is the raft index of the last applied entry.
 	Index uint64
 	// Map maps keys to shards. It is never nil.
@@ -146,6 +149,7 @@ func (v *View) SameNews(old *View) bool {
 func (s *State) View(old *View, index uint64) *View {
 	v := &View{
 		ClusterID:       s.clusterID,
+		Incarnation:     s.incarnation,
 		Index:           index,
 		Ownership:       s.Own,
 		WindowEnd:       s.WindowEnd,

@@ -32,7 +32,12 @@ type ForceNewCluster struct {
 	CompactRevision int64 `protobuf:"varint,3,opt,name=compact_revision,json=compactRevision,proto3" json:"compact_revision,omitempty"`
 	// empty_shard gives the member a new, empty replica of the cluster's only shard, because the
 	// member has none of that shard's data. Since level 5.
-	EmptyShard    bool `protobuf:"varint,4,opt,name=empty_shard,json=emptyShard,proto3" json:"empty_shard,omitempty"`
+	EmptyShard bool `protobuf:"varint,4,opt,name=empty_shard,json=emptyShard,proto3" json:"empty_shard,omitempty"`
+	// incarnation is the cluster's new incarnation ID. Since level 7.
+	Incarnation uint64 `protobuf:"fixed64,5,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
+	// already_alone means that the cluster has no other member, so only the incarnation ID changes.
+	// Since level 7.
+	AlreadyAlone  bool `protobuf:"varint,6,opt,name=already_alone,json=alreadyAlone,proto3" json:"already_alone,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -95,17 +100,33 @@ func (x *ForceNewCluster) GetEmptyShard() bool {
 	return false
 }
 
+func (x *ForceNewCluster) GetIncarnation() uint64 {
+	if x != nil {
+		return x.Incarnation
+	}
+	return 0
+}
+
+func (x *ForceNewCluster) GetAlreadyAlone() bool {
+	if x != nil {
+		return x.AlreadyAlone
+	}
+	return false
+}
+
 var File_kvdpb_forced_proto protoreflect.FileDescriptor
 
 const file_kvdpb_forced_proto_rawDesc = "" +
 	"\n" +
-	"\x12kvdpb/forced.proto\x12\x05kvdpb\"\x91\x01\n" +
+	"\x12kvdpb/forced.proto\x12\x05kvdpb\"\xd8\x01\n" +
 	"\x0fForceNewCluster\x12\x16\n" +
 	"\x06member\x18\x01 \x01(\x04R\x06member\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x03R\brevision\x12)\n" +
 	"\x10compact_revision\x18\x03 \x01(\x03R\x0fcompactRevision\x12\x1f\n" +
 	"\vempty_shard\x18\x04 \x01(\bR\n" +
-	"emptyShardB#Z!github.com/kvd-io/kvd/proto/kvdpbb\x06proto3"
+	"emptyShard\x12 \n" +
+	"\vincarnation\x18\x05 \x01(\x06R\vincarnation\x12#\n" +
+	"\ralready_alone\x18\x06 \x01(\bR\falreadyAloneB#Z!github.com/kvd-io/kvd/proto/kvdpbb\x06proto3"
 
 var (
 	file_kvdpb_forced_proto_rawDescOnce sync.Once

@@ -28,7 +28,9 @@ type RaiseLevel struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Level uint32                 `protobuf:"varint,1,opt,name=level,proto3" json:"level,omitempty"`
 	// members lists the IDs of all members, including departing ones, in ascending order.
-	Members       []uint64 `protobuf:"varint,2,rep,packed,name=members,proto3" json:"members,omitempty"`
+	Members []uint64 `protobuf:"varint,2,rep,packed,name=members,proto3" json:"members,omitempty"`
+	// incarnation becomes the cluster's incarnation ID if it has none yet. Since level 7.
+	Incarnation   uint64 `protobuf:"fixed64,3,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -75,6 +77,13 @@ func (x *RaiseLevel) GetMembers() []uint64 {
 		return x.Members
 	}
 	return nil
+}
+
+func (x *RaiseLevel) GetIncarnation() uint64 {
+	if x != nil {
+		return x.Incarnation
+	}
+	return 0
 }
 
 // LevelRequest asks a member which compatibility levels it supports.
@@ -236,11 +245,12 @@ var File_kvdpb_level_proto protoreflect.FileDescriptor
 
 const file_kvdpb_level_proto_rawDesc = "" +
 	"\n" +
-	"\x11kvdpb/level.proto\x12\x05kvdpb\"<\n" +
+	"\x11kvdpb/level.proto\x12\x05kvdpb\"^\n" +
 	"\n" +
 	"RaiseLevel\x12\x14\n" +
 	"\x05level\x18\x01 \x01(\rR\x05level\x12\x18\n" +
-	"\amembers\x18\x02 \x03(\x04R\amembers\"$\n" +
+	"\amembers\x18\x02 \x03(\x04R\amembers\x12 \n" +
+	"\vincarnation\x18\x03 \x01(\x06R\vincarnation\"$\n" +
 	"\fLevelRequest\x12\x14\n" +
 	"\x05stamp\x18\x01 \x01(\rR\x05stamp\"Y\n" +
 	"\vLevelReport\x12\x18\n" +

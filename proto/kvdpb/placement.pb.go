@@ -1063,7 +1063,9 @@ type PlacementInit struct {
 	Auth *AuthState `protobuf:"bytes,72,opt,name=auth,proto3" json:"auth,omitempty"`
 	// level is a tenant's initial compatibility level. Other clusters start at level 0. Since level
 	// 4.
-	Level         uint32 `protobuf:"varint,73,opt,name=level,proto3" json:"level,omitempty"`
+	Level uint32 `protobuf:"varint,73,opt,name=level,proto3" json:"level,omitempty"`
+	// incarnation is the incarnation ID of a tenant that starts at level 7 or above.
+	Incarnation   uint64 `protobuf:"fixed64,74,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1143,6 +1145,13 @@ func (x *PlacementInit) GetAuth() *AuthState {
 func (x *PlacementInit) GetLevel() uint32 {
 	if x != nil {
 		return x.Level
+	}
+	return 0
+}
+
+func (x *PlacementInit) GetIncarnation() uint64 {
+	if x != nil {
+		return x.Incarnation
 	}
 	return 0
 }
@@ -1814,6 +1823,9 @@ type PlacementState struct {
 	// merged_entries is the sum of the last Raft indexes of the shards that merges have removed. Since
 	// level 7.
 	MergedEntries uint64 `protobuf:"varint,82,opt,name=merged_entries,json=mergedEntries,proto3" json:"merged_entries,omitempty"`
+	// incarnation is a random ID that tells this cluster from its copies and predecessors, which may
+	// have the same cluster ID. Since level 7.
+	Incarnation   uint64 `protobuf:"fixed64,83,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2065,6 +2077,13 @@ func (x *PlacementState) GetMergedEntries() uint64 {
 	return 0
 }
 
+func (x *PlacementState) GetIncarnation() uint64 {
+	if x != nil {
+		return x.Incarnation
+	}
+	return 0
+}
+
 type LastWriteRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// term is the Raft term of the calling sequencer.
@@ -2233,7 +2252,7 @@ const file_kvdpb_placement_proto_rawDesc = "" +
 	"\vunix_millis\x18\x02 \x01(\x03R\n" +
 	"unixMillis\x12\x12\n" +
 	"\x04more\x18\x03 \x01(\fR\x04more\x12\x14\n" +
-	"\x05count\x18\x04 \x01(\rR\x05count\"\x85\x02\n" +
+	"\x05count\x18\x04 \x01(\rR\x05count\"\xa7\x02\n" +
 	"\rPlacementInit\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x04R\tclusterId\x12'\n" +
@@ -2242,7 +2261,8 @@ const file_kvdpb_placement_proto_rawDesc = "" +
 	"\brevision\x18F \x01(\x03R\brevision\x12)\n" +
 	"\x10compact_revision\x18G \x01(\x03R\x0fcompactRevision\x12$\n" +
 	"\x04auth\x18H \x01(\v2\x10.kvdpb.AuthStateR\x04auth\x12\x14\n" +
-	"\x05level\x18I \x01(\rR\x05level\"G\n" +
+	"\x05level\x18I \x01(\rR\x05level\x12 \n" +
+	"\vincarnation\x18J \x01(\x06R\vincarnation\"G\n" +
 	"\x10PlacementServing\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x1d\n" +
 	"\n" +
@@ -2301,7 +2321,7 @@ const file_kvdpb_placement_proto_rawDesc = "" +
 	"\x0fPEER_URL_EXISTS\x10)\x12\x0f\n" +
 	"\vNOT_LEARNER\x10*\x12\x15\n" +
 	"\x11TOO_MANY_LEARNERS\x10+\x12\b\n" +
-	"\x04BUSY\x10,\"\xbe\t\n" +
+	"\x04BUSY\x10,\"\xe0\t\n" +
 	"\x0ePlacementState\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x04R\tclusterId\x12\x18\n" +
@@ -2338,7 +2358,8 @@ const file_kvdpb_placement_proto_rawDesc = "" +
 	"lastTenant\x12*\n" +
 	"\x11used_tenant_ports\x18P \x01(\fR\x0fusedTenantPorts\x12)\n" +
 	"\x10replicas_limited\x18Q \x01(\bR\x0freplicasLimited\x12%\n" +
-	"\x0emerged_entries\x18R \x01(\x04R\rmergedEntries\"&\n" +
+	"\x0emerged_entries\x18R \x01(\x04R\rmergedEntries\x12 \n" +
+	"\vincarnation\x18S \x01(\x06R\vincarnation\"&\n" +
 	"\x10LastWriteRequest\x12\x12\n" +
 	"\x04term\x18\x01 \x01(\x04R\x04term\"4\n" +
 	"\x11LastWriteResponse\x12\x1f\n" +

@@ -46,10 +46,6 @@ func Run(ctx context.Context, cfg Config) error {
 	if err := hostCluster.replayPlacement(); err != nil {
 		return err
 	}
-	if hostCluster.alreadyAlone() {
-		cfg.Logger.Info("--force-new-cluster: this member is already the only member")
-		return nil
-	}
 	if err := hostCluster.checkPeersStopped(ctx); err != nil {
 		return err
 	}
@@ -66,6 +62,10 @@ func Run(ctx context.Context, cfg Config) error {
 	}
 	for _, p := range plans {
 		p.reportPartialTxns()
+	}
+	if hostCluster.alreadyAlone() {
+		cfg.Logger.Info("--force-new-cluster: this member is already the only member")
+		return nil
 	}
 	if hostCluster.emptyShard {
 		cfg.Logger.Warn("--force-new-cluster: the host cluster's own shard is lost; " +
@@ -95,7 +95,7 @@ func (f *plan) tenants() (plans []*plan) {
 		}
 		err := errors.New("it has no member on this host: restore a snapshot")
 		if one.replica != 0 {
-			if err = one.replayPlacement(); err == nil && !one.alreadyAlone() {
+			if err = one.replayPlacement(); err == nil {
 				err = one.prepare()
 			}
 		}
@@ -370,13 +370,19 @@ func (f *plan) reportPartialTxns() {
 	}
 }
 
-// prepare collects the Raft log entries that make this member the only member of the cluster.
+// prepare collects the Raft log entries that make this member the only member of the cluster. If
+// it already is, the cluster still gets a new incarnation ID, because the directory may be a copy.
 func (f *plan) prepare() error {
-	if err := f.surveyShards(); err != nil {
-		return err
+	if !f.alreadyAlone() {
+		if err := f.surveyShards(); err != nil {
+			return err
+		}
+	} else if version.Level(f.state.Level) < version.Level7 {
+		return nil
 	}
 	cmd, err := f.replayed.ForceNewCluster(&kvdpb.ForceNewCluster{
 		Member: f.member, Revision: f.revision, CompactRevision: f.compacted, EmptyShard: f.emptyShard,
+		AlreadyAlone: f.alreadyAlone(),
 	})
 	f.survivors = append(f.survivors, multiraft.Survivor{
 		Shard: groups.ID(f.cluster, placement.Shard), Replica: f.replica, Command: cmd,
