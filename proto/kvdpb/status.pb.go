@@ -848,8 +848,10 @@ type CertificateLife struct {
 	Error string `protobuf:"bytes,5,opt,name=error,proto3" json:"error,omitempty"`
 	// accepts_clients is set for the peer CA file if the peer port accepts the certificates of clients.
 	AcceptsClients bool `protobuf:"varint,90,opt,name=accepts_clients,json=acceptsClients,proto3" json:"accepts_clients,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// ca_subject is set if the durations are those of a CA in the file, and names that CA.
+	CaSubject     string `protobuf:"bytes,91,opt,name=ca_subject,json=caSubject,proto3" json:"ca_subject,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CertificateLife) Reset() {
@@ -922,6 +924,13 @@ func (x *CertificateLife) GetAcceptsClients() bool {
 		return x.AcceptsClients
 	}
 	return false
+}
+
+func (x *CertificateLife) GetCaSubject() string {
+	if x != nil {
+		return x.CaSubject
+	}
+	return ""
 }
 
 type Absence struct {
@@ -2346,14 +2355,16 @@ const file_kvdpb_status_proto_rawDesc = "" +
 	"\x05total\x18\x01 \x01(\x03R\x05total\x12\x12\n" +
 	"\x04free\x18\x02 \x01(\x03R\x04free\x12\x18\n" +
 	"\areserve\x18\x03 \x01(\x03R\areserve\x12\x12\n" +
-	"\x04path\x18\x04 \x01(\tR\x04path\"\xcc\x01\n" +
+	"\x04path\x18\x04 \x01(\tR\x04path\"\xeb\x01\n" +
 	"\x0fCertificateLife\x12\x18\n" +
 	"\asetting\x18\x01 \x01(\tR\asetting\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\tR\x04path\x12!\n" +
 	"\fleft_seconds\x18\x03 \x01(\x03R\vleftSeconds\x12)\n" +
 	"\x10lifetime_seconds\x18\x04 \x01(\x03R\x0flifetimeSeconds\x12\x14\n" +
 	"\x05error\x18\x05 \x01(\tR\x05error\x12'\n" +
-	"\x0faccepts_clients\x18Z \x01(\bR\x0eacceptsClients\"@\n" +
+	"\x0faccepts_clients\x18Z \x01(\bR\x0eacceptsClients\x12\x1d\n" +
+	"\n" +
+	"ca_subject\x18[ \x01(\tR\tcaSubject\"@\n" +
 	"\aAbsence\x12\x1b\n" +
 	"\tmember_id\x18\x01 \x01(\x04R\bmemberId\x12\x18\n" +
 	"\aseconds\x18\x02 \x01(\x03R\aseconds\"H\n" +

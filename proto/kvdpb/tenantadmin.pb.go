@@ -1012,8 +1012,10 @@ type SeatReport struct {
 	// fenced is set with corrupt if the only CORRUPT alarms are those of a migration.
 	Fenced bool `protobuf:"varint,160,opt,name=fenced,proto3" json:"fenced,omitempty"`
 	// standby_problem says that the tenant is a standby that is behind or has diverged.
-	StandbyProblem string   `protobuf:"bytes,161,opt,name=standby_problem,json=standbyProblem,proto3" json:"standby_problem,omitempty"`
-	ClientUrls     []string `protobuf:"bytes,15,rep,name=client_urls,json=clientUrls,proto3" json:"client_urls,omitempty"`
+	StandbyProblem string `protobuf:"bytes,161,opt,name=standby_problem,json=standbyProblem,proto3" json:"standby_problem,omitempty"`
+	// auth_enabled means that the tenant has enabled authentication. Older releases never set it.
+	AuthEnabled bool     `protobuf:"varint,190,opt,name=auth_enabled,json=authEnabled,proto3" json:"auth_enabled,omitempty"`
+	ClientUrls  []string `protobuf:"bytes,15,rep,name=client_urls,json=clientUrls,proto3" json:"client_urls,omitempty"`
 	// asleep means that the tenant has no clients and sends heartbeats less often.
 	Asleep bool `protobuf:"varint,17,opt,name=asleep,proto3" json:"asleep,omitempty"`
 	// backup_writing is set if this member writes the tenant's continuous backup. backup_problem
@@ -1186,6 +1188,13 @@ func (x *SeatReport) GetStandbyProblem() string {
 		return x.StandbyProblem
 	}
 	return ""
+}
+
+func (x *SeatReport) GetAuthEnabled() bool {
+	if x != nil {
+		return x.AuthEnabled
+	}
+	return false
 }
 
 func (x *SeatReport) GetClientUrls() []string {
@@ -1523,7 +1532,7 @@ const file_kvdpb_tenantadmin_proto_rawDesc = "" +
 	"\x04host\x18\x02 \x01(\x04R\x04host\x12\x1b\n" +
 	"\thost_name\x18\x03 \x01(\tR\bhostName\x12'\n" +
 	"\x05state\x18\x04 \x01(\x0e2\x11.kvdpb.Seat.StateR\x05state\x12)\n" +
-	"\x06report\x18\x05 \x01(\v2\x11.kvdpb.SeatReportR\x06report\"\xfb\x06\n" +
+	"\x06report\x18\x05 \x01(\v2\x11.kvdpb.SeatReportR\x06report\"\x9f\a\n" +
 	"\n" +
 	"SeatReport\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\rR\x06number\x12\x1b\n" +
@@ -1543,7 +1552,8 @@ const file_kvdpb_tenantadmin_proto_rawDesc = "" +
 	"\bno_space\x18\r \x01(\bR\anoSpace\x12\x18\n" +
 	"\acorrupt\x18\x0e \x01(\bR\acorrupt\x12\x17\n" +
 	"\x06fenced\x18\xa0\x01 \x01(\bR\x06fenced\x12(\n" +
-	"\x0fstandby_problem\x18\xa1\x01 \x01(\tR\x0estandbyProblem\x12\x1f\n" +
+	"\x0fstandby_problem\x18\xa1\x01 \x01(\tR\x0estandbyProblem\x12\"\n" +
+	"\fauth_enabled\x18\xbe\x01 \x01(\bR\vauthEnabled\x12\x1f\n" +
 	"\vclient_urls\x18\x0f \x03(\tR\n" +
 	"clientUrls\x12\x16\n" +
 	"\x06asleep\x18\x11 \x01(\bR\x06asleep\x12%\n" +
