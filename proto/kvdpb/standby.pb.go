@@ -41,10 +41,18 @@ type Standby struct {
 	Feeder uint64 `protobuf:"varint,6,opt,name=feeder,proto3" json:"feeder,omitempty"`
 	// progress and comparison are the latest reports of the feeder and the verifier. They are for
 	// display only.
-	Progress      *StandbyProgress   `protobuf:"bytes,7,opt,name=progress,proto3" json:"progress,omitempty"`
-	Comparison    *StandbyComparison `protobuf:"bytes,8,opt,name=comparison,proto3" json:"comparison,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Progress   *StandbyProgress   `protobuf:"bytes,7,opt,name=progress,proto3" json:"progress,omitempty"`
+	Comparison *StandbyComparison `protobuf:"bytes,8,opt,name=comparison,proto3" json:"comparison,omitempty"`
+	// fences identifies the fences that this standby may have raised. Since level 7.
+	Fences *StandbyFences `protobuf:"bytes,9,opt,name=fences,proto3" json:"fences,omitempty"`
+	// own_users means that the standby has authentication enabled and manages its own users and
+	// roles, instead of copying the source's. Since level 7.
+	OwnUsers bool `protobuf:"varint,10,opt,name=own_users,json=ownUsers,proto3" json:"own_users,omitempty"`
+	// began_without_auth means that authentication was disabled when the cluster became a standby.
+	// Since level 7.
+	BeganWithoutAuth bool `protobuf:"varint,11,opt,name=began_without_auth,json=beganWithoutAuth,proto3" json:"began_without_auth,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *Standby) Reset() {
@@ -133,6 +141,84 @@ func (x *Standby) GetComparison() *StandbyComparison {
 	return nil
 }
 
+func (x *Standby) GetFences() *StandbyFences {
+	if x != nil {
+		return x.Fences
+	}
+	return nil
+}
+
+func (x *Standby) GetOwnUsers() bool {
+	if x != nil {
+		return x.OwnUsers
+	}
+	return false
+}
+
+func (x *Standby) GetBeganWithoutAuth() bool {
+	if x != nil {
+		return x.BeganWithoutAuth
+	}
+	return false
+}
+
+// StandbyFences records a standby's cutover attempts. Each attempt is recorded before it fences the
+// source.
+type StandbyFences struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// claims are the member IDs of the alarms that identify the latest attempts, oldest first.
+	Claims []uint64 `protobuf:"fixed64,1,rep,packed,name=claims,proto3" json:"claims,omitempty"`
+	// complete means that every feeder has recorded its attempts. It is false if the migration began
+	// below level 7, or if an older release has taken part.
+	Complete      bool `protobuf:"varint,2,opt,name=complete,proto3" json:"complete,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StandbyFences) Reset() {
+	*x = StandbyFences{}
+	mi := &file_kvdpb_standby_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StandbyFences) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StandbyFences) ProtoMessage() {}
+
+func (x *StandbyFences) ProtoReflect() protoreflect.Message {
+	mi := &file_kvdpb_standby_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StandbyFences.ProtoReflect.Descriptor instead.
+func (*StandbyFences) Descriptor() ([]byte, []int) {
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *StandbyFences) GetClaims() []uint64 {
+	if x != nil {
+		return x.Claims
+	}
+	return nil
+}
+
+func (x *StandbyFences) GetComplete() bool {
+	if x != nil {
+		return x.Complete
+	}
+	return false
+}
+
 // StandbyProgress is a feeder's progress report.
 type StandbyProgress struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -154,7 +240,7 @@ type StandbyProgress struct {
 
 func (x *StandbyProgress) Reset() {
 	*x = StandbyProgress{}
-	mi := &file_kvdpb_standby_proto_msgTypes[1]
+	mi := &file_kvdpb_standby_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -166,7 +252,7 @@ func (x *StandbyProgress) String() string {
 func (*StandbyProgress) ProtoMessage() {}
 
 func (x *StandbyProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[1]
+	mi := &file_kvdpb_standby_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -179,7 +265,7 @@ func (x *StandbyProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyProgress.ProtoReflect.Descriptor instead.
 func (*StandbyProgress) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{1}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *StandbyProgress) GetFeeder() string {
@@ -241,7 +327,7 @@ type StandbyComparison struct {
 
 func (x *StandbyComparison) Reset() {
 	*x = StandbyComparison{}
-	mi := &file_kvdpb_standby_proto_msgTypes[2]
+	mi := &file_kvdpb_standby_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -253,7 +339,7 @@ func (x *StandbyComparison) String() string {
 func (*StandbyComparison) ProtoMessage() {}
 
 func (x *StandbyComparison) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[2]
+	mi := &file_kvdpb_standby_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -266,7 +352,7 @@ func (x *StandbyComparison) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyComparison.ProtoReflect.Descriptor instead.
 func (*StandbyComparison) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{2}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *StandbyComparison) GetKeys() int64 {
@@ -312,14 +398,16 @@ type StandbyOrigin struct {
 	// revision is the source's last revision.
 	Revision int64 `protobuf:"varint,3,opt,name=revision,proto3" json:"revision,omitempty"`
 	// at_ms is the time of the cutover, on the clock of the member that opened the standby.
-	AtMs          int64 `protobuf:"varint,4,opt,name=at_ms,json=atMs,proto3" json:"at_ms,omitempty"`
+	AtMs int64 `protobuf:"varint,4,opt,name=at_ms,json=atMs,proto3" json:"at_ms,omitempty"`
+	// fences is the standby's record at the cutover. Since level 7.
+	Fences        *StandbyFences `protobuf:"bytes,5,opt,name=fences,proto3" json:"fences,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *StandbyOrigin) Reset() {
 	*x = StandbyOrigin{}
-	mi := &file_kvdpb_standby_proto_msgTypes[3]
+	mi := &file_kvdpb_standby_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -331,7 +419,7 @@ func (x *StandbyOrigin) String() string {
 func (*StandbyOrigin) ProtoMessage() {}
 
 func (x *StandbyOrigin) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[3]
+	mi := &file_kvdpb_standby_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -344,7 +432,7 @@ func (x *StandbyOrigin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyOrigin.ProtoReflect.Descriptor instead.
 func (*StandbyOrigin) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{3}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *StandbyOrigin) GetSource() uint64 {
@@ -375,6 +463,13 @@ func (x *StandbyOrigin) GetAtMs() int64 {
 	return 0
 }
 
+func (x *StandbyOrigin) GetFences() *StandbyFences {
+	if x != nil {
+		return x.Fences
+	}
+	return nil
+}
+
 // StandbyCommand is a Raft command of the placement group that changes the standby's state.
 type StandbyCommand struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -389,6 +484,7 @@ type StandbyCommand struct {
 	//	*StandbyCommand_Open
 	//	*StandbyCommand_Progress
 	//	*StandbyCommand_Comparison
+	//	*StandbyCommand_KeepUsers
 	Step          isStandbyCommand_Step `protobuf_oneof:"step"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -396,7 +492,7 @@ type StandbyCommand struct {
 
 func (x *StandbyCommand) Reset() {
 	*x = StandbyCommand{}
-	mi := &file_kvdpb_standby_proto_msgTypes[4]
+	mi := &file_kvdpb_standby_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -408,7 +504,7 @@ func (x *StandbyCommand) String() string {
 func (*StandbyCommand) ProtoMessage() {}
 
 func (x *StandbyCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[4]
+	mi := &file_kvdpb_standby_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -421,7 +517,7 @@ func (x *StandbyCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyCommand.ProtoReflect.Descriptor instead.
 func (*StandbyCommand) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{4}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *StandbyCommand) GetSession() uint64 {
@@ -501,6 +597,15 @@ func (x *StandbyCommand) GetComparison() *StandbyComparison {
 	return nil
 }
 
+func (x *StandbyCommand) GetKeepUsers() bool {
+	if x != nil {
+		if x, ok := x.Step.(*StandbyCommand_KeepUsers); ok {
+			return x.KeepUsers
+		}
+	}
+	return false
+}
+
 type isStandbyCommand_Step interface {
 	isStandbyCommand_Step()
 }
@@ -536,6 +641,11 @@ type StandbyCommand_Comparison struct {
 	Comparison *StandbyComparison `protobuf:"bytes,8,opt,name=comparison,proto3,oneof"`
 }
 
+type StandbyCommand_KeepUsers struct {
+	// keep_users sets Standby.own_users. Since level 7.
+	KeepUsers bool `protobuf:"varint,9,opt,name=keep_users,json=keepUsers,proto3,oneof"`
+}
+
 func (*StandbyCommand_Follow) isStandbyCommand_Step() {}
 
 func (*StandbyCommand_Copy) isStandbyCommand_Step() {}
@@ -550,6 +660,8 @@ func (*StandbyCommand_Progress) isStandbyCommand_Step() {}
 
 func (*StandbyCommand_Comparison) isStandbyCommand_Step() {}
 
+func (*StandbyCommand_KeepUsers) isStandbyCommand_Step() {}
+
 // StandbyFollow turns a cluster that was never written to into a standby. On a standby, it starts a
 // new session.
 type StandbyFollow struct {
@@ -558,15 +670,21 @@ type StandbyFollow struct {
 	Name   string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	// feeder is the caller's random ID. If again is set, a new session starts only if the previous
 	// session had the same ID.
-	Feeder        uint64 `protobuf:"varint,3,opt,name=feeder,proto3" json:"feeder,omitempty"`
-	Again         bool   `protobuf:"varint,4,opt,name=again,proto3" json:"again,omitempty"`
+	Feeder uint64 `protobuf:"varint,3,opt,name=feeder,proto3" json:"feeder,omitempty"`
+	Again  bool   `protobuf:"varint,4,opt,name=again,proto3" json:"again,omitempty"`
+	// records_claims means that the caller raises no fence other than the one identified by claim,
+	// which is 0 if it does not cut over. Both are ignored below level 7.
+	RecordsClaims bool   `protobuf:"varint,5,opt,name=records_claims,json=recordsClaims,proto3" json:"records_claims,omitempty"`
+	Claim         uint64 `protobuf:"fixed64,6,opt,name=claim,proto3" json:"claim,omitempty"`
+	// keep_auth means that the caller supports Standby.own_users. It is ignored below level 7.
+	KeepAuth      bool `protobuf:"varint,7,opt,name=keep_auth,json=keepAuth,proto3" json:"keep_auth,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *StandbyFollow) Reset() {
 	*x = StandbyFollow{}
-	mi := &file_kvdpb_standby_proto_msgTypes[5]
+	mi := &file_kvdpb_standby_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -578,7 +696,7 @@ func (x *StandbyFollow) String() string {
 func (*StandbyFollow) ProtoMessage() {}
 
 func (x *StandbyFollow) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[5]
+	mi := &file_kvdpb_standby_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -591,7 +709,7 @@ func (x *StandbyFollow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyFollow.ProtoReflect.Descriptor instead.
 func (*StandbyFollow) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{5}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *StandbyFollow) GetSource() uint64 {
@@ -622,6 +740,27 @@ func (x *StandbyFollow) GetAgain() bool {
 	return false
 }
 
+func (x *StandbyFollow) GetRecordsClaims() bool {
+	if x != nil {
+		return x.RecordsClaims
+	}
+	return false
+}
+
+func (x *StandbyFollow) GetClaim() uint64 {
+	if x != nil {
+		return x.Claim
+	}
+	return 0
+}
+
+func (x *StandbyFollow) GetKeepAuth() bool {
+	if x != nil {
+		return x.KeepAuth
+	}
+	return false
+}
+
 // StandbyCopy records that the source has compacted its history below a revision.
 type StandbyCopy struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -632,7 +771,7 @@ type StandbyCopy struct {
 
 func (x *StandbyCopy) Reset() {
 	*x = StandbyCopy{}
-	mi := &file_kvdpb_standby_proto_msgTypes[6]
+	mi := &file_kvdpb_standby_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -644,7 +783,7 @@ func (x *StandbyCopy) String() string {
 func (*StandbyCopy) ProtoMessage() {}
 
 func (x *StandbyCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[6]
+	mi := &file_kvdpb_standby_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -657,7 +796,7 @@ func (x *StandbyCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyCopy.ProtoReflect.Descriptor instead.
 func (*StandbyCopy) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{6}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *StandbyCopy) GetExact() int64 {
@@ -679,7 +818,7 @@ type StandbyAdvance struct {
 
 func (x *StandbyAdvance) Reset() {
 	*x = StandbyAdvance{}
-	mi := &file_kvdpb_standby_proto_msgTypes[7]
+	mi := &file_kvdpb_standby_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -691,7 +830,7 @@ func (x *StandbyAdvance) String() string {
 func (*StandbyAdvance) ProtoMessage() {}
 
 func (x *StandbyAdvance) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[7]
+	mi := &file_kvdpb_standby_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -704,7 +843,7 @@ func (x *StandbyAdvance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyAdvance.ProtoReflect.Descriptor instead.
 func (*StandbyAdvance) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{7}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *StandbyAdvance) GetFrom() int64 {
@@ -732,7 +871,7 @@ type StandbyOpen struct {
 
 func (x *StandbyOpen) Reset() {
 	*x = StandbyOpen{}
-	mi := &file_kvdpb_standby_proto_msgTypes[8]
+	mi := &file_kvdpb_standby_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -744,7 +883,7 @@ func (x *StandbyOpen) String() string {
 func (*StandbyOpen) ProtoMessage() {}
 
 func (x *StandbyOpen) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[8]
+	mi := &file_kvdpb_standby_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -757,7 +896,7 @@ func (x *StandbyOpen) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyOpen.ProtoReflect.Descriptor instead.
 func (*StandbyOpen) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{8}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *StandbyOpen) GetRevision() int64 {
@@ -794,7 +933,7 @@ type HistoryEvent struct {
 
 func (x *HistoryEvent) Reset() {
 	*x = HistoryEvent{}
-	mi := &file_kvdpb_standby_proto_msgTypes[9]
+	mi := &file_kvdpb_standby_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -806,7 +945,7 @@ func (x *HistoryEvent) String() string {
 func (*HistoryEvent) ProtoMessage() {}
 
 func (x *HistoryEvent) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[9]
+	mi := &file_kvdpb_standby_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -819,7 +958,7 @@ func (x *HistoryEvent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryEvent.ProtoReflect.Descriptor instead.
 func (*HistoryEvent) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{9}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *HistoryEvent) GetRevision() int64 {
@@ -898,7 +1037,7 @@ type HistoryRequest struct {
 
 func (x *HistoryRequest) Reset() {
 	*x = HistoryRequest{}
-	mi := &file_kvdpb_standby_proto_msgTypes[10]
+	mi := &file_kvdpb_standby_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -910,7 +1049,7 @@ func (x *HistoryRequest) String() string {
 func (*HistoryRequest) ProtoMessage() {}
 
 func (x *HistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[10]
+	mi := &file_kvdpb_standby_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -923,7 +1062,7 @@ func (x *HistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryRequest.ProtoReflect.Descriptor instead.
 func (*HistoryRequest) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{10}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *HistoryRequest) GetShard() uint64 {
@@ -984,7 +1123,7 @@ type HistoryAnswer struct {
 
 func (x *HistoryAnswer) Reset() {
 	*x = HistoryAnswer{}
-	mi := &file_kvdpb_standby_proto_msgTypes[11]
+	mi := &file_kvdpb_standby_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -996,7 +1135,7 @@ func (x *HistoryAnswer) String() string {
 func (*HistoryAnswer) ProtoMessage() {}
 
 func (x *HistoryAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[11]
+	mi := &file_kvdpb_standby_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1009,7 +1148,7 @@ func (x *HistoryAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryAnswer.ProtoReflect.Descriptor instead.
 func (*HistoryAnswer) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{11}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *HistoryAnswer) GetFailure() []byte {
@@ -1048,7 +1187,7 @@ type StandbyStatusRequest struct {
 
 func (x *StandbyStatusRequest) Reset() {
 	*x = StandbyStatusRequest{}
-	mi := &file_kvdpb_standby_proto_msgTypes[12]
+	mi := &file_kvdpb_standby_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1060,7 +1199,7 @@ func (x *StandbyStatusRequest) String() string {
 func (*StandbyStatusRequest) ProtoMessage() {}
 
 func (x *StandbyStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[12]
+	mi := &file_kvdpb_standby_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1073,7 +1212,7 @@ func (x *StandbyStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyStatusRequest.ProtoReflect.Descriptor instead.
 func (*StandbyStatusRequest) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{12}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{13}
 }
 
 // StandbyStatus is the state and progress of a standby.
@@ -1090,14 +1229,16 @@ type StandbyStatus struct {
 	// now_ms is the current time on the responding member's clock.
 	NowMs int64 `protobuf:"varint,5,opt,name=now_ms,json=nowMs,proto3" json:"now_ms,omitempty"`
 	// capabilities is set by the method Status, except in older releases.
-	Capabilities  *MigrationCapabilities `protobuf:"bytes,6,opt,name=capabilities,proto3" json:"capabilities,omitempty"`
+	Capabilities *MigrationCapabilities `protobuf:"bytes,6,opt,name=capabilities,proto3" json:"capabilities,omitempty"`
+	// incarnation is the cluster's incarnation ID, or 0 below level 7.
+	Incarnation   uint64 `protobuf:"fixed64,7,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *StandbyStatus) Reset() {
 	*x = StandbyStatus{}
-	mi := &file_kvdpb_standby_proto_msgTypes[13]
+	mi := &file_kvdpb_standby_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1109,7 +1250,7 @@ func (x *StandbyStatus) String() string {
 func (*StandbyStatus) ProtoMessage() {}
 
 func (x *StandbyStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[13]
+	mi := &file_kvdpb_standby_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1122,7 +1263,7 @@ func (x *StandbyStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyStatus.ProtoReflect.Descriptor instead.
 func (*StandbyStatus) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{13}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *StandbyStatus) GetStandby() *Standby {
@@ -1167,6 +1308,13 @@ func (x *StandbyStatus) GetCapabilities() *MigrationCapabilities {
 	return nil
 }
 
+func (x *StandbyStatus) GetIncarnation() uint64 {
+	if x != nil {
+		return x.Incarnation
+	}
+	return 0
+}
+
 // MigrationCapabilities describes what a member can do as the source or destination of a migration.
 type MigrationCapabilities struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1182,7 +1330,7 @@ type MigrationCapabilities struct {
 
 func (x *MigrationCapabilities) Reset() {
 	*x = MigrationCapabilities{}
-	mi := &file_kvdpb_standby_proto_msgTypes[14]
+	mi := &file_kvdpb_standby_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1194,7 +1342,7 @@ func (x *MigrationCapabilities) String() string {
 func (*MigrationCapabilities) ProtoMessage() {}
 
 func (x *MigrationCapabilities) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[14]
+	mi := &file_kvdpb_standby_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1207,7 +1355,7 @@ func (x *MigrationCapabilities) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MigrationCapabilities.ProtoReflect.Descriptor instead.
 func (*MigrationCapabilities) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{14}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *MigrationCapabilities) GetStopsRenewals() bool {
@@ -1243,7 +1391,7 @@ type StandbyTellRequest struct {
 
 func (x *StandbyTellRequest) Reset() {
 	*x = StandbyTellRequest{}
-	mi := &file_kvdpb_standby_proto_msgTypes[15]
+	mi := &file_kvdpb_standby_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1255,7 +1403,7 @@ func (x *StandbyTellRequest) String() string {
 func (*StandbyTellRequest) ProtoMessage() {}
 
 func (x *StandbyTellRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[15]
+	mi := &file_kvdpb_standby_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1268,7 +1416,7 @@ func (x *StandbyTellRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyTellRequest.ProtoReflect.Descriptor instead.
 func (*StandbyTellRequest) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{15}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *StandbyTellRequest) GetSession() uint64 {
@@ -1302,7 +1450,7 @@ type StandbyCopyRequest struct {
 
 func (x *StandbyCopyRequest) Reset() {
 	*x = StandbyCopyRequest{}
-	mi := &file_kvdpb_standby_proto_msgTypes[16]
+	mi := &file_kvdpb_standby_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1314,7 +1462,7 @@ func (x *StandbyCopyRequest) String() string {
 func (*StandbyCopyRequest) ProtoMessage() {}
 
 func (x *StandbyCopyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[16]
+	mi := &file_kvdpb_standby_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1327,7 +1475,7 @@ func (x *StandbyCopyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyCopyRequest.ProtoReflect.Descriptor instead.
 func (*StandbyCopyRequest) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{16}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *StandbyCopyRequest) GetSession() uint64 {
@@ -1366,7 +1514,7 @@ type StandbyWrite struct {
 
 func (x *StandbyWrite) Reset() {
 	*x = StandbyWrite{}
-	mi := &file_kvdpb_standby_proto_msgTypes[17]
+	mi := &file_kvdpb_standby_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1378,7 +1526,7 @@ func (x *StandbyWrite) String() string {
 func (*StandbyWrite) ProtoMessage() {}
 
 func (x *StandbyWrite) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[17]
+	mi := &file_kvdpb_standby_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1391,7 +1539,7 @@ func (x *StandbyWrite) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyWrite.ProtoReflect.Descriptor instead.
 func (*StandbyWrite) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{17}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *StandbyWrite) GetSession() uint64 {
@@ -1447,7 +1595,7 @@ type StandbyLease struct {
 
 func (x *StandbyLease) Reset() {
 	*x = StandbyLease{}
-	mi := &file_kvdpb_standby_proto_msgTypes[18]
+	mi := &file_kvdpb_standby_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1459,7 +1607,7 @@ func (x *StandbyLease) String() string {
 func (*StandbyLease) ProtoMessage() {}
 
 func (x *StandbyLease) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[18]
+	mi := &file_kvdpb_standby_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1472,7 +1620,7 @@ func (x *StandbyLease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyLease.ProtoReflect.Descriptor instead.
 func (*StandbyLease) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{18}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *StandbyLease) GetId() int64 {
@@ -1493,14 +1641,17 @@ type StandbyUsersRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Session uint64                 `protobuf:"varint,1,opt,name=session,proto3" json:"session,omitempty"`
 	// users need not include the token secret, which the standby generates.
-	Users         *AuthState `protobuf:"bytes,2,opt,name=users,proto3" json:"users,omitempty"`
+	Users *AuthState `protobuf:"bytes,2,opt,name=users,proto3" json:"users,omitempty"`
+	// keep_auth asks a secured standby to keep its own users if the source has authentication
+	// disabled. It is ignored below level 7.
+	KeepAuth      bool `protobuf:"varint,3,opt,name=keep_auth,json=keepAuth,proto3" json:"keep_auth,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *StandbyUsersRequest) Reset() {
 	*x = StandbyUsersRequest{}
-	mi := &file_kvdpb_standby_proto_msgTypes[19]
+	mi := &file_kvdpb_standby_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1512,7 +1663,7 @@ func (x *StandbyUsersRequest) String() string {
 func (*StandbyUsersRequest) ProtoMessage() {}
 
 func (x *StandbyUsersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[19]
+	mi := &file_kvdpb_standby_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1525,7 +1676,7 @@ func (x *StandbyUsersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyUsersRequest.ProtoReflect.Descriptor instead.
 func (*StandbyUsersRequest) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{19}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *StandbyUsersRequest) GetSession() uint64 {
@@ -1542,6 +1693,13 @@ func (x *StandbyUsersRequest) GetUsers() *AuthState {
 	return nil
 }
 
+func (x *StandbyUsersRequest) GetKeepAuth() bool {
+	if x != nil {
+		return x.KeepAuth
+	}
+	return false
+}
+
 type StandbyKeysRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Session uint64                 `protobuf:"varint,1,opt,name=session,proto3" json:"session,omitempty"`
@@ -1553,7 +1711,7 @@ type StandbyKeysRequest struct {
 
 func (x *StandbyKeysRequest) Reset() {
 	*x = StandbyKeysRequest{}
-	mi := &file_kvdpb_standby_proto_msgTypes[20]
+	mi := &file_kvdpb_standby_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1565,7 +1723,7 @@ func (x *StandbyKeysRequest) String() string {
 func (*StandbyKeysRequest) ProtoMessage() {}
 
 func (x *StandbyKeysRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[20]
+	mi := &file_kvdpb_standby_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1578,7 +1736,7 @@ func (x *StandbyKeysRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyKeysRequest.ProtoReflect.Descriptor instead.
 func (*StandbyKeysRequest) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{20}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *StandbyKeysRequest) GetSession() uint64 {
@@ -1605,7 +1763,7 @@ type StandbyKeysResponse struct {
 
 func (x *StandbyKeysResponse) Reset() {
 	*x = StandbyKeysResponse{}
-	mi := &file_kvdpb_standby_proto_msgTypes[21]
+	mi := &file_kvdpb_standby_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1617,7 +1775,7 @@ func (x *StandbyKeysResponse) String() string {
 func (*StandbyKeysResponse) ProtoMessage() {}
 
 func (x *StandbyKeysResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[21]
+	mi := &file_kvdpb_standby_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1630,7 +1788,7 @@ func (x *StandbyKeysResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyKeysResponse.ProtoReflect.Descriptor instead.
 func (*StandbyKeysResponse) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{21}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *StandbyKeysResponse) GetKeys() [][]byte {
@@ -1658,7 +1816,7 @@ type StandbyOpenRequest struct {
 
 func (x *StandbyOpenRequest) Reset() {
 	*x = StandbyOpenRequest{}
-	mi := &file_kvdpb_standby_proto_msgTypes[22]
+	mi := &file_kvdpb_standby_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1670,7 +1828,7 @@ func (x *StandbyOpenRequest) String() string {
 func (*StandbyOpenRequest) ProtoMessage() {}
 
 func (x *StandbyOpenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[22]
+	mi := &file_kvdpb_standby_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1683,7 +1841,7 @@ func (x *StandbyOpenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyOpenRequest.ProtoReflect.Descriptor instead.
 func (*StandbyOpenRequest) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{22}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *StandbyOpenRequest) GetSession() uint64 {
@@ -1704,7 +1862,7 @@ var File_kvdpb_standby_proto protoreflect.FileDescriptor
 
 const file_kvdpb_standby_proto_rawDesc = "" +
 	"\n" +
-	"\x13kvdpb/standby.proto\x12\x05kvdpb\x1a\x10kvdpb/auth.proto\x1a\x12kvdpb/tenant.proto\"\x8b\x02\n" +
+	"\x13kvdpb/standby.proto\x12\x05kvdpb\x1a\x10kvdpb/auth.proto\x1a\x12kvdpb/tenant.proto\"\x84\x03\n" +
 	"\aStandby\x12\x16\n" +
 	"\x06source\x18\x01 \x01(\x04R\x06source\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x18\n" +
@@ -1717,7 +1875,14 @@ const file_kvdpb_standby_proto_rawDesc = "" +
 	"\bprogress\x18\a \x01(\v2\x16.kvdpb.StandbyProgressR\bprogress\x128\n" +
 	"\n" +
 	"comparison\x18\b \x01(\v2\x18.kvdpb.StandbyComparisonR\n" +
-	"comparison\"\x9d\x01\n" +
+	"comparison\x12,\n" +
+	"\x06fences\x18\t \x01(\v2\x14.kvdpb.StandbyFencesR\x06fences\x12\x1b\n" +
+	"\town_users\x18\n" +
+	" \x01(\bR\bownUsers\x12,\n" +
+	"\x12began_without_auth\x18\v \x01(\bR\x10beganWithoutAuth\"C\n" +
+	"\rStandbyFences\x12\x16\n" +
+	"\x06claims\x18\x01 \x03(\x06R\x06claims\x12\x1a\n" +
+	"\bcomplete\x18\x02 \x01(\bR\bcomplete\"\x9d\x01\n" +
 	"\x0fStandbyProgress\x12\x16\n" +
 	"\x06feeder\x18\x01 \x01(\tR\x06feeder\x12\x14\n" +
 	"\x05phase\x18\x02 \x01(\tR\x05phase\x12\x12\n" +
@@ -1733,12 +1898,13 @@ const file_kvdpb_standby_proto_rawDesc = "" +
 	"\n" +
 	"difference\x18\x04 \x01(\tR\n" +
 	"difference\x12\x13\n" +
-	"\x05at_ms\x18\x05 \x01(\x03R\x04atMs\"l\n" +
+	"\x05at_ms\x18\x05 \x01(\x03R\x04atMs\"\x9a\x01\n" +
 	"\rStandbyOrigin\x12\x16\n" +
 	"\x06source\x18\x01 \x01(\x04R\x06source\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1a\n" +
 	"\brevision\x18\x03 \x01(\x03R\brevision\x12\x13\n" +
-	"\x05at_ms\x18\x04 \x01(\x03R\x04atMs\"\x85\x03\n" +
+	"\x05at_ms\x18\x04 \x01(\x03R\x04atMs\x12,\n" +
+	"\x06fences\x18\x05 \x01(\v2\x14.kvdpb.StandbyFencesR\x06fences\"\xa6\x03\n" +
 	"\x0eStandbyCommand\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12.\n" +
 	"\x06follow\x18\x02 \x01(\v2\x14.kvdpb.StandbyFollowH\x00R\x06follow\x12(\n" +
@@ -1749,13 +1915,18 @@ const file_kvdpb_standby_proto_rawDesc = "" +
 	"\bprogress\x18\a \x01(\v2\x16.kvdpb.StandbyProgressH\x00R\bprogress\x12:\n" +
 	"\n" +
 	"comparison\x18\b \x01(\v2\x18.kvdpb.StandbyComparisonH\x00R\n" +
-	"comparisonB\x06\n" +
-	"\x04step\"i\n" +
+	"comparison\x12\x1f\n" +
+	"\n" +
+	"keep_users\x18\t \x01(\bH\x00R\tkeepUsersB\x06\n" +
+	"\x04step\"\xc3\x01\n" +
 	"\rStandbyFollow\x12\x16\n" +
 	"\x06source\x18\x01 \x01(\x04R\x06source\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x16\n" +
 	"\x06feeder\x18\x03 \x01(\x04R\x06feeder\x12\x14\n" +
-	"\x05again\x18\x04 \x01(\bR\x05again\"#\n" +
+	"\x05again\x18\x04 \x01(\bR\x05again\x12%\n" +
+	"\x0erecords_claims\x18\x05 \x01(\bR\rrecordsClaims\x12\x14\n" +
+	"\x05claim\x18\x06 \x01(\x06R\x05claim\x12\x1b\n" +
+	"\tkeep_auth\x18\a \x01(\bR\bkeepAuth\"#\n" +
 	"\vStandbyCopy\x12\x14\n" +
 	"\x05exact\x18\x01 \x01(\x03R\x05exact\"4\n" +
 	"\x0eStandbyAdvance\x12\x12\n" +
@@ -1785,14 +1956,15 @@ const file_kvdpb_standby_proto_rawDesc = "" +
 	"\x05start\x18\x02 \x01(\fR\x05start\x12\x10\n" +
 	"\x03end\x18\x03 \x01(\fR\x03end\x12\x1a\n" +
 	"\brevision\x18\x04 \x01(\x03R\brevision\"\x16\n" +
-	"\x14StandbyStatusRequest\"\xf4\x01\n" +
+	"\x14StandbyStatusRequest\"\x96\x02\n" +
 	"\rStandbyStatus\x12(\n" +
 	"\astandby\x18\x01 \x01(\v2\x0e.kvdpb.StandbyR\astandby\x12\x18\n" +
 	"\areached\x18\x02 \x01(\x03R\areached\x12\x18\n" +
 	"\acopying\x18\x03 \x01(\bR\acopying\x12,\n" +
 	"\x06origin\x18\x04 \x01(\v2\x14.kvdpb.StandbyOriginR\x06origin\x12\x15\n" +
 	"\x06now_ms\x18\x05 \x01(\x03R\x05nowMs\x12@\n" +
-	"\fcapabilities\x18\x06 \x01(\v2\x1c.kvdpb.MigrationCapabilitiesR\fcapabilities\"\xa4\x01\n" +
+	"\fcapabilities\x18\x06 \x01(\v2\x1c.kvdpb.MigrationCapabilitiesR\fcapabilities\x12 \n" +
+	"\vincarnation\x18\a \x01(\x06R\vincarnation\"\xa4\x01\n" +
 	"\x15MigrationCapabilities\x12%\n" +
 	"\x0estops_renewals\x18\x01 \x01(\bR\rstopsRenewals\x12*\n" +
 	"\x11max_request_bytes\x18\x02 \x01(\x04R\x0fmaxRequestBytes\x128\n" +
@@ -1815,10 +1987,11 @@ const file_kvdpb_standby_proto_rawDesc = "" +
 	"\tcompacted\x18\x06 \x01(\x03R\tcompacted\"0\n" +
 	"\fStandbyLease\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x03R\x02id\x12\x10\n" +
-	"\x03ttl\x18\x02 \x01(\x03R\x03ttl\"W\n" +
+	"\x03ttl\x18\x02 \x01(\x03R\x03ttl\"t\n" +
 	"\x13StandbyUsersRequest\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12&\n" +
-	"\x05users\x18\x02 \x01(\v2\x10.kvdpb.AuthStateR\x05users\"D\n" +
+	"\x05users\x18\x02 \x01(\v2\x10.kvdpb.AuthStateR\x05users\x12\x1b\n" +
+	"\tkeep_auth\x18\x03 \x01(\bR\bkeepAuth\"D\n" +
 	"\x12StandbyKeysRequest\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x14\n" +
 	"\x05after\x18\x02 \x01(\fR\x05after\"=\n" +
@@ -1854,79 +2027,82 @@ func file_kvdpb_standby_proto_rawDescGZIP() []byte {
 	return file_kvdpb_standby_proto_rawDescData
 }
 
-var file_kvdpb_standby_proto_msgTypes = make([]protoimpl.MessageInfo, 23)
+var file_kvdpb_standby_proto_msgTypes = make([]protoimpl.MessageInfo, 24)
 var file_kvdpb_standby_proto_goTypes = []any{
 	(*Standby)(nil),               // 0: kvdpb.Standby
-	(*StandbyProgress)(nil),       // 1: kvdpb.StandbyProgress
-	(*StandbyComparison)(nil),     // 2: kvdpb.StandbyComparison
-	(*StandbyOrigin)(nil),         // 3: kvdpb.StandbyOrigin
-	(*StandbyCommand)(nil),        // 4: kvdpb.StandbyCommand
-	(*StandbyFollow)(nil),         // 5: kvdpb.StandbyFollow
-	(*StandbyCopy)(nil),           // 6: kvdpb.StandbyCopy
-	(*StandbyAdvance)(nil),        // 7: kvdpb.StandbyAdvance
-	(*StandbyOpen)(nil),           // 8: kvdpb.StandbyOpen
-	(*HistoryEvent)(nil),          // 9: kvdpb.HistoryEvent
-	(*HistoryRequest)(nil),        // 10: kvdpb.HistoryRequest
-	(*HistoryAnswer)(nil),         // 11: kvdpb.HistoryAnswer
-	(*StandbyStatusRequest)(nil),  // 12: kvdpb.StandbyStatusRequest
-	(*StandbyStatus)(nil),         // 13: kvdpb.StandbyStatus
-	(*MigrationCapabilities)(nil), // 14: kvdpb.MigrationCapabilities
-	(*StandbyTellRequest)(nil),    // 15: kvdpb.StandbyTellRequest
-	(*StandbyCopyRequest)(nil),    // 16: kvdpb.StandbyCopyRequest
-	(*StandbyWrite)(nil),          // 17: kvdpb.StandbyWrite
-	(*StandbyLease)(nil),          // 18: kvdpb.StandbyLease
-	(*StandbyUsersRequest)(nil),   // 19: kvdpb.StandbyUsersRequest
-	(*StandbyKeysRequest)(nil),    // 20: kvdpb.StandbyKeysRequest
-	(*StandbyKeysResponse)(nil),   // 21: kvdpb.StandbyKeysResponse
-	(*StandbyOpenRequest)(nil),    // 22: kvdpb.StandbyOpenRequest
-	(*AuthState)(nil),             // 23: kvdpb.AuthState
-	(*TenantLimits)(nil),          // 24: kvdpb.TenantLimits
+	(*StandbyFences)(nil),         // 1: kvdpb.StandbyFences
+	(*StandbyProgress)(nil),       // 2: kvdpb.StandbyProgress
+	(*StandbyComparison)(nil),     // 3: kvdpb.StandbyComparison
+	(*StandbyOrigin)(nil),         // 4: kvdpb.StandbyOrigin
+	(*StandbyCommand)(nil),        // 5: kvdpb.StandbyCommand
+	(*StandbyFollow)(nil),         // 6: kvdpb.StandbyFollow
+	(*StandbyCopy)(nil),           // 7: kvdpb.StandbyCopy
+	(*StandbyAdvance)(nil),        // 8: kvdpb.StandbyAdvance
+	(*StandbyOpen)(nil),           // 9: kvdpb.StandbyOpen
+	(*HistoryEvent)(nil),          // 10: kvdpb.HistoryEvent
+	(*HistoryRequest)(nil),        // 11: kvdpb.HistoryRequest
+	(*HistoryAnswer)(nil),         // 12: kvdpb.HistoryAnswer
+	(*StandbyStatusRequest)(nil),  // 13: kvdpb.StandbyStatusRequest
+	(*StandbyStatus)(nil),         // 14: kvdpb.StandbyStatus
+	(*MigrationCapabilities)(nil), // 15: kvdpb.MigrationCapabilities
+	(*StandbyTellRequest)(nil),    // 16: kvdpb.StandbyTellRequest
+	(*StandbyCopyRequest)(nil),    // 17: kvdpb.StandbyCopyRequest
+	(*StandbyWrite)(nil),          // 18: kvdpb.StandbyWrite
+	(*StandbyLease)(nil),          // 19: kvdpb.StandbyLease
+	(*StandbyUsersRequest)(nil),   // 20: kvdpb.StandbyUsersRequest
+	(*StandbyKeysRequest)(nil),    // 21: kvdpb.StandbyKeysRequest
+	(*StandbyKeysResponse)(nil),   // 22: kvdpb.StandbyKeysResponse
+	(*StandbyOpenRequest)(nil),    // 23: kvdpb.StandbyOpenRequest
+	(*AuthState)(nil),             // 24: kvdpb.AuthState
+	(*TenantLimits)(nil),          // 25: kvdpb.TenantLimits
 }
 var file_kvdpb_standby_proto_depIdxs = []int32{
-	1,  // 0: kvdpb.Standby.progress:type_name -> kvdpb.StandbyProgress
-	2,  // 1: kvdpb.Standby.comparison:type_name -> kvdpb.StandbyComparison
-	5,  // 2: kvdpb.StandbyCommand.follow:type_name -> kvdpb.StandbyFollow
-	6,  // 3: kvdpb.StandbyCommand.copy:type_name -> kvdpb.StandbyCopy
-	7,  // 4: kvdpb.StandbyCommand.advance:type_name -> kvdpb.StandbyAdvance
-	23, // 5: kvdpb.StandbyCommand.users:type_name -> kvdpb.AuthState
-	8,  // 6: kvdpb.StandbyCommand.open:type_name -> kvdpb.StandbyOpen
-	1,  // 7: kvdpb.StandbyCommand.progress:type_name -> kvdpb.StandbyProgress
-	2,  // 8: kvdpb.StandbyCommand.comparison:type_name -> kvdpb.StandbyComparison
-	9,  // 9: kvdpb.HistoryRequest.events:type_name -> kvdpb.HistoryEvent
-	0,  // 10: kvdpb.StandbyStatus.standby:type_name -> kvdpb.Standby
-	3,  // 11: kvdpb.StandbyStatus.origin:type_name -> kvdpb.StandbyOrigin
-	14, // 12: kvdpb.StandbyStatus.capabilities:type_name -> kvdpb.MigrationCapabilities
-	24, // 13: kvdpb.MigrationCapabilities.tenant_limits:type_name -> kvdpb.TenantLimits
-	1,  // 14: kvdpb.StandbyTellRequest.progress:type_name -> kvdpb.StandbyProgress
-	2,  // 15: kvdpb.StandbyTellRequest.comparison:type_name -> kvdpb.StandbyComparison
-	9,  // 16: kvdpb.StandbyWrite.events:type_name -> kvdpb.HistoryEvent
-	18, // 17: kvdpb.StandbyWrite.leases:type_name -> kvdpb.StandbyLease
-	23, // 18: kvdpb.StandbyUsersRequest.users:type_name -> kvdpb.AuthState
-	10, // 19: kvdpb.Histories.Write:input_type -> kvdpb.HistoryRequest
-	10, // 20: kvdpb.LargeHistories.Write:input_type -> kvdpb.HistoryRequest
-	5,  // 21: kvdpb.StandbyAdmin.Follow:input_type -> kvdpb.StandbyFollow
-	16, // 22: kvdpb.StandbyAdmin.Copy:input_type -> kvdpb.StandbyCopyRequest
-	17, // 23: kvdpb.StandbyAdmin.Write:input_type -> kvdpb.StandbyWrite
-	19, // 24: kvdpb.StandbyAdmin.Users:input_type -> kvdpb.StandbyUsersRequest
-	20, // 25: kvdpb.StandbyAdmin.Keys:input_type -> kvdpb.StandbyKeysRequest
-	22, // 26: kvdpb.StandbyAdmin.Open:input_type -> kvdpb.StandbyOpenRequest
-	15, // 27: kvdpb.StandbyAdmin.Tell:input_type -> kvdpb.StandbyTellRequest
-	12, // 28: kvdpb.StandbyAdmin.Status:input_type -> kvdpb.StandbyStatusRequest
-	11, // 29: kvdpb.Histories.Write:output_type -> kvdpb.HistoryAnswer
-	11, // 30: kvdpb.LargeHistories.Write:output_type -> kvdpb.HistoryAnswer
-	13, // 31: kvdpb.StandbyAdmin.Follow:output_type -> kvdpb.StandbyStatus
-	13, // 32: kvdpb.StandbyAdmin.Copy:output_type -> kvdpb.StandbyStatus
-	13, // 33: kvdpb.StandbyAdmin.Write:output_type -> kvdpb.StandbyStatus
-	13, // 34: kvdpb.StandbyAdmin.Users:output_type -> kvdpb.StandbyStatus
-	21, // 35: kvdpb.StandbyAdmin.Keys:output_type -> kvdpb.StandbyKeysResponse
-	13, // 36: kvdpb.StandbyAdmin.Open:output_type -> kvdpb.StandbyStatus
-	13, // 37: kvdpb.StandbyAdmin.Tell:output_type -> kvdpb.StandbyStatus
-	13, // 38: kvdpb.StandbyAdmin.Status:output_type -> kvdpb.StandbyStatus
-	29, // [29:39] is the sub-list for method output_type
-	19, // [19:29] is the sub-list for method input_type
-	19, // [19:19] is the sub-list for extension type_name
-	19, // [19:19] is the sub-list for extension extendee
-	0,  // [0:19] is the sub-list for field type_name
+	2,  // 0: kvdpb.Standby.progress:type_name -> kvdpb.StandbyProgress
+	3,  // 1: kvdpb.Standby.comparison:type_name -> kvdpb.StandbyComparison
+	1,  // 2: kvdpb.Standby.fences:type_name -> kvdpb.StandbyFences
+	1,  // 3: kvdpb.StandbyOrigin.fences:type_name -> kvdpb.StandbyFences
+	6,  // 4: kvdpb.StandbyCommand.follow:type_name -> kvdpb.StandbyFollow
+	7,  // 5: kvdpb.StandbyCommand.copy:type_name -> kvdpb.StandbyCopy
+	8,  // 6: kvdpb.StandbyCommand.advance:type_name -> kvdpb.StandbyAdvance
+	24, // 7: kvdpb.StandbyCommand.users:type_name -> kvdpb.AuthState
+	9,  // 8: kvdpb.StandbyCommand.open:type_name -> kvdpb.StandbyOpen
+	2,  // 9: kvdpb.StandbyCommand.progress:type_name -> kvdpb.StandbyProgress
+	3,  // 10: kvdpb.StandbyCommand.comparison:type_name -> kvdpb.StandbyComparison
+	10, // 11: kvdpb.HistoryRequest.events:type_name -> kvdpb.HistoryEvent
+	0,  // 12: kvdpb.StandbyStatus.standby:type_name -> kvdpb.Standby
+	4,  // 13: kvdpb.StandbyStatus.origin:type_name -> kvdpb.StandbyOrigin
+	15, // 14: kvdpb.StandbyStatus.capabilities:type_name -> kvdpb.MigrationCapabilities
+	25, // 15: kvdpb.MigrationCapabilities.tenant_limits:type_name -> kvdpb.TenantLimits
+	2,  // 16: kvdpb.StandbyTellRequest.progress:type_name -> kvdpb.StandbyProgress
+	3,  // 17: kvdpb.StandbyTellRequest.comparison:type_name -> kvdpb.StandbyComparison
+	10, // 18: kvdpb.StandbyWrite.events:type_name -> kvdpb.HistoryEvent
+	19, // 19: kvdpb.StandbyWrite.leases:type_name -> kvdpb.StandbyLease
+	24, // 20: kvdpb.StandbyUsersRequest.users:type_name -> kvdpb.AuthState
+	11, // 21: kvdpb.Histories.Write:input_type -> kvdpb.HistoryRequest
+	11, // 22: kvdpb.LargeHistories.Write:input_type -> kvdpb.HistoryRequest
+	6,  // 23: kvdpb.StandbyAdmin.Follow:input_type -> kvdpb.StandbyFollow
+	17, // 24: kvdpb.StandbyAdmin.Copy:input_type -> kvdpb.StandbyCopyRequest
+	18, // 25: kvdpb.StandbyAdmin.Write:input_type -> kvdpb.StandbyWrite
+	20, // 26: kvdpb.StandbyAdmin.Users:input_type -> kvdpb.StandbyUsersRequest
+	21, // 27: kvdpb.StandbyAdmin.Keys:input_type -> kvdpb.StandbyKeysRequest
+	23, // 28: kvdpb.StandbyAdmin.Open:input_type -> kvdpb.StandbyOpenRequest
+	16, // 29: kvdpb.StandbyAdmin.Tell:input_type -> kvdpb.StandbyTellRequest
+	13, // 30: kvdpb.StandbyAdmin.Status:input_type -> kvdpb.StandbyStatusRequest
+	12, // 31: kvdpb.Histories.Write:output_type -> kvdpb.HistoryAnswer
+	12, // 32: kvdpb.LargeHistories.Write:output_type -> kvdpb.HistoryAnswer
+	14, // 33: kvdpb.StandbyAdmin.Follow:output_type -> kvdpb.StandbyStatus
+	14, // 34: kvdpb.StandbyAdmin.Copy:output_type -> kvdpb.StandbyStatus
+	14, // 35: kvdpb.StandbyAdmin.Write:output_type -> kvdpb.StandbyStatus
+	14, // 36: kvdpb.StandbyAdmin.Users:output_type -> kvdpb.StandbyStatus
+	22, // 37: kvdpb.StandbyAdmin.Keys:output_type -> kvdpb.StandbyKeysResponse
+	14, // 38: kvdpb.StandbyAdmin.Open:output_type -> kvdpb.StandbyStatus
+	14, // 39: kvdpb.StandbyAdmin.Tell:output_type -> kvdpb.StandbyStatus
+	14, // 40: kvdpb.StandbyAdmin.Status:output_type -> kvdpb.StandbyStatus
+	31, // [31:41] is the sub-list for method output_type
+	21, // [21:31] is the sub-list for method input_type
+	21, // [21:21] is the sub-list for extension type_name
+	21, // [21:21] is the sub-list for extension extendee
+	0,  // [0:21] is the sub-list for field type_name
 }
 
 func init() { file_kvdpb_standby_proto_init() }
@@ -1936,7 +2112,7 @@ func file_kvdpb_standby_proto_init() {
 	}
 	file_kvdpb_auth_proto_init()
 	file_kvdpb_tenant_proto_init()
-	file_kvdpb_standby_proto_msgTypes[4].OneofWrappers = []any{
+	file_kvdpb_standby_proto_msgTypes[5].OneofWrappers = []any{
 		(*StandbyCommand_Follow)(nil),
 		(*StandbyCommand_Copy)(nil),
 		(*StandbyCommand_Advance)(nil),
@@ -1944,6 +2120,7 @@ func file_kvdpb_standby_proto_init() {
 		(*StandbyCommand_Open)(nil),
 		(*StandbyCommand_Progress)(nil),
 		(*StandbyCommand_Comparison)(nil),
+		(*StandbyCommand_KeepUsers)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -1951,7 +2128,7 @@ func file_kvdpb_standby_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvdpb_standby_proto_rawDesc), len(file_kvdpb_standby_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   23,
+			NumMessages:   24,
 			NumExtensions: 0,
 			NumServices:   3,
 		},
