@@ -311,7 +311,10 @@ type ArchiveConfig struct {
 	First bool `protobuf:"varint,6,opt,name=first,proto3" json:"first,omitempty"`
 	// uncertain is never stored. A reader sets it if the configuration changed at an unknown time,
 	// possibly before the requested one.
-	Uncertain     bool `protobuf:"varint,7,opt,name=uncertain,proto3" json:"uncertain,omitempty"`
+	Uncertain bool `protobuf:"varint,7,opt,name=uncertain,proto3" json:"uncertain,omitempty"`
+	// record is set in a tenant's backup. It repeats the host cluster's record of the tenant, for the
+	// times that the host cluster's backup does not cover.
+	Record        *ArchiveTenant `protobuf:"bytes,8,opt,name=record,proto3" json:"record,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -393,6 +396,13 @@ func (x *ArchiveConfig) GetUncertain() bool {
 		return x.Uncertain
 	}
 	return false
+}
+
+func (x *ArchiveConfig) GetRecord() *ArchiveTenant {
+	if x != nil {
+		return x.Record
+	}
+	return nil
 }
 
 type ArchiveTenant struct {
@@ -1431,7 +1441,7 @@ const file_kvdpb_archive_proto_rawDesc = "" +
 	"\x04auth\x18\x04 \x01(\v2\x12.kvdpb.ArchiveAuthR\x04auth\x12*\n" +
 	"\x06hashes\x18\x05 \x03(\v2\x12.kvdpb.ArchiveHashR\x06hashes\x122\n" +
 	"\bobserved\x18\x06 \x01(\v2\x16.kvdpb.ArchiveObservedR\bobserved\x12,\n" +
-	"\x06config\x18\a \x01(\v2\x14.kvdpb.ArchiveConfigR\x06config\"\xd0\x02\n" +
+	"\x06config\x18\a \x01(\v2\x14.kvdpb.ArchiveConfigR\x06config\"\xfe\x02\n" +
 	"\rArchiveConfig\x12\x13\n" +
 	"\x05at_ms\x18\x01 \x01(\x03R\x04atMs\x12>\n" +
 	"\bsettings\x18\x02 \x03(\v2\".kvdpb.ArchiveConfig.SettingsEntryR\bsettings\x12$\n" +
@@ -1439,7 +1449,8 @@ const file_kvdpb_archive_proto_rawDesc = "" +
 	"\atenants\x18\x04 \x03(\v2\x14.kvdpb.ArchiveTenantR\atenants\x12#\n" +
 	"\rretired_ports\x18\x05 \x03(\rR\fretiredPorts\x12\x14\n" +
 	"\x05first\x18\x06 \x01(\bR\x05first\x12\x1c\n" +
-	"\tuncertain\x18\a \x01(\bR\tuncertain\x1a;\n" +
+	"\tuncertain\x18\a \x01(\bR\tuncertain\x12,\n" +
+	"\x06record\x18\b \x01(\v2\x14.kvdpb.ArchiveTenantR\x06record\x1a;\n" +
 	"\rSettingsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xc5\x01\n" +
@@ -1578,17 +1589,18 @@ var file_kvdpb_archive_proto_depIdxs = []int32{
 	16, // 10: kvdpb.ArchiveConfig.settings:type_name -> kvdpb.ArchiveConfig.SettingsEntry
 	17, // 11: kvdpb.ArchiveConfig.limits:type_name -> kvdpb.Limit
 	4,  // 12: kvdpb.ArchiveConfig.tenants:type_name -> kvdpb.ArchiveTenant
-	18, // 13: kvdpb.ArchiveTenant.limits:type_name -> kvdpb.TenantLimits
-	9,  // 14: kvdpb.ArchiveLeases.granted:type_name -> kvdpb.ArchiveLease
-	15, // 15: kvdpb.ArchiverReport.windows:type_name -> kvdpb.ArchiverWindow
-	14, // 16: kvdpb.ArchiverReport.also_included:type_name -> kvdpb.ArchiverReport
-	13, // 17: kvdpb.Archivers.Report:input_type -> kvdpb.ArchiverReportRequest
-	14, // 18: kvdpb.Archivers.Report:output_type -> kvdpb.ArchiverReport
-	18, // [18:19] is the sub-list for method output_type
-	17, // [17:18] is the sub-list for method input_type
-	17, // [17:17] is the sub-list for extension type_name
-	17, // [17:17] is the sub-list for extension extendee
-	0,  // [0:17] is the sub-list for field type_name
+	4,  // 13: kvdpb.ArchiveConfig.record:type_name -> kvdpb.ArchiveTenant
+	18, // 14: kvdpb.ArchiveTenant.limits:type_name -> kvdpb.TenantLimits
+	9,  // 15: kvdpb.ArchiveLeases.granted:type_name -> kvdpb.ArchiveLease
+	15, // 16: kvdpb.ArchiverReport.windows:type_name -> kvdpb.ArchiverWindow
+	14, // 17: kvdpb.ArchiverReport.also_included:type_name -> kvdpb.ArchiverReport
+	13, // 18: kvdpb.Archivers.Report:input_type -> kvdpb.ArchiverReportRequest
+	14, // 19: kvdpb.Archivers.Report:output_type -> kvdpb.ArchiverReport
+	19, // [19:20] is the sub-list for method output_type
+	18, // [18:19] is the sub-list for method input_type
+	18, // [18:18] is the sub-list for extension type_name
+	18, // [18:18] is the sub-list for extension extendee
+	0,  // [0:18] is the sub-list for field type_name
 }
 
 func init() { file_kvdpb_archive_proto_init() }

@@ -906,7 +906,13 @@ type NoteBackup struct {
 	// lines is the number of the cluster's current timeline plus one. It never decreases. Since level 5.
 	Lines uint32 `protobuf:"varint,4,opt,name=lines,proto3" json:"lines,omitempty"`
 	// included is the progress of a tenant's part of its host cluster's backup. Since level 5.
-	Included      *NoteBackup `protobuf:"bytes,5,opt,name=included,proto3" json:"included,omitempty"`
+	Included *NoteBackup `protobuf:"bytes,5,opt,name=included,proto3" json:"included,omitempty"`
+	// started_ms is when the cluster's newest writer started, in milliseconds since 1970. It never
+	// decreases. If the storage names a later writer, that writer runs in a copy. Since level 7.
+	StartedMs int64 `protobuf:"varint,6,opt,name=started_ms,json=startedMs,proto3" json:"started_ms,omitempty"`
+	// marked_lines is the number of the last timeline in which a writer stored its marker, plus one.
+	// It never decreases. Since level 7.
+	MarkedLines   uint32 `protobuf:"varint,7,opt,name=marked_lines,json=markedLines,proto3" json:"marked_lines,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -974,6 +980,20 @@ func (x *NoteBackup) GetIncluded() *NoteBackup {
 		return x.Included
 	}
 	return nil
+}
+
+func (x *NoteBackup) GetStartedMs() int64 {
+	if x != nil {
+		return x.StartedMs
+	}
+	return 0
+}
+
+func (x *NoteBackup) GetMarkedLines() uint32 {
+	if x != nil {
+		return x.MarkedLines
+	}
+	return 0
 }
 
 // RevisionTimes is a block of revision timestamps, in revision order.
@@ -2239,14 +2259,17 @@ const file_kvdpb_placement_proto_rawDesc = "" +
 	"\x05floor\x18\x01 \x01(\x03R\x05floor\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x03R\brevision\x12\x1f\n" +
 	"\vunix_millis\x18\x03 \x01(\x03R\n" +
-	"unixMillis\"\x93\x01\n" +
+	"unixMillis\"\xd5\x01\n" +
 	"\n" +
 	"NoteBackup\x12\x16\n" +
 	"\x06stored\x18\x01 \x01(\x03R\x06stored\x12\x18\n" +
 	"\astoring\x18\x02 \x01(\x03R\astoring\x12\x0e\n" +
 	"\x02id\x18\x03 \x01(\x06R\x02id\x12\x14\n" +
 	"\x05lines\x18\x04 \x01(\rR\x05lines\x12-\n" +
-	"\bincluded\x18\x05 \x01(\v2\x11.kvdpb.NoteBackupR\bincluded\"v\n" +
+	"\bincluded\x18\x05 \x01(\v2\x11.kvdpb.NoteBackupR\bincluded\x12\x1d\n" +
+	"\n" +
+	"started_ms\x18\x06 \x01(\x03R\tstartedMs\x12!\n" +
+	"\fmarked_lines\x18\a \x01(\rR\vmarkedLines\"v\n" +
 	"\rRevisionTimes\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x03R\brevision\x12\x1f\n" +
 	"\vunix_millis\x18\x02 \x01(\x03R\n" +
