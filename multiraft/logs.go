@@ -21,20 +21,28 @@ type Logs struct {
 	store *logstore.Store
 }
 
+// CheckLogs checks that the directories of the logs are present and match the configuration,
+// without opening or changing them. It uses the same fields as OpenLogs. exist is false if no Host
+// has opened the directory yet.
+func CheckLogs(cfg Config) (exist bool, err error) {
+	b, err := os.ReadFile(filepath.Join(cfg.Dir, stampFile))
+	if errors.Is(err, fs.ErrNotExist) {
+		return false, cfg.checkStampExists()
+	}
+	if err != nil {
+		return false, fmt.Errorf("multiraft: reading the stamp: %w", err)
+	}
+	if have, err := parseStamp(cfg.Dir, b, cfg.stamp()); err != nil || !have.Complete {
+		return false, err
+	}
+	return true, cfg.checkDirectories()
+}
+
 // OpenLogs opens the logs that a Host created with the same Dir, WALDir, MemberID and DeploymentID.
 // Of cfg's other fields, it uses only Used, OnFatal and Logger. It returns nil if no Host has
 // opened the directory yet.
 func OpenLogs(cfg Config) (*Logs, error) {
-	if err := cfg.checkStampExists(); err != nil {
-		return nil, err
-	}
-	if _, err := os.Stat(filepath.Join(cfg.Dir, stampFile)); errors.Is(err, fs.ErrNotExist) {
-		return nil, nil
-	}
-	if have, err := readStamp(cfg.Dir, cfg.stamp(), nil); err != nil || !have.Complete {
-		return nil, err
-	}
-	if err := cfg.checkDirectories(); err != nil {
+	if exist, err := CheckLogs(cfg); err != nil || !exist {
 		return nil, err
 	}
 	opts := cfg.logs()

@@ -56,9 +56,19 @@ func readStamp(dir string, want stamp, logs []string) (stamp, error) {
 	if err != nil {
 		return stamp{}, fmt.Errorf("multiraft: reading the stamp: %w", err)
 	}
+	have, err := parseStamp(dir, b, want)
+	if err == nil && !have.Complete {
+		return want, writeStamp(dir, want)
+	}
+	return have, err
+}
+
+// parseStamp decodes the content of a directory's raft.json, and checks that its settings match the
+// wanted settings.
+func parseStamp(dir string, b []byte, want stamp) (stamp, error) {
 	var have stamp
 	if err := json.Unmarshal(b, &have); err != nil {
-		return stamp{}, fmt.Errorf("multiraft: %s is damaged: %w", path, err)
+		return stamp{}, fmt.Errorf("multiraft: %s is damaged: %w", filepath.Join(dir, stampFile), err)
 	}
 	if have.Format > stampFormat {
 		return stamp{}, fmt.Errorf("multiraft: %s was written by a newer version (format %d, this one knows %d)",
@@ -83,9 +93,6 @@ func readStamp(dir string, want stamp, logs []string) (stamp, error) {
 	case !have.SeparateWAL && want.SeparateWAL:
 		return stamp{}, fmt.Errorf(
 			"multiraft: the raft log in %s keeps its write-ahead log in the same directory: start without --wal-dir", dir)
-	}
-	if !have.Complete {
-		return want, writeStamp(dir, want)
 	}
 	return have, nil
 }

@@ -2,11 +2,23 @@ package server
 
 import (
 	"context"
-	"fmt"
-	"strings"
+	"time"
 
-	"github.com/kvd-io/kvd/server/internal/joining"
+	"github.com/kvd-io/kvd/backup/datadir"
+	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/server/config"
+	"github.com/kvd-io/kvd/server/internal/host"
 )
+
+// recordRetry is the pause after a failed write of the identity file.
+const recordRetry = 10 * time.Second
+
+// CheckDataDir returns an error if a member with this configuration would reject its existing data
+// directory. It changes nothing, and works while the member runs. It does not open the Raft log or
+// the stores, and does not contact other members.
+func CheckDataDir(ctx context.Context, cfg *config.Config) error {
+	return host.CheckDirectory(ctx, cfg)
+}
 
 // verifyIdentity returns an error if the data directory belongs to another member. A different
 // --name and different bootstrap flags do not prove that, because members can be renamed and
@@ -25,18 +37,42 @@ func (m *Member) verifyIdentity(ctx context.Context) error {
 			me = id.InitialMember(id.Member)
 		}
 		if me != nil {
-			if joining.SharesURL(me.PeerUrls, cfg.AdvertisePeerURLs.StringSlice()) {
-				return nil
-			}
-			return fmt.Errorf("data directory %q belongs to member %q (%x) of cluster %x at %s, "+
-				"but the flags describe a different member, %q at %s: use another data directory, "+
-				"or start the original member with its own name",
-				cfg.DataDir, me.Name, me.Id, id.Cluster, strings.Join(me.PeerUrls, ","), cfg.Name, cfg.AdvertisePeerURLs)
+			return id.Verify(cfg, me.Name, me.PeerUrls)
 		}
 		select {
 		case <-changed:
 		case <-ctx.Done():
 			return ctx.Err()
+		}
+	}
+}
+
+// recordIdentity copies the incarnation ID and this member's listed peer URLs to the identity file,
+// and reports whether that succeeded. Handshakes and kvd check need them while the cluster state is
+// not loaded. The member must have caught up, because the log of a forced cluster also contains the
+// previous incarnation ID.
+func (m *Member) recordIdentity() bool {
+	v := m.cluster.Placement.View()
+	me := v.Peer(m.host.Identity.Member)
+	if me == nil {
+		return true
+	}
+	err := m.host.Dir.Record(datadir.ID(v.Incarnation), me.PeerUrls)
+	m.host.LogError("update the identity file", err)
+	return err == nil
+}
+
+// keepIdentityRecorded calls recordIdentity whenever the cluster state changes.
+func (m *Member) keepIdentityRecorded(ctx context.Context) {
+	for ctx.Err() == nil {
+		changed := m.cluster.Placement.Changed()
+		if !m.recordIdentity() {
+			pause.For(ctx, recordRetry)
+			continue
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
 		}
 	}
 }

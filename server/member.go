@@ -103,6 +103,8 @@ func (m *Member) becomeReady(ctx context.Context) error {
 	m.host.Roster.Confirm()
 	c.Go(m.updatePeerURLs)
 	c.Placement.AwaitFirstLevel(ctx)
+	m.recordIdentity()
+	c.Go(m.keepIdentityRecorded)
 	if err := m.server.Verify(ctx); err != nil {
 		return err
 	}

@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -32,8 +33,8 @@ const (
 )
 
 // Stamp is the content of a data directory's identity file (kvd.json). It says which member of
-// which cluster the directory belongs to. For a given member, only Level and Left change after it
-// is written.
+// which cluster the directory belongs to. For a given member, only Level, Left, Incarnation and
+// PeerURLs change after it is written.
 type Stamp struct {
 	// Format is the version of the layout.
 	Format int `json:"format"`
@@ -53,6 +54,10 @@ type Stamp struct {
 	// Left means that the member has left its cluster gracefully, so other members have all its
 	// data.
 	Left bool `json:"left,omitempty"`
+	// Incarnation is the cluster's incarnation ID, and PeerURLs are the member's URLs in the member
+	// list. Both are copied from the cluster state once the member has caught up.
+	Incarnation ID       `json:"incarnation,omitempty"`
+	PeerURLs    []string `json:"peer_urls,omitempty"`
 }
 
 // Peer holds the ID and peer URLs that another member had when this member joined the cluster.
@@ -181,6 +186,22 @@ func (d *Dir) Raise(level version.Level) error {
 	}
 	s := *old
 	s.Level = level
+	return d.write(s)
+}
+
+// Record durably updates the identity file's Incarnation and PeerURLs, if they have changed.
+func (d *Dir) Record(incarnation ID, peerURLs []string) error {
+	d.raising.Lock()
+	defer d.raising.Unlock()
+	old := d.stamp.Load()
+	switch {
+	case old == nil:
+		return fmt.Errorf("data directory %q belongs to no member", d.path)
+	case old.Incarnation == incarnation && slices.Equal(old.PeerURLs, peerURLs):
+		return nil
+	}
+	s := *old
+	s.Incarnation, s.PeerURLs = incarnation, peerURLs
 	return d.write(s)
 }
 

@@ -24,6 +24,7 @@ import (
 	"github.com/kvd-io/kvd/backup/datadir"
 	"github.com/kvd-io/kvd/internal/passwordfile"
 	"github.com/kvd-io/kvd/internal/peertrust"
+	"github.com/kvd-io/kvd/server"
 	"github.com/kvd-io/kvd/server/config"
 )
 
@@ -74,17 +75,24 @@ func (r *checkReport) member(cfg *config.Config) {
 	if cfg.WALDir != "" {
 		r.wrong("wal-dir", writable(cfg.WALDir))
 	}
-	if stamp != nil {
-		r.means("member", "%s restarts as member %x of cluster %x with the data in %s; the --initial-* settings are ignored",
-			cfg.Name, uint64(stamp.MemberID), uint64(stamp.ClusterID), cfg.DataDir)
+	ctx, cancel := context.WithTimeout(context.Background(), lookupTimeout)
+	defer cancel()
+	if err := server.CheckDataDir(ctx, cfg); err != nil {
+		r.wrong("data-dir", err)
 		return
 	}
-	if cfg.JoinsByItself() {
+	if stamp != nil && !stamp.Left {
+		r.means("member", "%s restarts as member %x of cluster %x with the data in %s; the --initial-* settings are ignored",
+			cfg.Name, uint64(stamp.MemberID), uint64(stamp.ClusterID), cfg.DataDir)
+		if stamp.Incarnation != 0 {
+			r.means("incarnation", "%016x", uint64(stamp.Incarnation))
+		}
+		return
+	}
+	if stamp != nil || cfg.JoinsByItself() {
 		r.means("member", "%s starts in %s and asks to join the cluster at %s", cfg.Name, cfg.DataDir, cfg.Join)
 		return
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), lookupTimeout)
-	defer cancel()
 	birth, err := cfg.Bootstrap(ctx)
 	if err != nil {
 		r.wrong("initial-cluster", err)

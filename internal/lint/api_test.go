@@ -45,6 +45,13 @@ var apiExceptions = map[string]string{
 	"server/safety.Safety.CaughtUp":               "package safety owns readiness",
 	"server/safety.Safety.InSync":                 "package safety owns readiness",
 
+	"backup/datadir.Dir.Record":        "package datadir owns the identity file",
+	"backup/datadir.Stamp.Incarnation": "package datadir owns the identity file",
+	"backup/datadir.Stamp.PeerURLs":    "package datadir owns the identity file",
+	"multiraft.CheckLogs":              "package multiraft owns the directories of the Raft log",
+	"multiraft/peer.Config.Origin":     "the server configures the peer port only through Config",
+	"server.CheckDataDir":              "kvd check must make the same checks as a starting member",
+
 	"multiraft.Config.CopyRate": "the server configures multiraft only through Config",
 	"multiraft.Config.Joined":   "the server configures multiraft only through Config",
 	"multiraft.Config.Disks":    "the server configures multiraft only through Config",

@@ -33,6 +33,8 @@ const (
 	// metaLevel is the highest compatibility level that the caller supports. The first release does
 	// not send it.
 	metaLevel = "kvd-level"
+	// metaOrigin is the caller's origin, encoded as in the handshake.
+	metaOrigin = "kvd-origin-bin"
 
 	bulkWindow     = 4 << 20
 	bulkConnWindow = 16 << 20
@@ -128,9 +130,13 @@ func (b *bulk) conn(to uint64) (*grpc.ClientConn, error) {
 	if c := b.mu.conns[to]; c != nil {
 		return c, nil
 	}
-	id := [...]string{
+	id := []string{
 		metaCluster, formatID(b.m.cfg.ClusterID), metaFrom, formatID(b.m.cfg.MemberID), metaTo, formatID(to),
 		metaLevel, strconv.FormatUint(uint64(version.Newest), 10),
+	}
+	identify := func(ctx context.Context) context.Context {
+		ctx = metadata.AppendToOutgoingContext(ctx, id...)
+		return metadata.AppendToOutgoingContext(ctx, metaOrigin, string(appendOrigin(nil, b.m.origin())))
 	}
 	c, err := grpc.NewClient("passthrough:///member-"+formatID(to),
 		// gRPC needs no TLS here, because dial sets it up with the same configuration as the mesh.
@@ -148,11 +154,11 @@ func (b *bulk) conn(to uint64) (*grpc.ClientConn, error) {
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 10 * time.Second, Timeout: 10 * time.Second}),
 		grpc.WithChainUnaryInterceptor(func(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn,
 			invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
-			return invoke(metadata.AppendToOutgoingContext(ctx, id[:]...), method, req, reply, cc, opts...)
+			return invoke(identify(ctx), method, req, reply, cc, opts...)
 		}),
 		grpc.WithChainStreamInterceptor(func(ctx context.Context, desc *grpc.StreamDesc, cc *grpc.ClientConn, method string,
 			stream grpc.Streamer, opts ...grpc.CallOption) (grpc.ClientStream, error) {
-			return stream(metadata.AppendToOutgoingContext(ctx, id[:]...), desc, cc, method, opts...)
+			return stream(identify(ctx), desc, cc, method, opts...)
 		}),
 	)
 	if err != nil {
@@ -195,6 +201,9 @@ func (b *bulk) check(ctx context.Context) (from uint64, err error) {
 		return 0, status.Errorf(codes.Unauthenticated, "peer: %v", err)
 	}
 	h := hello{version: protocolVersion, cluster: cluster, from: from, to: to, level: levelOf(md)}
+	if v := md.Get(metaOrigin); len(v) > 0 {
+		h.origin = readOrigin([]byte(v[0]))
+	}
 	code, reason := b.m.judge(h)
 	allowed := code == statusOK || code == statusNotReady
 	if conn := connOf(ctx); allowed && conn != nil && conn.member.Load() != from {

@@ -118,6 +118,9 @@ type Config struct {
 	// Level returns the cluster compatibility level known to this member. Peers that do not support
 	// that level are rejected. Nil means level 0.
 	Level func() version.Level
+	// Origin returns the cluster's incarnation ID and compatibility level, as recorded in the data
+	// directory. Peers of another incarnation are rejected. It may be nil.
+	Origin func() (incarnation uint64, level version.Level)
 	// Open lists the full names of the gRPC methods that non-members may call. A process can call
 	// them before it has joined the cluster or knows the cluster ID.
 	Open []string

@@ -81,7 +81,7 @@ func (m *Mesh) introduce(ctx context.Context, conn net.Conn, url string, to uint
 		return 0, err
 	}
 	h := hello{version: protocolVersion, channel: ch, flags: m.flags(), cluster: m.cfg.ClusterID,
-		from: m.cfg.MemberID, to: to, incarnation: m.cfg.Incarnation, level: version.Newest, at: url}
+		from: m.cfg.MemberID, to: to, incarnation: m.cfg.Incarnation, level: version.Newest, origin: m.origin(), at: url}
 	if m.cfg.Reachable != nil {
 		h.urls = m.cfg.Reachable()
 	}

@@ -12,7 +12,7 @@ import (
 // A dialler opens with
 //
 //	magic[8] length[2] version[2] channel[1] flags[1] cluster[8] from[8] to[8] incarnation[8] level[2]
-//	size[2] { length[1] url[length] } ...
+//	size[2] { length[1] url[length] } ... origin[10]
 //
 // and the acceptor answers with
 //
@@ -25,6 +25,9 @@ import (
 //
 // The URLs take size bytes in total. The first is the dialed URL, followed by as many of the
 // dialer's own URLs as fit. Members up to level 2 may omit and ignore them.
+//
+// origin holds the cluster's incarnation ID and the data directory's level (see origin.go). Members
+// up to level 6 omit and ignore it.
 //
 // version is the format version of the frames after the handshake. Members accept oldestVersion to
 // protocolVersion. A new version needs a new compatibility level, and is sent only once the cluster
@@ -76,6 +79,7 @@ type hello struct {
 	from, to    uint64
 	incarnation uint64
 	level       version.Level
+	origin      origin
 	// at is the URL that the sender has dialed. urls are the sender's own peer URLs.
 	at   string
 	urls []string
@@ -127,9 +131,10 @@ func (e *RefusedError) Began() bool { return e.status == statusBegan }
 var errHandshake = errors.New("malformed handshake")
 
 func appendHello(dst []byte, h hello) []byte {
-	urls := appendURLs(nil, maxHelloBody-helloBody-levelLen-sizeLen, h.at, h.urls)
+	tail := appendOrigin(nil, h.origin)
+	urls := appendURLs(nil, maxHelloBody-helloBody-levelLen-sizeLen-len(tail), h.at, h.urls)
 	dst = append(dst, helloMagic[:]...)
-	dst = binary.BigEndian.AppendUint16(dst, uint16(helloBody+levelLen+sizeLen+len(urls)))
+	dst = binary.BigEndian.AppendUint16(dst, uint16(helloBody+levelLen+sizeLen+len(urls)+len(tail)))
 	dst = binary.BigEndian.AppendUint16(dst, h.version)
 	dst = append(dst, byte(h.channel), h.flags)
 	dst = binary.BigEndian.AppendUint64(dst, h.cluster)
@@ -138,7 +143,7 @@ func appendHello(dst []byte, h hello) []byte {
 	dst = binary.BigEndian.AppendUint64(dst, h.incarnation)
 	dst = appendLevel(dst, h.level)
 	dst = binary.BigEndian.AppendUint16(dst, uint16(len(urls)))
-	return append(dst, urls...)
+	return append(append(dst, urls...), tail...)
 }
 
 // appendURLs encodes the dialed URL (at), which may be empty, followed by as many of urls as fit
@@ -222,7 +227,10 @@ func readHello(r io.Reader) (hello, error) {
 		level:       readLevel(b[helloBody:]),
 	}
 	var err error
-	h.at, h.urls, err = readURLs(b[min(n, helloBody+levelLen):])
+	rest := b[min(n, helloBody+levelLen):]
+	if h.at, h.urls, err = readURLs(rest); err == nil && len(rest) >= sizeLen {
+		h.origin = readOrigin(rest[sizeLen+binary.BigEndian.Uint16(rest):])
+	}
 	return h, err
 }
 

@@ -248,12 +248,18 @@ func (m *Mesh) judge(h hello) (status uint8, reason string) {
 	case h.channel >= numChannels && h.channel != channelProbe && !h.channel.relays():
 		return statusProtocol, fmt.Sprintf("unknown channel %d", h.channel)
 	}
+	var denied error
 	if m.cfg.Allowed != nil {
-		if err := m.cfg.Allowed(h.from); errors.Is(err, ErrRemoved) {
-			return statusRemoved, err.Error()
-		} else if err != nil {
-			return statusNotAllowed, err.Error()
-		}
+		denied = m.cfg.Allowed(h.from)
+	}
+	switch {
+	case errors.Is(denied, ErrRemoved):
+		// This case comes first, so that the members that --force-new-cluster has removed exit.
+		return statusRemoved, denied.Error()
+	case m.origin().differs(h.origin):
+		return statusCluster, m.originMismatch(h)
+	case denied != nil:
+		return statusNotAllowed, denied.Error()
 	}
 	probe := h.channel == channelProbe
 	if probe && m.cfg.Began != nil && m.cfg.Began(h.from) {

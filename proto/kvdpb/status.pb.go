@@ -1238,7 +1238,9 @@ type StatusResponse struct {
 	// fault_tolerance is missing if the responding member runs an older release.
 	FaultTolerance *FaultTolerance `protobuf:"bytes,50,opt,name=fault_tolerance,json=faultTolerance,proto3,oneof" json:"fault_tolerance,omitempty"`
 	// removals lists the members that are being removed. They are not included in members.
-	Removals      []*MemberRemoval `protobuf:"bytes,60,rep,name=removals,proto3" json:"removals,omitempty"`
+	Removals []*MemberRemoval `protobuf:"bytes,60,rep,name=removals,proto3" json:"removals,omitempty"`
+	// incarnation tells the cluster from others with the same cluster ID. It is 0 below level 7.
+	Incarnation   uint64 `protobuf:"fixed64,61,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1439,6 +1441,13 @@ func (x *StatusResponse) GetRemovals() []*MemberRemoval {
 		return x.Removals
 	}
 	return nil
+}
+
+func (x *StatusResponse) GetIncarnation() uint64 {
+	if x != nil {
+		return x.Incarnation
+	}
+	return 0
 }
 
 // MemberRemoval describes a member that is handing over its data.
@@ -2379,7 +2388,7 @@ const file_kvdpb_status_proto_rawDesc = "" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12(\n" +
 	"\atraffic\x18\x02 \x01(\v2\x0e.kvdpb.TrafficR\atraffic\")\n" +
 	"\rStatusRequest\x12\x18\n" +
-	"\abusiest\x18\x01 \x01(\rR\abusiest\"\xaa\b\n" +
+	"\abusiest\x18\x01 \x01(\rR\abusiest\"\xcc\b\n" +
 	"\x0eStatusResponse\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x04R\tclusterId\x12\x1b\n" +
@@ -2409,7 +2418,8 @@ const file_kvdpb_status_proto_rawDesc = "" +
 	"\x06tenant\x18( \x01(\tR\x06tenant\x12*\n" +
 	"\bwarnings\x18) \x03(\v2\x0e.kvdpb.ProblemR\bwarnings\x12C\n" +
 	"\x0ffault_tolerance\x182 \x01(\v2\x15.kvdpb.FaultToleranceH\x01R\x0efaultTolerance\x88\x01\x01\x120\n" +
-	"\bremovals\x18< \x03(\v2\x14.kvdpb.MemberRemovalR\bremovalsB\b\n" +
+	"\bremovals\x18< \x03(\v2\x14.kvdpb.MemberRemovalR\bremovals\x12 \n" +
+	"\vincarnation\x18= \x01(\x06R\vincarnationB\b\n" +
 	"\x06_zonesB\x12\n" +
 	"\x10_fault_tolerance\"v\n" +
 	"\rMemberRemoval\x12\x1b\n" +

@@ -3,7 +3,6 @@ package host
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"sync"
 	"sync/atomic"
@@ -129,11 +128,7 @@ func (h *Host) openDirectory(ctx context.Context) (err error) {
 		return err
 	}
 	h.Identity, h.Roster = id, newRoster(h.Config, id)
-	// ErrOutlived means that other members have seen a later start of this member, so the data
-	// directory is outdated. --force-new-cluster ignores that, because it continues without the
-	// other members.
-	h.Runs, err = peer.OpenRuns(h.Dir.Join(runsFile))
-	if err != nil && !(h.Config.ForceNewCluster && errors.Is(err, peer.ErrOutlived)) {
+	if h.Runs, err = openRuns(h.Config); err != nil {
 		return h.explain(err)
 	}
 	id.Incarnation = h.Runs.Incarnation(id.Incarnation)

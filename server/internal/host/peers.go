@@ -13,6 +13,7 @@ import (
 	"github.com/kvd-io/kvd/placement"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/server/internal/tunnel"
+	"github.com/kvd-io/kvd/version"
 )
 
 // openMesh opens the peer port, but accepts no connections yet.
@@ -32,7 +33,7 @@ func (h *Host) openMesh(context.Context) error {
 			ClusterID: h.Identity.Cluster, MemberID: h.Identity.Member, Incarnation: h.Identity.Incarnation,
 			Listeners: ports, Admit: h.Descriptors.Peer, ClientTLS: clientTLS, RelayedTLS: relayedTLS,
 			Addresses: h.Roster.peerURLs, Reachable: h.Roster.OwnURLs, Allowed: h.Roster.allowed,
-			Members: h.Roster.certificateHolders(), Began: h.Roster.hasServed, Level: h.Roster.level,
+			Members: h.Roster.certificateHolders(), Began: h.Roster.hasServed, Level: h.Roster.level, Origin: h.origin,
 			Open: []string{placement.DescribeMethod, kvdpb.Membership_Join_FullMethodName},
 			Runs: h.Runs, Lineage: h.Roster.lineage, OnOutlived: h.Fail, OnRemoved: h.residents.hostRemoved,
 			Unknown:   func(_ any, call grpc.ServerStream) error { return h.tunnels.Serve(call) },
@@ -47,6 +48,12 @@ func (h *Host) openMesh(context.Context) error {
 	}
 	h.OnClose(h.Mesh.Close)
 	return nil
+}
+
+// origin implements peer.Config.Origin.
+func (h *Host) origin() (uint64, version.Level) {
+	stamp := h.Dir.Stamp()
+	return uint64(stamp.Incarnation), stamp.Level
 }
 
 // Listen accepts peer connections. It passes the tenants' frames and calls to tunnels, and all

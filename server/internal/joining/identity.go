@@ -5,12 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/kvd-io/kvd/backup/datadir"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/server/config"
-	"github.com/kvd-io/kvd/shard/manager"
 )
 
 // Identity holds the cluster and member IDs of a process or a tenant member.
@@ -44,6 +44,18 @@ func (id *Identity) InitialMember(member uint64) *kvdpb.Member {
 	return nil
 }
 
+// Verify returns an error if the data directory belongs to another member than the flags describe.
+// name and peerURLs are those of the directory's member.
+func (id *Identity) Verify(cfg *config.Config, name string, peerURLs []string) error {
+	if !id.Unverified || SharesURL(peerURLs, cfg.AdvertisePeerURLs.StringSlice()) {
+		return nil
+	}
+	return fmt.Errorf("data directory %q belongs to member %q (%x) of cluster %x at %s, "+
+		"but the flags describe a different member, %q at %s: use another data directory, "+
+		"or start the original member with its own name",
+		cfg.DataDir, name, id.Member, id.Cluster, strings.Join(peerURLs, ","), cfg.Name, cfg.AdvertisePeerURLs)
+}
+
 // Identify returns the identity of this process from the data directory's identity file (the
 // stamp). For a new directory, it derives the identity from the flags or asks a running cluster,
 // and then writes that file.
@@ -52,15 +64,12 @@ func Identify(ctx context.Context, cfg *config.Config, dir *datadir.Dir) (*Ident
 	if err != nil {
 		return nil, err
 	}
-	// The stores are created after the Raft log. If a store exists, the Raft log has therefore been
-	// used before.
-	stores, err := Exists(dir.Join(PlacementDir))
-	started, startedErr := manager.AnyStarted(dir.Join(manager.Dir))
+	used, err := LogUsed(dir.Join())
 	log, logErr := Exists(dir.Join(RaftDir))
-	if err := errors.Join(err, startedErr, logErr); err != nil {
+	if err := errors.Join(err, logErr); err != nil {
 		return nil, fmt.Errorf("read the data directory: %w", err)
 	}
-	if id.LogUsed = stores || started; id.LogUsed || id.Fresh || log {
+	if id.LogUsed = used; used || id.Fresh || log {
 		return id, nil
 	}
 	// The directory has an identity file but no data. Either the first start was interrupted, or
@@ -93,13 +102,19 @@ func identify(ctx context.Context, cfg *config.Config, dir *datadir.Dir) (*Ident
 		id.Incarnation, id.Fresh = incarnation, true
 		return id, dir.WriteStamp(*s)
 	}
-	if id, err := restoredIdentity(cfg, dir, stamp, incarnation); id != nil || err != nil {
+	id, err := Stored(ctx, cfg, stamp)
+	if err == nil {
+		id.Incarnation = incarnation
+	}
+	return id, err
+}
+
+// Stored returns the identity of an existing data directory. It changes nothing.
+func Stored(ctx context.Context, cfg *config.Config, stamp *datadir.Stamp) (*Identity, error) {
+	if id, err := restoredIdentity(cfg, stamp); id != nil || err != nil {
 		return id, err
 	}
-	id := &Identity{
-		Cluster: uint64(stamp.ClusterID), Member: uint64(stamp.MemberID), Incarnation: incarnation, Replica: stamp.Replica,
-		Peers: stamp.Peers,
-	}
+	id := &Identity{Cluster: uint64(stamp.ClusterID), Member: uint64(stamp.MemberID), Replica: stamp.Replica, Peers: stamp.Peers}
 	// A renamed member may still have its original name in --initial-cluster.
 	for _, name := range []string{cfg.Name, stamp.Name} {
 		for _, birth := range bootstrapsFor(ctx, cfg, name) {

@@ -191,11 +191,20 @@ func joinAt(ctx context.Context, url string, own []string, clientTLS *tls.Config
 	return kvdpb.NewMembershipClient(conn).Join(ctx, &kvdpb.JoinRequest{PeerUrls: own, Level: uint32(version.Newest)})
 }
 
+// CheckRejoin returns an error if the flags do not allow reusing a directory whose member has left
+// the cluster.
+func CheckRejoin(cfg *config.Config) error {
+	if len(cfg.Join) == 0 {
+		return errors.New("the member of this data directory has left its cluster, " +
+			"and its data has moved to other members: start it with --join, or empty the directory")
+	}
+	return nil
+}
+
 // rejoin returns a new identity for a directory whose member has left the cluster.
 func rejoin(ctx context.Context, cfg *config.Config, dir *datadir.Dir) (*Identity, *datadir.Stamp, error) {
-	if len(cfg.Join) == 0 {
-		return nil, nil, errors.New("the member of this data directory has left its cluster, " +
-			"and its data has moved to other members: start it with --join, or empty the directory")
+	if err := CheckRejoin(cfg); err != nil {
+		return nil, nil, err
 	}
 	cfg.Logger.Info("the member of this data directory had left its cluster; joining as a new member",
 		zap.String("data-dir", cfg.DataDir))

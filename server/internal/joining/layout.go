@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 
 	"github.com/kvd-io/kvd/server/config"
+	"github.com/kvd-io/kvd/shard/manager"
 )
 
 // Directories in the data directory. Each tenant's directory also has a PlacementDir.
@@ -27,6 +28,14 @@ func WALDir(cfg *config.Config) (string, error) {
 		return "", fmt.Errorf("--wal-dir: %w", err)
 	}
 	return dir, nil
+}
+
+// LogUsed reports whether a data directory's Raft log has been used. That is the case if a store
+// exists, because the stores are created after the log.
+func LogUsed(dir string) (bool, error) {
+	stores, err := Exists(filepath.Join(dir, PlacementDir))
+	started, startedErr := manager.AnyStarted(filepath.Join(dir, manager.Dir))
+	return stores || started, errors.Join(err, startedErr)
 }
 
 // Exists reports whether a file or directory exists.

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"path/filepath"
 
 	"github.com/kvd-io/kvd/backup"
 	"github.com/kvd-io/kvd/backup/datadir"
@@ -14,8 +15,8 @@ import (
 // restoredIdentity returns the identity of a directory that was restored from a snapshot, or nil
 // for any other directory. The restore stores the bootstrap configuration in the directory, because
 // the flags do not describe it.
-func restoredIdentity(cfg *config.Config, dir *datadir.Dir, stamp *datadir.Stamp, incarnation uint64) (*Identity, error) {
-	birth, err := backup.ReadBirth(dir.Join())
+func restoredIdentity(cfg *config.Config, stamp *datadir.Stamp) (*Identity, error) {
+	birth, err := backup.ReadBirth(cfg.DataDir)
 	if birth == nil || err != nil {
 		return nil, err
 	}
@@ -27,12 +28,12 @@ func restoredIdentity(cfg *config.Config, dir *datadir.Dir, stamp *datadir.Stamp
 		return nil, fmt.Errorf("data directory %q: --wal-dir must be given to both the restore and the member, or to neither",
 			cfg.DataDir)
 	}
-	_, err = os.Lstat(dir.Join(RaftDir))
+	_, err = os.Lstat(filepath.Join(cfg.DataDir, RaftDir))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("look for the raft log: %w", err)
 	}
 	return &Identity{
-		Cluster: birth.Cluster.ID, Member: uint64(stamp.MemberID), Incarnation: incarnation,
+		Cluster: birth.Cluster.ID, Member: uint64(stamp.MemberID),
 		Birth: birth.Cluster, Fresh: err != nil, Unverified: stamp.Name != cfg.Name,
 	}, nil
 }

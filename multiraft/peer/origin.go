@@ -1,0 +1,72 @@
+package peer
+
+import (
+	"encoding/binary"
+	"fmt"
+
+	"github.com/kvd-io/kvd/version"
+)
+
+// origin says which incarnation of a cluster a data directory belongs to. Two clusters that were
+// bootstrapped with the same flags have the same cluster and member IDs, and each would take the
+// other's directories for outdated copies. Members therefore compare origins before they compare
+// runs or lineage. A mismatch only rejects the connection: neither side can know which cluster the
+// operator wants, so neither stops or marks its directory.
+type origin struct {
+	// known is false for probes and for older releases.
+	known bool
+	// incarnation is 0 below level 7, and until a new member has caught up.
+	incarnation uint64
+	// level is the compatibility level that is recorded in the directory.
+	level version.Level
+}
+
+const originLen = 8 + levelLen
+
+func (m *Mesh) origin() (o origin) {
+	if o.known = m.cfg.Origin != nil; o.known {
+		o.incarnation, o.level = m.cfg.Origin()
+	}
+	return o
+}
+
+// differs reports whether two directories certainly belong to different incarnations. A cluster
+// gets its ID only after all of its directories have recorded level 7, so a directory below that
+// level is not part of a cluster that has an ID.
+func (o origin) differs(other origin) bool {
+	switch {
+	case !o.known || !other.known || o.incarnation == other.incarnation:
+		return false
+	case o.incarnation != 0 && other.incarnation != 0:
+		return true
+	}
+	return min(o.level, other.level) < version.Level7
+}
+
+func (o origin) String() string {
+	if o.incarnation == 0 {
+		return fmt.Sprintf("none (level %d)", o.level)
+	}
+	return formatID(o.incarnation)
+}
+
+func (m *Mesh) originMismatch(h hello) string {
+	return fmt.Sprintf("cluster incarnation mismatch: member %016x has %v, and member %016x has %v. "+
+		"Their data directories belong to different clusters with the same cluster ID. "+
+		"Keep both directories, and check that each member has the right volume (see docs/recovery.md#members-started-without-their-volumes)",
+		m.cfg.MemberID, m.origin(), h.from, h.origin)
+}
+
+func appendOrigin(dst []byte, o origin) []byte {
+	if !o.known {
+		return dst
+	}
+	return appendLevel(binary.BigEndian.AppendUint64(dst, o.incarnation), o.level)
+}
+
+func readOrigin(b []byte) origin {
+	if len(b) < originLen {
+		return origin{}
+	}
+	return origin{known: true, incarnation: binary.BigEndian.Uint64(b), level: readLevel(b[8:])}
+}
