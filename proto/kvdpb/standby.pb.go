@@ -168,8 +168,8 @@ type StandbyFences struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// claims are the member IDs of the alarms that identify the latest attempts, oldest first.
 	Claims []uint64 `protobuf:"fixed64,1,rep,packed,name=claims,proto3" json:"claims,omitempty"`
-	// complete means that every feeder has recorded its attempts. It is false if the migration began
-	// below level 7, or if an older release has taken part.
+	// complete means that a fence without a claim cannot be this standby's. It is false while an
+	// attempt is unresolved, and after a feeder that records no claims has taken part.
 	Complete      bool `protobuf:"varint,2,opt,name=complete,proto3" json:"complete,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -677,7 +677,10 @@ type StandbyFollow struct {
 	RecordsClaims bool   `protobuf:"varint,5,opt,name=records_claims,json=recordsClaims,proto3" json:"records_claims,omitempty"`
 	Claim         uint64 `protobuf:"fixed64,6,opt,name=claim,proto3" json:"claim,omitempty"`
 	// keep_auth means that the caller supports Standby.own_users. It is ignored below level 7.
-	KeepAuth      bool `protobuf:"varint,7,opt,name=keep_auth,json=keepAuth,proto3" json:"keep_auth,omitempty"`
+	KeepAuth bool `protobuf:"varint,7,opt,name=keep_auth,json=keepAuth,proto3" json:"keep_auth,omitempty"`
+	// lifted means that the caller has removed the standby's fence, which resolves all attempts. It
+	// requires again, and is ignored below level 7.
+	Lifted        bool `protobuf:"varint,8,opt,name=lifted,proto3" json:"lifted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -757,6 +760,13 @@ func (x *StandbyFollow) GetClaim() uint64 {
 func (x *StandbyFollow) GetKeepAuth() bool {
 	if x != nil {
 		return x.KeepAuth
+	}
+	return false
+}
+
+func (x *StandbyFollow) GetLifted() bool {
+	if x != nil {
+		return x.Lifted
 	}
 	return false
 }
@@ -1918,7 +1928,7 @@ const file_kvdpb_standby_proto_rawDesc = "" +
 	"comparison\x12\x1f\n" +
 	"\n" +
 	"keep_users\x18\t \x01(\bH\x00R\tkeepUsersB\x06\n" +
-	"\x04step\"\xc3\x01\n" +
+	"\x04step\"\xdb\x01\n" +
 	"\rStandbyFollow\x12\x16\n" +
 	"\x06source\x18\x01 \x01(\x04R\x06source\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x16\n" +
@@ -1926,7 +1936,8 @@ const file_kvdpb_standby_proto_rawDesc = "" +
 	"\x05again\x18\x04 \x01(\bR\x05again\x12%\n" +
 	"\x0erecords_claims\x18\x05 \x01(\bR\rrecordsClaims\x12\x14\n" +
 	"\x05claim\x18\x06 \x01(\x06R\x05claim\x12\x1b\n" +
-	"\tkeep_auth\x18\a \x01(\bR\bkeepAuth\"#\n" +
+	"\tkeep_auth\x18\a \x01(\bR\bkeepAuth\x12\x16\n" +
+	"\x06lifted\x18\b \x01(\bR\x06lifted\"#\n" +
 	"\vStandbyCopy\x12\x14\n" +
 	"\x05exact\x18\x01 \x01(\x03R\x05exact\"4\n" +
 	"\x0eStandbyAdvance\x12\x12\n" +
