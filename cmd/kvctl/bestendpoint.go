@@ -24,7 +24,7 @@ func connectToBest(cmd *cobra.Command, global *command.GlobalFlags) (*clientv3.C
 		return client, err
 	}
 	defer client.Close()
-	config, err := clientConfig(global)
+	config, err := clientConfig(cmd, global)
 	if err != nil {
 		return nil, err
 	}

@@ -7,7 +7,6 @@ import (
 
 	"github.com/bgentry/speakeasy"
 	"github.com/spf13/cobra"
-	"go.etcd.io/etcd/client/pkg/v3/logutil"
 	"go.etcd.io/etcd/client/pkg/v3/srv"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
@@ -17,22 +16,18 @@ import (
 	"github.com/kvd-io/kvd/internal/relogin"
 )
 
-// connect creates an etcd client from the global flags and the environment, as etcdctl's commands
-// do. The client's gRPC connection also works for kvd's own services, such as ShardAdmin, with the
-// same endpoint selection and credentials.
+// connect creates an etcd client for the command's target. The client's gRPC connection also works
+// for kvd's own services, such as ShardAdmin, with the same endpoint selection and credentials.
 func connect(cmd *cobra.Command, global *command.GlobalFlags) (*clientv3.Client, error) {
-	logger, err := logutil.CreateDefaultZapLogger(zap.InfoLevel)
-	if err != nil {
-		return nil, err
-	}
-	if err := readEnvironment(cmd, global, logger); err != nil {
-		return nil, err
-	}
+	warnAboutUnknownVariables(cmd)
 	return open(cmd, global)
 }
 
-// open is like connect, for callers that have already read the environment.
+// open is like connect, but does not warn about unknown environment variables.
 func open(cmd *cobra.Command, global *command.GlobalFlags) (*clientv3.Client, error) {
+	if err := enterTenant(cmd, global); err != nil {
+		return nil, err
+	}
 	config, err := reachedConfig(cmd, global)
 	if err != nil {
 		return nil, err
@@ -47,7 +42,7 @@ func open(cmd *cobra.Command, global *command.GlobalFlags) (*clientv3.Client, er
 // reachedConfig checks that at least one endpoint is reachable, and returns the client
 // configuration with the user's credentials.
 func reachedConfig(cmd *cobra.Command, global *command.GlobalFlags) (*clientv3.Config, error) {
-	config, err := clientConfig(global)
+	config, err := configFromFlags(global)
 	if err != nil {
 		return nil, err
 	}
@@ -70,8 +65,17 @@ func identify(config *clientv3.Config, global *command.GlobalFlags) error {
 	return nil
 }
 
-// clientConfig returns the client configuration from the global flags, without credentials.
-func clientConfig(global *command.GlobalFlags) (*clientv3.Config, error) {
+// clientConfig returns the client configuration for the command's target, without credentials.
+func clientConfig(cmd *cobra.Command, global *command.GlobalFlags) (*clientv3.Config, error) {
+	if err := enterTenant(cmd, global); err != nil {
+		return nil, err
+	}
+	return configFromFlags(global)
+}
+
+// configFromFlags converts the global flags to a client configuration without credentials. Until
+// enterTenant has run, that configuration leads to the host cluster, so commands use clientConfig.
+func configFromFlags(global *command.GlobalFlags) (*clientv3.Config, error) {
 	endpoints, err := endpoints(global)
 	if err != nil {
 		return nil, err

@@ -36,7 +36,12 @@ a context only if --context names it and it lists those endpoints.`,
 				if args[0] == "" {
 					return errors.New("the context name is empty: to use no context, run kvctl context unset")
 				}
-				err := editContexts(cmd, "The current context is "+args[0]+".", func(e *contexts.Editor) error { return e.Use(args[0]) })
+				err := editContexts(cmd, "The current context is "+args[0]+".", func(e *contexts.Editor) error {
+					if e.HasEmptyTenant(args[0]) {
+						warnAboutEmptyTenant(cmd, args[0])
+					}
+					return e.Use(args[0])
+				})
 				if err == nil && anyGiven(cmd, "endpoints", "discovery-srv", contextFlag) {
 					fmt.Fprintln(cmd.ErrOrStderr(), "Note: the environment sets endpoints or a context, and overrides the current context")
 				}
@@ -109,6 +114,9 @@ func listContexts(cmd *cobra.Command, _ []string) error {
 		if name == file.Current {
 			mark = "*"
 		}
+		if file.HasEmptyTenant(name) {
+			warnAboutEmptyTenant(cmd, name)
+		}
 		user, _, _ := strings.Cut(c.User, ":") // never print a password
 		fmt.Fprintf(table, "%s\t%s\t%s\t%s\t%s\t%s\n", mark, name, strings.Join(c.Endpoints, ","), user, c.Cert, c.Tenant)
 	}
@@ -148,6 +156,9 @@ func setContext(cmd *cobra.Command, args []string) error {
 					return err
 				}
 			}
+		}
+		if strings.TrimSpace(c.Tenant) == "" && (typed(tenantFlag) || e.HasEmptyTenant(name)) {
+			warnf(cmd, "the tenant is empty, so context %s selects no tenant", name)
 		}
 		return e.Set(name, c)
 	})

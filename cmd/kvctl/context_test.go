@@ -33,10 +33,8 @@ func connectionOf(flags string) (described string) {
 	global, root := &command.GlobalFlags{}, &cobra.Command{Use: name}
 	addGlobalFlags(root, global)
 	root.AddCommand(&cobra.Command{Use: "show", RunE: func(cmd *cobra.Command, _ []string) error {
-		for range 2 { // some commands read the environment twice
-			if err := readEnvironment(cmd, global, nil); err != nil {
-				return err
-			}
+		if err := resolveTarget(cmd, global); err != nil {
+			return err
 		}
 		described = fmt.Sprintf("%s cert=%s user=%s:%s%s",
 			global.Endpoints[0], filepath.Base(global.TLS.CertFile), global.User, global.Password, inContext(cmd))
@@ -117,7 +115,7 @@ func TestEmptyTenantFlagErrorExplainsHowToReachHostCluster(t *testing.T) {
 	t.Setenv("KVCTL_TENANT", "b")
 	require.Contains(t, said("--context host"), "omit the flag and unset KVCTL_TENANT\n")
 	t.Setenv("ETCDCTL_TENANT", "b")
-	require.Contains(t, said(""), "overrides ETCDCTL_TENANT, so this command uses the host cluster")
+	require.Contains(t, said("--context host"), "omit the flag and unset KVCTL_TENANT and unset ETCDCTL_TENANT\n")
 }
 
 func TestCommandsUseEndpointsOfSavedContext(t *testing.T) {
@@ -161,6 +159,9 @@ func TestStatusWarnsIfSuggestedCommandsWouldUseAnotherContext(t *testing.T) {
 		_, errs, _ := kvctl(strings.Fields("status --command-timeout=100ms " + flags)...)
 		require.Equal(t, want, strings.Contains(errs, "the current context is prod"), "%s: %s", flags, errs)
 	}
+	t.Setenv("ETCDCTL_CONTEXT", "test")
+	_, errs, _ := kvctl("tenant", "delete", "a", "--context=prod")
+	require.Contains(t, errs, "the current context is test")
 }
 
 func TestContextListReportsAnUnknownCurrentContext(t *testing.T) {

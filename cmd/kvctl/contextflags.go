@@ -10,7 +10,6 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
-	"go.etcd.io/etcd/pkg/v3/cobrautl"
 	"go.etcd.io/etcd/pkg/v3/flags"
 
 	"github.com/kvd-io/kvd/cmd/internal/contexts"
@@ -51,69 +50,73 @@ func contextsPath(cmd *cobra.Command) (string, error) {
 	return contexts.DefaultPath()
 }
 
-// selectContext returns the kvctl context (saved connection settings) that a command should use, or
-// nil. A context is never used with endpoints that it does not list. If a command has explicit
-// endpoints and no --context, the contexts file is not read at all.
-func selectContext(cmd *cobra.Command) (name string, c *contexts.Context, err error) {
+// selectedContext is the context that applies to a command. The zero value means none.
+type selectedContext struct {
+	contexts.Context
+	name string
+	// emptyTenant is true if the context has the key "tenant" without a value.
+	emptyTenant bool
+	// tenantUnknown is true if the context could not be read, and may have selected a tenant.
+	tenantUnknown bool
+}
+
+// selectContext returns the context that a command should use. A context is never used with
+// endpoints that it does not list, or with explicit endpoints unless it is named. Even with an
+// error, the result holds what is known about the context's tenant.
+func selectContext(cmd *cobra.Command) (selectedContext, error) {
 	name, named := globalSetting(cmd, contextFlag)
 	elsewhere := anyGiven(cmd, "endpoints", "discovery-srv")
 	switch {
 	case named && name == "": // for example, from an unset shell variable
-		return "", nil, errors.New("--context is empty: specify a context, or omit the flag")
+		return selectedContext{tenantUnknown: true}, errors.New("--context is empty: specify a context, or omit the flag")
 	case elsewhere && !named:
-		return "", nil, nil
+		return selectedContext{}, nil
 	}
 	path, err := contextsPath(cmd)
 	if err == nil {
 		_, err = os.Stat(path)
 	}
 	if err != nil && !named && !anyGiven(cmd, contextsFileFlag) {
-		return "", nil, nil // the user has no contexts file
+		return selectedContext{}, nil // the user has no contexts file
 	} else if err != nil {
-		return "", nil, fmt.Errorf("cannot read the contexts: %w", err)
+		return selectedContext{tenantUnknown: true}, fmt.Errorf("cannot read the contexts: %w", err)
 	}
 	file, err := contexts.Load(path)
 	if !named {
 		name = file.Current
 	}
 	if err != nil || name == "" {
-		return "", nil, err
+		return selectedContext{tenantUnknown: err != nil && (named || file.MentionsTenant())}, err
 	}
-	if c, err = file.Get(name); err != nil || !elsewhere {
-		return name, c, err
+	stored, found := file.Contexts[name]
+	saved := selectedContext{
+		Context: stored, name: name, emptyTenant: file.HasEmptyTenant(name), tenantUnknown: !found && (named || file.MentionsTenant()),
 	}
+	c, err := file.Get(name)
+	if err != nil {
+		return saved, err
+	}
+	saved.Context = *c
 	list, _ := globalSetting(cmd, "endpoints")
 	foreign := func(endpoint string) bool { return !slices.Contains(c.Endpoints, endpoint) }
 	if !anyGiven(cmd, "discovery-srv") && !slices.ContainsFunc(contexts.SplitEndpoints(list), foreign) {
-		return name, c, nil
+		return saved, nil
 	}
 	switch typed := cmd.Root().PersistentFlags().Changed; {
 	case typed(contextFlag) && !typed("endpoints") && !typed("discovery-srv"):
-		return "", nil, fmt.Errorf("--context %s conflicts with the endpoints in the environment: "+
+		return saved, fmt.Errorf("--context %s conflicts with the endpoints in the environment: "+
 			"unset the ENDPOINTS and DISCOVERY_SRV variables of ETCDCTL and KVCTL", name)
 	case c.Tenant != "" && !anyGiven(cmd, tenantFlag): // without the tenant, the command would change the host cluster's keys
-		return "", nil, fmt.Errorf("context %s selects tenant %s, but does not list the given endpoints: "+
+		return saved, fmt.Errorf("context %s selects tenant %s, but does not list the given endpoints: "+
 			"use one of %s, or omit the context", name, c.Tenant, strings.Join(c.Endpoints, ","))
 	}
 	fmt.Fprintf(cmd.ErrOrStderr(), "Note: not using context %s, because it does not list the given endpoints\n", name)
-	return "", nil, nil
+	return selectedContext{}, nil
 }
 
-// applyContext fills in the global flags that the user did not set, using the selected kvctl
-// context (saved connection settings). Only the first call has an effect. A later call would
-// overwrite the flags that --tenant has redirected to the tenant.
-func applyContext(cmd *cobra.Command, global *command.GlobalFlags) error {
-	root := cmd.Root()
-	if _, done := root.Annotations[appliedContext]; done {
-		return nil
-	}
-	name, c, err := selectContext(cmd)
-	if err != nil {
-		return err
-	}
-	root.Annotations = map[string]string{appliedContext: name}
-	warnAboutSuggestions(cmd, name)
-	if c == nil {
+// applyContext takes the endpoints and credentials that the user did not set from the context.
+func applyContext(cmd *cobra.Command, global *command.GlobalFlags, c selectedContext) error {
+	if c.name == "" {
 		return nil
 	}
 	if !anyGiven(cmd, "endpoints") {
@@ -130,58 +133,14 @@ func applyContext(cmd *cobra.Command, global *command.GlobalFlags) error {
 		{"key", c.Key, []string{"cert"}},
 		{"user", c.User, []string{"auth-jwt-token", "cert"}},
 		{passwordFileFlag, c.PasswordFile, []string{"auth-jwt-token", "cert", "user", "password"}},
-		{tenantFlag, c.Tenant, nil},
 	} {
 		if !anyGiven(cmd, append(setting.rivals, setting.flag)...) {
-			if err := root.PersistentFlags().Lookup(setting.flag).Value.Set(setting.value); err != nil {
+			if err := cmd.Root().PersistentFlags().Lookup(setting.flag).Value.Set(setting.value); err != nil {
 				return err
 			}
 		}
 	}
 	return nil
-}
-
-// checkEmptyTenant rejects an empty --tenant, which usually comes from an unset shell variable. The
-// error explains how to select the host cluster, which depends on whether the environment or the
-// context also selects a tenant.
-func checkEmptyTenant(cmd *cobra.Command, flag *pflag.Flag) error {
-	// Only warn if the empty flag overrides the environment variable, because scripts may rely on
-	// that behavior.
-	if _, overrides := flag.Value.(pinnedValue); overrides {
-		fmt.Fprintf(cmd.ErrOrStderr(), "Warning: --tenant is empty and overrides %s, so this command uses the host cluster\n",
-			flags.FlagToEnv(etcdctlPrefix, tenantFlag))
-	}
-	if !flag.Changed {
-		return nil
-	}
-	var steps []string
-	if variable := flags.FlagToEnv("KVCTL", tenantFlag); os.Getenv(variable) != "" {
-		steps = append(steps, "unset "+variable)
-	}
-	if inContext(cmd) != "" {
-		if name, c, _ := selectContext(cmd); c != nil && c.Tenant != "" { // applyContext has reported any error
-			steps = append(steps, fmt.Sprintf("use a context without a tenant (context %s selects tenant %s)", name, c.Tenant))
-		}
-	}
-	return &codedError{cobrautl.ExitBadArgs, fmt.Errorf("--tenant is empty: specify a tenant. To use the host cluster, %s",
-		strings.Join(append([]string{"omit the flag"}, steps...), " and "))}
-}
-
-// suggesting lists the kvctl commands whose output suggests further commands to run.
-var suggesting = []string{"backup", "migrate", "status", "undo"}
-
-// warnAboutSuggestions prints a note if --context or --endpoints selects a cluster other than the
-// current kvctl context. The commands that kvctl suggests in its output lack those flags, so they
-// would run against the wrong cluster. The parameter used names the context of this command.
-func warnAboutSuggestions(cmd *cobra.Command, used string) {
-	typed := cmd.Root().PersistentFlags().Changed
-	if !slices.Contains(suggesting, strings.Fields(cmd.CommandPath())[1]) || !typed(contextFlag) && !typed("endpoints") {
-		return
-	}
-	if file, err := loadContexts(cmd); err == nil && file.Current != "" && file.Current != used {
-		fmt.Fprintf(cmd.ErrOrStderr(), "Note: the current context is %s; "+
-			"add this command's connection flags to any command that it suggests\n", file.Current)
-	}
 }
 
 // inContext returns " in context NAME" for a prompt, or "" if the command uses no context.

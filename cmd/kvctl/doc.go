@@ -4,7 +4,7 @@
 //
 // It owns the commands that call kvd's ShardAdmin service on the client port, the display format of
 // keys, and the KVCTL_* environment variables, which work alongside ETCDCTL_*. Flags take
-// precedence over both, and both over a context.
+// precedence over both, and both over a context. resolveTarget applies them once for every command.
 //
 // # etcdctl's commands
 //

@@ -62,14 +62,11 @@ func askEach(cmd *cobra.Command, global *command.GlobalFlags, complaint string) 
 	}
 }
 
-// eachEndpoint reads the environment, and returns a client configuration with the endpoints that
-// the command should query one by one. With --cluster, these are the endpoints of all members.
+// eachEndpoint returns a client configuration with the endpoints that the command should query one
+// by one. With --cluster, these are the endpoints of all members.
 func eachEndpoint(cmd *cobra.Command, global *command.GlobalFlags) (*clientv3.Config, error) {
 	cmd.SilenceUsage = true
-	if err := readEnvironment(cmd, global, nil); err != nil {
-		return nil, err
-	}
-	config, err := clientConfig(global)
+	config, err := clientConfig(cmd, global)
 	if err != nil {
 		return nil, err
 	}

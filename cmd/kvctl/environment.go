@@ -7,21 +7,20 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
-	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
-	"go.etcd.io/etcd/pkg/v3/cobrautl"
 	"go.etcd.io/etcd/pkg/v3/flags"
-	"go.uber.org/zap"
 )
 
-const etcdctlPrefix = "ETCDCTL"
+const (
+	etcdctlPrefix = "ETCDCTL"
+	kvctlPrefix   = "KVCTL"
+)
 
 // adoptEnvironment copies each environment variable KVCTL_X to ETCDCTL_X, because the commands read
 // only the ETCDCTL_ form. It skips a variable if the corresponding flag was given.
 func adoptEnvironment(cmd *cobra.Command) error {
-	const ours = "KVCTL_"
 	for _, entry := range os.Environ() {
 		key, value, _ := strings.Cut(entry, "=")
-		suffix, ok := strings.CutPrefix(key, ours)
+		suffix, ok := strings.CutPrefix(key, kvctlPrefix+"_")
 		if !ok || value == "" {
 			continue
 		}
@@ -36,22 +35,39 @@ func adoptEnvironment(cmd *cobra.Command) error {
 	return nil
 }
 
-// readEnvironment fills in the global flags that are not on the command line, from their
-// environment variables or else from the kvctl context. If a tenant is selected, it then points the
-// endpoints at that tenant.
-func readEnvironment(cmd *cobra.Command, global *command.GlobalFlags, logger *zap.Logger) error {
-	if err := applyContext(cmd, global); err != nil {
-		return &codedError{cobrautl.ExitBadArgs, err}
-	}
+// variablesOf returns the environment variables of a global flag, in order of precedence.
+func variablesOf(flag string) []string {
+	return []string{flags.FlagToEnv(kvctlPrefix, flag), flags.FlagToEnv(etcdctlPrefix, flag)}
+}
+
+// applyEnvironment takes the global flags that are not on the command line from their variables.
+func applyEnvironment(cmd *cobra.Command) error {
 	preferPasswordFile(cmd)
 	pinFlags(cmd)
-	if err := flags.SetPflagsFromEnv(logger, etcdctlPrefix, cmd.InheritedFlags()); err != nil {
-		return &codedError{cobrautl.ExitBadArgs, err}
+	return flags.SetPflagsFromEnv(nil, etcdctlPrefix, cmd.InheritedFlags())
+}
+
+// warnAboutUnknownVariables does for kvctl's own commands what etcdctl's commands do themselves.
+func warnAboutUnknownVariables(cmd *cobra.Command) {
+	known := map[string]bool{}
+	cmd.InheritedFlags().VisitAll(func(flag *pflag.Flag) { known[flags.FlagToEnv(etcdctlPrefix, flag.Name)] = true })
+	for _, entry := range os.Environ() {
+		if key, _, _ := strings.Cut(entry, "="); strings.HasPrefix(key, etcdctlPrefix+"_") && !known[key] {
+			warnf(cmd, "unrecognized environment variable %s", key)
+		}
 	}
-	if err := applyPasswordFile(cmd, global); err != nil {
-		return &codedError{cobrautl.ExitBadArgs, err}
+}
+
+// hideFromEtcdctl removes a flag's ETCDCTL_ variable. It keeps the value in the KVCTL_ variable,
+// for any kvctl that `kvctl lock` or `kvctl watch` starts.
+func hideFromEtcdctl(flag string) error {
+	ours, theirs := flags.FlagToEnv(kvctlPrefix, flag), flags.FlagToEnv(etcdctlPrefix, flag)
+	if value := os.Getenv(theirs); value != "" && os.Getenv(ours) == "" {
+		if err := os.Setenv(ours, value); err != nil {
+			return err
+		}
 	}
-	return enterTenant(cmd, global)
+	return os.Unsetenv(theirs)
 }
 
 // pinFlags makes command-line flags take precedence over their environment variables, because

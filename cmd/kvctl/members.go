@@ -58,18 +58,18 @@ func newMemberCommand(global *command.GlobalFlags) *cobra.Command {
 func newMoveLeaderCommand(global *command.GlobalFlags) *cobra.Command {
 	move := command.NewMoveLeaderCommand()
 	acceptMemberName(move, global, func(ctx context.Context, client *clientv3.Client, id uint64) error {
-		return moveLeader(ctx, client, global, id)
+		return moveLeader(ctx, move, client, global, id)
 	})
 	return move
 }
 
 // moveLeader asks the leader to transfer leadership. The leader must be among the endpoints, and
 // the other endpoints may be down.
-func moveLeader(ctx context.Context, client *clientv3.Client, global *command.GlobalFlags, id uint64) error {
+func moveLeader(ctx context.Context, cmd *cobra.Command, client *clientv3.Client, global *command.GlobalFlags, id uint64) error {
 	if relayed(global) {
 		return moveTenantLeader(ctx, client, global, id)
 	}
-	config, err := clientConfig(global)
+	config, err := clientConfig(cmd, global)
 	if err != nil {
 		return err
 	}

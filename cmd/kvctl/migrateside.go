@@ -78,7 +78,7 @@ func (m *move) connectStandby(cmd *cobra.Command) error {
 // connectTo connects to the destination only.
 func (m *move) connectTo(cmd *cobra.Command) error {
 	cmd.SilenceUsage = true // later errors are not usage errors
-	if err := readEnvironment(cmd, m.global, nil); err != nil {
+	if err := enterTenant(cmd, m.global); err != nil {
 		return err
 	}
 	m.cluster = clusterOf(cmd)

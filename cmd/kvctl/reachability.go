@@ -15,9 +15,6 @@ import (
 	"go.etcd.io/etcd/pkg/v3/cobrautl"
 )
 
-// offline lists the etcdctl commands that need no connection.
-var offline = map[string]bool{"completion": true, "help": true, "options": true, "version": true}
-
 // guard makes an etcdctl command and its subcommands first check that an endpoint is reachable.
 // Without the check, they would retry until their timeout, and then report only the timeout instead
 // of the cause.
@@ -25,7 +22,7 @@ func guard(cmd *cobra.Command, global *command.GlobalFlags) {
 	for _, child := range cmd.Commands() {
 		guard(child, global)
 	}
-	if cmd.Run == nil {
+	if cmd.Run == nil || scopeOf(cmd) == noScope {
 		return
 	}
 	run := cmd.Run
@@ -56,18 +53,19 @@ func prepareForEtcdctl(cmd *cobra.Command, global *command.GlobalFlags) error {
 	return os.Setenv(clientDebug, "error")
 }
 
-// prepare reads the environment, and fails if no endpoint is reachable.
+// prepare points an etcdctl command at the target, and fails if no endpoint is reachable.
 func prepare(cmd *cobra.Command, global *command.GlobalFlags) error {
 	cmd.SilenceUsage = true // later errors are not usage errors
-	if err := readEnvironment(cmd, global, nil); err != nil {
-		return err
-	}
-	config, err := clientConfig(global)
+	config, err := clientConfig(cmd, global)
 	if err != nil {
 		return err
 	}
 	pinFlags(cmd) // needed because etcdctl reads the environment variables again
 	if relayed(global) {
+		if commandName(cmd) == "check datascale" {
+			return &codedError{cobrautl.ExitError, fmt.Errorf(
+				"check datascale cannot run in tenant %s, because it measures the memory of a whole member: select no tenant", clusterOf(cmd))}
+		}
 		return nil // --tenant has already checked that the tenant is reachable
 	}
 	return reach(cmd.Context(), *config, reachTimeout(global))

@@ -119,7 +119,7 @@ func TestEveryCommandExplainsConnectionFailure(t *testing.T) {
 		for _, child := range cmd.Commands() {
 			walk(child, append(path[:len(path):len(path)], child.Name()))
 		}
-		if len(path) == 0 || !cmd.Runnable() || offline[path[0]] || cmd.CommandPath() == "kvctl auth apply" {
+		if len(path) == 0 || !cmd.Runnable() || scopeOf(cmd) == noScope || cmd.CommandPath() == "kvctl auth apply" {
 			return
 		}
 		switch path[0] {

@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
+	"go.etcd.io/etcd/pkg/v3/cobrautl"
 
 	"github.com/kvd-io/kvd/version"
 )
@@ -26,7 +27,10 @@ func newRoot() *cobra.Command {
 		PersistentPreRunE: func(cmd *cobra.Command, _ []string) error {
 			// The command line has been parsed, so do not print the usage text for later errors.
 			cmd.SilenceUsage = true
-			return adoptEnvironment(cmd)
+			if err := resolveTarget(cmd, global); err != nil {
+				return &codedError{cobrautl.ExitBadArgs, err}
+			}
+			return nil
 		},
 	}
 	addGlobalFlags(root, global)
@@ -65,11 +69,7 @@ func newRoot() *cobra.Command {
 		command.NewOptionsCommand(root),
 	)
 	rename(root)
-	for _, cmd := range root.Commands() {
-		if !offline[cmd.Name()] {
-			guard(cmd, global)
-		}
-	}
+	guard(root, global)
 	root.AddCommand(newHistoryCommand(global), newStatusCommand(global), newUndoCommand(global), newConsoleCommand(global),
 		newTopCommand(global), newBackupCommand(global), newShardCommand(global), newClusterCommand(global), newLimitCommand(global), newTenantCommand(global))
 	root.AddCommand(insightCommands(global)...)

@@ -53,7 +53,6 @@ func runStatus(cmd *cobra.Command, global *command.GlobalFlags, watch bool, busi
 	if err != nil {
 		return err
 	}
-	// Check the format only now, because it may be set by an environment variable.
 	switch global.OutputFormat {
 	case "simple", "table":
 	case "json":

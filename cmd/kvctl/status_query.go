@@ -28,13 +28,10 @@ type statusQuery struct {
 	limit  time.Duration
 }
 
-// newStatusQuery creates a statusQuery from the flags and the environment.
+// newStatusQuery creates a statusQuery for the command's target.
 func newStatusQuery(cmd *cobra.Command, global *command.GlobalFlags) (*statusQuery, error) {
 	cmd.SilenceUsage = true // later errors are not usage errors
-	if err := readEnvironment(cmd, global, nil); err != nil {
-		return nil, err
-	}
-	config, err := clientConfig(global)
+	config, err := clientConfig(cmd, global)
 	if err != nil {
 		return nil, err
 	}

@@ -4,22 +4,11 @@ import (
 	"fmt"
 	"io"
 
-	"github.com/spf13/cobra"
 	"go.etcd.io/etcd/pkg/v3/flags"
 
 	"github.com/kvd-io/kvd/internal/suggest"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
-
-// clusterOf returns the cluster (a tenant or the host cluster) that a command runs against, so that
-// the commands suggested in its output can select the same cluster. Call it after connecting,
-// because the tenant may come from the environment.
-func clusterOf(cmd *cobra.Command) suggest.Cluster {
-	if flag := cmd.Flag(tenantFlag); flag != nil {
-		return suggest.Cluster(flag.Value.String())
-	}
-	return suggest.Host
-}
 
 // forOlderMembers wraps a function that prints a tenant's status. Members of an older release
 // suggest commands without --tenant, which would run against the host cluster. The wrapper puts

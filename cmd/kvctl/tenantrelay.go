@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"net"
 	"net/url"
-	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -18,7 +17,6 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
 	"go.etcd.io/etcd/pkg/v3/cobrautl"
-	"go.etcd.io/etcd/pkg/v3/flags"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
@@ -46,16 +44,13 @@ func relayed(global *command.GlobalFlags) bool {
 	return len(global.Endpoints) == 1 && strings.HasPrefix(global.Endpoints[0], relayPrefix)
 }
 
-// enterTenant does nothing unless --tenant is set. Otherwise it opens a local socket that forwards
-// connections to the tenant, and points the global flags at that socket.
+// enterTenant opens a local socket that forwards connections to the selected tenant, and points the
+// global flags at that socket. It does nothing if there is no tenant to enter, or the flags already
+// lead there.
 func enterTenant(cmd *cobra.Command, global *command.GlobalFlags) error {
-	flag := cmd.Flag(tenantFlag)
-	if flag == nil || relayed(global) || cmd.Parent().Name() == tenantCommand {
+	name := string(clusterOf(cmd))
+	if name == "" || relayed(global) || scopeOf(cmd) != clusterScope {
 		return nil
-	}
-	name := flag.Value.String()
-	if name == "" {
-		return checkEmptyTenant(cmd, flag)
 	}
 	if !canIdentifyPeer {
 		return &codedError{cobrautl.ExitBadFeature, errors.New("--tenant requires Linux: pass the tenant's own URLs to --endpoints instead")}
@@ -159,7 +154,7 @@ func redirect(cmd *cobra.Command, global *command.GlobalFlags, endpoint string) 
 	}
 	for _, name := range []string{"cert", "key", "cacert"} { // etcdctl rejects these if they are set but empty
 		cmd.Flag(name).Changed = false
-		if err := os.Unsetenv(flags.FlagToEnv(etcdctlPrefix, name)); err != nil {
+		if err := hideFromEtcdctl(name); err != nil {
 			return err
 		}
 	}

@@ -71,7 +71,6 @@ func undoCommand(connect func(*cobra.Command) (grpc.ClientConnInterface, io.Clos
 			defer closer.Close()
 			u.client, u.history = kvdpb.NewUndoClient(conn), kvdpb.NewHistoryClient(conn)
 			u.cluster, u.inContext = clusterOf(cmd), inContext(cmd)
-			// Check the format only now, because it may be set by an environment variable.
 			switch format() {
 			case "simple", "table":
 			case "json":

@@ -80,7 +80,7 @@ func (u *undoRun) run(ctx context.Context) error {
 	}
 	plan, err := u.client.Plan(ctx, u.req)
 	if err != nil {
-		return explainUndo(err)
+		return u.explain(err)
 	}
 	if u.req.WrittenByUndo && !plan.WrittenByUndo {
 		return &codedError{cobrautl.ExitBadFeature, errors.New("the endpoint runs an older release, which does not support --written-by-undo")}
@@ -121,7 +121,7 @@ func (u *undoRun) findMoments(ctx context.Context) error {
 		}
 		found, err := findMoment(ctx, u.history, one.time, one.flag, u.now())
 		if err != nil {
-			return explainUndo(err)
+			return u.explain(err)
 		}
 		*one.revision = found.Revision
 		if one.revision == &u.req.To {
@@ -201,7 +201,7 @@ func (u *undoRun) writeAll(ctx context.Context) (err error) {
 		}
 	}
 	if !errors.Is(err, io.EOF) {
-		return explainUndo(err)
+		return u.explain(err)
 	}
 	return lines.Flush()
 }
@@ -227,7 +227,7 @@ func (u *undoRun) write(ctx context.Context) error {
 		left += len(m.Left)
 	}
 	if !errors.Is(err, io.EOF) {
-		err = explainUndo(err)
+		err = u.explain(err)
 		if last.First != 0 {
 			again := proto.CloneOf(u.req)
 			again.Until = cmp.Or(u.untilStored, again.Until)
@@ -242,13 +242,14 @@ func (u *undoRun) write(ctx context.Context) error {
 	return showWritten(u.out, u.cluster, u.req, last, left)
 }
 
-// explainUndo converts a gRPC status to a readable error.
-func explainUndo(err error) error {
+// explain converts a gRPC status to a readable error.
+func (u *undoRun) explain(err error) error {
 	switch {
 	case status.Code(err) == codes.Unimplemented:
 		return &codedError{cobrautl.ExitBadFeature, errors.New("the endpoint does not support undo: it is not kvd, or runs an older release")}
 	case errors.Is(err, rpctypes.ErrGRPCCompacted):
-		return errors.New("history does not reach back that far: kvctl status shows where it begins; use --from for older states (docs/past.md)")
+		return fmt.Errorf("history does not reach back that far: %s shows where it begins; use --from for older states (docs/past.md)",
+			u.cluster.Command("status"))
 	case errors.Is(err, rpctypes.ErrGRPCFutureRev):
 		return errors.New("that revision is in the future")
 	}

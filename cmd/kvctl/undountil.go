@@ -44,7 +44,7 @@ func (u *undoRun) untilInBackup(ctx context.Context, to archive.Wanted) (*archiv
 	reach, err := u.history.Reach(ctx, &kvdpb.HistoryReachRequest{})
 	switch {
 	case err != nil:
-		return nil, explainUndo(err)
+		return nil, u.explain(err)
 	case u.until == "" && u.req.Until >= reach.Oldest.GetRevision(), u.until != "" && reach.Timed != nil && at.UnixMilli() >= reach.Timed.UnixMillis:
 		return nil, nil
 	}

@@ -114,6 +114,22 @@ func (f *File) Get(name string) (*Context, error) {
 	return &c, nil
 }
 
+// HasEmptyTenant reports whether a context has the key "tenant" with a null, empty or blank value.
+func (f *File) HasEmptyTenant(name string) bool {
+	var keys struct{ Contexts map[string]map[string]any }
+	if yaml.Unmarshal(f.text, &keys) != nil {
+		return false
+	}
+	_, present := keys.Contexts[name]["tenant"]
+	return present && strings.TrimSpace(f.Contexts[name].Tenant) == ""
+}
+
+// MentionsTenant reports whether any context might select a tenant. It also works for a file that
+// Load could not parse.
+func (f *File) MentionsTenant() bool {
+	return strings.Contains(strings.ToLower(string(f.text)), "tenant")
+}
+
 func (f *File) errUnknown(name string) error {
 	return fmt.Errorf("%s has no context %q: its contexts are %q", f.path, name, f.Names())
 }

@@ -17,7 +17,8 @@ import (
 
 const maxBytes = 1 << 20
 
-// Read decodes a file into v, and returns its text as UTF-8 with LF line endings.
+// Read decodes a file into v, and returns its text as UTF-8 with LF line endings. It returns the
+// text even if decoding fails.
 func Read(path string, v any) (text []byte, err error) {
 	file, err := os.Open(path)
 	if err != nil {
@@ -33,7 +34,7 @@ func Read(path string, v any) (text []byte, err error) {
 	}
 	text = []byte(strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(string(text)))
 	if err := Decode(text, v); err != nil {
-		return nil, fmt.Errorf("%s: %w", path, err)
+		return text, fmt.Errorf("%s: %w", path, err)
 	}
 	return text, nil
 }
