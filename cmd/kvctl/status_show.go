@@ -88,6 +88,9 @@ func showCluster(w io.Writer, s *kvdpb.StatusResponse) {
 	}
 	fmt.Fprintf(w, "Leader\t%s; %d of %d voting members are up\n", leader, s.VotersUp, s.Voters)
 	showTolerance(w, s)
+	if s.Incarnation != 0 {
+		fmt.Fprintf(w, "ID\tincarnation %016x\n", s.Incarnation)
+	}
 	fmt.Fprintf(w, "Level\t%d", s.Level)
 	if s.HeldBack != "" {
 		fmt.Fprintf(w, "; cannot be raised: %s", oneLine(s.HeldBack))

@@ -223,3 +223,9 @@ func TestStatusAddsMissingTenantToCommandsThatOldMembersSuggest(t *testing.T) {
 	current := &kvdpb.StatusResponse{Tenant: "a", Problems: []*kvdpb.Problem{{Command: "kvctl --tenant a alarm disarm"}}}
 	require.NotContains(t, shown(current), "export")
 }
+
+func TestStatusShowsIncarnation(t *testing.T) {
+	var out strings.Builder
+	showCluster(&out, &kvdpb.StatusResponse{Incarnation: 0xabc})
+	require.Contains(t, out.String(), "incarnation 0000000000000abc\n")
+}
