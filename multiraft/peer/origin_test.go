@@ -1,0 +1,49 @@
+package peer
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/types/known/emptypb"
+
+	"github.com/kvd-io/kvd/version"
+)
+
+func TestOnlyMembersOfOneIncarnationConnect(t *testing.T) {
+	ours := origin{known: true, incarnation: 1, level: version.Level7}
+	for name, c := range map[string]struct {
+		theirs   origin
+		rejected bool
+	}{
+		"the same incarnation":             {ours, false},
+		"a member that has not caught up":  {origin{known: true, level: version.Level7}, false},
+		"another incarnation":              {origin{known: true, incarnation: 2, level: version.Level7}, true},
+		"a new cluster that has no ID yet": {origin{known: true}, true},
+		"a cluster that was not upgraded":  {origin{known: true, level: version.Level6}, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			n := newTestNet(t)
+			start := func(id uint64, o origin) *Mesh {
+				m := n.member(id, func(c *Config) { c.Origin = func() (uint64, version.Level) { return o.incarnation, o.level } })
+				m.Handle(ChannelRaft, ignore)
+				require.NoError(t, m.Start())
+				return m
+			}
+			a, b := start(1, ours), start(2, c.theirs)
+			for from, to := range map[*Mesh]*Mesh{a: b, b: a} {
+				conn, err := from.bulk.conn(to.MemberID())
+				require.NoError(t, err)
+				err = conn.Invoke(testContext(t), "/no/method", &emptypb.Empty{}, &emptypb.Empty{})
+				if c.rejected {
+					require.ErrorContains(t, err, "cluster incarnation mismatch")
+					require.True(t, refusal(t, from, to.MemberID()).ClusterMismatch())
+				} else {
+					require.Equal(t, codes.Unimplemented, status.Code(err))
+					connect(t, from, to, ChannelRaft)
+				}
+			}
+		})
+	}
+}
