@@ -157,6 +157,7 @@ func (a *auditor) record(ctx context.Context, method string, caller remote.Calle
 	}
 	audit.Log(ctx, a.log, audit.Entry{
 		Action: method[strings.LastIndexByte(method, '.')+1:], Target: line.Target, Result: status.Code(err), Caller: caller, Tenant: line.Tenant,
+		Permission: audit.Permission(req),
 	})
 }
 

@@ -16,6 +16,8 @@ type Entry struct {
 	Action, Target string
 	Result         codes.Code
 	Caller         remote.Caller
+	// Permission describes the keys of a permission that was granted or revoked.
+	Permission string
 	// Member is set if a member performed the action itself, without a client's call. It holds that
 	// member's name.
 	Member string
@@ -33,8 +35,12 @@ func Log(ctx context.Context, log *zap.Logger, e Entry) {
 	if e.Member != "" {
 		member = truncated("member", e.Member)
 	}
+	permission := zap.Skip()
+	if e.Permission != "" {
+		permission = zap.String("permission", e.Permission)
+	}
 	log.Log(level, remote.AuditMessage,
-		zap.String("action", e.Action), truncated("target", e.Target), zap.Stringer("result", e.Result),
+		zap.String("action", e.Action), truncated("target", e.Target), permission, zap.Stringer("result", e.Result),
 		truncated("user", e.Caller.User), truncated("certificate", e.Caller.Certificate), member,
 		zap.Bool("host-administrator", remote.IsAdministrator(ctx)), truncated("remote-addr", remote.Of(ctx)), truncated("tenant", e.Tenant))
 }
