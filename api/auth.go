@@ -2,12 +2,16 @@ package api
 
 import (
 	"context"
+	"strconv"
 
 	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
 
 	"github.com/kvd-io/kvd/auth"
+	"github.com/kvd-io/kvd/internal/remote"
 	"github.com/kvd-io/kvd/placement/authstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
@@ -94,6 +98,8 @@ func (s *authServer) UserGet(ctx context.Context, r *pb.AuthUserGetRequest) (*pb
 			return rpctypes.ErrGRPCUserNotFound
 		}
 		resp.Roles = u.Roles
+		hasPassword := strconv.FormatBool(!u.NoPassword && len(u.PasswordHash) > 0)
+		_ = grpc.SetHeader(ctx, metadata.Pairs(remote.HasPasswordHeader, hasPassword)) // fails only if the call has ended
 		return nil
 	})
 	resp.Header = s.head(err)

@@ -22,7 +22,8 @@ func addAuthApply(root *cobra.Command, global *command.GlobalFlags) {
 		Use:   "apply --file <file>",
 		Short: "Creates or updates the users in a file",
 		Long: `Creates or updates the users in a file. Each gets a role with its name and exactly the listed
-prefixes. Other users and roles stay unchanged. The file looks like this:
+prefixes. A user without password-file loses any password, and can log in only with a certificate.
+Other users and roles stay unchanged. The file looks like this:
 
   users:
     - {name: app, password-file: app.txt, readwrite: [/app/], read: [/shared/]}`,
@@ -50,7 +51,7 @@ prefixes. Other users and roles stay unchanged. The file looks like this:
 				}
 				for _, role := range others {
 					fmt.Fprintf(cmd.ErrOrStderr(), "Warning: user %s also has the role %s, which can permit more than the listed prefixes. "+
-						"To remove it, use kvctl user revoke-role.\n", user.Name, role)
+						"To remove it, use %s.\n", user.Name, role, clusterOf(cmd).Command("user revoke-role"))
 				}
 				fmt.Fprintf(cmd.OutOrStdout(), "User %s is up to date\n", user.Name)
 			}

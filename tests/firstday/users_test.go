@@ -19,9 +19,10 @@ func TestAuthApplyCreatesAndUpdatesUsersFromFile(t *testing.T) {
 	client := loopback.Address(t)
 	sh := newShell(t, install(t), "ETCDCTL_ENDPOINTS="+client, "ETCDCTL_USER=root", "ETCDCTL_PASSWORD_FILE=root")
 	sh.run(t, "echo secret >root; echo first >app")
-	sh.start(t, fmt.Sprintf("exec kvd --auth-bootstrap --auth-bootstrap-password-file root --bcrypt-cost 4 "+
+	member := sh.start(t, fmt.Sprintf("exec kvd --auth-bootstrap --auth-bootstrap-password-file root --bcrypt-cost 4 "+
 		"--listen-client-urls http://%s --advertise-client-urls http://%[1]s --listen-peer-urls http://%s", client, loopback.Address(t)),
-	).await(t, "ready to serve client requests", 1)
+	)
+	member.await(t, "ready to serve client requests", 1)
 	apply := func(users string) string {
 		return "echo 'users: [" + users + "]' >users.yaml; kvctl auth apply -f users.yaml"
 	}
@@ -44,6 +45,17 @@ func TestAuthApplyCreatesAndUpdatesUsersFromFile(t *testing.T) {
 	fails("kvctl --user app:first get /app/k", "authentication failed")
 	fails("kvctl --user app:second put /app/k v", "permission denied")
 	fails("kvctl --user app:second get /old/k", "permission denied")
+
+	member.await(t, `"target":"app","permission":"READWRITE prefix \"/old/\""`, 1)
+	member.await(t, `"target":"app","permission":"prefix \"/old/\""`, 1)
+
+	withoutPassword := apply("{name: app, read: [/app/]}")
+	sh.run(t, withoutPassword)
+	fails("kvctl --user app:second get /app/k", "authentication failed")
+	revision = sh.run(t, "kvctl auth status")
+	sh.run(t, withoutPassword)
+	require.Equal(t, revision, sh.run(t, "kvctl auth status"), "a password is removed only once")
+	sh.run(t, first+"; kvctl --user app:second get /app/k")
 
 	require.Contains(t, sh.run(t, "kvctl user grant-role app root;"+apply("{name: app}")+" 2>&1"), "user app also has the role root")
 

@@ -2,18 +2,15 @@ package grants
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"slices"
 
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
 // Apply is like Add, but also revokes the permissions of the user's role that u does not list, and
-// updates the password unless it is empty. It skips whatever is already up to date, so that
-// repeating it does not invalidate clients' tokens.
-func Apply(ctx context.Context, auth clientv3.Auth, u User, password string) error {
+// updates the password. An empty password removes the user's password. Apply skips whatever is
+// already up to date, so that repeating it does not invalidate clients' tokens.
+func Apply(ctx context.Context, auth *clientv3.Client, u User, password string) error {
 	if err := Add(ctx, auth, u, password); err != nil {
 		return err
 	}
@@ -31,7 +28,7 @@ func Apply(ctx context.Context, auth clientv3.Auth, u User, password string) err
 		}
 	}
 	if password == "" {
-		return nil
+		return removePassword(ctx, auth, u.Name)
 	}
 	return setPassword(ctx, auth, u.Name, password)
 }
@@ -44,23 +41,4 @@ func OtherRoles(ctx context.Context, auth clientv3.Auth, name string) ([]string,
 		return nil, err
 	}
 	return slices.DeleteFunc(user.Roles, func(role string) bool { return role == name }), nil
-}
-
-func setPassword(ctx context.Context, auth clientv3.Auth, name, password string) error {
-	_, err := auth.Authenticate(ctx, name, password)
-	if !errors.Is(err, rpctypes.ErrAuthFailed) && !errors.Is(err, rpctypes.ErrAuthNotEnabled) {
-		return err
-	}
-	if _, err := auth.UserChangePassword(ctx, name, password); err != nil {
-		return err
-	}
-	switch _, err := auth.Authenticate(ctx, name, password); {
-	case errors.Is(err, rpctypes.ErrAuthFailed):
-		return fmt.Errorf("the user was created without a password, and cannot get one: run kvctl user delete %s, "+
-			"and kvctl role delete %[1]s", name)
-	case errors.Is(err, rpctypes.ErrAuthNotEnabled):
-		return nil
-	default:
-		return err
-	}
 }

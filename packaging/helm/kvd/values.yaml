@@ -60,7 +60,7 @@ auth:
   secret: ""
   passwordKey: password
   # A job applies these users after each installation and upgrade, and deletes no other user. A user
-  # without a secret logs in with a client certificate.
+  # without a secret loses any password, and logs in with a client certificate.
   users: []           # [{name: app, secret: app, passwordKey: password, readwrite: [/app/], read: [/shared/]}]
 
 # Multi-tenancy (kvctl tenant create). Clients connect to a tenant at NAME.DOMAIN, so point *.DOMAIN at
