@@ -5,12 +5,15 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
 	"go.etcd.io/etcd/pkg/v3/cobrautl"
 
@@ -198,16 +201,21 @@ func newCertRemoveMemberCommand() *cobra.Command {
 
 func newCertAddUserCommand(global *command.GlobalFlags) *cobra.Command {
 	var user grants.User
+	var jsonClient bool
 	cmd := &cobra.Command{
 		Use:   "add-user <directory> <name>",
 		Short: "Issues a user's certificate, and optionally grants access to key prefixes",
 		Long: `Issues a user's certificate. With --read or --readwrite, it also connects to the directory's cluster
-as root, and creates the user and a role with the same name. Repeat it to grant more prefixes.`,
+as root, and creates the user and a role with the same name. Repeat it to grant more prefixes.
+
+The JSON gateway rejects a certificate that names a user. For its clients, such as APISIX, add
+--json-client: the certificate then names no user, and a new user gets a generated password.`,
 		Example: "  kvctl cert add-user prod app --readwrite /app/",
 		Args:    cobra.ExactArgs(2),
 	}
 	cmd.Flags().StringArrayVar(&user.Read, "read", nil, "a key prefix that the user may read (repeatable)")
 	cmd.Flags().StringArrayVar(&user.ReadWrite, "readwrite", nil, "a key prefix that the user may read and write (repeatable)")
+	cmd.Flags().BoolVar(&jsonClient, "json-client", false, "issue a certificate for the JSON gateway, whose clients log in with a password")
 	return withValidity(cmd, func(args []string, validity time.Duration) error {
 		user.Name = args[1]
 		granting := len(user.Read)+len(user.ReadWrite) > 0
@@ -218,20 +226,34 @@ as root, and creates the user and a role with the same name. Repeat it to grant 
 		if err != nil {
 			return err
 		}
-		switch err := d.AddUser(user.Name, validity); {
+		add := d.AddUser
+		if jsonClient {
+			add = d.AddJSONClient
+		}
+		switch err := add(user.Name, validity); {
+		case errors.Is(err, fs.ErrExist) && jsonClient && !d.IsJSONClient(user.Name):
+			return fmt.Errorf("user %s already has a certificate, which the JSON gateway rejects: choose another name", user.Name)
 		case errors.Is(err, fs.ErrExist) && !granting:
 			return fmt.Errorf("user %s already has a certificate: to renew it, run kvctl cert renew %s", user.Name, d.Path)
 		case err != nil && !errors.Is(err, fs.ErrExist):
 			return err
 		}
 		result := "Issued the certificate of user %s. Create the user with kvctl user add --no-password, unless it exists.\n"
+		flags := connectionFlags(d, user.Name)
+		if d.IsJSONClient(user.Name) {
+			result = "Issued the certificate of user %s. Create the user and its password with kvctl user add, unless it exists.\n"
+			flags += " --user " + user.Name
+		}
 		if granting {
 			if err := grantAsRoot(cmd, *global, d, user); err != nil {
 				return fmt.Errorf("the certificate is ready, but access was not granted; repeat this command after you fix the cause: %w", err)
 			}
 			result = "User %s has a certificate and access to the prefixes.\n"
 		}
-		_, err = fmt.Fprintf(cmd.OutOrStdout(), result+"Connect with: %s\n", user.Name, connectionFlags(d, user.Name))
+		if _, err := os.Stat(d.PasswordFile(user.Name)); err == nil {
+			flags += " --password-file " + d.PasswordFile(user.Name)
+		}
+		_, err = fmt.Fprintf(cmd.OutOrStdout(), result+"Connect with: %s\n", user.Name, flags)
 		return err
 	})
 }
@@ -249,7 +271,26 @@ func grantAsRoot(cmd *cobra.Command, global command.GlobalFlags, d *pki.Director
 	defer client.Close()
 	ctx, cancel := context.WithTimeout(cmd.Context(), grantTimeout(root))
 	defer cancel()
-	return grants.Add(ctx, client, user, "")
+	password := ""
+	if d.IsJSONClient(user.Name) {
+		if password, err = initialPassword(ctx, client, d, user.Name); err != nil {
+			return err
+		}
+	}
+	return grants.Add(ctx, client, user, password)
+}
+
+// initialPassword returns the password with which a JSON client's user is created. It returns an
+// empty string for an existing user, which keeps its password.
+func initialPassword(ctx context.Context, client *clientv3.Client, d *pki.Directory, name string) (string, error) {
+	has, known, err := grants.HasPassword(ctx, client, name)
+	switch {
+	case errors.Is(err, rpctypes.ErrUserNotFound):
+		return d.Password(name)
+	case err == nil && known && !has:
+		return "", fmt.Errorf("user %s exists without a password, which a JSON client needs: choose another name", name)
+	}
+	return "", err
 }
 
 // grantTimeout returns the total timeout for the requests that create one user and grant its

@@ -111,9 +111,9 @@ func caTemplate(name string) *x509.Certificate {
 	}
 }
 
-func leafTemplate(name string, hosts []string, expiry time.Time, usage ...x509.ExtKeyUsage) *x509.Certificate {
+func leafTemplate(subject pkix.Name, hosts []string, expiry time.Time, usage ...x509.ExtKeyUsage) *x509.Certificate {
 	template := &x509.Certificate{
-		Subject: pkix.Name{CommonName: name}, NotBefore: time.Now().Add(-backdate), NotAfter: expiry,
+		Subject: subject, NotBefore: time.Now().Add(-backdate), NotAfter: expiry,
 		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: usage, BasicConstraintsValid: true,
 	}
 	for _, host := range slices.Compact(slices.Sorted(slices.Values(hosts))) {

@@ -3,6 +3,7 @@ package pki
 import (
 	"crypto/rand"
 	"crypto/x509"
+	"crypto/x509/pkix"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -36,6 +37,7 @@ const (
 	serverPair   = "server"
 	peerPair     = "peer"
 	clientPair   = "client"
+	passwordFile = "password"
 )
 
 // Settings apply to all members.
@@ -223,14 +225,6 @@ func (d *Directory) JoinWarnings() (warnings []string) {
 	return warnings
 }
 
-// AddUser issues a user's certificate. If the user has one, the error matches fs.ErrExist.
-func (d *Directory) AddUser(name string, validity time.Duration) error {
-	if err := checkName("user", name); err != nil {
-		return err
-	}
-	return createDir(d.join(usersDir, name), func(staging string) error { return d.issue(staging, validity, d.userLeaf(name)) })
-}
-
 func (d *Directory) createMember(m Member, all []Member, token string, validity time.Duration) error {
 	text, err := d.configFile(m, all, token)
 	if err != nil {
@@ -249,7 +243,7 @@ func (d *Directory) createMember(m Member, all []Member, token string, validity 
 type leaf struct {
 	base, caFile string
 	ca           *pair
-	name         string
+	subject      pkix.Name
 	hosts        []string
 	usage        []x509.ExtKeyUsage
 }
@@ -257,11 +251,7 @@ type leaf struct {
 // template returns the certificate to sign. Its validity is capped so that it does not expire later
 // than its CA.
 func (l leaf) template(validity time.Duration) *x509.Certificate {
-	return leafTemplate(l.name, l.hosts, time.Now().Add(min(validity, time.Until(l.ca.certificate.NotAfter))), l.usage...)
-}
-
-func (d *Directory) userLeaf(name string) leaf {
-	return leaf{clientPair, clientCAFile, d.clientCA, name, nil, []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}}
+	return leafTemplate(l.subject, l.hosts, time.Now().Add(min(validity, time.Until(l.ca.certificate.NotAfter))), l.usage...)
 }
 
 func (d *Directory) memberLeaves(m Member) []leaf {
@@ -277,11 +267,12 @@ func (d *Directory) memberLeaves(m Member) []leaf {
 			client, peer = append(client, host), append(peer, host)
 		}
 	}
+	subject := pkix.Name{CommonName: m.Name}
 	return []leaf{
 		// The server certificate lacks client authentication usage, so it cannot be used to log in
 		// as a user with the member's name.
-		{serverPair, clientCAFile, d.clientCA, m.Name, client, []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}},
-		{peerPair, peerCAFile, d.peerCA, m.Name, peer, []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth}},
+		{serverPair, clientCAFile, d.clientCA, subject, client, []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}},
+		{peerPair, peerCAFile, d.peerCA, subject, peer, []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth}},
 	}
 }
 

@@ -3,7 +3,7 @@
 //	cluster.yaml    settings for new members and renewed certificates
 //	ca/             the client CA and the peer CA, with their keys
 //	members/NAME/   a member's configuration file, certificates and keys
-//	users/NAME/     a user's certificate and key, and the client CA's certificate
+//	users/NAME/     a user's certificate and key, the client CA, and a JSON client's password
 //
 // The directory is the only state, and a member's addresses are those in its configuration file.
 // Only the owner can read the files. A new directory appears completely or not at all. A CA's key

@@ -28,7 +28,7 @@ func (d *Directory) Renew(validity time.Duration) (r Renewal, err error) {
 		leaves[d.MemberDir(m.Name)] = d.memberLeaves(m)
 	}
 	for _, name := range r.Users {
-		leaves[d.join(usersDir, name)] = []leaf{d.userLeaf(name)}
+		leaves[d.join(usersDir, name)] = []leaf{d.userLeaf(name, d.IsJSONClient(name))}
 	}
 	// Load all certificates and keys first, so that nothing is changed if a file is missing.
 	pairs := map[string]*pair{}

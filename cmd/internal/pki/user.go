@@ -1,0 +1,58 @@
+package pki
+
+import (
+	"crypto/rand"
+	"crypto/x509"
+	"crypto/x509/pkix"
+	"os"
+	"time"
+
+	"github.com/kvd-io/kvd/internal/durable"
+	"github.com/kvd-io/kvd/internal/passwordfile"
+)
+
+// AddUser issues a user's certificate. If the user has one, the error matches fs.ErrExist.
+func (d *Directory) AddUser(name string, validity time.Duration) error {
+	return d.addUser(name, false, validity)
+}
+
+// AddJSONClient is like AddUser, but the certificate has no common name, because the JSON gateway
+// rejects certificates that have one. The client must therefore log in with a password.
+func (d *Directory) AddJSONClient(name string, validity time.Duration) error {
+	return d.addUser(name, true, validity)
+}
+
+func (d *Directory) addUser(name string, jsonClient bool, validity time.Duration) error {
+	if err := checkName("user", name); err != nil {
+		return err
+	}
+	return createDir(d.join(usersDir, name), func(staging string) error { return d.issue(staging, validity, d.userLeaf(name, jsonClient)) })
+}
+
+// IsJSONClient reports whether the user has a readable certificate without a common name.
+func (d *Directory) IsJSONClient(name string) bool {
+	p, err := loadPair(d.join(usersDir, name, clientPair))
+	return err == nil && p.certificate.Subject.CommonName == ""
+}
+
+// PasswordFile returns the path of a JSON client's password.
+func (d *Directory) PasswordFile(name string) string { return d.join(usersDir, name, passwordFile) }
+
+// Password returns a JSON client's password. It generates one if the password file is missing.
+func (d *Directory) Password(name string) (string, error) {
+	path := d.PasswordFile(name)
+	if _, err := os.Lstat(path); os.IsNotExist(err) {
+		if err := durable.WriteFile(path, []byte(rand.Text())); err != nil {
+			return "", err
+		}
+	}
+	return passwordfile.Read(path)
+}
+
+func (d *Directory) userLeaf(name string, jsonClient bool) leaf {
+	subject := pkix.Name{CommonName: name}
+	if jsonClient {
+		subject = pkix.Name{OrganizationalUnit: []string{name}}
+	}
+	return leaf{clientPair, clientCAFile, d.clientCA, subject, nil, []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}}
+}
