@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/rand"
 	"crypto/subtle"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
@@ -16,9 +17,10 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
 	"go.etcd.io/etcd/pkg/v3/cobrautl"
-	"google.golang.org/grpc"
 
 	"github.com/kvd-io/kvd/api/gateway"
 	"github.com/kvd-io/kvd/console"
@@ -45,7 +47,7 @@ func newConsoleCommand(global *command.GlobalFlags) *cobra.Command {
 this command if your browser cannot reach the members, or if they require client certificates.
 
 The console uses this command's endpoints, certificates and user. If authentication is enabled and
---user is not set, the console shows a login form.
+neither --user nor the certificate names a user, the console shows a login form.
 
 The command prints a URL and an access code. The console asks for the code, so that other users of
 this machine cannot use your credentials. Both are valid until you stop the command.`,
@@ -61,29 +63,57 @@ this machine cannot use your credentials. Both are valid until you stop the comm
 				return err
 			}
 			defer client.Close()
+			size := global.MaxCallSendMsgSize
+			if size <= 0 {
+				size = maxConsoleMessage
+			}
+			var calls http.Handler
+			if calls, err = gateway.New(client.ActiveConnection(), size); err != nil {
+				return err
+			}
+			if certificateNamesUser(cmd.Context(), client, global) {
+				calls = asCertificateUser(calls)
+			}
 			listener, err := net.Listen("tcp", net.JoinHostPort("127.0.0.1", strconv.Itoa(port)))
 			if err != nil {
 				return &codedError{cobrautl.ExitBadArgs, err}
 			}
 			ctx, stop := signal.NotifyContext(cmd.Context(), os.Interrupt, syscall.SIGTERM)
 			defer stop()
-			size := global.MaxCallSendMsgSize
-			if size <= 0 {
-				size = maxConsoleMessage
-			}
-			return serveConsole(ctx, listener, client.ActiveConnection(), size, rand.Text(), cmd.OutOrStdout())
+			return serveConsole(ctx, listener, calls, rand.Text(), cmd.OutOrStdout())
 		},
 	}
 	cmd.Flags().IntVar(&port, "port", 0, "port to listen on; 0 picks a free port")
 	return cmd
 }
 
-// serveConsole serves the web console until ctx is canceled. It takes ownership of the listener.
-func serveConsole(ctx context.Context, listener net.Listener, conn *grpc.ClientConn, maxMessage int, code string, out io.Writer) error {
-	calls, err := gateway.New(conn, maxMessage)
-	if err != nil {
-		return errors.Join(err, listener.Close())
+// certificateNamesUser reports whether kvctl logs in with its client certificate. A certificate
+// whose name is unknown to the cluster only admits the connection, so the console must ask for a
+// password. If the cluster cannot answer, for example without quorum, the certificate is tried.
+func certificateNamesUser(ctx context.Context, client clientv3.Auth, global *command.GlobalFlags) bool {
+	pair, err := tls.LoadX509KeyPair(global.TLS.CertFile, global.TLS.KeyFile)
+	if err != nil || global.User != "" {
+		return false
 	}
+	ctx, cancel := context.WithTimeout(ctx, global.CommandTimeOut)
+	defer cancel()
+	_, err = client.UserGet(ctx, pair.Leaf.Subject.CommonName)
+	return !errors.Is(err, rpctypes.ErrUserNotFound)
+}
+
+// asCertificateUser makes the gateway's calls act as the user of kvctl's certificate. A member
+// ignores the certificate of a call that has a forwarded Accept header, because a gateway usually
+// serves other people. Here, the access code shows that the caller is the certificate's owner.
+func asCertificateUser(calls http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		r = r.Clone(r.Context())
+		r.Header.Del("Accept")
+		calls.ServeHTTP(w, r)
+	})
+}
+
+// serveConsole serves the web console until ctx is canceled. It takes ownership of the listener.
+func serveConsole(ctx context.Context, listener net.Listener, calls http.Handler, code string, out io.Writer) error {
 	server := &http.Server{
 		Handler:           consolePages(calls, code, listener.Addr().String()),
 		ReadHeaderTimeout: consoleHeaderTimeout, MaxHeaderBytes: consoleHeaderBytes,

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
+	"github.com/kvd-io/kvd/api/gateway"
 	"github.com/kvd-io/kvd/console"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
@@ -27,13 +28,15 @@ func TestConsoleRequiresAccessCode(t *testing.T) {
 	conn, err := grpc.NewClient(behind.Addr().String(), grpc.WithTransportCredentials(insecure.NewCredentials()))
 	require.NoError(t, err)
 	defer conn.Close()
+	calls, err := gateway.New(conn, 1<<20)
+	require.NoError(t, err)
 
 	front, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	ctx, interrupt := context.WithCancel(t.Context())
 	var out bytes.Buffer
 	ended := make(chan error, 1)
-	go func() { ended <- serveConsole(ctx, front, conn, 1<<20, "SESAME", &out) }()
+	go func() { ended <- serveConsole(ctx, front, calls, "SESAME", &out) }()
 	defer http.DefaultClient.CloseIdleConnections()
 
 	ask := func(method, path, body string, headers ...string) (int, string) {
