@@ -33,6 +33,10 @@ func Certificates(files []CertificateFile, now time.Time) []*kvdpb.CertificateLi
 		} else {
 			life.LeftSeconds = int64(c.NotAfter.Sub(now).Seconds())
 			life.LifetimeSeconds = int64(c.NotAfter.Sub(c.NotBefore).Seconds())
+			// A self-signed server certificate is often marked as a CA too.
+			if f.Authorities || c.IsCA && len(c.DNSNames)+len(c.IPAddresses) == 0 {
+				life.CaSubject = c.Subject.String()
+			}
 		}
 		lives = append(lives, life)
 	}

@@ -341,13 +341,23 @@ func (j *problemFinder) certificate(member uint64, who string, c *kvdpb.Certific
 		p.Command = "rm -r " + quote(strings.TrimSuffix(c.Path, "/cert.pem"))
 	}
 	whose := fmt.Sprintf("the certificate of %s (--%s)", who, c.Setting)
+	effect := "new connections fail"
+	if c.CaSubject != "" {
+		whose = fmt.Sprintf("the CA %.80q of %s (--%s)", c.CaSubject, who, c.Setting)
+	}
+	if c.CaSubject != "" || strings.HasSuffix(c.Setting, "ca-file") { // older members send no subject
+		effect = "certificates that depend on this CA are rejected"
+		p.Advice = "renew this CA in the file, or remove it if another CA has replaced it; no restart is needed. " +
+			"To inspect the file, run this on that member's host"
+		p.Command = "openssl storeutl -noout -text -certs " + quote(c.Path)
+	}
 	switch {
 	case c.Error != "":
 		p.What = fmt.Sprintf("%s cannot be read: %s", whose, c.Error)
 		p.Command = "ls -l " + quote(c.Path)
 		p.Advice = "restore the file, because new connections fail without it; to check it, run this on that member's host"
 	case left <= 0:
-		p.What = fmt.Sprintf("%s expired %s ago: new connections fail", whose, span(-c.LeftSeconds))
+		p.What = fmt.Sprintf("%s expired %s ago: %s", whose, span(-c.LeftSeconds), effect)
 	case left < min(expiryWarning, time.Duration(c.LifetimeSeconds)*time.Second/soonShare):
 		p.What = fmt.Sprintf("%s expires in %s", whose, span(c.LeftSeconds))
 	default:

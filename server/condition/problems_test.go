@@ -115,6 +115,13 @@ func TestEachFaultIsReportedWithAdvice(t *testing.T) {
 			kvdpb.Problem_CERTIFICATE_ENDS, "(--cert-file) expires in 5 days", "openssl x509 -noout -subject -issuer -enddate -in /tls/cert.pem"},
 		{"certificate ended", func(s *kvdpb.StatusResponse, _ *census) { certificate(s).LeftSeconds = -3 * hour },
 			kvdpb.Problem_CERTIFICATE_ENDS, "expired 3 hours ago", "openssl"},
+		{"an expired CA", func(s *kvdpb.StatusResponse, _ *census) {
+			certificate(s).CaSubject, certificate(s).LeftSeconds = "CN=old", -3*hour
+		},
+			kvdpb.Problem_CERTIFICATE_ENDS, `"CN=old" of m2 (--cert-file) expired 3 hours ago: certificates that depend on this CA`, "openssl storeutl"},
+		{"an older member's expired CA", func(s *kvdpb.StatusResponse, _ *census) {
+			certificate(s).Setting, certificate(s).LeftSeconds = "peer-trusted-ca-file", -hour
+		}, kvdpb.Problem_CERTIFICATE_ENDS, "certificates that depend on this CA", "openssl storeutl"},
 		{"own certificate", func(s *kvdpb.StatusResponse, _ *census) {
 			certificate(s).LeftSeconds, certificate(s).Setting, certificate(s).Path = daily, "auto-tls", "/data/fixtures/client/cert.pem"
 		}, kvdpb.Problem_CERTIFICATE_ENDS, "(--auto-tls)", "rm -r /data/fixtures/client"},

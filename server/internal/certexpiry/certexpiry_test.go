@@ -46,7 +46,10 @@ func TestChainExpiresWithFirstCertAndBundleWithLastIssuingCA(t *testing.T) {
 	} {
 		require.Equal(t, c.year, OfBundle(c.bundle).NotAfter.Year(), name)
 	}
-	require.Equal(t, old, OfChain([]*x509.Certificate{renewed, old, root}))
+	leaf, extended := newCA(t, "server", "issuing", 2045), newCA(t, "issuing", "middle", 2036)
+	require.Equal(t, old, OfChain([]*x509.Certificate{leaf, old, middle, root}))
+	require.Equal(t, extended, OfChain([]*x509.Certificate{leaf, old, extended, middle}), "the old copy is not needed")
+	require.Equal(t, renewed, OfChain([]*x509.Certificate{newCA(t, "server", "issuing 2", 2045), old, renewed}), "the old CA is not needed")
 	require.Nil(t, OfBundle(nil))
 	require.Nil(t, OfChain(nil))
 }

@@ -26,6 +26,8 @@ const expiresSoon = 30 * 24 * time.Hour
 func expiry(c *x509.Certificate, now time.Time) string {
 	date := c.NotAfter.UTC().Format("2006-01-02 15:04 MST")
 	switch left := c.NotAfter.Sub(now); {
+	case left <= 0 && c.IsCA:
+		return "expired on " + date + ", so certificates that depend on that CA are rejected"
 	case left <= 0:
 		return "expired on " + date + ", so new connections fail"
 	case left < min(expiresSoon, c.NotAfter.Sub(c.NotBefore)/4):
@@ -34,7 +36,7 @@ func expiry(c *x509.Certificate, now time.Time) string {
 	return ""
 }
 
-// expiringCA returns the CA whose expiry locks out a tenant's clients; nil if the tenant has no CA.
+// expiringCA returns the CA whose expiry is reported for a tenant; nil if the tenant has no CA.
 func expiringCA(t *kvdpb.Tenant) *x509.Certificate {
 	return certexpiry.OfBundle(parseBundle(t.ClientCa))
 }
@@ -52,7 +54,8 @@ func expiringInChain(own *tls.Certificate) *x509.Certificate {
 
 func clientCAWarning(t *kvdpb.Tenant, now time.Time) string {
 	if ca := expiringCA(t); ca != nil && expiry(ca, now) != "" {
-		return fmt.Sprintf("its client CA %s: renew %.80q and set the file with --client-ca", expiry(ca, now), ca.Subject)
+		return fmt.Sprintf("its client CA %s: renew %.80q, or remove it if another CA has replaced it, and set the file with --client-ca",
+			expiry(ca, now), ca.Subject)
 	}
 	return ""
 }

@@ -24,6 +24,7 @@ func TestExpiryWarningNamesIntermediateCAIfItExpiresBeforeRootCA(t *testing.T) {
 	warning := clientCAWarning(tenant, issuedAt.AddDate(0, 2, 0))
 	require.Contains(t, warning, "expired on 2030-02-01")
 	require.Contains(t, warning, "CN=issuing")
+	require.NotContains(t, warning, "new connections fail", "clients may send another intermediate of the root")
 
 	with := func(other *authority) []*kvdpb.Problem {
 		status := &kvdpb.TenantStatus{Tenant: &kvdpb.Tenant{ClientCa: slices.Concat(tenant.ClientCa, other.pem)}}
