@@ -47,6 +47,7 @@ func newBackupRebuildCommand(global *command.GlobalFlags) *cobra.Command {
 				ctx, stop := untilInterrupted(cmd)
 				defer stop()
 				r.Fleet, r.TempDir, r.Say = f, tempDir(), printer(cmd.OutOrStdout())
+				r.Applied = notePrinter(cmd)
 				r.Open = func(own uint64) (*recovery.Backup, error) {
 					b, err := from.open(ctx, args[0], recovery.Selection{Own: own, PreferOwn: len(r.Only) > 0}, cmd.ErrOrStderr())
 					if name := selectedTenant(cmd); err == nil && name != "" {

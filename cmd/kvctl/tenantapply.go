@@ -160,16 +160,21 @@ func applySteps(cmd *cobra.Command, f provision.Fleet, current provision.Current
 			}
 		}
 	} else {
-		failed = f.Apply(cmd.Context(), steps, func(step *provision.Step) {
-			for _, note := range step.Notes {
-				show(cmd.ErrOrStderr(), oneLine("tenant "+step.Name+": "+note))
-			}
-		})
+		failed = f.Apply(cmd.Context(), steps, notePrinter(cmd))
 	}
 	if failed > 0 {
 		return fmt.Errorf("%d of %d changes failed: fix the cause and apply the file again", failed, len(steps))
 	}
 	return nil
+}
+
+// notePrinter returns a function that prints the cluster's warnings about a step.
+func notePrinter(cmd *cobra.Command) func(*provision.Step) {
+	return func(step *provision.Step) {
+		for _, note := range step.Notes {
+			show(cmd.ErrOrStderr(), oneLine("tenant "+step.Name+": "+note))
+		}
+	}
 }
 
 func showTenantSteps(w io.Writer, steps []*provision.Step, dryRun bool) {

@@ -40,6 +40,8 @@ type Rebuild struct {
 	Keys     *string
 	TempDir  string
 	Say      Printer
+	// Applied, if not nil, is called after each tenant's step, which holds the cluster's warnings.
+	Applied func(*provision.Step)
 
 	from *Backup
 }

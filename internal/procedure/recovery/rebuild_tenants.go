@@ -293,6 +293,9 @@ func (r *Rebuild) applyTenants(ctx context.Context, all []*tenantPlan) error {
 		if r.Say("Tenant %s: %s", step.Name, r.describe(plans[step])); step.Error != "" {
 			failed++
 		}
+		if r.Applied != nil {
+			r.Applied(step)
+		}
 	}
 	if r.DryRun {
 		for _, step := range steps {

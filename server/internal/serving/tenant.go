@@ -78,6 +78,7 @@ func (c *Server) Report(r *kvdpb.SeatReport, brief bool) {
 	for _, a := range c.Placement.StandingAlarms() {
 		r.NoSpace, r.Corrupt = r.NoSpace || a.Type == kvdpb.Alarm_NO_SPACE, r.Corrupt || a.Type == kvdpb.Alarm_CORRUPT
 	}
+	r.AuthEnabled = c.Placement.Auth().Enabled()
 	migration.Report(r, c.Placement.View())
 	c.backups.Report(r, brief)
 	r.MemoryShareUsed = c.Memory.Sessions.Used()

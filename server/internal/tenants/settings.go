@@ -1,6 +1,7 @@
 package tenants
 
 import (
+	"fmt"
 	"math"
 
 	"google.golang.org/grpc/codes"
@@ -133,8 +134,9 @@ func (c *Config) freePort(v *clusterstate.View, number uint32) (uint32, error) {
 		"purge deleted tenants, raise the last port of the range, or use --port=false", n)
 }
 
-// notes returns warnings for the caller who has created or changed a tenant.
-func (c *Config) notes(t *kvdpb.Tenant) (notes []string) {
+// notes returns warnings for the caller who has created or changed a tenant. authEnabled says
+// whether the tenant has enabled its own authentication.
+func (c *Config) notes(t *kvdpb.Tenant, authEnabled bool) (notes []string) {
 	if t.State != kvdpb.Tenant_SERVING {
 		return nil
 	}
@@ -156,6 +158,9 @@ func (c *Config) notes(t *kvdpb.Tenant) (notes []string) {
 	}
 	switch {
 	case c.HostCluster.Auth().Enabled():
+		if len(t.ClientCa) == 0 && !authEnabled {
+			notes = append(notes, c.openTenantWarning(t))
+		}
 	case !c.requiresCertificates():
 		notes = append(notes, "the host cluster has neither authentication nor client certificates: "+
 			"any client that reaches it is root of every tenant")
@@ -165,4 +170,22 @@ func (c *Config) notes(t *kvdpb.Tenant) (notes []string) {
 			hostAccessAdvice)
 	}
 	return notes
+}
+
+// openTenantWarning explains that the host cluster's users and roles do not protect a tenant.
+func (c *Config) openTenantWarning(t *kvdpb.Tenant) string {
+	clients, when := "any client", ""
+	if c.requiresCertificates() {
+		clients = "any client with a certificate from the host cluster's CA"
+	}
+	if t.Port == 0 && c.Flags.Tenants.Domain == "" {
+		when = " once the tenant has a port or DNS name"
+	}
+	advice := fmt.Sprintf("give its clients users with passwords (kvctl --tenant %s user add, also for root), "+
+		"and then run kvctl --tenant %[1]s auth enable", t.Name)
+	if c.TLS != nil {
+		advice += fmt.Sprintf(". Or give them certificates from a separate CA, and run kvctl tenant set %s --client-ca FILE", t.Name)
+	}
+	return fmt.Sprintf("WARNING: %s can read and write all keys of tenant %s%s, unless the tenant enables its own authentication. "+
+		"To protect the tenant, %s", clients, t.Name, when, advice)
 }
