@@ -72,6 +72,11 @@ export function wantsName(error: unknown): boolean {
     (error.code === codes.unauthenticated || (error.code === codes.invalidArgument && error.message.includes('user name is empty')))
 }
 
+/** rejectsCertificate reports whether the JSON gateway rejected the browser's client certificate because it names a user. */
+export function rejectsCertificate(error: unknown): boolean {
+  return error instanceof ApiError && error.message.startsWith('CommonName of client')
+}
+
 /** forbidden reports whether the error is "permission denied". */
 export function forbidden(error: unknown): boolean {
   return error instanceof ApiError && error.code === codes.permissionDenied
@@ -147,6 +152,7 @@ export async function stream<T>(method: string, request: object, each: (answer: 
 /** explain returns a user-facing message for an error. */
 export function explain(error: unknown): string {
   if (missing(error)) return 'This member runs an older version that does not support this feature.'
+  if (rejectsCertificate(error)) return 'A browser cannot sign in with a client certificate.'
   if (forbidden(error)) return 'Permission denied: your user is not allowed to do this.'
   if (alone(error)) return 'Quorum is lost: this member cannot reach a majority of the cluster.'
   const text = error instanceof Error ? error.message : String(error)

@@ -1,7 +1,7 @@
 // The application shell: sign-in and navigation.
 import type { ComponentType } from 'preact'
 import { useEffect, useState } from 'preact/hooks'
-import { answered, call, explain, onStopped, setCode, setToken, wantsCode, wantsName, whoami } from './api.ts'
+import { answered, call, explain, onStopped, rejectsCertificate, setCode, setToken, wantsCode, wantsName, whoami } from './api.ts'
 import { usePlace } from './hooks.ts'
 import { Badge, Field, Notice } from './parts.tsx'
 import { inTenant, recognise, tenantName } from './tenancy.ts'
@@ -73,7 +73,7 @@ export function App() {
       // The onStopped callback has already switched to the sign-in form.
       if (wantsName(failure) || wantsCode(failure)) return
       // A member that rejects this call may still be able to report the cluster status.
-      if (answered(failure)) setStage('open')
+      if (answered(failure) && !rejectsCertificate(failure)) setStage('open')
       else setError(failure)
     }
   }
@@ -153,7 +153,7 @@ function SignIn({ wants, again, done }: { wants: 'code' | 'name', again: boolean
     try {
       if (byCode) {
         setCode(secret.trim())
-        await call('auth/status')
+        await call('cluster/member/list', { linearizable: false })
       } else {
         const { token } = await call<{ token: string }>('auth/authenticate', { name, password: secret })
         setToken(token, name)
@@ -183,6 +183,7 @@ function SignIn({ wants, again, done }: { wants: 'code' | 'name', again: boolean
         </Field>
         {error !== undefined && <Notice tone="bad" title={explain(error)} />}
         <button type="submit" class="primary" disabled={busy}>{busy ? 'Signing in…' : 'Sign in'}</button>
+        {!byCode && <p class="faint">To use a client certificate instead, pass it to <code>kvctl console</code>.</p>}
       </form>
     </main>
   )

@@ -5,7 +5,7 @@ export interface Traffic { reads?: number, writes?: number }
 
 export interface Disk { total?: string, free?: string, reserve?: string, path?: string }
 
-export interface Certificate { setting?: string, path?: string, left_seconds?: string, lifetime_seconds?: string, error?: string }
+export interface Certificate { setting?: string, path?: string, left_seconds?: string, lifetime_seconds?: string, ca_subject?: string, error?: string }
 
 export interface Decision { seconds_ago?: string, what?: string }
 

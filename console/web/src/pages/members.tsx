@@ -178,7 +178,7 @@ function Urls({ urls }: { urls: string[] | undefined }) {
 }
 
 function certificate(one: Certificate): string {
-  const file = `--${printable(one.setting ?? '')}`
+  const file = `--${printable(one.setting ?? '')}` + (one.ca_subject ? ` (CA ${printable(one.ca_subject)})` : '')
   if (one.error) return `${file}: ${printable(one.error)}`
   const left = Number(one.left_seconds ?? 0)
   return left > 0 ? `${file}: ${span(left)} left` : `${file}: expired ${span(-left)} ago`

@@ -61,7 +61,10 @@ function Create({ close }: { close: () => void }) {
     <Doing close={close} ready={name !== ''} deed={{
       title: 'Create a tenant', button: 'Create', command: `kvctl tenant create ${name ? word(name) : 'NAME'}`,
       what: <p>The tenant starts empty, with the default limits and without authentication. To set limits or a client CA, use the command’s flags.</p>,
-      act: async () => { await call('tenantadmin/create', { name }); return `${name} was created.` },
+      act: async () => {
+        const { notes = [] } = await call<{ notes?: string[] }>('tenantadmin/create', { name })
+        return <>{name} was created.{notes.map(note => <Notice key={note} tone="warn" title={printable(note)} />)}</>
+      },
     }}>
       <Field label="Name" hint="Up to 63 lowercase letters, digits and hyphens.">
         <input value={name} onInput={event => setName(event.currentTarget.value.trim())} spellcheck={false} autocapitalize="none" autocomplete="off" autofocus />
