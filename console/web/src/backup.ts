@@ -20,9 +20,15 @@ export interface Backup {
 const behindSeconds = 60
 const baseLateSeconds = 2 * 24 * 60 * 60
 
+/** contentKnown reports whether the writer has been able to list the backup's storage. */
+export function contentKnown(report: BackupReport): boolean {
+  return Boolean(report.line || report.revision || report.base_revision)
+}
+
 function problemOf(report: BackupReport): string {
   const cause = report.error ? `: ${report.error}` : ''
   if (Number(report.behind_seconds ?? 0) >= behindSeconds) return `Nothing was stored for ${span(report.behind_seconds)}${cause}`
+  if (!contentKnown(report) && report.error) return `The backup storage cannot be read${cause}`
   if (!report.base_revision && report.error) return `The backup has no snapshot${cause}`
   if (report.problem) return report.problem
   if (Number(report.base_seconds ?? 0) > baseLateSeconds) return `The newest snapshot is ${span(report.base_seconds)} old${cause}`

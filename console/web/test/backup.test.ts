@@ -22,3 +22,9 @@ test('the member that is least behind decides the state', () => {
 test('both ends of a window can be restored as shown', () => {
   assert.deepEqual(bounds({ from_ms: '1001', to_ms: '5999' }).map(Number), [2000, 5000])
 })
+
+test('unreadable storage is not reported as empty', () => {
+  const problem = (backup: BackupReport) => backupsOf('', [{ name: 'm', reported: true, backup }])[0]?.problem
+  assert.equal(problem({ writing: true, error: 'timeout' }), 'The backup storage cannot be read: timeout')
+  assert.equal(problem({ writing: true, error: 'timeout', line: 'a-0000' }), 'The backup has no snapshot: timeout')
+})

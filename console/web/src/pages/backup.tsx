@@ -1,6 +1,6 @@
 import { useState } from 'preact/hooks'
 import { call, missing } from '../api.ts'
-import { type Backup, backupsOf, bounds } from '../backup.ts'
+import { type Backup, backupsOf, bounds, contentKnown } from '../backup.ts'
 import { printable } from '../bytes.ts'
 import { count, many, moment, span } from '../format.ts'
 import { go, href, usePoll } from '../hooks.ts'
@@ -161,12 +161,12 @@ function Details({ backup }: { backup: Backup }) {
       <Facts facts={[
         ['Restorable', newest
           ? <ul>{report.windows?.map(one => <li key={one.from_revision}>{period(one)}</li>)}</ul>
-          : writer ? 'Nothing yet: the first snapshot is not stored.' : 'Unknown until a member writes the backup.'],
+          : writer && contentKnown(report) ? 'Nothing yet: the first snapshot is not stored.' : 'Unknown until a member has read the storage.'],
         ['Newest gap', report.gap_from && `Revisions ${count(report.gap_from)} to ${count(report.gap_to)} cannot be restored.`],
         ['Target', <><code class="line">{target}</code>{report.included && 'Part of the host cluster’s backup'}</>],
         ['Retention', report.keep_days && many(report.keep_days, 'day')],
         ['Encrypted', writer && (report.keys ? `for ${many(report.keys, 'public key')}` : 'no')],
-        ['Written by', writer && `${writer}, up to revision ${count(report.revision)}`],
+        ['Written by', writer && report.revision ? `${writer}, up to revision ${count(report.revision)}` : writer],
         ['Newest snapshot', report.base_revision && `revision ${count(report.base_revision)}, ${span(report.base_seconds)} ago`],
         ['Restore to a snapshot file', restore && <Command text={restore} />],
       ]} />
