@@ -18,7 +18,11 @@ import (
 
 // Change applies an administrator's change of users or roles.
 func (s *Service) Change(ctx context.Context, cmd *kvdpb.AuthCommand) error {
-	err := s.Run(ctx, (*Caller).ChangeAsRoot, func(marked context.Context) error {
+	check := (*Caller).changeUsers
+	if cmd.GetSwitch() != nil && !cmd.GetSwitch().On {
+		check = (*Caller).disableAuth
+	}
+	err := s.Run(ctx, check, func(marked context.Context) error {
 		// Each attempt gets a new command ID. If a command was rejected because its auth version
 		// was outdated, a retry with the same ID would be rejected too.
 		var id [8]byte
@@ -101,7 +105,7 @@ func (s *Service) AddUser(ctx context.Context, r *pb.AuthUserAddRequest) error {
 	if !u.NoPassword {
 		// Check the permission first, so that an unauthorized client cannot make this member
 		// compute hashes.
-		if err := s.Run(ctx, (*Caller).ChangeAsRoot, func(context.Context) error { return nil }); err != nil {
+		if err := s.Run(ctx, (*Caller).changeUsers, func(context.Context) error { return nil }); err != nil {
 			return err
 		}
 		var err error
@@ -114,7 +118,7 @@ func (s *Service) AddUser(ctx context.Context, r *pb.AuthUserAddRequest) error {
 
 // ChangePassword changes a user's password.
 func (s *Service) ChangePassword(ctx context.Context, r *pb.AuthUserChangePasswordRequest) error {
-	if err := s.Run(ctx, (*Caller).ChangeAsRoot, func(context.Context) error { return nil }); err != nil {
+	if err := s.Run(ctx, (*Caller).changeUsers, func(context.Context) error { return nil }); err != nil {
 		return err
 	}
 	u := &kvdpb.AuthPutUser{Name: r.Name}

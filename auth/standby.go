@@ -11,7 +11,7 @@ import (
 // Range requests. It rejects writes and watches, which clients must send to the source cluster.
 
 // Change returns an error if the cluster is a standby. It is the check for requests that change
-// data, leases, users or roles.
+// data or leases.
 func (c *Caller) Change() error {
 	b := c.rules.state.Standby()
 	if b == nil {
@@ -27,6 +27,23 @@ func (c *Caller) ChangeAsRoot() error {
 		return err
 	}
 	return c.Root()
+}
+
+// changeUsers checks that the caller may change users and roles. A standby allows that only if it
+// does not copy them from its source.
+func (c *Caller) changeUsers() error {
+	if b := c.rules.state.Standby(); b != nil && b.OwnUsers {
+		return c.Root()
+	}
+	return c.ChangeAsRoot()
+}
+
+// disableAuth checks that the caller may disable authentication.
+func (c *Caller) disableAuth() error {
+	if err := c.changeUsers(); err != nil || c.rules.state.Standby() == nil {
+		return err
+	}
+	return status.Error(codes.FailedPrecondition, "kvd: cannot disable authentication on a standby: retry after the cutover")
 }
 
 // checkStandby rejects the requests that a standby does not serve.

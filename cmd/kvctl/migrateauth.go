@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -11,6 +12,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvd-io/kvd/internal/procedure/migrate/preflight"
+	"github.com/kvd-io/kvd/version"
 )
 
 // openDestination connects to the migration's destination cluster. Without --user or a token, it
@@ -29,16 +31,61 @@ func (m *move) openDestination(cmd *cobra.Command) (*clientv3.Client, error) {
 	return client, err
 }
 
-// warnIfAuthEnds prints a warning if the migration will disable authentication in the destination,
-// because the source has it disabled.
-func warnIfAuthEnds(cmd *cobra.Command, timeout time.Duration, from, to clientv3.Auth) {
+const usersNeeded = "the source has no authentication, but the destination keeps its authentication, users and roles: " +
+	"every client needs a user there before the cutover, with a password or named after its certificate's common name (CN)"
+
+// warnIfUsersNeeded prints a warning if only the destination has authentication enabled.
+func warnIfUsersNeeded(cmd *cobra.Command, timeout time.Duration, from, to clientv3.Auth) {
 	ctx, cancel := context.WithTimeout(cmd.Context(), timeout)
 	defer cancel()
 	if now, err := to.AuthStatus(ctx); err != nil || !now.Enabled {
 		return
 	}
 	if enabled, err := preflight.AuthEnabled(ctx, from); err == nil && !enabled {
-		fmt.Fprintln(cmd.ErrOrStderr(), "Warning: the source has no authentication, so the copy disables it in the new cluster "+
-			"and replaces the users. Create them again after the cutover, and run kvctl auth enable.")
+		fmt.Fprintf(cmd.ErrOrStderr(), "Warning: %s.\n", usersNeeded)
+	}
+}
+
+// judgeAuth calls differs for each effect of the migration on users and authentication.
+func (p *movePlan) judgeAuth(differs func(format string, args ...any)) {
+	s, b := &p.Source, &p.Standby
+	switch {
+	case s.Auth:
+		differs("users, passwords and roles are copied, and take effect in the destination as soon as the copy is complete; " +
+			"clients must log in again after the cutover")
+		if b.Auth && !b.Standby {
+			differs("the source's users and roles replace the destination's, including root")
+		}
+	case b.Auth:
+		differs("%s; create the users with `%s`", usersNeeded, p.cluster.Command("auth apply --file FILE"))
+		if b.Level < uint32(version.Level7) {
+			differs("below level %d, a standby rejects changes to users: create them before you start the migration", version.Level7)
+		}
+		p.judgeAccess(differs)
+		return
+	}
+	if s.OldAuth {
+		differs("the source is older than etcd 3.5: changes to users and roles after the initial copy are not migrated")
+	}
+}
+
+func (p *movePlan) judgeAccess(differs func(format string, args ...any)) {
+	if p.Access == nil {
+		differs("the source's key prefixes could not be compared with the users' permissions: retry with a longer --command-timeout")
+		return
+	}
+	for _, a := range p.Access.Prefixes {
+		switch {
+		case len(a.Users) > 0:
+			differs("the clients of %q can write as user %s", a.Prefix, strings.Join(a.Users, " or "))
+		case a.Prefix == "/registry/":
+			differs("the Kubernetes API server (%q) needs a user with the root role, because it compacts the history; "+
+				"with kubeadm, its CN is kube-apiserver-etcd-client", a.Prefix)
+		default:
+			differs("the clients of %q need a user: only root may write all of its keys", a.Prefix)
+		}
+	}
+	if p.Access.More {
+		differs("the source has more key prefixes, whose clients need users too")
 	}
 }

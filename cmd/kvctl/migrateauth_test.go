@@ -32,7 +32,7 @@ func (f fixedAuthStatus) AuthStatus(context.Context) (*clientv3.AuthStatusRespon
 	return &clientv3.AuthStatusResponse{Enabled: f.enabled}, nil
 }
 
-func TestMigrationWarnsIfItDisablesAuthentication(t *testing.T) {
+func TestMigrationWarnsIfClientsNeedUsers(t *testing.T) {
 	for _, c := range []struct{ from, old, to, want bool }{
 		{to: true, want: true}, {old: true, to: true, want: true}, {from: true, to: true}, {from: true, old: true, to: true}, {},
 	} {
@@ -40,7 +40,7 @@ func TestMigrationWarnsIfItDisablesAuthentication(t *testing.T) {
 		cmd := &cobra.Command{}
 		cmd.SetContext(t.Context())
 		cmd.SetErr(&errs)
-		warnIfAuthEnds(cmd, time.Minute, fixedAuthStatus{enabled: c.from, old: c.old}, fixedAuthStatus{enabled: c.to})
-		require.Equal(t, c.want, strings.Contains(errs.String(), "disables it in the new cluster"), "%+v", c)
+		warnIfUsersNeeded(cmd, time.Minute, fixedAuthStatus{enabled: c.from, old: c.old}, fixedAuthStatus{enabled: c.to})
+		require.Equal(t, c.want, strings.Contains(errs.String(), "every client needs a user"), "%+v", c)
 	}
 }

@@ -2,6 +2,7 @@ package main
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"time"
@@ -10,7 +11,6 @@ import (
 	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
 
 	"github.com/kvd-io/kvd/internal/procedure/migrate/back"
-	"github.com/kvd-io/kvd/internal/procedure/migrate/source"
 )
 
 const backHelp = `Replicates the kvd cluster at --endpoints to an etcd cluster, so that you can roll back a migration.
@@ -20,11 +20,12 @@ command runs until you stop it, and resumes where it left off when you run it ag
 The etcd cluster must be the original source of the migration, or be restored from a kvd snapshot.
 
 With --switch, the command cuts over to etcd once etcd has caught up. Proxies ("kvd proxy") switch
-to etcd automatically, and kvd rejects writes from then on.`
+to etcd automatically, and kvd rejects writes from then on. Repeating a finished rollback changes
+nothing.`
 
 func newMigrateBackCommand(global *command.GlobalFlags) *cobra.Command {
 	to := otherSide{flag: "to"}
-	var turn bool
+	var turn, force bool
 	var ops int
 	cmd := &cobra.Command{
 		Use:   "back --to <URLs> [--switch]",
@@ -43,16 +44,16 @@ func newMigrateBackCommand(global *command.GlobalFlags) *cobra.Command {
 				return err
 			}
 			defer kvd.Close()
-			from, err := source.Open(source.Config{Client: kvd, Retained: true})
-			if err != nil {
-				return err
-			}
 			reporter := &backReporter{out: cmd.OutOrStdout(), progress: cmd.ErrOrStderr(), json: global.OutputFormat == "json"}
-			settings := back.Config{From: from, To: etcd, MaxTxnOps: ops, OnProgress: reporter.tell}
+			settings := back.Config{From: kvd, To: etcd, MaxTxnOps: ops, OnProgress: reporter.tell,
+				Force: force, OnTrouble: newMoveTeller(cmd, global).trouble}
 			if !turn {
 				return back.Run(cmd.Context(), settings)
 			}
-			last, err := back.Turn(cmd.Context(), kvd, settings)
+			last, err := back.Turn(cmd.Context(), settings)
+			if errors.Is(err, back.ErrClosed) {
+				return &alwaysPrintedError{fmt.Errorf("%w\nnext: run this command again to finish the rollback", err)}
+			}
 			if err == nil && !reporter.json {
 				fmt.Fprintf(reporter.out, "The etcd has taken over after revision %d. kvd no longer accepts writes.\n", last)
 			}
@@ -61,6 +62,7 @@ func newMigrateBackCommand(global *command.GlobalFlags) *cobra.Command {
 	}
 	to.addFlags(cmd, "the etcd cluster")
 	cmd.Flags().BoolVar(&turn, "switch", false, "cut over to etcd once it has caught up")
+	cmd.Flags().BoolVar(&force, "force", false, "lift the etcd's fence even if this cluster did not raise it, for example after a recovery")
 	cmd.Flags().IntVar(&ops, "max-txn-ops", 0, "the etcd cluster's --max-txn-ops, if it is not 128")
 	return cmd
 }

@@ -63,7 +63,7 @@ func newMigrateCheckCommand(global *command.GlobalFlags) *cobra.Command {
 func (m *move) look(ctx context.Context) (*movePlan, error) {
 	short, cancel := context.WithTimeout(ctx, m.global.CommandTimeOut+preflight.RateSample)
 	defer cancel()
-	p := &movePlan{Source: preflight.Source{Endpoints: standby.SourceName(m.source)}, Dir: m.dir, cluster: m.cluster}
+	p := &movePlan{Source: preflight.Source{Endpoints: standby.SourceName(m.source)}, Dir: m.dir, cluster: m.cluster, from: m.from}
 	if err := p.Source.Read(short, m.source); err != nil {
 		return nil, fmt.Errorf("source cluster: %w", err)
 	}
@@ -72,6 +72,11 @@ func (m *move) look(ctx context.Context) (*movePlan, error) {
 	}
 	if err := p.Source.FindOversized(ctx, m.source, m.now.Capabilities.GetMaxRequestBytes()); err != nil {
 		return nil, fmt.Errorf("source cluster: %w", err)
+	}
+	if p.Standby.Auth && !p.Source.Auth {
+		ctx, cancel := context.WithTimeout(ctx, m.global.CommandTimeOut)
+		defer cancel()
+		p.Access, _ = preflight.ReadAccess(ctx, m.source, m.to) // judgeAccess reports a missing result
 	}
 	p.DirFree = -1
 	if disks, err := space.Room(m.dir); err == nil {
@@ -92,8 +97,11 @@ type movePlan struct {
 	// differently after it.
 	Against []string `json:"against"`
 	Differs []string `json:"differs"`
+	// Access is set if only the destination has authentication enabled.
+	Access *preflight.Access `json:"access,omitempty"`
 
 	cluster suggest.Cluster
+	from    otherSide
 }
 
 // show prints the plan in human-readable form.
@@ -132,7 +140,8 @@ func (p *movePlan) show(out io.Writer) error {
 	list("What is not copied", s.LeftBehind)
 	list("Blockers", p.Against)
 	if len(p.Against) == 0 {
-		text.WriteString("\nNo blockers found. Next: " + p.cluster.Command("migrate start --from %s", oneLine(s.Endpoints)) + "\n")
+		from := oneLine(s.Endpoints + p.from.credentialFlags("from"))
+		text.WriteString("\nNo blockers found. Next: " + p.cluster.Command("migrate start --from %s", from) + "\n")
 	}
 	_, err := io.WriteString(out, text.String())
 	return err

@@ -51,6 +51,7 @@ func newMigrateCopyCommand(global *command.GlobalFlags) *cobra.Command {
 			defer settings.To.Close()
 			reporter := newCopyTeller(cmd.OutOrStdout(), cmd.ErrOrStderr(), global.OutputFormat == "json")
 			settings.OnProgress = reporter.tell
+			settings.OnTrouble = newMoveTeller(cmd, global).trouble
 			err = prefix.Run(cmd.Context(), settings)
 			reporter.end(err == nil)
 			return err

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 
+	"github.com/kvd-io/kvd/internal/procedure/migrate/fence"
 	"github.com/kvd-io/kvd/internal/suggest"
 	"github.com/kvd-io/kvd/version"
 )
@@ -60,6 +61,9 @@ func (p *movePlan) judge() {
 	for _, alarm := range s.Alarms {
 		against("the source has an active %s alarm: fix the cause, then run `etcdctl alarm disarm`", alarm)
 	}
+	if s.Reserved {
+		against("%v: %s", fence.ErrReserved, reservedAdvice)
+	}
 	if s.Closed {
 		against("the source's writes are stopped: it has already been migrated, or a cutover was interrupted; "+
 			"after an interrupted cutover, run `%s` against its standby", p.cluster.Command("migrate abort"))
@@ -74,13 +78,7 @@ func (p *movePlan) judge() {
 	if s.Beginning > 1 && float64(s.Revision-s.Beginning) < s.WritesPerSecond*p.Seconds {
 		differs("the source's history is too short to cover the copy: keys that change during the copy are copied again afterward")
 	}
-	if s.Auth {
-		differs("users, passwords and roles are copied, and take effect in the destination as soon as the copy is complete; " +
-			"clients must log in again after the cutover")
-	}
-	if s.OldAuth {
-		differs("the source is older than etcd 3.5: changes to users and roles after the initial copy are not migrated")
-	}
+	p.judgeAuth(differs)
 	if s.Kvd {
 		differs("the source is kvd: the pause is longer by 8 s, the time that its requests may take to finish")
 	}

@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvd-io/kvd/internal/procedure/migrate/fence"
 	"github.com/kvd-io/kvd/internal/procedure/migrate/standby"
 	"github.com/kvd-io/kvd/internal/suggest"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -142,6 +143,8 @@ func (m *move) advise(err error) error {
 		next = "to roll back, run " + step("back")
 	case errors.As(err, &none):
 		next = "run " + step("start") + " to make it a standby"
+	case errors.Is(err, fence.ErrForeign):
+		next = foreignAdvice(err)
 	case standby.Diverged(err):
 		next = "the standby has diverged from the source: run " + step("abort") + ", then " + step("start") + " with a new cluster"
 	case errors.Is(err, standby.ErrClosed):
@@ -162,6 +165,31 @@ func (m *move) advise(err error) error {
 		text += "\nnext: " + next
 	}
 	return &adviceError{text, err}
+}
+
+const reservedAdvice = "finish that rollback first; delete the role only if that migration's cluster is no longer in use"
+
+// foreignAdvice returns the next step for a standby whose source belongs to another migration.
+func foreignAdvice(err error) string {
+	if errors.Is(err, fence.ErrReserved) {
+		return reservedAdvice
+	}
+	return "leave the source fenced, and check the migration status of its other standbys; if one has taken over, delete this standby"
+}
+
+// credentialFlags repeats the cluster's credential flags for a suggested command, in which the
+// cluster's endpoints flag has the given name. It omits the password.
+func (o *otherSide) credentialFlags(name string) (flags string) {
+	user, _, _ := strings.Cut(o.user, ":")
+	if user != "" {
+		user += ":PASSWORD"
+	}
+	for _, flag := range [][2]string{{"cacert", o.cacert}, {"cert", o.cert}, {"key", o.key}, {"user", user}} {
+		if flag[1] != "" {
+			flags += fmt.Sprintf(" --%s-%s %s", name, flag[0], shellWord(flag[1]))
+		}
+	}
+	return flags
 }
 
 // adviceError wraps an error with a message that is written for the user.

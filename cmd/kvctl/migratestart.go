@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"sync"
 	"time"
 
 	"github.com/cheggaaa/pb/v3"
@@ -17,7 +18,8 @@ import (
 
 const startHelp = `Makes the cluster at --endpoints, which must be new, a standby of a live etcd or kvd cluster. The
 command copies all keys with their history, leases and users, and then replicates every new
-revision. The standby serves reads and rejects writes.
+revision. The standby serves reads and rejects writes. If the source has no authentication, a secured
+cluster keeps its own users, and you can add more before the cutover.
 
 The command runs until you stop it, and retries automatically after failures. Run it again from any
 machine to resume. If the source has compacted revisions that the standby still needs, the command
@@ -43,7 +45,7 @@ func newMigrateStartCommand(global *command.GlobalFlags) *cobra.Command {
 				return m.advise(err)
 			}
 			if m.now.Standby == nil {
-				warnIfAuthEnds(cmd, global.CommandTimeOut, m.source, m.to)
+				warnIfUsersNeeded(cmd, global.CommandTimeOut, m.source, m.to)
 			}
 			err = replicator.Run(cmd.Context())
 			reporter.end()
@@ -89,7 +91,8 @@ type moveReporter struct {
 	phase standby.Phase
 	told  time.Time
 	// troubled is the time at which the reporter last printed an error.
-	troubled time.Time
+	troubled   time.Time
+	troubledMu sync.Mutex
 }
 
 func newMoveTeller(cmd *cobra.Command, global *command.GlobalFlags) *moveReporter {
@@ -177,6 +180,8 @@ func (t *moveReporter) end() {
 const troubleInterval = 5 * time.Second
 
 func (t *moveReporter) trouble(err error) {
+	t.troubledMu.Lock()
+	defer t.troubledMu.Unlock()
 	if time.Since(t.troubled) < troubleInterval {
 		return
 	}

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"text/tabwriter"
 	"time"
@@ -13,6 +14,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
 
+	"github.com/kvd-io/kvd/internal/alarmid"
 	"github.com/kvd-io/kvd/internal/procedure/migrate/fence"
 	"github.com/kvd-io/kvd/internal/procedure/migrate/standby"
 	"github.com/kvd-io/kvd/internal/suggest"
@@ -95,8 +97,16 @@ type moveStatus struct {
 	// if there has been none.
 	Compared *comparedJSON `json:"compared,omitempty"`
 	Next     string        `json:"next"`
+	// SourceForeign is set if another migration has fenced or reserved the source.
+	SourceForeign bool `json:"source_foreign"`
 
 	cluster suggest.Cluster
+	from    otherSide
+	// foreign explains SourceForeign. unclaimed means that the source's fence names no owner.
+	foreign   error
+	unclaimed bool
+	// migratedOn means that this cluster is fenced as the source of a later migration.
+	migratedOn bool
 }
 
 type comparedJSON struct {
@@ -114,30 +124,32 @@ const silent = 15 * time.Second
 func (m *move) status(ctx context.Context, failed error) (*moveStatus, error) {
 	ctx, cancel := context.WithTimeout(ctx, m.global.CommandTimeOut)
 	defer cancel()
-	now, err := kvdpb.NewStandbyAdminClient(m.to.ActiveConnection()).Status(ctx, &kvdpb.StandbyStatusRequest{})
+	id, err := standby.Identify(ctx, m.to)
 	if err != nil {
 		return nil, err
 	}
-	s := moveStatusOf(now, m.cluster)
+	s := moveStatusOf(id.Status, m.cluster)
+	s.from = m.from
 	if s.Phase == phaseNone {
 		return s, nil
 	}
 	if s.Phase == phaseSwitched {
-		returned, err := fence.Stands(ctx, m.to)
+		own, err := fence.Read(ctx, m.to)
 		if err != nil {
 			return nil, err
 		}
-		if returned {
+		if s.migratedOn = slices.ContainsFunc(own.Claims, alarmid.Forward.Has); own.Stands() && !s.migratedOn {
 			s.Phase = phaseReturned
 		}
 	}
 	if failed == nil {
-		failed = s.askSource(ctx, m.source)
+		failed = s.askSource(ctx, m.source, id.Owner())
 	}
 	if failed != nil {
 		s.SourceError = failed.Error()
 	}
-	s.advise(now)
+	s.SourceForeign = s.foreign != nil
+	s.advise(id.Status)
 	return s, nil
 }
 
@@ -185,20 +197,26 @@ func moveStatusOf(now *kvdpb.StandbyStatus, cluster suggest.Cluster) *moveStatus
 
 // askSource queries the source cluster, and adds its revision and whether its writes are blocked to
 // the status.
-func (s *moveStatus) askSource(ctx context.Context, client *clientv3.Client) (err error) {
-	if s.SourceClosed, err = fence.Stands(ctx, client); err != nil {
+func (s *moveStatus) askSource(ctx context.Context, client *clientv3.Client, owner fence.Owner) error {
+	state, err := fence.Read(ctx, client)
+	if err != nil {
 		return err
 	}
-	if s.Phase == phaseSwitched || s.Phase == phaseReturned {
-		s.SourceFed, err = fence.Reserved(ctx, client)
+	s.SourceClosed, s.foreign, s.unclaimed = state.Stands(), owner.Check(state), state.Stands() && len(state.Claims) == 0
+	reserved, err := fence.Reserved(ctx, client)
+	if err != nil || s.Phase == phaseSwitched || s.Phase == phaseReturned {
+		s.SourceFed = reserved
 		return err
+	}
+	if reserved {
+		s.foreign = fence.ErrReserved
 	}
 	resp, err := client.Get(ctx, "\x00kvd", clientv3.WithCountOnly())
 	if err != nil {
 		return err
 	}
 	if id := fmt.Sprintf("%x", resp.Header.ClusterId); id != s.SourceCluster {
-		s.SourceClosed = false
+		s.SourceClosed, s.foreign = false, nil
 		return fmt.Errorf("the endpoints belong to cluster %s, not to the source: check --from", id)
 	}
 	s.SourceRevision = resp.Header.Revision
@@ -210,14 +228,26 @@ func (s *moveStatus) askSource(ctx context.Context, client *clientv3.Client) (er
 // advise sets Next to the step that the operator should take next.
 func (s *moveStatus) advise(now *kvdpb.StandbyStatus) {
 	step := func(name string) string { return s.cluster.Command("migrate %s", name) }
+	back := step("back --to " + s.Source + s.from.credentialFlags("to"))
 	switch {
+	case s.migratedOn:
+		s.Next = "leave this cluster fenced: it is the source of a later migration; check the migration status of that destination"
+	case s.Phase == phaseReturned && s.SourceFed:
+		s.Next = "leave this cluster fenced; if a rollback to the source was interrupted, finish it with " + back + " --switch"
 	case s.Phase == phaseReturned:
 		s.Next = "leave this cluster fenced, or two clusters will accept writes"
+	case s.Phase == phaseSwitched && s.foreign != nil:
+		s.Next = "leave the source fenced; only if the clients use this cluster, keep a rollback path with " + back + " --force"
 	case s.Phase == phaseSwitched && s.SourceFed:
-		s.Next = "keep " + step("back --to "+s.Source) + " running for as long as you may need to roll back; " +
-			"add --switch to roll back"
+		s.Next = "keep " + back + " running for as long as you may need to roll back; add --switch to roll back"
 	case s.Phase == phaseSwitched:
-		s.Next = step("back --to " + s.Source)
+		s.Next = back
+	case s.foreign != nil:
+		s.Next = foreignAdvice(s.foreign)
+	case s.unclaimed:
+		s.Next = "the fence names no owner, so make sure that no other standby has taken over; only then run " + step("abort")
+	case now.Standby.Incomplete && s.SourceClosed:
+		s.Next = step("abort") + ", then start over with a new cluster: this one may be missing data after --force-new-cluster"
 	case now.Standby.Incomplete:
 		s.Next = "start over with a new cluster: this one went on with one member after --force-new-cluster, so it may be missing data"
 	case s.RolledBack, s.Compared != nil && s.Compared.Difference != "":
@@ -249,6 +279,10 @@ func (s *moveStatus) show(out io.Writer) error {
 	case phaseSwitched:
 		line("Phase", "switched: the cluster has taken the source's place after revision %d", s.Revision)
 	case phaseReturned:
+		if s.SourceFed {
+			line("Phase", "returned: the cluster rejects writes, but the source has not taken over")
+			break
+		}
 		line("Phase", "returned: an etcd has taken the cluster's place again, and the cluster rejects writes")
 	case string(standby.Following):
 		line("Phase", "following, at revision %d", s.Revision)
@@ -260,6 +294,8 @@ func (s *moveStatus) show(out io.Writer) error {
 		switch {
 		case s.SourceError != "":
 			line("", "cannot query the source: %s", s.SourceError)
+		case s.foreign != nil:
+			line("", "%v", s.foreign)
 		case s.SourceClosed:
 			line("", "its writes are stopped")
 		case s.SourceFed:

@@ -10,6 +10,7 @@ import (
 	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
 	"go.etcd.io/etcd/pkg/v3/cobrautl"
 
+	"github.com/kvd-io/kvd/internal/procedure/migrate/fence"
 	"github.com/kvd-io/kvd/internal/procedure/migrate/preflight"
 	"github.com/kvd-io/kvd/internal/procedure/migrate/standby"
 )
@@ -42,17 +43,25 @@ func newMigrateSwitchCommand(global *command.GlobalFlags) *cobra.Command {
 				return &codedError{cobrautl.ExitBadArgs, fmt.Errorf("--max-pause is %v: it must be at least 2s", turn.MaxPause)}
 			}
 			reporter := newMoveTeller(cmd, global)
-			err := m.connectStandby(cmd)
+			defer m.close()
+			if err := m.connectTo(cmd); err != nil {
+				return err
+			}
 			if o := standby.Replaced(m.now); o != nil {
+				if err := m.checkUnfenced(cmd.Context()); err != nil {
+					return err
+				}
 				reporter.write(map[string]any{"step": "switched", "revision": o.Revision})
 				reporter.say("The cluster took the source's place after revision %d, %s ago.",
 					o.Revision, showSpan((m.now.NowMs-o.AtMs)/1000))
 				return nil
 			}
-			if err != nil {
+			if m.now.Standby == nil {
+				return m.advise(&standby.NoStandbyError{})
+			}
+			if err := m.connectFrom(cmd); err != nil {
 				return err
 			}
-			defer m.close()
 			replicator, err := m.replicator(&moveReporter{screen: reporter.screen, quiet: true})
 			if err != nil {
 				return err
@@ -71,7 +80,7 @@ func newMigrateSwitchCommand(global *command.GlobalFlags) *cobra.Command {
 				"source_renews_leases": turned.SourceRenews, "left_behind": leftBehind})
 			reporter.say("The cluster has taken the source's place after revision %d. "+
 				"Writes were paused for %.1f s.\nPoint clients at the new endpoints. To be able to roll back, run: %s",
-				turned.Revision, turned.Pause.Seconds(), m.cluster.Command("migrate back --to %s", standby.SourceName(m.source)))
+				turned.Revision, turned.Pause.Seconds(), m.cluster.Command("migrate back --to %s", standby.SourceName(m.source)+m.from.credentialFlags("to")))
 			for _, item := range leftBehind {
 				reporter.say("Not copied: %s.", oneLine(item))
 			}
@@ -87,6 +96,17 @@ func newMigrateSwitchCommand(global *command.GlobalFlags) *cobra.Command {
 		"abort the cutover if writes are paused for longer than this; 8s is added if the source is kvd")
 	cmd.Flags().BoolVar(&turn.Uncompared, "no-verify", false, "skip comparing all keys before the pause")
 	return cmd
+}
+
+// checkUnfenced fails if the destination has been fenced since its cutover.
+func (m *move) checkUnfenced(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, m.global.CommandTimeOut)
+	defer cancel()
+	state, err := fence.Read(ctx, m.to)
+	if state.Stands() {
+		return fmt.Errorf("cannot cut over again: a rollback or a later migration has fenced this cluster; see `%s`", m.cluster.Command("migrate status"))
+	}
+	return err
 }
 
 // leftBehind lists what the source has that the migration does not copy, such as tenants and
@@ -123,7 +143,7 @@ func newMigrateAbortCommand(global *command.GlobalFlags) *cobra.Command {
 		Use:   "abort",
 		Short: "Cancels a migration before the cutover",
 		Long: `Stops any process that is replicating to the standby or cutting over to it, and allows writes at the
-source again if they were stopped.
+source again if this standby's cutover stopped them. Another migration's fence stays in place.
 
 The cluster remains a standby, and kvctl migrate start resumes replication. To abandon the
 migration, stop the standby's members and delete their data directories. To roll back after the
@@ -136,13 +156,21 @@ cutover, use kvctl migrate back.`,
 			defer m.close()
 			ctx, cancel := context.WithTimeout(cmd.Context(), abortTimeout)
 			defer cancel()
-			if err := standby.Abort(ctx, m.source, m.to); err != nil {
-				return m.advise(err)
-			}
+			err := standby.Abort(ctx, m.source, m.to)
 			reporter := newMoveTeller(cmd, global)
-			reporter.say("The source accepts writes, and nobody feeds the standby. Run %s to resume replication.",
-				m.cluster.Command("migrate start"))
-			reporter.write(map[string]any{"aborted": true})
+			switch {
+			case errors.Is(err, fence.ErrForeign):
+				reporter.say("Replication to the standby has stopped.")
+				fmt.Fprintf(cmd.ErrOrStderr(), "Warning: the source was not reopened: %v\n", m.advise(err))
+			case err != nil:
+				return m.advise(err)
+			case m.now.Standby.Incomplete:
+				reporter.say("The source accepts writes. This standby may be missing data: start over with a new cluster.")
+			default:
+				reporter.say("The source accepts writes, and nobody feeds the standby. Run %s to resume replication.",
+					m.cluster.Command("migrate start"))
+			}
+			reporter.write(map[string]any{"aborted": true, "source_foreign": err != nil})
 			return nil
 		},
 	}

@@ -61,7 +61,7 @@ const verifyPause = 10 * time.Second
 
 // verify compares both clusters once, and records the result on the standby.
 func (m *move) verify(ctx context.Context, share float64, reporter *moveReporter) error {
-	from, err := standby.OpenSource(m.source, m.now)
+	from, err := standby.OpenSource(m.source, m.now, reporter.trouble)
 	if err != nil {
 		return err
 	}

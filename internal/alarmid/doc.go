@@ -12,5 +12,5 @@ const Fence uint64 = 0x6b766466656e6365
 // active. As bytes it reads "kvdmoved".
 const Cutover uint64 = 0x6b76646d6f766564
 
-// OfMigration reports whether an alarm's member ID is Fence or Cutover.
-func OfMigration(member uint64) bool { return member == Fence || member == Cutover }
+// OfMigration reports whether an alarm's member ID is Fence, Cutover or a claim.
+func OfMigration(member uint64) bool { return member == Fence || member == Cutover || IsClaim(member) }

@@ -24,6 +24,8 @@ var apiExceptions = map[string]string{
 	"api.Config.Progress":                         "the server configures the API only through Config",
 	"api.Storage.Lag":                             "the server configures the API only through Config",
 	"multiraft.Stats.Unapplied":                   "the metrics read the counters of Raft only through Stats",
+	"placement/authstate.Standby.OwnUsers":        "requests see a standby's state only through the auth state",
+	"server/standby.Config.CheckAuthDisable":      "the server configures a standby only through Config",
 	"placement.Config.Space":                      "the server configures placement only through Config",
 	"placement.Config.MayReturn":                  "the server configures placement only through Config",
 	"placement.Node.ListedMembers":                "placement owns the member list",

@@ -13,6 +13,8 @@ type Standby struct {
 	Session uint64
 	// Copying is true while the data is incomplete and does not match any revision of the source.
 	Copying bool
+	// OwnUsers is true if the standby manages its own users and roles instead of copying them.
+	OwnUsers bool
 }
 
 // Bit layout of [State.Version] on a standby, from the most significant bit down: a flag that is

@@ -15,8 +15,9 @@ import (
 // changeAuth applies a change of users and roles. Even a rejected command changes the state,
 // because the auth state records each outcome in order to recognize retries.
 func (s *State) changeAuth(c *kvdpb.AuthCommand) *kvdpb.PlacementResult {
-	if refused := s.rejectOnStandby("change users and roles in the source cluster"); refused != nil {
-		return refused
+	disables := c.GetSwitch() != nil && !c.GetSwitch().On
+	if s.standby != nil && (!s.standby.OwnUsers || disables) {
+		return s.rejectOnStandby("change users and roles in the source cluster")
 	}
 	next, change, err := s.Auth.Apply(c)
 	if next != s.Auth {

@@ -21,6 +21,7 @@ import (
 //	            the standby reaches it, the data matches no revision of the source.
 //	advance     Records that all shards have the source's writes up to a revision.
 //	users       Replaces the users and roles with those of the source.
+//	keep_users  Lets the standby manage its own users and roles, until they are replaced.
 //	progress    Records the replication progress, for operators.
 //	comparison  Records the result of a comparison with the source, for operators.
 //	open        Cuts over: the cluster stops being a standby and continues with the next
@@ -63,6 +64,11 @@ func (s *State) applyStandby(c *kvdpb.StandbyCommand) *kvdpb.PlacementResult {
 		return s.advanceStandby(step.Advance)
 	case *kvdpb.StandbyCommand_Users:
 		return s.replaceUsers(step.Users)
+	case *kvdpb.StandbyCommand_KeepUsers:
+		if s.Level < version.Level7 {
+			return Reject(kvdpb.PlacementResult_INVALID, "a standby needs level %d to keep its users", version.Level7)
+		}
+		next.OwnUsers = s.Auth.Enabled()
 	case *kvdpb.StandbyCommand_Progress:
 		return s.recordStandbyProgress(step.Progress, b.Comparison)
 	case *kvdpb.StandbyCommand_Open:
@@ -74,7 +80,7 @@ func (s *State) applyStandby(c *kvdpb.StandbyCommand) *kvdpb.PlacementResult {
 			return Reject(kvdpb.PlacementResult_STALE, "revision %d is reached, not %d", s.reached(), step.Open.GetRevision())
 		}
 		next = nil
-		s.origin = &kvdpb.StandbyOrigin{Source: b.Source, Name: b.Name, Revision: s.reached(), AtMs: step.Open.GetAtMs()}
+		s.origin = &kvdpb.StandbyOrigin{Source: b.Source, Name: b.Name, Revision: s.reached(), AtMs: step.Open.GetAtMs(), Fences: b.Fences}
 	default:
 		return Reject(kvdpb.PlacementResult_INVALID, "unknown step of a standby")
 	}
@@ -124,7 +130,7 @@ func (s *State) withStandby(a *authstate.State) *authstate.State {
 	if b == nil {
 		return a.WithStandby(nil)
 	}
-	return a.WithStandby(&authstate.Standby{Source: b.Source, Name: b.Name, Session: b.Session, Copying: s.copying(b)})
+	return a.WithStandby(&authstate.Standby{Source: b.Source, Name: b.Name, Session: b.Session, Copying: s.copying(b), OwnUsers: b.OwnUsers})
 }
 
 // followSource makes the cluster a standby if it is not one yet, and starts a new replication
@@ -146,9 +152,36 @@ func (s *State) followSource(c *kvdpb.StandbyFollow) *kvdpb.PlacementResult {
 	case b == nil && slices.ContainsFunc(s.inOrder(), func(d *kvdpb.Descriptor) bool { return d.Merge != nil }):
 		return Reject(kvdpb.PlacementResult_BUSY, "shards are being merged")
 	}
-	s.setStandby(&kvdpb.Standby{Source: c.Source, Name: c.GetName(), Session: b.GetSession() + 1, Exact: b.GetExact(), Feeder: c.Feeder,
-		Progress: b.GetProgress(), Comparison: b.GetComparison()})
+	next := &kvdpb.Standby{Source: c.Source, Name: c.GetName(), Session: b.GetSession() + 1, Exact: b.GetExact(), Feeder: c.Feeder,
+		Progress: b.GetProgress(), Comparison: b.GetComparison(), OwnUsers: b.GetOwnUsers(), BeganWithoutAuth: b.GetBeganWithoutAuth()}
+	if s.Level >= version.Level7 {
+		next.Fences = recordFences(b, c)
+		if b == nil {
+			next.OwnUsers, next.BeganWithoutAuth = c.KeepAuth && s.Auth.Enabled(), !s.Auth.Enabled()
+		}
+	}
+	s.setStandby(next)
 	return s.standbyResult()
+}
+
+// maxClaims is the number of cutover attempts that a standby remembers. It determines the effect of
+// a log entry, so it must never change.
+const maxClaims = 64
+
+// recordFences returns the record of a standby's cutover attempts after a new session has begun. b
+// is nil for the first session.
+func recordFences(b *kvdpb.Standby, c *kvdpb.StandbyFollow) *kvdpb.StandbyFences {
+	next := &kvdpb.StandbyFences{Claims: b.GetFences().GetClaims(), Complete: b == nil || b.Fences.GetComplete()}
+	if c.Claim != 0 && !slices.Contains(next.Claims, c.Claim) {
+		next.Claims = append(slices.Clone(next.Claims[max(len(next.Claims)+1-maxClaims, 0):]), c.Claim)
+	}
+	switch {
+	case c.Claim != 0 || !c.RecordsClaims:
+		next.Complete = false
+	case c.Lifted && c.Again:
+		next.Complete = true
+	}
+	return next
 }
 
 // advanceStandby records that the standby has all of the source's writes up to revision c.To. It is
@@ -185,7 +218,9 @@ func (s *State) replaceUsers(p *kvdpb.AuthState) *kvdpb.PlacementResult {
 	// exist are deleted.
 	s.dirty.auth.markAll(s.Auth)
 	s.dirty.auth.markAll(next)
-	s.Auth = s.withStandby(next)
+	b := proto.CloneOf(s.standby)
+	s.Auth, b.OwnUsers = next, false
+	s.setStandby(b)
 	return s.standbyResult()
 }
 

@@ -154,9 +154,11 @@ func (j *problemFinder) alarm(a *kvdpb.Alarm) {
 		case a.Member == alarmid.Cutover:
 			p.What = "the cluster rejects writes and lease renewals: it is fenced because it has been migrated to another cluster"
 			p.Advice = "leave the fence in place, or both clusters will accept writes; point the remaining clients at the other cluster"
-		case a.Member == alarmid.Fence && slices.ContainsFunc(j.s.Alarms, func(a *kvdpb.Alarm) bool { return a.Member == alarmid.Cutover }):
-			return
-		case a.Member == alarmid.Fence:
+		case alarmid.OfMigration(a.Member):
+			// Report the alarms of a fence once, at the highest ID. Cutover is the highest of all.
+			if slices.ContainsFunc(j.s.Alarms, func(b *kvdpb.Alarm) bool { return alarmid.OfMigration(b.Member) && b.Member > a.Member }) {
+				return
+			}
 			p.What = "the cluster rejects writes: it is fenced because a migration to another cluster has cut over or is about to"
 			p.Advice, p.Command = "leave the fence in place, or both clusters will accept writes; "+
 				"to check the migration, run this against its destination, or against this cluster after a rollback",

@@ -44,7 +44,9 @@ type Config struct {
 	CaughtUp func(ctx context.Context)
 	// Secret generates a secret for signing simple tokens.
 	Secret func() ([]byte, error)
-	Logger *zap.Logger
+	// CheckAuthDisable, if set, returns an error if the cluster must keep authentication enabled.
+	CheckAuthDisable func() error
+	Logger           *zap.Logger
 }
 
 // Service implements kvdpb.StandbyAdminServer.
@@ -113,7 +115,7 @@ func refusal(err error) error {
 func (s *Service) now() *kvdpb.StandbyStatus {
 	v := s.cfg.Placement.View()
 	b := v.Standby()
-	now := &kvdpb.StandbyStatus{Standby: b, Origin: v.Origin(), NowMs: time.Now().UnixMilli()}
+	now := &kvdpb.StandbyStatus{Standby: b, Origin: v.Origin(), NowMs: time.Now().UnixMilli(), Incarnation: v.Incarnation}
 	if b != nil {
 		now.Reached, now.Copying = v.WindowEnd-1, v.Auth.Standby().Copying
 	}
@@ -150,8 +152,35 @@ func (s *Service) Users(ctx context.Context, req *kvdpb.StandbyUsersRequest) (*k
 			return nil, status.Errorf(codes.Internal, "kvd: generate the token secret: %v", err)
 		}
 		users.Secret = secret
+	} else if keep, err := s.keepsUsers(ctx, req); err != nil {
+		return nil, err
+	} else if keep {
+		return s.change(ctx, &kvdpb.StandbyCommand{Session: req.Session, Step: &kvdpb.StandbyCommand_KeepUsers{KeepUsers: true}})
 	}
 	return s.change(ctx, &kvdpb.StandbyCommand{Session: req.Session, Step: &kvdpb.StandbyCommand_Users{Users: users}})
+}
+
+// keepsUsers reports whether the standby keeps its users instead of copying those of a source
+// without authentication. It fails if the standby must keep them but the caller cannot handle that.
+func (s *Service) keepsUsers(ctx context.Context, req *kvdpb.StandbyUsersRequest) (bool, error) {
+	if _, err := s.Status(ctx, nil); err != nil { // the view must include the latest tenants
+		return false, err
+	}
+	v := s.cfg.Placement.View()
+	if v.Standby() == nil || !v.Auth.Enabled() {
+		return false, nil
+	}
+	var denied error
+	if v.Standby().OwnUsers {
+		denied = status.Error(codes.FailedPrecondition,
+			"kvd: cannot copy the source's users: that would disable authentication on a standby with its own users. Upgrade kvctl")
+	} else if s.cfg.CheckAuthDisable != nil {
+		denied = s.cfg.CheckAuthDisable()
+	}
+	if req.KeepAuth && v.Level() >= version.Level7 {
+		return denied != nil || !v.Standby().BeganWithoutAuth, nil
+	}
+	return false, denied
 }
 
 // Tell implements kvdpb.StandbyAdminServer.

@@ -121,7 +121,7 @@ func (p placementView) standby() bool { return p.View().Standby() != nil }
 // leases belong to the source cluster, and on a source cluster that is fenced for a migration,
 // whose leases continue in the destination.
 func (p placementView) leasesFrozen() bool {
-	return p.standby() || slices.ContainsFunc(p.View().Alarms, func(a *kvdpb.Alarm) bool { return a.Member == alarmid.Fence })
+	return p.standby() || slices.ContainsFunc(p.View().Alarms, func(a *kvdpb.Alarm) bool { return alarmid.OfMigration(a.Member) })
 }
 
 // zoneReplicas lists the other members of this zone that have a readable replica of a shard.

@@ -25,7 +25,7 @@ func (c *Server) features(r role) []feature.Feature {
 		ratelimits.New(c.Operations, c.listLimits, c.limits.Run),
 		history.New(history.Reader{Router: c.Router, View: c.Placement.View}, admit),
 		undo.New(c.Router, c.Leases, admit),
-		c.standby(),
+		c.standby(r),
 		webconsole.New(c.Config.EnableConsole, c.Config.EnableGRPCGateway),
 		feature.Feature{Metrics: []prometheus.Collector{r.newCollector(c.metricSources())}},
 	)

@@ -22,7 +22,7 @@ const caughtUpTimeout = 2 * time.Second
 // standby returns the feature that lets this cluster be the destination of a migration. The feature
 // is empty if the configuration keeps the cluster below compatibility level 2, which a standby
 // needs.
-func (c *Server) standby() feature.Feature {
+func (c *Server) standby(r role) feature.Feature {
 	if c.Config.RaiseTo < version.Level2 {
 		return feature.Feature{}
 	}
@@ -33,7 +33,7 @@ func (c *Server) standby() feature.Feature {
 			_, err := rand.Read(secret)
 			return secret, err
 		},
-		Logger: c.Log.Named("standby"),
+		CheckAuthDisable: r.tenancy.CheckAuthDisable, Logger: c.Log.Named("standby"),
 	})
 	f := standbyadmin.New(standbyService{service, c})
 	f.Metrics = append(f.Metrics, migration.Metrics{View: c.Placement.View})

@@ -26,16 +26,19 @@ const Scratch = "\x00kvd/skipped"
 
 // Config configures the replication from kvd to an etcd.
 type Config struct {
-	// From reads the kvd cluster, and must cover all keys. Open it with source.Config.Retained set,
-	// so that replication survives compactions.
-	From *source.Source
+	// From is connected to the kvd cluster, with the root role.
+	From *clientv3.Client
 	// To is connected to the etcd. If authentication is enabled, its user needs the root role.
 	To *clientv3.Client
 	// MaxTxnOps is the etcd's --max-txn-ops; 0 means its default.
 	MaxTxnOps int
 	// OnProgress, if set, is called after each group of revisions has been sent to the etcd.
 	OnProgress func(Progress)
-	Logger     *zap.Logger
+	// OnTrouble, if set, is called for each failure that is retried. Calls may be concurrent.
+	OnTrouble func(error)
+	// Force lifts the etcd's fence even if this cluster did not raise it.
+	Force  bool
+	Logger *zap.Logger
 }
 
 // Progress reports how far the etcd has caught up.
@@ -66,8 +69,8 @@ type replicator struct {
 	Config
 	retrier retry.Retrier
 	leases  *replay.Leases
-	// there reads from the destination etcd.
-	there *source.Source
+	// from reads from kvd, and there from the destination etcd.
+	from, there *source.Source
 	// reached is the etcd's revision. skipped counts the dummy writes that advanced the etcd past
 	// revision numbers that kvd never used. Only the goroutine that runs replicator.send may access
 	// these fields.
@@ -89,8 +92,12 @@ var errAhead = errors.New("the etcd is ahead of the expected revision")
 func Run(ctx context.Context, cfg Config) error {
 	cfg.MaxTxnOps = cmp.Or(cfg.MaxTxnOps, defaultTxnOps)
 	for skipped := int64(0); ; {
-		c := &replicator{Config: cfg, retrier: retry.Retrier{Server: "the etcd", Logger: cfg.Logger}, queue: newSendQueue(), skipped: skipped}
-		err := c.run(ctx)
+		c, err := newReplicator(cfg)
+		if err != nil {
+			return err
+		}
+		c.skipped = skipped
+		err = c.run(ctx)
 		if compacted, ok := errors.AsType[*source.CompactedError](err); ok {
 			return fmt.Errorf("revision %d, which the etcd needs, is no longer in kvd's history; "+
 				"to be able to roll back, restore a new etcd from a snapshot of kvd", compacted.Needed)
@@ -102,34 +109,42 @@ func Run(ctx context.Context, cfg Config) error {
 	}
 }
 
+func newReplicator(cfg Config) (c *replicator, err error) {
+	c = &replicator{Config: cfg, queue: newSendQueue(), retrier: retry.Retrier{Server: "the etcd", Logger: cfg.Logger, OnTrouble: cfg.OnTrouble}}
+	if c.from, err = source.Open(source.Config{Client: cfg.From, Retained: true, OnTrouble: cfg.OnTrouble}); err != nil {
+		return nil, err
+	}
+	c.there, err = source.Open(source.Config{Client: cfg.To, OnTrouble: cfg.OnTrouble})
+	return c, err
+}
+
 func (c *replicator) run(ctx context.Context) error {
+	// Check the fences first, because an etcd that has taken over would appear to have diverged.
+	if _, err := c.checkFences(ctx); err != nil {
+		return err
+	}
 	if err := c.begin(ctx); err != nil {
 		return err
 	}
 	c.planned = c.reached
 	running, runCtx := errgroup.WithContext(ctx)
-	c.leases = replay.NewLeases(runCtx, c.From, c.To, &c.retrier)
+	c.leases = replay.NewLeases(runCtx, c.from, c.To, &c.retrier)
 	if err := c.reopen(runCtx); err != nil {
 		return err
 	}
 	running.Go(func() error { return c.leases.Follow(runCtx) })
-	running.Go(func() error { return c.From.Follow(runCtx, c.planned, c.take) })
+	running.Go(func() error { return c.from.Follow(runCtx, c.planned, c.take) })
 	running.Go(func() error { return c.send(runCtx) })
 	return running.Wait()
 }
 
 // begin reads the etcd's revision, and checks samples of its data against kvd's.
 func (c *replicator) begin(ctx context.Context) error {
-	there, err := source.Open(source.Config{Client: c.To})
-	if err != nil {
-		return err
-	}
-	c.there = there
-	copied, err := there.State(ctx)
+	copied, err := c.there.State(ctx)
 	if err != nil {
 		return fmt.Errorf("the etcd: %w", err)
 	}
-	current, err := c.From.Revision(ctx)
+	current, err := c.from.Revision(ctx)
 	if err != nil {
 		return err
 	}
@@ -137,10 +152,10 @@ func (c *replicator) begin(ctx context.Context) error {
 		return &DivergedError{copied.Revision, fmt.Sprintf("kvd is only at revision %d", current)}
 	}
 	c.reached = copied.Revision
-	if err := c.compareLast(ctx, there); err != nil {
+	if err := c.compareLast(ctx, c.there); err != nil {
 		return err
 	}
-	return c.compare(ctx, there)
+	return c.compare(ctx, c.there)
 }
 
 // compareLast checks that the etcd's last revision has the same changes as kvd's. They differ if
@@ -150,7 +165,7 @@ func (c *replicator) compareLast(ctx context.Context, there *source.Source) erro
 		return nil // there is no change, and an old etcd would not report that
 	}
 	var sides [2][]*mvccpb.Event
-	for i, side := range []*source.Source{c.From, there} {
+	for i, side := range []*source.Source{c.from, there} {
 		err := side.Follow(ctx, c.reached-1, func(_ context.Context, batch *source.Batch) error {
 			for _, revision := range batch.Revisions {
 				if revision.Number == c.reached {
@@ -192,7 +207,7 @@ var errEnough = errors.New("enough")
 // both clusters, at etcd's current revision.
 func (c *replicator) compare(ctx context.Context, there *source.Source) error {
 	var sides [2][]*mvccpb.KeyValue
-	for i, side := range []*source.Source{c.From, there} {
+	for i, side := range []*source.Source{c.from, there} {
 		err := side.Keys(ctx, c.reached, nil, func(page []*mvccpb.KeyValue) error {
 			for _, kv := range page {
 				if string(kv.Key) != Scratch {

@@ -7,10 +7,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"go.etcd.io/etcd/api/v3/etcdserverpb"
-	clientv3 "go.etcd.io/etcd/client/v3"
-
-	"github.com/kvd-io/kvd/internal/alarmid"
 	"github.com/kvd-io/kvd/internal/notify"
 	"github.com/kvd-io/kvd/internal/procedure/migrate/fence"
 	"github.com/kvd-io/kvd/internal/procedure/migrate/internal/retry"
@@ -21,17 +17,31 @@ import (
 // afterward.
 const quietPeriod = 8 * time.Second
 
+// ErrClosed means that a rollback failed and left kvd fenced. Calling Turn again finishes it.
+var ErrClosed = errors.New("the rollback was interrupted, and kvd stays fenced")
+
 // errTurned stops the replication when the etcd is ready to take over.
 var errTurned = errors.New("the etcd has taken over")
 
 // Turn rolls a migration back from kvd to etcd. It replicates like Run until etcd has caught up. It
 // then blocks kvd's writes with the fence, waits until all writes in flight are replicated, and
 // lets proxies switch to etcd. After that, kvd stays fenced. If Turn fails or ctx ends before the
-// switch, the fence is lifted.
-func Turn(ctx context.Context, kvd *clientv3.Client, cfg Config) (revision int64, err error) {
-	stopsRenewals, err := fence.CanStopRenewals(ctx, kvd)
+// switch, the fence is lifted, unless an earlier attempt may have switched. Turn changes nothing if
+// the rollback is already complete.
+func Turn(ctx context.Context, cfg Config) (revision int64, err error) {
+	c, err := newReplicator(cfg)
 	if err != nil {
 		return 0, err
+	}
+	f, err := c.checkFences(ctx)
+	if finished, ok := errors.AsType[*FinishedError](err); ok {
+		return finished.Revision, nil
+	}
+	if err != nil {
+		return 0, err
+	}
+	if err := f.kvdOwner.Check(f.kvd); err != nil {
+		return 0, fmt.Errorf("cannot fence kvd: %w", err)
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -55,22 +65,31 @@ func Turn(ctx context.Context, kvd *clientv3.Client, cfg Config) (revision int64
 		return 0, err
 	}
 
-	closed := false
+	// Until this attempt has taken the fence over, another attempt may have switched.
+	closed := f.kvd.Stands()
 	defer func() {
 		if !closed {
 			opening, end := context.WithTimeout(context.WithoutCancel(ctx), retry.Attempt)
 			defer end()
-			err = errors.Join(err, fence.Lift(opening, kvd))
+			f.kvdOwner.Earlier = nil // any other claim is now that of a later attempt
+			failed := f.kvdOwner.Lift(opening, cfg.From)
+			closed, err = failed != nil, errors.Join(err, failed)
+		}
+		if closed && err != nil {
+			err = fmt.Errorf("%w: %w", ErrClosed, err)
 		}
 	}()
-	if err := raiseFence(ctx, kvd); err != nil {
+	sealed, err := f.kvdOwner.Acquire(ctx, cfg.From)
+	if err != nil {
+		closed = closed || sealed
 		return 0, fmt.Errorf("fencing kvd: %w", err)
 	}
+	closed = sealed
 	last, since := int64(0), time.Now()
 	ticker := time.NewTicker(100 * time.Millisecond)
 	defer ticker.Stop()
 	for {
-		current, err := cfg.From.Revision(ctx)
+		current, err := c.from.Revision(ctx)
 		if err != nil {
 			return 0, err
 		}
@@ -86,10 +105,8 @@ func Turn(ctx context.Context, kvd *clientv3.Client, cfg Config) (revision int64
 			return 0, err
 		}
 	}
-	if stopsRenewals {
-		if err := fence.StopRenewals(ctx, kvd, last); err != nil {
-			return 0, err
-		}
+	if err := f.kvdOwner.Seal(ctx, cfg.From, last); err != nil {
+		return 0, err
 	}
 	cancel(errTurned)
 	if err := <-ended; !errors.Is(err, errTurned) {
@@ -101,14 +118,4 @@ func Turn(ctx context.Context, kvd *clientv3.Client, cfg Config) (revision int64
 	releasing, end := context.WithTimeout(context.WithoutCancel(ctx), retry.Attempt)
 	defer end()
 	return last, fence.Release(releasing, cfg.To)
-}
-
-// raiseFence makes kvd reject new writes.
-func raiseFence(ctx context.Context, kvd *clientv3.Client) error {
-	p := retry.Retrier{Server: "kvd"}
-	return p.Do(ctx, "changing the alarm that fences kvd", func(ctx context.Context) error {
-		_, err := etcdserverpb.NewMaintenanceClient(kvd.ActiveConnection()).
-			Alarm(ctx, &etcdserverpb.AlarmRequest{Action: etcdserverpb.AlarmRequest_ACTIVATE, MemberID: alarmid.Fence, Alarm: etcdserverpb.AlarmType_CORRUPT})
-		return err
-	})
 }

@@ -38,7 +38,7 @@ func TestRollbackReplicationSurvivesFaults(t *testing.T) {
 		runCtx, stop := context.WithCancelCause(ctx)
 		ended := make(chan error, 1)
 		go func() {
-			ended <- back.Run(runCtx, back.Config{From: src, To: copied, OnProgress: func(p back.Progress) {
+			ended <- back.Run(runCtx, back.Config{From: client, To: copied, OnProgress: func(p back.Progress) {
 				reached.Store(p.Reached)
 				skipped.Store(max(skipped.Load(), p.Skipped))
 			}})
@@ -118,7 +118,7 @@ func TestRollbackReplicationSurvivesFaults(t *testing.T) {
 	var diverged *back.DivergedError
 	bounded, end := context.WithTimeout(ctx, 20*time.Second)
 	defer end()
-	require.ErrorAs(t, back.Run(bounded, back.Config{From: src, To: copied}), &diverged)
+	require.ErrorAs(t, back.Run(bounded, back.Config{From: client, To: copied}), &diverged)
 }
 
 // After a compaction, replication to the etcd resumes from the history that kvd retains below the
@@ -130,7 +130,6 @@ func TestRollbackReplicationResumesAfterCompaction(t *testing.T) {
 	to := start(ctx, t, cluster.Options{Binary: binaries.etcd})
 	client, copied := connect(t, from.Endpoints()...), connect(t, to.Endpoints()...)
 	waitFor(ctx, t, "kvd retains history", func() bool { return clusterStatus(ctx, client).HistoryFrom != nil })
-	src := must(source.Open(source.Config{Client: client, Retained: true}))
 	caughtUp := errors.New("caught up")
 	writeAndResume := func(opts ...clientv3.CompactOption) (revision int64, err error) {
 		for i := range 5 {
@@ -139,7 +138,7 @@ func TestRollbackReplicationResumesAfterCompaction(t *testing.T) {
 		must(client.Compact(ctx, revision, opts...))
 		run, stop := context.WithCancelCause(ctx)
 		defer stop(nil)
-		return revision, back.Run(run, back.Config{From: src, To: copied, OnProgress: func(p back.Progress) {
+		return revision, back.Run(run, back.Config{From: client, To: copied, OnProgress: func(p back.Progress) {
 			if p.Reached >= revision {
 				stop(caughtUp)
 			}
@@ -173,14 +172,12 @@ func BenchmarkBack(b *testing.B) {
 		})
 	}
 	require.NoError(b, writers.Wait())
-	src, err := source.Open(source.Config{Client: client})
-	require.NoError(b, err)
 	for b.Loop() {
 		b.StopTimer()
 		to := start(ctx, b, cluster.Options{Binary: binaries.etcd})
 		feeding, stop := context.WithCancelCause(ctx)
 		b.StartTimer()
-		err := back.Run(feeding, back.Config{From: src, To: connect(b, to.Endpoints()...), OnProgress: func(p back.Progress) {
+		err := back.Run(feeding, back.Config{From: client, To: connect(b, to.Endpoints()...), OnProgress: func(p back.Progress) {
 			if p.Reached >= p.Current {
 				stop(errors.New("it has all"))
 			}

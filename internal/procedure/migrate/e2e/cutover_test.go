@@ -118,7 +118,7 @@ func TestKilledCutoverNeverLeavesBothClustersWritable(t *testing.T) {
 	require.Greater(t, calls, int64(10))
 	var switched *standby.NoStandbyError
 	require.ErrorAs(t, standby.Abort(ctx, from, to), &switched)
-	require.True(t, must(fence.Stands(ctx, from)))
+	require.True(t, must(fence.Read(ctx, from)).Stands())
 	require.Equal(t, acknowledged.Header.Revision, switched.Origin.Revision)
 	requireSameKeys(ctx, t, from, to, acknowledged.Header.Revision)
 	require.Len(t, must(to.TimeToLive(ctx, lease, clientv3.WithAttachedKeys())).Keys, 1)

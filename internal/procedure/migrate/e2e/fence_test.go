@@ -51,7 +51,7 @@ func TestFenceBlocksWritesUntilLifted(t *testing.T) {
 		})
 	}
 	waitFor(ctx, t, "the writers write", func() bool { mu.Lock(); defer mu.Unlock(); return answered > 100 })
-	held, err := fence.Raise(ctx, client)
+	held, err := anyOwner().Raise(ctx, client)
 	require.NoError(t, err)
 	writers.Wait()
 	require.GreaterOrEqual(t, held.Revision, answered)
@@ -86,7 +86,7 @@ func TestFenceBlocksWritesUntilLifted(t *testing.T) {
 			continue
 		}
 		require.NoError(t, m.Kill())
-		again, err := fence.Raise(ctx, client)
+		again, err := anyOwner().Raise(ctx, client)
 		require.NoError(t, err)
 		require.Equal(t, held, again)
 		require.NoError(t, m.Start())
@@ -103,14 +103,14 @@ func TestFenceBlocksWritesUntilLifted(t *testing.T) {
 	require.Len(t, got.Kvs, 1)
 	require.Equal(t, held.Revision, got.Header.Revision)
 
-	stands, err := fence.Stands(ctx, client)
+	state, err := fence.Read(ctx, client)
 	require.NoError(t, err)
-	require.True(t, stands)
-	require.NoError(t, fence.Lift(ctx, client))
-	require.NoError(t, fence.Lift(ctx, client))
-	stands, err = fence.Stands(ctx, client)
+	require.True(t, state.Stands())
+	require.NoError(t, anyOwner().Lift(ctx, client))
+	require.NoError(t, anyOwner().Lift(ctx, client))
+	state, err = fence.Read(ctx, client)
 	require.NoError(t, err)
-	require.False(t, stands)
+	require.False(t, state.Stands())
 	put, err := client.Put(ctx, "key", "after")
 	require.NoError(t, err)
 	require.Greater(t, put.Header.Revision, held.Revision)
@@ -123,7 +123,7 @@ func TestFenceBlocksWritesUntilLifted(t *testing.T) {
 	_, err = etcdserverpb.NewMaintenanceClient(client.ActiveConnection()).Alarm(ctx,
 		&etcdserverpb.AlarmRequest{Action: etcdserverpb.AlarmRequest_ACTIVATE, MemberID: status.Leader, Alarm: etcdserverpb.AlarmType_CORRUPT})
 	require.NoError(t, err)
-	_, err = fence.Raise(ctx, client)
+	_, err = anyOwner().Raise(ctx, client)
 	var corrupt *fence.CorruptError
 	require.ErrorAs(t, err, &corrupt)
 	require.Equal(t, []uint64{status.Leader}, corrupt.Members)
@@ -135,6 +135,6 @@ func TestEtcdWriteFenceRefusesToRunAgainstKvdCluster(t *testing.T) {
 	t.Parallel()
 	ctx := testContext(t)
 	c := start(ctx, t, cluster.Options{Binary: binaries.kvd})
-	_, err := fence.Raise(ctx, connect(t, c.Endpoints()...))
+	_, err := anyOwner().Raise(ctx, connect(t, c.Endpoints()...))
 	require.ErrorIs(t, err, fence.ErrKvd)
 }

@@ -14,7 +14,6 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/procedure/migrate/fence"
 	"github.com/kvd-io/kvd/internal/procedure/migrate/standby"
 	"github.com/kvd-io/kvd/tests/cluster"
 	"github.com/kvd-io/kvd/tests/history"
@@ -267,7 +266,7 @@ func TestMigrationFromKvdKeepsLeasesAliveDuringCutover(t *testing.T) {
 		return err == nil && len(got.Kvs) == 0
 	})
 	require.Len(t, clusterStatus(ctx, from).Problems, 1, "both alarms are one fence")
-	require.NoError(t, fence.Lift(ctx, from))
+	require.NoError(t, anyOwner().Lift(ctx, from))
 	require.Empty(t, must(from.AlarmList(ctx)).Alarms)
 }
 

@@ -9,7 +9,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/kvd-io/kvd/internal/loopback"
-	"github.com/kvd-io/kvd/internal/procedure/migrate/fence"
 	"github.com/kvd-io/kvd/tests/cluster"
 )
 
@@ -54,7 +53,7 @@ func TestRunningProxyAuthenticatesAfterAuthIsEnabled(t *testing.T) {
 	admin, err := old.Client()
 	require.NoError(t, err)
 	defer admin.Close()
-	_, err = fence.Raise(ctx, admin)
+	_, err = anyOwner().Raise(ctx, admin)
 	require.NoError(t, err)
 	waitFor(ctx, t, "the proxy waits", func() bool { return report(t, url).Paused })
 	protect(ctx, t, old)

@@ -27,7 +27,6 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvd-io/kvd/internal/loopback"
-	"github.com/kvd-io/kvd/internal/procedure/migrate/fence"
 	"github.com/kvd-io/kvd/internal/procedure/migrate/proxy"
 	"github.com/kvd-io/kvd/internal/procedure/migrate/source"
 	"github.com/kvd-io/kvd/tests/cluster"
@@ -187,14 +186,14 @@ func TestProxyClientsSeeNoErrorsDuringCutoverAndRollback(t *testing.T) {
 	})
 
 	// An aborted cutover only pauses the clients.
-	_, err = fence.Raise(ctx, admin)
+	_, err = anyOwner().Raise(ctx, admin)
 	require.NoError(t, err)
 	waitFor(ctx, t, "the proxies see the fence", func() bool { return report(t, urls[0]).Paused && report(t, urls[1]).Paused })
-	require.NoError(t, fence.Lift(ctx, admin))
+	require.NoError(t, anyOwner().Lift(ctx, admin))
 	working("clients go on at the old side", 100)
 
 	began := time.Now()
-	last, err := fence.Raise(ctx, admin)
+	last, err := anyOwner().Raise(ctx, admin)
 	require.NoError(t, err)
 	restore(ctx, t, admin, next)
 	require.NoError(t, next.StartAll(ctx))
@@ -208,7 +207,7 @@ func TestProxyClientsSeeNoErrorsDuringCutoverAndRollback(t *testing.T) {
 	// etcd is killed once. A proxy that starts during that replication must not route to the etcd
 	// yet.
 	feeding, err := cluster.StartProcess(cluster.ProcessOptions{
-		Path: binaries.kvctl, Args: []string{"--endpoints", next.Endpoints()[0], "migrate", "back", "--to", strings.Join(old.Endpoints(), ",")},
+		Path: binaries.kvctl, Args: []string{"--endpoints", next.Endpoints()[0], "migrate", "back", "--force", "--to", strings.Join(old.Endpoints(), ",")},
 	})
 	require.NoError(t, err)
 	waitFor(ctx, t, "the etcd is fed", func() bool {

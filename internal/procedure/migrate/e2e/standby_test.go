@@ -204,13 +204,13 @@ func takesPlace(t *testing.T) {
 	require.Len(t, leases.Leases, 1)
 }
 
-// awaitStandbys waits until a new cluster has reached the compatibility level that it needs to
-// become a standby.
+// awaitStandbys waits until a new cluster has reached the compatibility level at which a standby
+// records its fences.
 func awaitStandbys(ctx context.Context, t *testing.T, client *clientv3.Client) {
 	t.Helper()
 	waitFor(ctx, t, "the cluster's level rises", func() bool {
 		now, err := kvdpb.NewShardAdminClient(client.ActiveConnection()).Versions(ctx, &kvdpb.VersionsRequest{})
-		return err == nil && now.Level >= uint32(version.Level2)
+		return err == nil && now.Level >= uint32(version.Level7)
 	})
 }
 

@@ -21,10 +21,21 @@
 // again after fencing. While the fence is active, a member's /health and /readyz report it as
 // unhealthy. A supervisor that uses them may restart members, which is harmless.
 //
+// # Ownership
+//
+// Each attempt adds an alarm of its own, the claim (package alarmid), and then reads all alarms. Of
+// two competing attempts, at least one sees the other's claim and withdraws. Seal repeats the check
+// just before the takeover. A claim blocks writes by itself, so neither a delayed request of an
+// earlier attempt nor an older kvctl can reopen a cluster that has been replaced.
+//
+// The claim is raised after alarmid.Fence and removed before it, because older proxies take a claim
+// without that alarm for corruption. A fence without a claim therefore comes from an interrupted
+// command or from an older release.
+//
 // # Lease renewals
 //
 // A client that still renews its lease at the source after the cutover believes that it holds its
-// locks, while the lease expires in the new cluster. StopRenewals prevents that on kvd with a
+// locks, while the lease expires in the new cluster. Seal prevents that on kvd with a
 // second alarm. Nothing prevents it on etcd, so the operator must move those clients or cut them
 // off.
 //
@@ -46,5 +57,5 @@
 // active. Older releases do.
 //
 // A member that is paused or cut off may miss the alarm and accept a write later. The second alarm
-// prevents that, because the sequencer enforces it, and StopRenewals detects an earlier write.
+// prevents that, because the sequencer enforces it, and Seal detects an earlier write.
 package fence

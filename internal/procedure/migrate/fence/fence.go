@@ -11,7 +11,6 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc/codes"
 
-	"github.com/kvd-io/kvd/internal/alarmid"
 	"github.com/kvd-io/kvd/internal/procedure/migrate/internal/retry"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
@@ -29,7 +28,7 @@ type Held struct {
 	ClusterID uint64
 }
 
-// ErrKvd means that the source is a kvd cluster. To block its writes, call the function Hold
+// ErrKvd means that the source is a kvd cluster. To block its writes, call Hold
 // instead of Raise.
 var ErrKvd = errors.New("the source is kvd, whose alarms do not block every write: stop its writes with kvd's own mechanism")
 
@@ -45,37 +44,18 @@ func (e *CorruptError) Error() string {
 // may or may not be active, so the caller must call Lift.
 //
 // If authentication is enabled, the client's user needs the root role.
-func Raise(ctx context.Context, client *clientv3.Client) (*Held, error) {
+func (o *Owner) Raise(ctx context.Context, client *clientv3.Client) (*Held, error) {
 	f := fence{client: client}
 	if err := f.refuseKvd(ctx); err != nil {
 		return nil, err
 	}
-	if err := f.raise(ctx); err != nil {
+	if _, err := o.Acquire(ctx, client); err != nil {
 		return nil, err
 	}
 	if err := f.prove(ctx); err != nil {
 		return nil, err
 	}
 	return f.last(ctx)
-}
-
-// raise activates the CORRUPT alarm that blocks writes. It returns a CorruptError if the source
-// already has a real CORRUPT alarm.
-func (f *fence) raise(ctx context.Context) error {
-	var others []uint64
-	alarms, err := f.alarms(ctx)
-	if err != nil {
-		return err
-	}
-	for _, alarm := range alarms {
-		if alarm.Alarm == etcdserverpb.AlarmType_CORRUPT && !alarmid.OfMigration(alarm.MemberID) {
-			others = append(others, alarm.MemberID)
-		}
-	}
-	if len(others) > 0 {
-		return &CorruptError{Members: others}
-	}
-	return f.change(ctx, etcdserverpb.AlarmRequest_ACTIVATE, alarmid.Fence)
 }
 
 // last reads the last revision of a source whose writes are stopped.
@@ -89,26 +69,6 @@ func (f *fence) last(ctx context.Context) (held *Held, err error) {
 		return err
 	})
 	return held, err
-}
-
-// Lift unblocks writes and lease renewals. It does nothing if there is no fence.
-func Lift(ctx context.Context, client *clientv3.Client) error {
-	if err := AllowRenewals(ctx, client); err != nil {
-		return err
-	}
-	return (&fence{client: client}).change(ctx, etcdserverpb.AlarmRequest_DEACTIVATE, alarmid.Fence)
-}
-
-// Stands reports whether the cluster's writes are blocked by a migration's fence alarm, no matter
-// which process raised the alarm.
-func Stands(ctx context.Context, client *clientv3.Client) (bool, error) {
-	alarms, err := (&fence{client: client}).alarms(ctx)
-	for _, alarm := range alarms {
-		if alarm.Alarm == etcdserverpb.AlarmType_CORRUPT && alarmid.OfMigration(alarm.MemberID) {
-			return true, err
-		}
-	}
-	return false, err
 }
 
 type fence struct{ client *clientv3.Client }
@@ -143,11 +103,18 @@ func (f *fence) alarms(ctx context.Context) (alarms []*etcdserverpb.AlarmMember,
 	return alarms, err
 }
 
-func (f *fence) change(ctx context.Context, action etcdserverpb.AlarmRequest_AlarmAction, member uint64) error {
-	return f.retrier().Do(ctx, "changing the fence alarm", func(ctx context.Context) error {
-		_, err := f.maintenance().Alarm(ctx, &etcdserverpb.AlarmRequest{Action: action, MemberID: member, Alarm: etcdserverpb.AlarmType_CORRUPT})
-		return err
-	})
+// change activates or deactivates CORRUPT alarms, in the given order.
+func (f *fence) change(ctx context.Context, action etcdserverpb.AlarmRequest_AlarmAction, members ...uint64) error {
+	for _, member := range members {
+		err := f.retrier().Do(ctx, "changing the fence alarm", func(ctx context.Context) error {
+			_, err := f.maintenance().Alarm(ctx, &etcdserverpb.AlarmRequest{Action: action, MemberID: member, Alarm: etcdserverpb.AlarmType_CORRUPT})
+			return err
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // scratch is the key that probe requests use. It is never actually written.

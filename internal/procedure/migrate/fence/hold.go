@@ -16,13 +16,13 @@ const Settling = 8 * time.Second
 
 // Hold blocks the source's writes like Raise, but also accepts a kvd source. For kvd, it
 // additionally waits for the duration Settling, so that writes in flight finish.
-func Hold(ctx context.Context, client *clientv3.Client) (*Held, error) {
-	held, err := Raise(ctx, client)
+func (o *Owner) Hold(ctx context.Context, client *clientv3.Client) (*Held, error) {
+	held, err := o.Raise(ctx, client)
 	if !errors.Is(err, ErrKvd) {
 		return held, err
 	}
 	f := fence{client: client}
-	if err := f.raise(ctx); err != nil {
+	if _, err := o.Acquire(ctx, client); err != nil {
 		return nil, err
 	}
 	if !pause.For(ctx, Settling) {

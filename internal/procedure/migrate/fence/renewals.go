@@ -2,7 +2,9 @@ package fence
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"slices"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -13,8 +15,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// CanStopRenewals reports whether the cluster supports StopRenewals, that is, rejecting lease
-// keep-alives. etcd and older kvd releases do not.
+// CanStopRenewals reports whether the cluster rejects lease keep-alives after Seal. etcd and older
+// kvd releases do not.
 func CanStopRenewals(ctx context.Context, client *clientv3.Client) (can bool, err error) {
 	err = (&fence{}).retrier().Do(ctx, "reading the capabilities", func(ctx context.Context) error {
 		now, err := kvdpb.NewStandbyAdminClient(client.ActiveConnection()).Status(ctx, &kvdpb.StandbyStatusRequest{})
@@ -26,22 +28,30 @@ func CanStopRenewals(ctx context.Context, client *clientv3.Client) (can bool, er
 	return can, err
 }
 
-// AllowRenewals undoes StopRenewals, so that the cluster accepts lease keep-alives again. Writes
+// AllowRenewals undoes Seal, so that the cluster accepts lease keep-alives again. Writes
 // stay blocked.
 func AllowRenewals(ctx context.Context, client *clientv3.Client) error {
 	return (&fence{client: client}).change(ctx, etcdserverpb.AlarmRequest_DEACTIVATE, alarmid.Cutover)
 }
 
-// StopRenewals makes a fenced kvd cluster reject lease keep-alives until Lift is called. It also
-// blocks writes through a member that has missed the fence alarm. It fails if the cluster is no
-// longer at the given revision.
+// Seal records that another cluster may take over at any moment. It fails unless the fence has no
+// other claim than the owner's and the cluster is still at the given revision. A sealed kvd cluster
+// rejects lease keep-alives, and also writes through a member that has missed the fence.
 //
 // Call it as late as possible before another cluster takes over, so that clients can keep renewing
 // their leases while writes are paused.
-func StopRenewals(ctx context.Context, client *clientv3.Client, revision int64) error {
+func (o *Owner) Seal(ctx context.Context, client *clientv3.Client, revision int64) error {
 	f := fence{client: client}
 	if err := f.change(ctx, etcdserverpb.AlarmRequest_ACTIVATE, alarmid.Cutover); err != nil {
+		o.InFlight = true
 		return err
+	}
+	s, err := Read(ctx, client)
+	if err != nil {
+		return err
+	}
+	if !s.Raised || !slices.Equal(s.Claims, []uint64{o.Claim}) {
+		return errors.New("another command lifted or claimed the fence during the cutover")
 	}
 	held, err := f.last(ctx)
 	if err == nil && held.Revision != revision {

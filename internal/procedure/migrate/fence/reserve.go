@@ -3,10 +3,13 @@ package fence
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/kvd-io/kvd/internal/procedure/migrate/internal/retry"
 )
 
 // reserved is the name of a role that serves as a marker: while the role exists, the cluster
@@ -47,4 +50,18 @@ func Reserved(ctx context.Context, client *clientv3.Client) (bool, error) {
 		return false, err
 	}
 	return slices.Contains(resp.Roles, reserved), nil
+}
+
+// ErrReserved means that a cluster has been replaced, and is only kept in sync for a rollback.
+var ErrReserved = fmt.Errorf("the source is reserved for the rollback of another migration (role %s), so %w", reserved, ErrForeign)
+
+// CheckUnreserved returns ErrReserved if Reserve has marked the cluster.
+func CheckUnreserved(ctx context.Context, client *clientv3.Client) error {
+	return (&fence{}).retrier().Do(ctx, "reading the roles", func(ctx context.Context) error {
+		marked, err := Reserved(ctx, client)
+		if marked {
+			return retry.Final(ErrReserved)
+		}
+		return err
+	})
 }

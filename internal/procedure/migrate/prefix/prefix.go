@@ -35,7 +35,9 @@ type Config struct {
 	MaxTxnOps int
 	// OnProgress, if set, is called with the copy's current progress as the copy advances.
 	OnProgress func(Progress)
-	Logger     *zap.Logger
+	// OnTrouble, if set, is called for each failure that is retried. Calls may be concurrent.
+	OnTrouble func(error)
+	Logger    *zap.Logger
 }
 
 // Progress is the progress of a copy.
@@ -104,7 +106,7 @@ var errDone = errors.New("all is copied")
 // It resumes an earlier run's copy.
 func Run(ctx context.Context, cfg Config) error {
 	cfg.MaxTxnOps = cmp.Or(cfg.MaxTxnOps, defaultTxnOps)
-	c := &copier{Config: cfg, run: newRun(), retrier: retry.Retrier{Server: "the destination", Logger: cfg.Logger}}
+	c := &copier{Config: cfg, run: newRun(), retrier: retry.Retrier{Server: "the destination", Logger: cfg.Logger, OnTrouble: cfg.OnTrouble}}
 	if err := c.begin(ctx); err != nil {
 		return err
 	}
@@ -131,7 +133,8 @@ func (c *copier) kv() etcdserverpb.KVClient {
 // begin checks both clusters, and loads or creates the checkpoint.
 func (c *copier) begin(ctx context.Context) (err error) {
 	span := func(client *clientv3.Client, prefix string) (*source.Source, *source.State, error) {
-		s, err := source.Open(source.Config{Client: client, Key: []byte(prefix), RangeEnd: []byte(clientv3.GetPrefixRangeEnd(prefix)), Logger: c.Logger})
+		s, err := source.Open(source.Config{Client: client, Key: []byte(prefix), RangeEnd: []byte(clientv3.GetPrefixRangeEnd(prefix)),
+			Logger: c.Logger, OnTrouble: c.OnTrouble})
 		if err != nil {
 			return nil, nil, err
 		}

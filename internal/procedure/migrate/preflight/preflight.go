@@ -50,6 +50,8 @@ type Source struct {
 	Oversized      int64 `json:"oversized_bytes"`
 	// LeftBehind names what the migration does not copy.
 	LeftBehind []string `json:"left_behind"`
+	// Reserved is true if the source has been replaced and is kept in sync for a rollback.
+	Reserved bool `json:"reserved"`
 }
 
 // Destination describes the cluster that is to become the standby. Unknown numbers are -1.
@@ -74,6 +76,8 @@ type Destination struct {
 	Failures int `json:"survives_failures"`
 	// Quota is the smallest quota of any member, or 0 if it is unknown.
 	Quota int64 `json:"quota_bytes"`
+	// Auth is true if the destination has authentication enabled.
+	Auth bool `json:"auth"`
 
 	// Tolerance and Capabilities are nil if the destination runs an older kvd release that does not
 	// report them.
@@ -134,6 +138,9 @@ func (s *Source) Read(ctx context.Context, client *clientv3.Client) error {
 	if err != nil {
 		return err
 	}
+	if s.Reserved, err = fence.Reserved(ctx, client); err != nil {
+		return err
+	}
 	alarms, err := client.AlarmList(ctx)
 	if err != nil {
 		return err
@@ -174,6 +181,9 @@ func (s *Destination) Read(ctx context.Context, client *clientv3.Client, now *kv
 	}
 	resp, err := kvdpb.NewShardAdminClient(client.ActiveConnection()).Status(ctx, &kvdpb.StatusRequest{})
 	if err != nil {
+		return err
+	}
+	if s.Auth, err = AuthEnabled(ctx, client); err != nil {
 		return err
 	}
 	s.Level, s.HeldBack, s.Members, s.Free = resp.Level, resp.HeldBack, len(resp.Members), -1

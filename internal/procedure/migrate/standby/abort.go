@@ -2,6 +2,7 @@ package standby
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"time"
@@ -42,24 +43,42 @@ func (c *Replicator) giveUp(ctx context.Context, client *clientv3.Client, err er
 		}
 		return 0, fmt.Errorf("%w, unless the process that took over has changed that (%w): %w", ErrClosed, failed, err)
 	}
-	if failed := fence.Lift(ctx, client); failed != nil {
+	failed := c.owner.Lift(ctx, client)
+	foreign := errors.Is(failed, fence.ErrForeign)
+	if failed != nil && !foreign {
 		return 0, fmt.Errorf("%w (%w): %w", ErrClosed, failed, err)
+	}
+	if !c.owner.InFlight {
+		recordLifted(ctx, c.admin(), &kvdpb.StandbyFollow{Source: c.source, Name: c.cfg.Name, Feeder: c.number})
+	}
+	if foreign {
+		return 0, fmt.Errorf("cannot cut over: %w", failed)
 	}
 	return 0, fmt.Errorf("%w: %w", ErrNotSwitched, err)
 }
 
-// Abort stops any running replicator or cutover, and lifts the source's fence. The cluster stays a
-// standby, so another replicator can continue.
+// recordLifted tells the standby that it has no fence on the source, unless another process has
+// taken over the session. If that fails, the standby still regards an unclaimed fence as its own.
+func recordLifted(ctx context.Context, admin kvdpb.StandbyAdminClient, session *kvdpb.StandbyFollow) {
+	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
+	defer cancel()
+	session.Again, session.RecordsClaims, session.Lifted = true, true, true
+	_, _ = admin.Follow(ctx, session)
+}
+
+// Abort stops any running replicator or cutover, and lifts the standby's fence on the source. The
+// cluster stays a standby, so another replicator can continue. If the source belongs to another
+// migration, Abort stops the replicator too, but returns fence.ErrForeign.
 func Abort(ctx context.Context, client, standby *clientv3.Client) error {
-	admin := kvdpb.NewStandbyAdminClient(standby.ActiveConnection())
-	now, err := admin.Status(ctx, &kvdpb.StandbyStatusRequest{})
+	id, err := Identify(ctx, standby)
 	if err != nil {
 		return err
 	}
-	if now.Standby == nil {
-		return &NoStandbyError{Origin: now.Origin}
+	b := id.Status.Standby
+	if b == nil {
+		return &NoStandbyError{Origin: id.Status.Origin}
 	}
-	from, err := source.Open(source.Config{Client: client, ClusterID: now.Standby.Source})
+	from, err := source.Open(source.Config{Client: client, ClusterID: b.Source})
 	if err != nil {
 		return err
 	}
@@ -67,11 +86,21 @@ func Abort(ctx context.Context, client, standby *clientv3.Client) error {
 		return err
 	}
 	// Start a new replication session before the source accepts writes again. The standby rejects
-	// requests from earlier sessions, so an earlier cutover attempt can no longer succeed.
-	if _, err := admin.Follow(ctx, &kvdpb.StandbyFollow{Source: now.Standby.Source, Name: now.Standby.Name, Feeder: rand.Uint64()}); err != nil {
+	// requests from earlier sessions, so an earlier cutover attempt can no longer succeed. An
+	// incomplete standby rejects all sessions.
+	admin := kvdpb.NewStandbyAdminClient(standby.ActiveConnection())
+	session := &kvdpb.StandbyFollow{Source: b.Source, Name: b.Name, Feeder: rand.Uint64(), RecordsClaims: true}
+	if !b.Incomplete {
+		if id.Status, err = admin.Follow(ctx, session); err != nil {
+			return err
+		}
+	}
+	owner := id.Owner()
+	if err := owner.Lift(ctx, client); err != nil {
 		return err
 	}
-	return fence.Lift(ctx, client)
+	recordLifted(ctx, admin, session)
+	return fence.CheckUnreserved(ctx, client)
 }
 
 // NoStandbyError means that a cluster is not a standby.

@@ -23,8 +23,9 @@ func SourceName(from *clientv3.Client) string { return strings.Join(from.Endpoin
 
 // OpenSource returns a reader for the source cluster. now is the standby's current status. If the
 // standby has recorded a source cluster ID, the reader rejects responses from any other cluster.
-func OpenSource(from *clientv3.Client, now *kvdpb.StandbyStatus) (*source.Source, error) {
-	return source.Open(source.Config{Client: from, ClusterID: now.GetStandby().GetSource()})
+// onTrouble, if set, receives each failure that is retried.
+func OpenSource(from *clientv3.Client, now *kvdpb.StandbyStatus, onTrouble func(error)) (*source.Source, error) {
+	return source.Open(source.Config{Client: from, ClusterID: now.GetStandby().GetSource(), OnTrouble: onTrouble})
 }
 
 // Attach returns a Replicator that starts or resumes the migration from the source cluster to
@@ -36,7 +37,7 @@ func Attach(from *clientv3.Client, now *kvdpb.StandbyStatus, cfg Config) (_ *Rep
 		return nil, &NoStandbyError{Origin: origin}
 	}
 	cfg.Name = SourceName(from)
-	if cfg.Source, err = OpenSource(from, now); err != nil {
+	if cfg.Source, err = OpenSource(from, now, cfg.OnTrouble); err != nil {
 		return nil, err
 	}
 	return New(cfg)

@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/kvd-io/kvd/backup"
 	"github.com/kvd-io/kvd/backup/etcdfile"
 	"github.com/kvd-io/kvd/internal/procedure/migrate/source"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -93,21 +92,6 @@ func leasesOf(leases []source.Lease) (all []*kvdpb.StandbyLease) {
 		all = append(all, &kvdpb.StandbyLease{Id: l.ID, Ttl: int64(l.Granted.Seconds())})
 	}
 	return all
-}
-
-// users replaces the standby's users and roles.
-func (c *Replicator) users(ctx context.Context, users *etcdfile.Auth) error {
-	state, err := backup.AuthState(users)
-	if err != nil {
-		return fmt.Errorf("users and roles of the source: %w", err)
-	}
-	c.replacingUsers.Lock()
-	defer c.replacingUsers.Unlock()
-	if _, err = c.admin().Users(ctx, &kvdpb.StandbyUsersRequest{Session: c.feeding(), Users: state}); err != nil {
-		return err
-	}
-	c.setUsersAt(source.AuthVersion{Revision: users.Revision, Enabled: users.Enabled})
-	return nil
 }
 
 // copying holds the state of Replicator.copy while it writes a source snapshot to the standby.

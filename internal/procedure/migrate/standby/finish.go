@@ -42,13 +42,12 @@ func (c *Replicator) finishOnce(ctx context.Context, turn *Turn, revision int64,
 	if err := retry.Sleep(ctx, time.Until(earliest)); err != nil {
 		return err
 	}
-	if stands, err := fence.Stands(ctx, turn.Client); err != nil || !stands {
-		return errors.Join(err, errors.New("writes were enabled at the source during the cutover"))
+	// Another standby may have cut over and begun its rollback just before this attempt.
+	if err := fence.CheckUnreserved(ctx, turn.Client); err != nil {
+		return err
 	}
-	if turn.stopsRenewals {
-		if err := fence.StopRenewals(ctx, turn.Client, revision); err != nil {
-			return err
-		}
+	if err := c.owner.Seal(ctx, turn.Client, revision); err != nil {
+		return err
 	}
 	turn.step(Opening)
 	_, err := c.admin().Open(ctx, &kvdpb.StandbyOpenRequest{Session: c.feeding(), Revision: revision})

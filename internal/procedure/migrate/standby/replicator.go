@@ -18,6 +18,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvd-io/kvd/internal/backoff"
+	"github.com/kvd-io/kvd/internal/procedure/migrate/fence"
 	"github.com/kvd-io/kvd/internal/procedure/migrate/internal/retry"
 	"github.com/kvd-io/kvd/internal/procedure/migrate/source"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -63,8 +64,8 @@ type Config struct {
 	Source *source.Source
 	// Name is the source's display name, which the standby shows to clients.
 	Name string
-	// Standby is a client of the destination cluster. Its user must have the root role in the
-	// source cluster, because the source's users and roles replace the destination's.
+	// Standby is a client of the destination cluster. If the source has authentication enabled, the
+	// client's user needs the root role there too, because the source's users are copied.
 	Standby *clientv3.Client
 	// Dir holds temporary snapshots. The default is the system's temporary directory.
 	Dir string
@@ -72,7 +73,7 @@ type Config struct {
 	Place string
 	// OnProgress, if set, receives the progress. Calls are serialized.
 	OnProgress func(Progress)
-	// OnTrouble, if set, is called for each failure that is retried.
+	// OnTrouble, if set, is called for each failure that is retried. Calls may be concurrent.
 	OnTrouble func(error)
 }
 
@@ -84,6 +85,8 @@ type Replicator struct {
 	// number is a random ID by which the standby distinguishes this replicator from others.
 	number uint64
 	source uint64
+	// owner identifies the fence of a cutover. Each session records its claim in the standby.
+	owner fence.Owner
 	// reporting is a mutex that is locked while the OnProgress callback runs. It also guards the
 	// two fields below: the current progress, and the start time of the current phase.
 	reporting sync.Mutex
@@ -267,21 +270,12 @@ func (c *Replicator) awaitSpace(ctx context.Context) error {
 	}
 }
 
-// readUsers reads which version of users and roles the standby has.
-func (c *Replicator) readUsers(ctx context.Context) error {
-	now, err := etcdserverpb.NewAuthClient(c.cfg.Standby.ActiveConnection()).AuthStatus(ctx, &etcdserverpb.AuthStatusRequest{})
-	if err != nil {
-		return err
-	}
-	c.setUsersAt(source.AuthVersion{Revision: now.AuthRevision, Enabled: now.Enabled})
-	return nil
-}
-
 // enter starts a new replication session at the standby. That ends any earlier session, including
 // another replicator's. Each write stream uses its own session, so the standby rejects late
 // messages from an earlier stream.
 func (c *Replicator) enter(ctx context.Context, again bool) (*kvdpb.StandbyStatus, error) {
-	now, err := c.admin().Follow(ctx, &kvdpb.StandbyFollow{Source: c.source, Name: c.cfg.Name, Feeder: c.number, Again: again})
+	now, err := c.admin().Follow(ctx, &kvdpb.StandbyFollow{Source: c.source, Name: c.cfg.Name, Feeder: c.number, Again: again,
+		RecordsClaims: true, Claim: c.owner.Claim, KeepAuth: true})
 	if err != nil {
 		return nil, err
 	}

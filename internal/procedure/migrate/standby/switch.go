@@ -91,6 +91,9 @@ type Turned struct {
 // fenced, so that no client keeps writing there unnoticed. An interrupted Switch resumes when it is
 // called again.
 func (c *Replicator) Switch(ctx context.Context, turn Turn) (*Turned, error) {
+	if err := c.chooseClaim(ctx, turn.Client); err != nil {
+		return nil, err
+	}
 	c.rereadLeases = true
 	run, stop := context.WithCancelCause(ctx)
 	var running sync.WaitGroup
@@ -108,7 +111,7 @@ func (c *Replicator) Switch(ctx context.Context, turn Turn) (*Turned, error) {
 	defer cancel()
 	turn.step(Stopping)
 	began := time.Now()
-	held, err := fence.Hold(short, turn.Client)
+	held, err := c.owner.Hold(short, turn.Client)
 	closed := time.Now()
 	if err == nil {
 		turn.step(Finishing)

@@ -272,7 +272,8 @@ func besideOnce(ctx context.Context, from, standby *source.Source) (difference s
 			return "", nil, err
 		}
 	}
-	if users[0].Revision > 0 && users[0] != users[1] {
+	ownUsers := !users[0].Enabled && users[1].Enabled
+	if users[0].Revision > 0 && !ownUsers && users[0] != users[1] {
 		difference = fmt.Sprintf("users and roles differ: the source is at auth revision %d, the standby at %d",
 			users[0].Revision, users[1].Revision)
 	}

@@ -1,0 +1,115 @@
+package e2e
+
+import (
+	"context"
+	"os/exec"
+	"sync"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/kvd-io/kvd/internal/alarmid"
+	"github.com/kvd-io/kvd/internal/procedure/migrate/back"
+	"github.com/kvd-io/kvd/internal/procedure/migrate/fence"
+	"github.com/kvd-io/kvd/tests/cluster"
+)
+
+// anyOwner returns an owner that regards every fence as its own.
+func anyOwner() *fence.Owner {
+	return &fence.Owner{Claim: alarmid.Forward.Claim(1, 1), Earlier: alarmid.IsClaim, Unclaimed: true}
+}
+
+func TestAtMostOneCompetingAttemptGetsTheFence(t *testing.T) {
+	t.Parallel()
+	ctx := testContext(t)
+	client := connect(t, start(ctx, t, cluster.Options{Binary: binaries.etcd}).Endpoints()...)
+	for range 20 {
+		winners := make(chan fence.Owner, 2)
+		var attempts sync.WaitGroup
+		for i := range uint16(2) {
+			attempts.Go(func() {
+				owner := fence.Owner{Claim: alarmid.Forward.Claim(1, i)}
+				if last(owner.Acquire(ctx, client)) == nil && owner.Seal(ctx, client, 1) == nil {
+					winners <- owner
+				} else {
+					_ = owner.Lift(ctx, client) // it fails if the other attempt has won
+				}
+			})
+		}
+		attempts.Wait()
+		require.Less(t, len(winners), 2)
+		require.Equal(t, len(winners) == 1, must(fence.Read(ctx, client)).Stands())
+		require.NoError(t, anyOwner().Lift(ctx, client))
+	}
+}
+
+// An etcd without authentication migrates to a secured cluster, and back through one follower. The
+// standby of a rehearsal can disturb neither direction.
+func TestFinishedCutoversAreFinalAndDestinationStaysSecured(t *testing.T) {
+	t.Parallel()
+	ctx := testContext(t)
+	old := start(ctx, t, cluster.Options{Binary: binaries.etcd, Members: 3})
+	fresh, spare := start(ctx, t, cluster.Options{Binary: binaries.kvd}), start(ctx, t, cluster.Options{Binary: binaries.kvd})
+	from, to, rehearsed := connect(t, old.Endpoints()...), protect(ctx, t, fresh), connect(t, spare.Endpoints()...)
+	awaitStandbys(ctx, t, to)
+	awaitStandbys(ctx, t, rehearsed)
+	must(from.Put(ctx, "/app/a", "v", clientv3.WithLease(must(from.Grant(ctx, 600)).ID)))
+	m, rehearsal := newMover(ctx, t, old, fresh, "--user", "root:secret"), newMover(ctx, t, old, spare)
+	require.Contains(t, m.run("check"), `the clients of "/app/" need a user`)
+	rehearsal.until(`"following"`, "start")
+	m.until(`"following"`, "start")
+	m.run("abort")
+	must(to.UserAdd(ctx, "app", "pw"))
+	must(to.RoleAdd(ctx, "app"))
+	must(to.RoleGrantPermission(ctx, "app", "/app/", "/app0", clientv3.PermissionType(clientv3.PermReadWrite)))
+	must(to.UserGrantRole(ctx, "app", "app"))
+	require.ErrorContains(t, last(to.AuthDisable(ctx)), "after the cutover")
+	require.ErrorContains(t, last(to.Put(ctx, "k", "v")), "is a standby")
+	require.Contains(t, m.run("check"), "can write as user app")
+
+	rehearsalChangesNothing := func() {
+		t.Helper()
+		before := must(fence.Read(ctx, from))
+		require.NotContains(t, rehearsal.status().Next, "kvctl")
+		require.Contains(t, rehearsal.refused("switch"), "another migration")
+		require.Contains(t, rehearsal.run("abort"), "was not reopened")
+		require.ErrorContains(t, back.Run(ctx, back.Config{From: rehearsed, To: from}), "still a standby")
+		require.Equal(t, before, must(fence.Read(ctx, from)))
+	}
+	// Older releases raise only this alarm.
+	must(pb.NewMaintenanceClient(from.ActiveConnection()).Alarm(ctx,
+		&pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, MemberID: alarmid.Fence, Alarm: pb.AlarmType_CORRUPT}))
+	rehearsalChangesNothing()
+	require.NoError(t, anyOwner().Lift(ctx, from))
+
+	m.run("switch")
+	rehearsalChangesNothing()
+	app := as(t, fresh, "app:pw")
+	must(app.Put(ctx, "/app/b", "v"))
+	require.ErrorIs(t, last(app.Put(ctx, "/other", "v")), rpctypes.ErrPermissionDenied)
+
+	follower := old.Endpoints()[0]
+	before := must(from.Status(ctx, follower))
+	if before.Leader == before.Header.MemberId {
+		follower = old.Endpoints()[1]
+	}
+	syncing, stop := context.WithCancel(ctx)
+	defer stop()
+	require.ErrorIs(t, back.Run(syncing, back.Config{From: to, To: connect(t, follower), OnProgress: func(back.Progress) { stop() }}), context.Canceled)
+	require.Greater(t, must(from.Status(ctx, follower)).RaftTerm, before.RaftTerm)
+	rehearsalChangesNothing()
+
+	for range 2 {
+		out, err := exec.CommandContext(ctx, binaries.kvctl, "--endpoints", fresh.Endpoints()[0], "--user", "root:secret",
+			"migrate", "back", "--switch", "--to", follower).CombinedOutput()
+		require.NoError(t, err, "%s", out)
+		require.ErrorContains(t, back.Run(ctx, back.Config{From: to, To: from}), "already complete")
+		require.Empty(t, must(from.RoleList(ctx)).Roles)
+		require.NotNil(t, must(from.Put(ctx, "/app/b", "w", clientv3.WithPrevKV())).PrevKv)
+	}
+	require.Contains(t, m.refused("switch"), "has fenced this cluster")
+	require.ErrorIs(t, last(app.Put(ctx, "/app/b", "v")), rpctypes.ErrCorrupt)
+}
