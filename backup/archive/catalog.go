@@ -20,6 +20,8 @@ type Catalog struct {
 	Logs []Log
 	// Bases are the full snapshots, sorted by revision.
 	Bases []Base
+	// Markers are the names of the empty files that say which cluster writes the timeline.
+	Markers []string
 }
 
 // GapError reports that the revisions From to To are missing from the backup.
@@ -80,6 +82,8 @@ func (found listing) add(f store.File) {
 		c.Logs = append(c.Logs, l)
 	} else if b, ok := parseBase(name, f.Size); ok {
 		c.Bases = append(c.Bases, b)
+	} else if markerName.MatchString(name) {
+		c.Markers = append(c.Markers, name)
 	} else {
 		return
 	}

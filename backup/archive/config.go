@@ -155,7 +155,7 @@ func ReadConfig(ctx context.Context, w Wanted) (found *kvdpb.ArchiveConfig, err 
 		return nil, ErrNoConfig
 	}
 	if resumed != nil && resumed != found {
-		resumed.AtMs, resumed.First = found.AtMs, found.First
+		resumed.AtMs, resumed.First, resumed.Record = found.AtMs, found.First, found.Record
 		found.Uncertain = !proto.Equal(resumed, found)
 	}
 	found.Uncertain = found.Uncertain || uncertain

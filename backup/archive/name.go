@@ -39,7 +39,9 @@ const (
 var (
 	logName  = regexp.MustCompile(`^log/(\d{19})-(\d{19})-(\d{8}T\d{6}\.\d{3}Z)-([0-9a-f]{8})\.kvdlog$`)
 	baseName = regexp.MustCompile(`^base/(\d{19})-(\d{8}T\d{6}\.\d{3}Z)-([0-9a-f]{8})\.db(\.age)?$`)
-	lineName = regexp.MustCompile(`^([0-9a-f]{16})-(\d{4})/`)
+	lineName = regexp.MustCompile(`^([0-9a-f]{16})-(\d{4}|[1-9]\d{4,8})/`)
+
+	markerName = regexp.MustCompile(`^mark-[0-9a-z-]+$`)
 )
 
 // Name returns the file's path relative to its timeline's directory.

@@ -83,15 +83,16 @@ func (c *Catalog) startedTogether(earlier, later Window) bool {
 // Without returns a copy of the catalog without the files for whose names drop returns true.
 func (c *Catalog) Without(drop func(name string) bool) *Catalog {
 	return &Catalog{
-		Line:  c.Line,
-		Logs:  slices.DeleteFunc(slices.Clone(c.Logs), func(l Log) bool { return drop(l.Name()) }),
-		Bases: slices.DeleteFunc(slices.Clone(c.Bases), func(b Base) bool { return drop(b.Name()) }),
+		Line:    c.Line,
+		Markers: c.Markers,
+		Logs:    slices.DeleteFunc(slices.Clone(c.Logs), func(l Log) bool { return drop(l.Name()) }),
+		Bases:   slices.DeleteFunc(slices.Clone(c.Bases), func(b Base) bool { return drop(b.Name()) }),
 	}
 }
 
 // With returns a copy of the catalog that also contains the given log files and base snapshots.
 func (c *Catalog) With(logs []Log, bases []Base) *Catalog {
-	out := &Catalog{Line: c.Line, Logs: slices.Concat(c.Logs, logs), Bases: slices.Concat(c.Bases, bases)}
+	out := &Catalog{Line: c.Line, Logs: slices.Concat(c.Logs, logs), Bases: slices.Concat(c.Bases, bases), Markers: c.Markers}
 	out.sort()
 	out.Logs, out.Bases = slices.Compact(out.Logs), slices.Compact(out.Bases)
 	return out

@@ -19,6 +19,7 @@ import (
 
 	"github.com/kvd-io/kvd/backup/archive"
 	backuptarget "github.com/kvd-io/kvd/backup/archive/target"
+	"github.com/kvd-io/kvd/internal/feature/backupadmin/timelines"
 	"github.com/kvd-io/kvd/internal/procedure/provision"
 	"github.com/kvd-io/kvd/internal/procedure/recovery"
 	"github.com/kvd-io/kvd/internal/suggest"
@@ -49,6 +50,7 @@ func newBackupCommand(global *command.GlobalFlags) *cobra.Command {
 		newBackupVerifyCommand(global),
 		newBackupRestoreCommand(),
 		newBackupRebuildCommand(global),
+		newBackupPreferCommand(),
 	)
 	return backup
 }
@@ -61,6 +63,8 @@ type backupStatus struct {
 	Members  []backupMember `json:"members"`
 	// Tenants is set if the backup includes all tenants.
 	Tenants bool `json:"tenants,omitempty"`
+	// Paused is set while the cluster is the standby of a migration.
+	Paused bool `json:"paused,omitempty"`
 	// cluster identifies the queried cluster (the host cluster or a tenant) in the commands that
 	// the output suggests.
 	cluster suggest.Cluster
@@ -127,6 +131,7 @@ func askBackup(cmd *cobra.Command, global *command.GlobalFlags) (*backupStatus, 
 			return err
 		}
 		b.Target, b.KeepDays, b.Tenants, b.own = s.Target, s.Days, s.Tenants, s.Target != ""
+		b.Paused = s.Standby
 		for _, m := range s.Members {
 			for r := m.Report.GetArchiver(); r != nil; r = r.AlsoIncluded {
 				b.add(memberName(m.Name, m.MemberId), r)
@@ -192,6 +197,10 @@ func showBackup(cmd *cobra.Command, global *command.GlobalFlags) error {
 }
 
 func (b *backupStatus) show(out io.Writer) error {
+	if b.Target == "" && b.Paused && b.cluster != suggest.Host {
+		_, err := fmt.Fprintf(out, "There is no continuous backup of the tenant's own. Any part in the host cluster's backup is %s.\n", recovery.Paused)
+		return err
+	}
 	if b.Target == "" {
 		_, err := fmt.Fprintln(out, "There is no continuous backup. Start one with:", b.cluster.Command("backup start %s", backuptarget.Schemes))
 		return err
@@ -204,36 +213,13 @@ func (b *backupStatus) show(out io.Writer) error {
 	if b.Included {
 		fmt.Fprintln(w, "Part of\tthe host cluster's backup")
 	}
-	m := b.writer()
-	if m == nil {
+	switch m := b.writer(); {
+	case m != nil:
+		m.show(w)
+	case b.Paused:
+		fmt.Fprintf(w, "Written by\tno member: %s\n", recovery.Paused)
+	default:
 		fmt.Fprintln(w, "Written by\tno member yet; check again in a few seconds")
-		return w.Flush()
-	}
-	if m.Keys > 0 {
-		fmt.Fprintf(w, "Encrypted\tfor %s\n", many(int64(m.Keys), "public key"))
-	} else {
-		fmt.Fprintln(w, "Encrypted\tno")
-	}
-	fmt.Fprintf(w, "Written by\t%s\nStored\tup to revision %d", oneLine(m.Member), m.Revision)
-	if m.BehindSeconds > 0 {
-		fmt.Fprintf(w, "; later changes have been waiting for %s (the cluster keeps them for up to a day)", showSpan(m.BehindSeconds))
-	}
-	fmt.Fprintln(w)
-	if m.BaseRevision > 0 {
-		fmt.Fprintf(w, "Newest base\trevision %d, %s ago\nOldest moment\t%s\n", m.BaseRevision, showSpan(m.BaseSeconds), showTime(m.Oldest.Add(time.Second-1)))
-	} else {
-		fmt.Fprintln(w, "Newest base\tnone yet: nothing can be restored")
-	}
-	for _, r := range m.Windows {
-		fmt.Fprintf(w, "Restorable\t%s\n", archive.Window{
-			From: archive.Moment{Revision: r.FromRevision, Time: r.From}, To: archive.Moment{Revision: r.ToRevision, Time: r.To},
-		})
-	}
-	if m.Line != "" {
-		fmt.Fprintf(w, "Timeline\t%s\n", oneLine(m.Line))
-	}
-	if m.GapFrom > 0 {
-		fmt.Fprintf(w, "Missing\trevisions %d to %d cannot be restored: their files are lost or corrupt, or were never stored\n", m.GapFrom, m.GapTo)
 	}
 	for _, one := range b.Members {
 		if one.Error != "" {
@@ -247,4 +233,45 @@ func (b *backupStatus) show(out io.Writer) error {
 		fmt.Fprintf(w, "Tenant %s\t%s\n", oneLine(name), oneLine(b.TenantProblems[name]))
 	}
 	return w.Flush()
+}
+
+// show prints the rows that describe the progress of the writing member.
+func (m *backupMember) show(w io.Writer) {
+	if m.Keys > 0 {
+		fmt.Fprintf(w, "Encrypted\tfor %s\n", many(int64(m.Keys), "public key"))
+	} else {
+		fmt.Fprintln(w, "Encrypted\tno")
+	}
+	fmt.Fprintf(w, "Written by\t%s\n", oneLine(m.Member))
+	unlisted := m.Line == "" && m.Revision == 0
+	if unlisted {
+		fmt.Fprint(w, "Stored\tunknown")
+	} else {
+		fmt.Fprintf(w, "Stored\tup to revision %d", m.Revision)
+	}
+	if m.BehindSeconds > 0 {
+		fmt.Fprintf(w, "; later changes have been waiting for %s (the cluster keeps them for up to a day)", showSpan(m.BehindSeconds))
+	}
+	fmt.Fprintln(w)
+	switch {
+	case m.BaseRevision > 0:
+		fmt.Fprintf(w, "Newest base\trevision %d, %s ago\nOldest moment\t%s\n", m.BaseRevision, showSpan(m.BaseSeconds), showTime(m.Oldest.Add(time.Second-1)))
+	case unlisted:
+		fmt.Fprintln(w, "Newest base\tunknown until the member has read the storage")
+	case timelines.IsLater(m.Line):
+		fmt.Fprintln(w, "Newest base\tnone yet in this timeline; kvctl backup list shows earlier timelines")
+	default:
+		fmt.Fprintln(w, "Newest base\tnone yet: nothing can be restored")
+	}
+	for _, r := range m.Windows {
+		fmt.Fprintf(w, "Restorable\t%s\n", archive.Window{
+			From: archive.Moment{Revision: r.FromRevision, Time: r.From}, To: archive.Moment{Revision: r.ToRevision, Time: r.To},
+		})
+	}
+	if m.Line != "" {
+		fmt.Fprintf(w, "Timeline\t%s\n", oneLine(m.Line))
+	}
+	if m.GapFrom > 0 {
+		fmt.Fprintf(w, "Missing\trevisions %d to %d cannot be restored: their files are lost or corrupt, or were never stored\n", m.GapFrom, m.GapTo)
+	}
 }

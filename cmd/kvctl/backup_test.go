@@ -35,6 +35,7 @@ func TestBackupRejectsInvalidArguments(t *testing.T) {
 		{[]string{"verify", "file:///mnt", "--identity", "nobody.txt"}, "--identity: open nobody.txt"},
 		{[]string{"rebuild", "file:///mnt", "--only", ""}, "--only is empty"},
 		{[]string{"rebuild", "file:///mnt", "--no-backup", "--backup-to", "file:///b"}, "cannot be combined"},
+		{[]string{"prefer", "file:///mnt"}, "with --line"},
 		{[]string{"restore", "file:///mnt"}, "with -o"},
 		{[]string{"restore", "file:///mnt", "-o", "x", "--at", "soon"}, "is not a valid time"},
 		{[]string{"restore", "file:///mnt", "-o", "x", "--at", "2026-12-01 14:05", "--rev", "5"}, "give one"},
@@ -72,4 +73,18 @@ func TestBackupVerifyPrintsRestorableRevisions(t *testing.T) {
 	require.NoError(t, showVerified(&out, &archive.Verified{From: 5, To: 9, Files: 1, Changes: 4, Keys: 1, Hashes: 2}))
 	require.Equal(t, "Every revision from 5 to 9 can be restored. Read 1 file with 4 changes.\nRevision 9 has 1 key.\n"+
 		"The replayed state matches the cluster's hashes and later snapshots at 2 revisions.\n", out.String())
+}
+
+func TestBackupStatusClaimsNothingAboutUnseenFiles(t *testing.T) {
+	for want, b := range map[string]backupStatus{
+		"unknown until":     {Members: []backupMember{{Writing: true, Error: "there is no directory"}}},
+		"earlier timelines": {Members: []backupMember{{Writing: true, Revision: 5, Line: "0000000000000007-0001"}}},
+		"paused":            {Paused: true},
+	} {
+		var out bytes.Buffer
+		b.Target = "file:///mnt"
+		require.NoError(t, b.show(&out))
+		require.Contains(t, out.String(), want)
+		require.NotRegexp(t, "nothing can be restored|revision 0", out.String())
+	}
 }

@@ -21,7 +21,8 @@ func newBackupListCommand(global *command.GlobalFlags) *cobra.Command {
 		Use:   "list <url>",
 		Short: "Lists a backup's present and former tenants, and the times that can be restored",
 		Long: `Lists the restorable periods of the cluster and of each tenant, and the periods in which all of them can be rebuilt together.
-It needs no cluster. It reads the host cluster's log files, but no snapshots; use "backup verify" to check the content.`,
+It needs no cluster. It reads the host cluster's log files, but no snapshots; use "backup verify" to check the content.
+If a tenant is selected, only that tenant is listed.`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			cmd.SilenceUsage = true
@@ -34,12 +35,19 @@ It needs no cluster. It reads the host cluster's log files, but no snapshots; us
 			if err != nil {
 				return err
 			}
+			t, err := from.findTenant(ctx, b, string(clusterOf(cmd)), time.Time{}, cmd.ErrOrStderr())
+			if err != nil {
+				return err
+			}
 			o, err := b.Overview(ctx)
 			if o == nil {
 				return err
 			}
 			if err != nil {
 				err = fmt.Errorf("the list may be incomplete: %w", err)
+			}
+			if t != nil {
+				o.Only(t.Name)
 			}
 			for _, p := range o.Parts {
 				for _, name := range p.Corrupt {
@@ -82,7 +90,7 @@ func showOverview(out io.Writer, o *recovery.Overview) error {
 		}
 		rows(p.Tenant, p.URL, p.Periods)
 	}
-	if len(o.Parts) > 1 {
+	if len(o.Parts) > 1 && o.Parts[0].Tenant == "" {
 		rows("(all together)", "", o.Complete)
 	}
 	return w.Flush()

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -18,7 +17,6 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 	"go.etcd.io/etcd/pkg/v3/cobrautl"
-	"go.etcd.io/etcd/pkg/v3/flags"
 
 	"github.com/kvd-io/kvd/backup/archive"
 	"github.com/kvd-io/kvd/backup/archive/seal"
@@ -35,6 +33,9 @@ type backupFlags struct {
 	// lostState decides whether to continue if changes to users, roles, leases or settings cannot
 	// be read. See recovery.Selection.LostState.
 	lostState func(error) error
+	// intoTenant is set by commands that write to the selected tenant. They may read another
+	// cluster's backup, such as the one from before the tenant was renamed.
+	intoTenant bool
 }
 
 func (f *backupFlags) add(set *pflag.FlagSet) {
@@ -98,15 +99,36 @@ func (f *backupFlags) open(ctx context.Context, url string, s recovery.Selection
 // the tenant that had this name at the given time.
 func (f *backupFlags) openFor(ctx context.Context, url, name string, at time.Time, notes io.Writer) (*recovery.Backup, *recovery.Tenant, error) {
 	b, err := f.open(ctx, url, recovery.Selection{}, notes)
-	if err != nil || name == "" || archive.IsTenantTarget(url) {
-		return b, nil, err
+	if err != nil {
+		return nil, nil, err
 	}
-	t, err := b.Named(ctx, name, at)
+	t, err := f.findTenant(ctx, b, name, at, notes)
 	if t == nil {
 		return b, nil, err
 	}
 	printer(notes)("Reading tenant %s from %s.", name, t.Where)
 	return &t.Backup, t, nil
+}
+
+// findTenant returns the named tenant's part of the host cluster's backup b. It returns nil if b
+// itself is to be read, because name is empty or b is a tenant's backup.
+func (f *backupFlags) findTenant(ctx context.Context, b *recovery.Backup, name string, at time.Time, notes io.Writer) (*recovery.Tenant, error) {
+	if name == "" {
+		return nil, nil
+	}
+	if _, _, included := b.AsTenant(); !included {
+		if t, err := b.Named(ctx, name, at); t != nil || err != nil {
+			return t, err
+		}
+	}
+	err := b.CheckOwner(ctx, name, at)
+	if errors.Is(err, recovery.ErrOtherOwner) && !f.intoTenant {
+		return nil, &codedError{cobrautl.ExitBadArgs, fmt.Errorf("%w. To read it anyway, run the command with no tenant selected", err)}
+	}
+	if err != nil {
+		printer(notes)("Warning: %v.", err)
+	}
+	return nil, nil
 }
 
 // resolve opens a backup like openFor, and finds the revision to restore for the time or revision
@@ -132,13 +154,6 @@ func (f *backupFlags) resolve(ctx context.Context, url, name string, p archive.P
 		printer(notes)("Warning: tenant %s: %s.", name, warning)
 	}
 	return b, wanted, err
-}
-
-// selectedTenant returns the tenant from --tenant or its environment variable. It reads the
-// variable itself, so that it also works in a command that connects to no cluster, unlike
-// clusterOf.
-func selectedTenant(cmd *cobra.Command) string {
-	return cmp.Or(string(clusterOf(cmd)), os.Getenv(flags.FlagToEnv(etcdctlPrefix, tenantFlag)))
 }
 
 // tempDir returns a writable directory for temporary files. It tries several, because containers
@@ -188,7 +203,7 @@ With --tenant and the URL of the host cluster's backup, it restores the tenant t
 			}
 			ctx, stop := untilInterrupted(cmd)
 			defer stop()
-			b, wanted, err := from.resolve(ctx, args[0], selectedTenant(cmd), archive.Point{Time: moment, Revision: revision}, cmd.ErrOrStderr())
+			b, wanted, err := from.resolve(ctx, args[0], string(clusterOf(cmd)), archive.Point{Time: moment, Revision: revision}, cmd.ErrOrStderr())
 			if err != nil {
 				return err
 			}
@@ -205,8 +220,11 @@ With --tenant and the URL of the host cluster's backup, it restores the tenant t
 			}
 			if host, name, ok := b.AsTenant(); ok {
 				printer(cmd.ErrOrStderr())("The file does not hold the tenant's client CA, port, limits or settings. "+
-					"To bring a deleted tenant back with them, run: kvctl backup rebuild %s --only %s", shellWord(host), name)
+					"To bring a deleted tenant back with them, run this with no tenant selected: kvctl backup rebuild %s --only %s", shellWord(host), name)
 			} else {
+				if b.HasTenants(ctx) {
+					fmt.Fprintln(cmd.ErrOrStderr(), "The file holds the host cluster's own data. For a tenant's data, add --tenant NAME.")
+				}
 				fmt.Fprintln(cmd.ErrOrStderr(), "A cluster created from this file has no settings, tenants or backup until you run: kvctl backup rebuild")
 			}
 			_, err = fmt.Fprintf(cmd.OutOrStdout(), "Wrote the state at revision %d to %s (%s)\n", done.Revision, output, humanize.Bytes(uint64(done.Bytes)))

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -28,7 +27,7 @@ A cluster that has a continuous backup is changed only with --only, which restor
 ` + momentHelp
 
 func newBackupRebuildCommand(global *command.GlobalFlags) *cobra.Command {
-	var from backupFlags
+	from := backupFlags{intoTenant: true}
 	var at, to string
 	var keys []string
 	r := &recovery.Rebuild{}
@@ -46,14 +45,16 @@ func newBackupRebuildCommand(global *command.GlobalFlags) *cobra.Command {
 			return withCluster(cmd, global, func(f provision.Fleet) error {
 				ctx, stop := untilInterrupted(cmd)
 				defer stop()
-				r.Fleet, r.TempDir, r.Say = f, tempDir(), printer(cmd.OutOrStdout())
 				r.Applied = notePrinter(cmd)
+				r.Fleet, r.Name, r.TempDir, r.Say = f, clusterOf(cmd), tempDir(), printer(cmd.OutOrStdout())
 				r.Open = func(own uint64) (*recovery.Backup, error) {
 					b, err := from.open(ctx, args[0], recovery.Selection{Own: own, PreferOwn: len(r.Only) > 0}, cmd.ErrOrStderr())
-					if name := selectedTenant(cmd); err == nil && name != "" {
-						if t, err := b.Named(ctx, name, r.At); t != nil || err != nil {
-							return nil, cmp.Or(err, fmt.Errorf("this is the backup of the host cluster: use --only %s instead of --tenant", name))
-						}
+					if err != nil {
+						return nil, err
+					}
+					t, err := from.findTenant(ctx, b, string(r.Name), r.At, cmd.ErrOrStderr())
+					if t != nil {
+						return nil, fmt.Errorf("this is the backup of the host cluster: use --only %s instead of --tenant, with no tenant selected", t.Name)
 					}
 					return b, err
 				}

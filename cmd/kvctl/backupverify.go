@@ -20,6 +20,7 @@ func newBackupVerifyCommand(global *command.GlobalFlags) *cobra.Command {
 		Short: "Reads the whole backup and checks that every point in time can be restored",
 		Long: `Reads the whole backup and replays it. It fails if a file is corrupt or missing, if a change does not follow from the
 previous one, or if the replayed state differs from a daily snapshot. It includes all present and former tenants.
+It also fails if a copy of the cluster has written to the backup; see "backup prefer".
 
 Without a URL, it checks the cluster's own backup, and also compares the end of the backup with the live cluster.`,
 		Args: cobra.MaximumNArgs(1),
@@ -36,7 +37,7 @@ Without a URL, it checks the cluster's own backup, and also compares the end of 
 					})
 				})
 			}
-			b, _, err := from.openFor(ctx, args[0], selectedTenant(cmd), time.Time{}, cmd.ErrOrStderr())
+			b, _, err := from.openFor(ctx, args[0], string(clusterOf(cmd)), time.Time{}, cmd.ErrOrStderr())
 			if err != nil {
 				return err
 			}

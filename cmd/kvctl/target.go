@@ -36,6 +36,7 @@ const (
 var scopes = map[string]scope{
 	tenantCommand:    hostScope,
 	"backup list":    backupScope,
+	"backup prefer":  backupScope,
 	"backup restore": backupScope,
 
 	"cert":             directoryScope,

@@ -44,9 +44,10 @@ type tenantUse struct {
 func tenantUses() map[string]tenantUse {
 	const ignored = "selects tenant a, but"
 	uses := map[string]tenantUse{
-		"backup list":           {args: "$BACKUP", says: "kvd-tenants/a-"},
+		"backup list":           {args: "$BACKUP", says: "kvd-tenants/a-", omits: "gone"},
+		"backup prefer":         {args: "$BACKUP --line 8edbb0fcdf80fb92-0000", says: "tenant a is selected"},
 		"backup restore":        {args: "$BACKUP -o out.db", says: "kvd-tenants/a-"},
-		"backup verify $BACKUP": {says: "kvd-tenants/a-"},
+		"backup verify $BACKUP": {says: "kvd-tenants/a-", omits: "gone"},
 		"cert init":             {args: "new m1=127.0.0.1", says: ignored},
 		"cert add-member":       {args: "missing m2=127.0.0.1", says: ignored},
 		"cert remove-member":    {args: "missing m2", says: ignored},

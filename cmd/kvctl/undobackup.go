@@ -20,6 +20,7 @@ func (u *undoRun) runFromBackup(ctx context.Context, conn grpc.ClientConnInterfa
 	if err != nil {
 		return &codedError{cobrautl.ExitBadArgs, err}
 	}
+	u.backup.intoTenant = true
 	b, wanted, err := u.backup.resolve(ctx, u.from, string(u.cluster), archive.Point{Time: at, Revision: u.req.To}, u.messages)
 	if err != nil {
 		return err

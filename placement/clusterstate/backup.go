@@ -37,6 +37,9 @@ func (s *State) noteBackup(c *kvdpb.NoteBackup) *kvdpb.PlacementResult {
 		return Reject(kvdpb.PlacementResult_INVALID, "the cluster is at level %d, and backup ids need level %d", s.Level, version.Level5)
 	}
 	for _, n := range []*kvdpb.NoteBackup{c, c.GetIncluded()} {
+		if s.Level < version.Level7 && (n.GetStartedMs() != 0 || n.GetMarkedLines() != 0) {
+			return Reject(kvdpb.PlacementResult_INVALID, "the cluster is at level %d, and timeline markers need level %d", s.Level, version.Level7)
+		}
 		if min(n.GetStored(), n.GetStoring()) < 0 || max(n.GetStored(), n.GetStoring()) >= s.WindowEnd {
 			return Reject(kvdpb.PlacementResult_INVALID, "a backup up to revision %d and %d", n.GetStored(), n.GetStoring())
 		}
@@ -57,6 +60,7 @@ func advanceBackup(old, c *kvdpb.NoteBackup) *kvdpb.NoteBackup {
 	return &kvdpb.NoteBackup{
 		Stored: cmp.Or(c.GetStored(), old.GetStored()), Storing: max(c.GetStoring(), old.GetStoring()),
 		Id: cmp.Or(old.GetId(), c.GetId()), Lines: max(c.GetLines(), old.GetLines()),
+		StartedMs: max(c.GetStartedMs(), old.GetStartedMs()), MarkedLines: max(c.GetMarkedLines(), old.GetMarkedLines()),
 	}
 }
 
@@ -68,9 +72,9 @@ func (s *State) forgetBackup() {
 	if old == nil {
 		return
 	}
-	next := &kvdpb.NoteBackup{Id: old.Id, Lines: old.Lines}
+	next := &kvdpb.NoteBackup{Id: old.Id, Lines: old.Lines, MarkedLines: old.MarkedLines}
 	if old.Included != nil {
-		next.Included = &kvdpb.NoteBackup{Lines: old.Included.Lines}
+		next.Included = &kvdpb.NoteBackup{Lines: old.Included.Lines, MarkedLines: old.Included.MarkedLines}
 	}
 	if s.backup, s.dirty.meta = nil, true; proto.Size(next) > 0 {
 		s.backup = next

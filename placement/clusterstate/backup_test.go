@@ -66,6 +66,7 @@ func TestBackupIDIsSetOnce(t *testing.T) {
 	want(t, invalid, do(s, &kvdpb.NoteBackup{Id: 5}))
 	s.Level = version.Level5
 	want(t, none, do(s, &kvdpb.NoteBackup{Id: 5, Lines: 2, Storing: 60}))
+	want(t, invalid, do(s, &kvdpb.NoteBackup{StartedMs: 1}))
 	want(t, none, do(s, &kvdpb.NoteBackup{Id: 6, Lines: 1}))
 	s.forgetBackup()
 	noted := do(s, &kvdpb.NoteBackup{}).Backup

@@ -44,14 +44,15 @@ type intervals struct {
 	//   - leases: listings of all leases
 	//   - heartbeat: empty log files, which record that an idle cluster has not changed
 	//   - survey: listings of the backup storage
-	look, leases, heartbeat, survey time.Duration
+	//   - copies: an idle writer's checks for copies of the cluster
+	look, leases, heartbeat, survey, copies time.Duration
 }
 
 // ErrCompacted means that the history that a watch needs is gone.
 var ErrCompacted = errors.New("the history was compacted")
 
-// Config configures an Archiver. AwaitBase, Changed, Claim, Configuration, Included and Logger are
-// optional.
+// Config configures an Archiver. AwaitBase, Changed, Claim, Register, HostIncarnation,
+// Configuration, Included and Logger are optional.
 type Config struct {
 	Member uint64
 	View   func() *clusterstate.View
@@ -74,6 +75,11 @@ type Config struct {
 	// recorded values. An argument of 0 leaves its value unchanged. Claim returns nil below cluster
 	// compatibility level 5.
 	Claim func(ctx context.Context, id uint64, lines uint32) (*kvdpb.NoteBackup, error)
+	// Register records StartedMs and MarkedLines in the cluster state, and returns all that is
+	// recorded. It first brings View up to date, and returns nil below level 7.
+	Register func(context.Context, *kvdpb.NoteBackup) (*kvdpb.NoteBackup, error)
+	// HostIncarnation returns the incarnation ID of a tenant's host cluster.
+	HostIncarnation func() uint64
 	// Watch watches all keys, starting at revision from. It calls fn with the events of whole
 	// revisions, in order, and with the revision up to which all events have been delivered. Watch
 	// returns when ctx ends or fn fails, and returns ErrCompacted if the history is gone.
@@ -112,6 +118,8 @@ type Included struct {
 	// the tenant's own backup.
 	Note  func(ctx context.Context, stored, storing int64) (most int64, err error)
 	Claim func(ctx context.Context, id uint64, lines uint32) (*kvdpb.NoteBackup, error)
+	// Register takes the place of Config.Register.
+	Register func(context.Context, *kvdpb.NoteBackup) (*kvdpb.NoteBackup, error)
 }
 
 // Snapshot is a file of the whole store, in etcd's format without the checksum at its end.
@@ -154,11 +162,13 @@ type Archiver struct {
 // New returns an archiver that does nothing until Run is called.
 func New(cfg Config) *Archiver {
 	cfg.Logger = cmp.Or(cfg.Logger, zap.NewNop())
-	a := &Archiver{cfg: cfg, log: cfg.Logger, intervals: intervals{look: time.Second, leases: fileAfter, heartbeat: time.Minute, survey: time.Minute}}
+	a := &Archiver{cfg: cfg, log: cfg.Logger}
+	a.intervals = intervals{look: time.Second, leases: fileAfter, heartbeat: time.Minute, survey: time.Minute, copies: fileAfter}
 	a.turn.cfg, a.auth.observing, a.leaseNews = &a.cfg, make(ctxMutex, 1), make(chan struct{}, 1)
 	a.settings = func() *kvdpb.ClusterSettings { return a.cfg.View().Settings }
 	if in := cfg.Included; in != nil {
 		cfg.Included, cfg.Note, cfg.Claim, cfg.Logger = nil, in.Note, in.Claim, cfg.Logger.Named("included")
+		cfg.Register = in.Register
 		a.included = New(cfg)
 		a.included.settings, a.included.turn.included = in.Settings, true
 	}

@@ -30,6 +30,11 @@
 // of the log cannot be restored. The writer also records the cluster's hash of its state
 // periodically, for archive.Verify.
 //
+// # Copies of the cluster
+//
+// Each incarnation of the cluster writes its own timeline (copies.go). Retention covers only that
+// timeline and its ancestors, and only the timeline itself while it has a conflict with a copy.
+//
 // # Tenants
 //
 // A tenant has a second archiver, which writes the tenant's data to the host cluster's backup

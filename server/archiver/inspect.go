@@ -78,9 +78,9 @@ func (w *writer) foundCorrupt(name string, err error) {
 	}
 }
 
-// errForeign means that the stored timeline has revisions that this cluster never wrote. It stops
+// errForeign means that the stored timeline has files that this cluster never wrote. It stops
 // the writer, and the next attempt starts a new timeline.
-var errForeign = errors.New("the timeline has revisions that this cluster never wrote")
+var errForeign = errors.New("the timeline has files that this cluster never wrote")
 
 // survey lists the backup storage and compares the listing with the files that the job expects. It
 // returns the files of all the cluster's timelines.
@@ -97,6 +97,12 @@ func (w *writer) survey(ctx context.Context) ([]*archive.Catalog, error) {
 		}
 	}
 	w.inspect(before, listed)
+	if w.compareLines(lines) {
+		// Store a file even if the cluster is idle, to show that it is still running.
+		short, cancel := context.WithTimeout(ctx, flushTimeout)
+		defer cancel()
+		w.job.storeLog(short, flushRequest{})
+	}
 	return lines, nil
 }
 

@@ -113,6 +113,7 @@ func newMonth(t *testing.T, seed uint64) *month {
 }
 
 func (m *month) startMembers() {
+	m.incarnation.CompareAndSwap(0, 1)
 	for _, id := range []uint64{1, 2} {
 		m.start(id)
 		m.t.Cleanup(func() { m.crash(id) })

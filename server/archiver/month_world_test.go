@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
@@ -49,6 +50,8 @@ type world struct {
 	// settings for the tenant's part of the host cluster's backup.
 	host     *world
 	included *kvdpb.ClusterSettings
+	// incarnation is 0 below level 7.
+	incarnation atomic.Uint64
 
 	mu     sync.Mutex
 	states []state
@@ -169,8 +172,18 @@ func (w *world) note(noted, c *kvdpb.NoteBackup) *kvdpb.NoteBackup {
 	return locked(w, func() *kvdpb.NoteBackup {
 		noted.Id, noted.Storing, noted.Lines = cmp.Or(noted.Id, c.Id), max(noted.Storing, c.Storing), max(noted.Lines, c.Lines)
 		noted.Stored = cmp.Or(c.Stored, noted.Stored)
+		noted.StartedMs, noted.MarkedLines = max(noted.StartedMs, c.StartedMs), max(noted.MarkedLines, c.MarkedLines)
 		return proto.CloneOf(noted)
 	})
+}
+
+func (w *world) register(noted *kvdpb.NoteBackup) func(context.Context, *kvdpb.NoteBackup) (*kvdpb.NoteBackup, error) {
+	return func(_ context.Context, c *kvdpb.NoteBackup) (*kvdpb.NoteBackup, error) {
+		if w.incarnation.Load() == 0 {
+			return nil, nil
+		}
+		return w.note(noted, c), nil
+	}
 }
 
 func (w *world) backupID() uint64 { return w.note(&w.noted, &kvdpb.NoteBackup{}).Id }
@@ -180,6 +193,7 @@ func (w *world) includedConfig() *Included {
 		return nil
 	}
 	return &Included{
+		Register: w.register(&w.notedIncluded),
 		Settings: func() *kvdpb.ClusterSettings { return w.included },
 		Note: func(_ context.Context, stored, storing int64) (int64, error) {
 			return w.note(&w.notedIncluded, &kvdpb.NoteBackup{Stored: stored, Storing: storing}).Storing, nil
@@ -224,9 +238,9 @@ func (w *world) member(id uint64) *runningMember {
 func (w *world) config(id uint64) Config {
 	members := []*kvdpb.Member{{Id: 1, Name: "m1"}, {Id: 2, Name: "m2"}}
 	return Config{
-		Member: id, Sequencer: func() uint64 { return 2 }, Watch: w.watch, Save: w.save,
+		Member: id, Sequencer: func() uint64 { return 2 }, Watch: w.watch, Save: w.save, Register: w.register(&w.noted),
 		View: func() *clusterstate.View {
-			return &clusterstate.View{ClusterID: 7, Members: members, Auth: w.now().auth, Settings: w.settings}
+			return &clusterstate.View{ClusterID: 7, Incarnation: w.incarnation.Load(), Members: members, Auth: w.now().auth, Settings: w.settings}
 		},
 		Changed: func() <-chan struct{} { return locked(w, func() chan struct{} { return w.changed }) },
 		Alive:   func(id uint64) bool { return w.member(id) != nil },
@@ -266,7 +280,7 @@ func (w *world) config(id uint64) Config {
 
 // slowIntervals lengthens the archiver's intervals, so that simulating a month of virtual time
 // stays cheap.
-var slowIntervals = intervals{look: 25 * time.Second, leases: time.Minute, heartbeat: 15 * time.Minute, survey: time.Hour}
+var slowIntervals = intervals{look: 25 * time.Second, leases: time.Minute, heartbeat: 15 * time.Minute, survey: time.Hour, copies: 15 * time.Minute}
 
 func (w *world) start(id uint64) {
 	a := New(w.config(id))

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/kvd-io/kvd/backup/archive"
@@ -41,6 +42,8 @@ type progress struct {
 	// incidentAt is the time of that discovery.
 	incident   string
 	incidentAt time.Time
+	// conflict describes the timelines that ran at the same time, or is empty.
+	conflict string
 
 	// line names the backup's timeline, and newest is its newest base snapshot. windows are the
 	// time ranges that can be restored, and gaps are the gaps in the backup. Archiver.listed
@@ -180,7 +183,8 @@ func (a *Archiver) describe() *kvdpb.ArchiverReport {
 		p = &progress{} // ignore the progress of a job for a previous destination
 	}
 	r := &kvdpb.ArchiverReport{
-		Target: where.target, Writing: p.job != nil, Revision: p.stored, Line: p.line, Problem: p.problem(),
+		Target: where.target, Writing: p.job != nil, Revision: p.stored, Line: p.line,
+		Problem:  strings.Trim(p.problem()+"; "+p.conflict, "; "),
 		KeepDays: uint32(keep / (24 * time.Hour)), Included: a.turn.included, SnapshotPending: p.baseRequests > 0,
 	}
 	if !p.waiting.IsZero() {

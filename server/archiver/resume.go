@@ -1,6 +1,7 @@
 package archiver
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -13,6 +14,7 @@ import (
 
 	"github.com/kvd-io/kvd/backup/archive"
 	"github.com/kvd-io/kvd/backup/archive/store"
+	"github.com/kvd-io/kvd/internal/feature/backupadmin/timelines"
 	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
@@ -58,6 +60,13 @@ func (a *Archiver) resume(ctx context.Context, j *job, s store.Store) (*writer, 
 	w.inspect(j.catalog(), c)
 	if err := w.loadMarkers(ctx); err != nil {
 		a.log.Info("cannot list the files of the continuous backup that are known to be corrupt", zap.Error(err))
+	}
+	w.compareLines(lines)
+	if w.surveyNews = make(chan struct{}, 1); slices.ContainsFunc(lines, func(other *archive.Catalog) bool { return other != c }) {
+		w.surveyNews <- struct{}{}
+	}
+	if w.marker = timelines.WriterOf(c); timelines.Empty(c) {
+		w.marker.AfterMs = cmp.Or(w.marker.AfterMs, timelines.EndMs(lines))
 	}
 	return w, nil
 }
@@ -154,9 +163,12 @@ func (a *Archiver) backupID(ctx context.Context) (uint64, error) {
 //
 // The parameter most is the highest revision that the cluster has recorded for its backup. If the
 // chosen timeline has higher revisions, this cluster never wrote them, so chooseLine starts a new
-// timeline instead.
+// timeline instead. It does the same if another cluster has marked the timeline.
 func (a *Archiver) chooseLine(ctx context.Context, id uint64, lines []*archive.Catalog, most int64) (*archive.Catalog, error) {
-	noted, err := a.claim(ctx, 0, 0)
+	noted, err := a.register(ctx, &kvdpb.NoteBackup{})
+	if err == nil && noted == nil {
+		noted, err = a.claim(ctx, 0, 0)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -169,9 +181,9 @@ func (a *Archiver) chooseLine(ctx context.Context, id uint64, lines []*archive.C
 		number = int(noted.Lines) - 1
 	}
 	c := catalogOf(lines, archive.Line{Cluster: id, Number: number})
-	if last := c.Last(); last > most {
+	if last := c.Last(); last > most || a.foreign(c.Markers, noted.GetStartedMs()) {
 		c = &archive.Catalog{Line: archive.Line{Cluster: id, Number: max(newest, number) + 1}}
-		a.log.Warn("the backup has revisions that this cluster never wrote, as after a restart from an older disk image "+
+		a.log.Warn("the backup has files that this cluster never wrote, as after a restart from an older disk image "+
 			"or with --force-new-cluster; starting a new timeline",
 			zap.Stringer("line", c.Line), zap.Int64("stored", last), zap.Int64("known", most))
 	}

@@ -6,13 +6,14 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"slices"
 	"strings"
 	"time"
 
 	"go.uber.org/zap"
 
 	"github.com/kvd-io/kvd/backup/archive"
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/feature/backupadmin/timelines"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 )
 
@@ -35,7 +36,14 @@ const (
 // maintain checks the storage periodically, merges small files and removes expired ones.
 func (w *writer) maintain(ctx context.Context) error {
 	replaced := map[archive.Log]time.Time{}
-	for tidied := time.Now(); pause.For(ctx, w.a.intervals.survey); {
+	for tidied, delay := time.Now(), w.a.intervals.survey; ; delay = min(2*delay, w.a.intervals.survey) {
+		select {
+		case <-time.After(delay):
+		case <-w.surveyNews:
+			delay = w.a.intervals.look // a conflict shows only after both clusters have stored a file
+		case <-ctx.Done():
+			return ctx.Err()
+		}
 		lines, err := w.survey(ctx)
 		if errors.Is(err, errForeign) {
 			return err
@@ -107,26 +115,41 @@ func (w *writer) removeReplaced(ctx context.Context, now time.Time, since map[ar
 }
 
 // prune removes the backup files that are not needed to restore any point in time within the
-// retention period.
+// retention period. It leaves alone the files that a copy or the original of this cluster may need.
 func (w *writer) prune(ctx context.Context, lines []*archive.Catalog, now time.Time) (err error) {
 	keep := clusterstate.BackupKeep(w.a.settings())
 	since, least := now.Add(-keep-pruneAfter), int(keep/baseEvery)
-	for _, c := range lines {
-		var names []string
-		switch {
-		case c.Line == w.line:
-			names = c.ObsoleteAvoiding(w.job.isCorrupt, since, least)
-		case c.Superseded(w.job.usable(), since, least):
+	tree, own := timelines.New(lines), catalogOf(lines, w.line)
+	err = w.removeExpired(ctx, w.line.Prefix(), own.ObsoleteAvoiding(w.job.isCorrupt, since, least))
+	if len(tree.Conflict()) > 0 {
+		return err
+	}
+	// Count the snapshots of all ancestors, because a cluster that is forced at every start may
+	// never collect enough in one timeline.
+	lineage, history := tree.Lineage(own), w.job.usable()
+	ancestors := lineage[:len(lineage)-1]
+	for _, c := range ancestors {
+		history = history.With(nil, c.Bases)
+	}
+	oldest := true
+	for _, c := range ancestors {
+		names, superseded := c.Obsolete(since, least), c.Superseded(history, since, least)
+		if superseded {
 			names = c.Files()
-		default:
-			names = c.Obsolete(since, least)
 		}
 		err = cmp.Or(err, w.removeExpired(ctx, c.Line.Prefix(), names))
+		// The markers link a timeline to its parent, so they stay as long as the parent does.
+		if oldest = oldest && superseded && err == nil; oldest {
+			err = w.removeExpired(ctx, c.Line.Prefix(), c.Markers)
+		}
 	}
 	if now.Sub(w.tenantsPruned).Abs() < tenantsEvery {
 		return err
 	}
-	failure := w.pruneFormerTenants(ctx, lines, since, least)
+	foreign := tree.ForeignHost(lineage)
+	failure := w.pruneFormerTenants(ctx, lineage, since, func(c *archive.Catalog, since time.Time) bool {
+		return !foreign(c) && c.Superseded(history, since, least)
+	})
 	if failure == nil {
 		w.tenantsPruned = now
 	}
@@ -135,7 +158,9 @@ func (w *writer) prune(ctx context.Context, lines []*archive.Catalog, now time.T
 
 // pruneFormerTenants removes the backups of tenants that were deleted, renamed or replaced by a
 // restore, once the host cluster cannot be restored to any time at which they existed.
-func (w *writer) pruneFormerTenants(ctx context.Context, lines []*archive.Catalog, since time.Time, least int) error {
+func (w *writer) pruneFormerTenants(
+	ctx context.Context, lines []*archive.Catalog, since time.Time, expired func(*archive.Catalog, time.Time) bool,
+) error {
 	if w.a.cfg.Configuration == nil || w.a.included != nil || w.a.turn.included {
 		return nil
 	}
@@ -149,8 +174,8 @@ func (w *writer) pruneFormerTenants(ctx context.Context, lines []*archive.Catalo
 	former, err := archive.FormerTenants(ctx, w.store, w.line.Cluster, w.a.cfg.Configuration().GetTenants())
 	for dir, lines := range former {
 		for _, c := range lines {
-			if c.Superseded(w.job.usable(), since, least) {
-				err = cmp.Or(err, w.removeExpired(ctx, dir+"/"+c.Line.Prefix(), c.Files()))
+			if expired(c, since) {
+				err = cmp.Or(err, w.removeExpired(ctx, dir+"/"+c.Line.Prefix(), slices.Concat(c.Files(), c.Markers)))
 			}
 		}
 	}

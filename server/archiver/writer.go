@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
@@ -16,6 +17,7 @@ import (
 	"github.com/kvd-io/kvd/backup/archive/seal"
 	"github.com/kvd-io/kvd/backup/archive/store"
 	"github.com/kvd-io/kvd/internal/backoff"
+	"github.com/kvd-io/kvd/internal/feature/backupadmin/timelines"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -51,6 +53,18 @@ type writer struct {
 	resumedAt time.Time
 	// claimed is set once the backup ID and the timeline are recorded in the cluster state.
 	claimed bool
+
+	// marker identifies this writer in the storage. startedMs is the start of the newest writer
+	// that is known to be this cluster's.
+	marker    timelines.Writer
+	startedMs int64
+	// checkedCopies is when checkCopies last ran, and otherMarkers is what it found.
+	checkedCopies time.Time
+	otherMarkers  []string
+	// nextLine is the number that a copy of the cluster would give its timeline.
+	nextLine atomic.Int64
+	// surveyNews is signaled when another timeline may be changing.
+	surveyNews chan struct{}
 
 	// file is the file that is being filled, or nil.
 	file *file
@@ -97,6 +111,9 @@ func (w *writer) run(ctx context.Context) error {
 	}
 	w.a.log.Info("writing the continuous backup", zap.Stringer("line", w.line), zap.Int64("from", w.from))
 	w.a.update(func(p *progress) { p.stored = w.upto })
+	if err := w.mark(ctx, timelines.Writers(w.job.catalog().Markers)); err != nil {
+		return err
+	}
 	group, ctx := errgroup.WithContext(ctx)
 	portions := make(chan portion)
 	group.Go(func() error {
@@ -138,6 +155,11 @@ func (w *writer) log(ctx context.Context, portions <-chan portion) error {
 		}
 		reached := func(r flushRequest) bool { return r.revision <= w.upto }
 		if !slices.ContainsFunc(requested, reached) && !w.due() {
+			if w.copiesDue() {
+				if err := w.checkCopies(ctx); err != nil {
+					return err
+				}
+			}
 			continue
 		}
 		if time.Since(began) < firstListTimeout && w.precedesFirstList(ctx) {
@@ -224,7 +246,7 @@ func (w *writer) flush(ctx context.Context) error {
 	if err := w.finish(ctx, f); err != nil {
 		return err
 	}
-	if err := cmp.Or(w.checkHistory(), w.claimLate(ctx)); err != nil {
+	if err := cmp.Or(w.checkHistory(), w.claimLate(ctx), w.checkCopies(ctx)); err != nil {
 		return err
 	}
 	// Record the backup's progress in the cluster state even if the file is empty, for two reasons.

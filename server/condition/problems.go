@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/kvd-io/kvd/internal/alarmid"
+	"github.com/kvd-io/kvd/internal/feature/backupadmin/timelines"
 	"github.com/kvd-io/kvd/internal/suggest"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
@@ -309,6 +310,10 @@ func (j *problemFinder) backup() {
 	case best.BehindSeconds >= backupBehind:
 		p.What = fmt.Sprintf("the continuous backup is behind: it has pending changes and has stored nothing for %s",
 			span(best.BehindSeconds))
+	case best.Line == "" && best.Revision == 0 && best.Error != "":
+		p.What = "the continuous backup is stalled, and its stored files have not been checked"
+	case best.BaseRevision == 0 && best.Error != "" && timelines.IsLater(best.Line):
+		p.What = "the continuous backup cannot restore recent changes: its new timeline lacks a base snapshot"
 	case best.BaseRevision == 0 && best.Error != "":
 		p.What = "the continuous backup cannot be restored: it has no base snapshot"
 	case best.Problem != "":

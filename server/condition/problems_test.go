@@ -76,6 +76,9 @@ func TestEachFaultIsReportedWithAdvice(t *testing.T) {
 		}, kvdpb.Problem_BACKUP_BEHIND,
 			"has pending changes and has stored nothing for 5 minutes: m2 reports: there is no directory /mnt here",
 			"kvctl backup status"},
+		{"backup with unreachable storage", func(s *kvdpb.StatusResponse, _ *census) {
+			s.Members[1].Report.Archiver = &kvdpb.ArchiverReport{Writing: true, Error: "no directory"}
+		}, kvdpb.Problem_BACKUP_BEHIND, "have not been checked: m2 reports: no directory", "kvctl backup status"},
 		{"backup without a base", func(s *kvdpb.StatusResponse, _ *census) {
 			s.Members[1].Report.Archiver = &kvdpb.ArchiverReport{Writing: true, Revision: 5, Error: "no room"}
 		}, kvdpb.Problem_BACKUP_BEHIND, "it has no base snapshot: m2 reports: no room", "kvctl backup status"},

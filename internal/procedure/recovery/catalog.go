@@ -1,6 +1,7 @@
 package recovery
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -16,6 +17,7 @@ import (
 	"github.com/kvd-io/kvd/backup/archive/store"
 	"github.com/kvd-io/kvd/backup/archive/target"
 	"github.com/kvd-io/kvd/internal/damage"
+	"github.com/kvd-io/kvd/internal/feature/backupadmin/timelines"
 	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
@@ -35,6 +37,12 @@ type Backup struct {
 	Lines []*archive.Catalog
 	// chosen is set if the operator has chosen one timeline.
 	chosen bool
+	// tree holds all timelines with the backup's ID, including those that are not selected. If
+	// unlisted is set, only the chosen timeline could be listed.
+	tree     *timelines.Tree
+	unlisted error
+	// conflict lists the timelines that ran at the same time, if the operator has yet to choose.
+	conflict []*archive.Catalog
 }
 
 // Selection chooses which backup to read if a target holds several, and sets the options for
@@ -68,19 +76,36 @@ func Open(ctx context.Context, where target.Target, s Selection) (*Backup, error
 	if err != nil {
 		return nil, err
 	}
+	b, err := s.open(ctx, files, where)
+	if err == nil && archive.IsTenantTarget(where.String()) && len(b.Lines) > 1 {
+		// The operator may have only the tenant's directory, so a failure is ignored.
+		if files, err := store.Open(ctx, hostTarget(where)); err == nil {
+			b.inheritConflict(ctx, files)
+		}
+	}
+	return b, err
+}
+
+func (s Selection) open(ctx context.Context, files store.Store, where target.Target) (*Backup, error) {
+	b := &Backup{Place: archive.Place{Store: view{files, "", s.LostState}, Keys: s.Keys}, Where: where}
 	lines, err := s.list(ctx, files)
-	switch {
-	case err != nil:
+	if err != nil && s.Line != "" {
+		b.unlisted = err // an unreadable timeline must not block the restore of another
+		lines, err = archive.LinesNamed(ctx, files, s.Line)
+	}
+	if err != nil {
 		return nil, err
-	case len(lines) == 0 && s.Line != "":
-		return nil, fmt.Errorf("there is no timeline %q in %s", s.Line, where)
-	case len(lines) == 0:
-		return nil, fmt.Errorf("there is no backup in %s", where)
-	case lines[0].Line.Cluster != lines[len(lines)-1].Line.Cluster:
+	}
+	if len(lines) > 0 && lines[0].Line.Cluster != lines[len(lines)-1].Line.Cluster {
 		return nil, fmt.Errorf("%w in %s. Choose one:%s", ErrAmbiguous, where, archive.DescribeLines(lines))
 	}
-	slices.Reverse(lines)
-	return &Backup{archive.Place{Store: view{files, "", s.LostState}, Keys: s.Keys}, where, lines, s.Line != ""}, nil
+	switch b.selectLines(lines, s.Line); {
+	case len(b.Lines) > 0:
+		return b, nil
+	case b.chosen:
+		return nil, fmt.Errorf("there is no timeline %q in %s", s.Line, where)
+	}
+	return nil, fmt.Errorf("there is no backup in %s", where)
 }
 
 // view is a store.Store whose Get reads files relative to the subdirectory dir. It also carries the
@@ -129,7 +154,7 @@ func openStore(ctx context.Context, where target.Target, note Printer) (store.St
 func (s Selection) list(ctx context.Context, files store.Store) ([]*archive.Catalog, error) {
 	switch {
 	case s.Line != "":
-		return archive.LinesNamed(ctx, files, s.Line)
+		return archive.LinesOf(ctx, files, IDOf(s.Line))
 	case s.Cluster != 0:
 		return archive.LinesOf(ctx, files, s.Cluster)
 	}
@@ -137,6 +162,11 @@ func (s Selection) list(ctx context.Context, files store.Store) ([]*archive.Cata
 	if errors.Is(err, os.ErrPermission) {
 		err = fmt.Errorf("%w. Fix its permissions, or choose another timeline with --line", err)
 	}
+	hasData := map[uint64]bool{}
+	for _, c := range newestFirst(lines) {
+		hasData[c.Line.Cluster] = true
+	}
+	lines = slices.DeleteFunc(lines, func(c *archive.Catalog) bool { return !hasData[c.Line.Cluster] })
 	unwanted := func(c *archive.Catalog) bool { return (c.Line.Cluster == s.Own) != s.PreferOwn }
 	if wanted := slices.DeleteFunc(slices.Clone(lines), unwanted); len(wanted) > 0 {
 		return wanted, err
@@ -165,9 +195,17 @@ func (b *Backup) Windows() (all []archive.Window) {
 // End returns the last time that the newest timeline covers.
 func (b *Backup) End() time.Time { return b.Lines[0].Latest() }
 
-// Resolve finds the timeline and the revision for the restore point p.
+// Resolve finds the timeline and the revision for the restore point p. If timelines ran at the
+// same time, it accepts only a time or revision that cannot be a copy's.
 func (b *Backup) Resolve(ctx context.Context, p archive.Point) (archive.Wanted, error) {
-	return archive.Resolve(ctx, b.Place, b.Lines, p)
+	if err := b.unambiguous(); err != nil && p.Time.IsZero() && p.Revision == 0 {
+		return archive.Wanted{}, err
+	}
+	w, err := archive.Resolve(ctx, b.Place, b.Lines, p)
+	if err != nil || !b.undisputed(w.Catalog) {
+		return archive.Wanted{}, cmp.Or(err, b.unambiguous())
+	}
+	return w, nil
 }
 
 // configAt returns the cluster configuration that the backup recorded for the given time, or the

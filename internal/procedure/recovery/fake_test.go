@@ -323,6 +323,9 @@ type files struct {
 	// If unavailable is not empty, reading a file whose name contains it fails.
 	unavailable string
 	lostState   func(error) error
+	// number is the timeline that add writes, and chosen the one that open selects.
+	number int
+	chosen string
 }
 
 func (f *files) Get(ctx context.Context, name string) (io.ReadCloser, error) {
@@ -342,7 +345,7 @@ func (f *files) put(name string, content []byte) {
 // "k" is set to each of the values in turn. dir is the tenant's directory, or empty for the host
 // cluster.
 func (f *files) add(dir string, from, to int, values []string, configs ...*kvdpb.ArchiveConfig) {
-	t, prefix := f.t, dir+line.Prefix()
+	t, prefix := f.t, dir+archive.Line{Cluster: line.Cluster, Number: f.number}.Prefix()
 	base, err := etcdfile.Create(filepath.Join(t.TempDir(), "base"))
 	require.NoError(t, err)
 	defer base.Close()
@@ -368,6 +371,5 @@ func (f *files) add(dir string, from, to int, values []string, configs ...*kvdpb
 }
 
 func (f *files) open(uint64) (*Backup, error) {
-	lines, err := archive.Lines(f.t.Context(), f)
-	return &Backup{Place: archive.Place{Store: view{f, "", f.lostState}}, Where: target.Target{Directory: "/backup"}, Lines: lines}, err
+	return Selection{Line: f.chosen, LostState: f.lostState}.open(f.t.Context(), f, target.Target{Directory: "/backup"})
 }

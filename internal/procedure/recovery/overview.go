@@ -57,6 +57,9 @@ type census struct {
 // from file names, sizes and corruption markers; only verification checks the content. If some
 // files cannot be read, Overview returns both a result and an error.
 func (b *Backup) Overview(ctx context.Context) (*Overview, error) {
+	if err := b.unambiguous(); err != nil {
+		return nil, err
+	}
 	tenants, err := b.Tenants(ctx, "")
 	if err != nil {
 		return nil, err
@@ -74,7 +77,8 @@ func (b *Backup) Overview(ctx context.Context) (*Overview, error) {
 	restorable := map[tenantID][]Period{}
 	for _, t := range tenants {
 		id, part := tenantID{t.Name, t.ClusterID}, t.part(t.marked)
-		part.Tenant, part.Former = t.Name, !slices.Contains(last.tenants, id)
+		part.Tenant, part.Former = t.Name, !slices.Contains(last.tenants, id) && !(t.outlastsHost() && t.begin().After(b.End()))
+		unlisted = errors.Join(unlisted, t.unambiguous())
 		o.Parts = append(o.Parts, part)
 		periods := slices.Clone(part.Periods)
 		if n := len(periods); n > 0 && periods[n-1].To.Equal(t.End()) {
@@ -100,6 +104,11 @@ func (b *Backup) Overview(ctx context.Context) (*Overview, error) {
 		}
 	}
 	return o, errors.Join(unread, unlisted)
+}
+
+// Only reduces the overview to the present and former tenants with the given name.
+func (o *Overview) Only(name string) {
+	o.Parts = slices.DeleteFunc(o.Parts, func(p Part) bool { return p.Tenant != name })
 }
 
 // without returns the parts of periods that are in none of the holes.

@@ -16,6 +16,7 @@ import (
 	"github.com/kvd-io/kvd/backup/archive"
 	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/internal/procedure/provision"
+	"github.com/kvd-io/kvd/internal/suggest"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/version"
 )
@@ -23,6 +24,8 @@ import (
 // Rebuild restores a cluster's settings, rate limits and tenants from a continuous backup.
 type Rebuild struct {
 	Fleet provision.Fleet
+	// Name identifies the cluster in the commands that messages suggest.
+	Name suggest.Cluster
 	// Open opens the backup to restore from. own is the ID of the backup that the cluster is
 	// currently writing, or 0 if there is none.
 	Open func(own uint64) (*Backup, error)
@@ -59,6 +62,9 @@ func (r *Rebuild) Run(ctx context.Context) error {
 	if r.from, err = r.Open(now.BackupID()); err != nil {
 		return err
 	}
+	if err := r.from.unambiguous(); err != nil {
+		return fmt.Errorf("nothing was changed: %w", err)
+	}
 	if len(r.Only) > 0 {
 		return r.runOnly(ctx)
 	}
@@ -76,7 +82,7 @@ func (r *Rebuild) Run(ctx context.Context) error {
 	case len(describeConfig(p.config)) > 0 || slices.ContainsFunc(p.tenants, (*tenantPlan).pending):
 		return inService
 	case p.backup.GetTarget() != now.Target || p.backup.GetEncryptTo() != now.Keys:
-		return fmt.Errorf("%w. To change the backup's target or keys, use kvctl backup start", inService)
+		return fmt.Errorf("%w. To change the backup's target or keys, use %s", inService, r.Name.Command("backup start"))
 	}
 	// Retire the ports even though the rebuild is otherwise complete. An earlier run could not
 	// retire them if the cluster was below compatibility level 5.
@@ -113,7 +119,7 @@ func (r *Rebuild) plan(ctx context.Context) (*plan, error) {
 	config, err := archive.ReadConfig(ctx, wanted)
 	if errors.Is(err, archive.ErrNoConfig) {
 		return nil, fmt.Errorf("nothing was changed: %w. Releases below level 5 record none: apply the settings yourself, "+
-			"and run kvctl backup start", err)
+			"and run %s", err, r.Name.Command("backup start"))
 	}
 	if err != nil {
 		return nil, err
@@ -136,21 +142,31 @@ func (r *Rebuild) plan(ctx context.Context) (*plan, error) {
 	if p.backup != nil {
 		p.backup.EncryptTo = cmp.Or(r.Keys, p.backup.EncryptTo)
 	}
-	for _, name := range r.Except {
-		if recordNamed(config, name) == nil {
-			return nil, fmt.Errorf("nothing was changed: --except names %q, but the backup has no such tenant at that time", name)
-		}
-	}
 	stored, err := r.from.Tenants(ctx, "")
 	if err != nil {
 		return nil, err
 	}
-	if p.retired = r.retiredPorts(ctx, config, newest, stored); len(config.Tenants) == 0 {
+	roster := r.from.roster(ctx, config, stored, r.At)
+	for _, name := range r.Except {
+		if recordNamed(config, name) == nil && !slices.ContainsFunc(roster, func(e rosterEntry) bool { return e.Name == name }) {
+			return nil, fmt.Errorf("nothing was changed: --except names %q, but the backup has no such tenant at that time", name)
+		}
+	}
+	if r.At.IsZero() && slices.ContainsFunc(stored, func(t *Tenant) bool { return t.outlastsHost() && t.End().Sub(r.from.End()) > idleGrace }) {
+		r.Say("Warning: the host cluster's backup ends at %s, before those of its tenants. Tenants that were deleted since may come back.",
+			r.from.End().Local().Format(timeFormat))
+	}
+	if p.retired = r.retiredPorts(ctx, config, newest, stored); len(roster) == 0 {
 		return p, nil
 	}
-	for _, record := range config.Tenants {
-		if !slices.Contains(r.Except, record.Name) {
-			p.tenants = append(p.tenants, &tenantPlan{record: record, from: findTenant(stored, record), excluded: config.Settings[tenantsSetting] != "on"})
+	for _, e := range roster {
+		if e.PortPosition != 0 && !slices.Contains(p.retired, e.PortPosition) {
+			p.retired = append(p.retired, e.PortPosition)
+		}
+		if !slices.Contains(r.Except, e.Name) {
+			p.tenants = append(p.tenants, &tenantPlan{
+				record: e.ArchiveTenant, unrecorded: e.err, from: findTenant(stored, e.ArchiveTenant), excluded: config.Settings[tenantsSetting] != "on",
+			})
 		}
 	}
 	return p, r.planTenants(ctx, p.tenants)
@@ -182,11 +198,7 @@ func (r *Rebuild) newestConfig(ctx context.Context, b *Backup, config *kvdpb.Arc
 		all.Store = v
 	}
 	var err error
-	if b.chosen { // read all timelines, because a later one may have replaced the encryption keys
-		all.Lines, err = archive.LinesOf(ctx, b.Store, b.ID())
-		slices.Reverse(all.Lines)
-	}
-	if err == nil {
+	if all.Lines, err = b.withSuccessors(); err == nil { // a later timeline may have replaced the keys
 		var newest *kvdpb.ArchiveConfig
 		if newest, err = all.configAt(ctx, time.Time{}); err == nil {
 			return newest, nil
@@ -269,7 +281,7 @@ func (r *Rebuild) apply(ctx context.Context, p *plan) error {
 			return fmt.Errorf("the cluster is complete, but the backup to %s may not have restarted: %w\n"+
 				"Run this command again, with --backup-to for another target", p.backup.Target, err)
 		}
-		r.Say("The continuous backup to %s is restarting in a new timeline. Check it with: kvctl backup status", p.backup.Target)
+		r.Say("The continuous backup to %s is restarting in a new timeline. Check it with: %s", p.backup.Target, r.Name.Command("backup status"))
 		r.Say("It is written %s.", encryption)
 	}
 	return nil
@@ -292,7 +304,7 @@ func (r *Rebuild) awaitLevel(ctx context.Context) error {
 			return err
 		case now.HeldBack != "" || time.Since(began) > levelTimeout:
 			r.Say("Warning: the cluster is at level %d (%s), so the ports of former tenants may be assigned to new ones. "+
-				"Run this command again at level 5.", now.Level, cmp.Or(now.HeldBack, "see kvctl cluster versions"))
+				"Run this command again at level 5.", now.Level, cmp.Or(now.HeldBack, "see "+r.Name.Command("cluster versions")))
 			return nil
 		case !pause.For(ctx, time.Second/4):
 			return ctx.Err()

@@ -23,6 +23,8 @@ import (
 // tenantPlan holds the changes that make one tenant in the cluster match its backup.
 type tenantPlan struct {
 	record *kvdpb.ArchiveTenant
+	// unrecorded says why record is incomplete. The tenant is then neither created nor changed.
+	unrecorded error
 	// from is the tenant's backup, or nil if the backup has no files for the tenant. excluded is
 	// set if the backup was not configured to include tenants.
 	from     *Tenant
@@ -113,6 +115,9 @@ func (r *Rebuild) planTenants(ctx context.Context, all []*tenantPlan) error {
 // planTenant compares one tenant's data, settings and rate limits with its backup, and records the
 // necessary changes in p.
 func (r *Rebuild) planTenant(ctx context.Context, p *tenantPlan) error {
+	if p.unrecorded != nil {
+		return p.unrecorded
+	}
 	name := p.record.Name
 	config, err := r.readTenant(ctx, p)
 	if err != nil {
@@ -223,6 +228,9 @@ func (r *Rebuild) ownBackup(ctx context.Context, p *tenantPlan, current, config 
 func (r *Rebuild) readTenant(ctx context.Context, p *tenantPlan) (config *kvdpb.ArchiveConfig, err error) {
 	if p.from == nil {
 		return nil, errNotIncluded
+	}
+	if err := p.from.unambiguous(); err != nil {
+		return nil, err
 	}
 	var warning string
 	if p.wanted, warning, err = p.from.Resolve(ctx, archive.Point{Time: r.At}); err != nil {

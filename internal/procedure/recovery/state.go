@@ -29,7 +29,12 @@ type State struct {
 	// Members holds each member's status, which includes the report of its backup writer
 	// (archiver).
 	Members []*kvdpb.MemberStatus
+	// Standby is set while the cluster is the destination of a migration.
+	Standby bool
 }
+
+// Paused describes the backup of a standby.
+const Paused = "paused until the cutover, because the cluster is the standby of a migration"
 
 // ReadState reads the backup settings and the members' status from a cluster or a tenant.
 func ReadState(ctx context.Context, conn provision.Conn) (*State, error) {
@@ -52,7 +57,7 @@ func ReadState(ctx context.Context, conn provision.Conn) (*State, error) {
 		}
 	}
 	status, err := admin.Status(ctx, &kvdpb.StatusRequest{})
-	s.Members = status.GetMembers()
+	s.Members, s.Standby = status.GetMembers(), status.GetStandbyFor() != ""
 	return s, err
 }
 
@@ -70,6 +75,10 @@ type writer struct {
 	*kvdpb.ArchiverReport
 	member string
 }
+
+// unlisted reports whether the member has yet to list the storage, so that its report says nothing
+// about the stored files. Older releases report a revision but no timeline.
+func (w *writer) unlisted() bool { return w.GetLine() == "" && w.GetRevision() == 0 }
 
 // consider sets w to the given member if that member is writing the backup and lags less than w's
 // current member. The parameter "included" selects the backup: true means a tenant's backup within
@@ -123,6 +132,8 @@ func TenantProblem(t *kvdpb.TenantStatus) string {
 		return "no member writes its backup"
 	case w.Error != "":
 		return w.Error
+	case w.unlisted():
+		return "its stored files have not been checked yet"
 	case w.BaseRevision == 0:
 		return "its first snapshot is not stored yet"
 	default:

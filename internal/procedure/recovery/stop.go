@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvd-io/kvd/internal/feature/backupadmin/timelines"
 	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/internal/procedure/provision"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -28,7 +29,7 @@ func Stop(ctx context.Context, f provision.Fleet, say Printer) error {
 	}
 	if s.Target == "" && s.includedTarget() != "" {
 		return errors.New("this tenant has no backup of its own; it is part of the host cluster's backup. " +
-			"To exclude all tenants, run this for the host cluster: kvctl cluster settings set backup-tenants off")
+			"To exclude all tenants, run this with no tenant selected: kvctl cluster settings set backup-tenants off")
 	}
 	summary, missing := "No backup was running.", []error(nil)
 	if s.Target != "" {
@@ -131,6 +132,10 @@ func describeMissing(w writer, current int64) error {
 	switch {
 	case w.ArchiverReport == nil:
 		return errors.New("no member was writing it, so the last changes may be missing")
+	case w.unlisted():
+		return fmt.Errorf("%s could not resume it, so the last changes may be missing. Check the stored files with kvctl backup verify URL", w.member)
+	case w.BaseRevision == 0 && timelines.IsLater(w.Line):
+		return fmt.Errorf("timeline %s has no snapshot, so only earlier timelines can be restored", w.Line)
 	case w.BaseRevision == 0:
 		return errors.New("it had stored no snapshot, so nothing can be restored")
 	case w.Revision < current:

@@ -14,6 +14,7 @@ import (
 	"github.com/kvd-io/kvd/backup/archive"
 	"github.com/kvd-io/kvd/backup/archive/store"
 	"github.com/kvd-io/kvd/backup/archive/target"
+	"github.com/kvd-io/kvd/internal/feature/backupadmin/timelines"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -40,18 +41,35 @@ var errNotIncluded = errors.New("it is not in this backup: its files are missing
 // Tenants returns the backups of all present and former tenants with the given name, or of all
 // tenants if name is empty. They are sorted by name, and then newest first.
 func (b *Backup) Tenants(ctx context.Context, name string) (all []*Tenant, err error) {
+	host, _ := b.Store.(view)
+	if host.dir != "" {
+		return nil, nil // b is itself a tenant's backup
+	}
 	marked := markers{}
 	dirs, err := archive.FormerTenants(ctx, narrowed{b.Store, name, marked}, b.ID(), nil)
 	for dir, lines := range dirs {
 		if found, id, ok := parseTenantDir(dir); ok && cmp.Or(name, found) == found {
-			host, _ := b.Store.(view)
 			place := archive.Place{Store: view{b.Store, dir + "/", host.lostState}, Keys: b.Keys}
-			slices.Reverse(lines)
-			all = append(all, &Tenant{Backup{Place: place, Where: archive.TenantTarget(b.Where, found, id), Lines: lines}, found, id, b, marked})
+			t := &Tenant{Backup{Place: place, Where: archive.TenantTarget(b.Where, found, id)}, found, id, b, marked}
+			if t.followHost(lines); len(t.Lines) > 0 {
+				all = append(all, t)
+			}
 		}
 	}
 	slices.SortFunc(all, func(a, b *Tenant) int { return cmp.Or(cmp.Compare(a.Name, b.Name), b.begin().Compare(a.begin())) })
 	return all, err
+}
+
+// HasTenants reports whether the backup is known to hold tenants.
+func (b *Backup) HasTenants(ctx context.Context) bool {
+	found := errors.New("found")
+	dir := path.Dir(archive.TenantTarget(target.Target{}, "", 0).Prefix) + "/"
+	return errors.Is(b.List(ctx, dir, func(f store.File) error {
+		if strings.Contains(f.Name, fmt.Sprintf("/%016x-", b.ID())) {
+			return found
+		}
+		return nil
+	}), found)
 }
 
 func parseTenantDir(dir string) (name string, id uint64, ok bool) {
@@ -120,6 +138,9 @@ func (t *Tenant) Resolve(ctx context.Context, p archive.Point) (w archive.Wanted
 // Named returns nil if b does not appear to include any tenants. In that case, b may be a tenant's
 // own backup instead of a host cluster's.
 func (b *Backup) Named(ctx context.Context, name string, at time.Time) (*Tenant, error) {
+	if err := b.unambiguous(); err != nil {
+		return nil, err
+	}
 	all, err := b.Tenants(ctx, name)
 	if err != nil {
 		return nil, err
@@ -132,8 +153,9 @@ func (b *Backup) Named(ctx context.Context, name string, at time.Time) (*Tenant,
 		}
 		return nil, err
 	case len(all) == 0 || record != nil && findTenant(all, record) == nil:
-		return nil, fmt.Errorf("%s is the backup of a host cluster, and has no files of tenant %s. List its tenants with: kvctl backup list", b.Where, name)
-	case record != nil && (!at.IsZero() || all[0].begin().UnixMilli() <= config.AtMs):
+		return nil, fmt.Errorf("%s is the backup of a host cluster, and has no files of tenant %s. "+
+			"To list its tenants, run kvctl backup list with no tenant selected", b.Where, name)
+	case record != nil && (!at.IsZero() && !at.After(b.End()) || all[0].begin().UnixMilli() <= config.AtMs):
 		// Several tenants may have had this name. Use the tenant that the host cluster's recorded
 		// configuration lists. It may not have the newest backup, because an older tenant may have
 		// been undeleted. The exception is a tenant whose backup began after the configuration was
@@ -147,8 +169,13 @@ func (b *Backup) Named(ctx context.Context, name string, at time.Time) (*Tenant,
 var errNoRecord = errors.New("the host cluster's backup has no record of its port, client CA and limits at that time")
 
 // record returns the tenant's port, client CA and limits at the given time, from the host cluster's
-// backup. For the zero time, it returns the last recorded values.
+// backup, or from the tenant's if that is newer. For the zero time, it returns the last values.
 func (t *Tenant) record(ctx context.Context, at time.Time) (*kvdpb.ArchiveTenant, error) {
+	if t.outlastsHost() && (at.IsZero() || at.After(t.host.End())) {
+		if own, err := t.lateConfig(ctx, nil, at); own != nil || storageFailed(err) {
+			return own.GetRecord(), err
+		}
+	}
 	if at.IsZero() {
 		at = t.End().Add(idleGrace)
 	}
@@ -176,7 +203,7 @@ func (b *Backup) Namesakes(ctx context.Context) string {
 	if !ok || !archive.IsTenantTarget(b.Where.String()) {
 		return ""
 	}
-	host := &Backup{Where: hostTarget(b.Where), Lines: b.Lines}
+	host := &Backup{Where: hostTarget(b.Where), Lines: b.Lines, tree: timelines.New(nil)}
 	var err error
 	if host.Store, err = store.Open(ctx, host.Where); err != nil {
 		return ""

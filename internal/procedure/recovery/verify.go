@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvd-io/kvd/backup/archive"
+	"github.com/kvd-io/kvd/internal/feature/backupadmin/timelines"
 	"github.com/kvd-io/kvd/internal/procedure/provision"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/router"
@@ -33,6 +34,8 @@ type live struct {
 	fleet   provision.Fleet
 	host    writer
 	tenants []*kvdpb.TenantStatus
+	// paused is set if the cluster is a standby, whose data is not that of its backup.
+	paused bool
 }
 
 // Backup verifies a backup with all its present and former tenants.
@@ -46,7 +49,7 @@ func (v Verifier) Live(ctx context.Context, f provision.Fleet, open func(url str
 	if err != nil {
 		return err
 	}
-	url, now := cmp.Or(s.Target, s.includedTarget()), &live{fleet: f, host: s.writer(s.Target == "")}
+	url, now := cmp.Or(s.Target, s.includedTarget()), &live{fleet: f, host: s.writer(s.Target == ""), paused: s.Standby}
 	if url == "" {
 		return errors.New("the cluster has no continuous backup: give the URL of the backup to verify")
 	}
@@ -67,8 +70,13 @@ func (v Verifier) Live(ctx context.Context, f provision.Fleet, open func(url str
 
 func (v Verifier) all(ctx context.Context, b *Backup, now *live) error {
 	end, err := v.lines(ctx, b, now.host.GetLine())
-	if end != nil && now.fleet.Host != nil {
+	if now.paused {
+		v.Say("Warning: the backup is %s. It ends at %s.", Paused, b.End().Local().Format(timeFormat))
+	} else if end != nil && now.fleet.Host != nil {
 		err = errors.Join(err, v.compare(ctx, now.fleet, "", now.host, end))
+	}
+	if len(b.conflict) > 0 {
+		return err // which tenants to expect depends on the timeline
 	}
 	tenants, unlisted := b.Tenants(ctx, "")
 	config, unread := b.configAt(ctx, time.Time{})
@@ -82,8 +90,13 @@ func (v Verifier) all(ctx context.Context, b *Backup, now *live) error {
 		expected = append(expected, &kvdpb.ArchiveTenant{Name: t.Tenant.Name, ClusterId: t.Tenant.ClusterId})
 		writers[tenantID{t.Tenant.Name, t.Tenant.ClusterId}] = includedWriter(t)
 	}
-	if now.tenants == nil && config.GetSettings()[tenantsSetting] == "on" {
-		expected = config.Tenants
+	for _, e := range b.roster(ctx, config, tenants, time.Time{}) {
+		if e.err != nil {
+			failures = append(failures, fmt.Errorf("tenant %s cannot be rebuilt: %w", e.Name, e.err))
+		}
+		if now.tenants == nil && config.GetSettings()[tenantsSetting] == "on" {
+			expected = append(expected, e.ArchiveTenant)
+		}
 	}
 	for _, record := range expected {
 		v.Say("Tenant %s:", record.Name)
@@ -136,10 +149,16 @@ func (b *Backup) newlyIncluded(ctx context.Context, t *kvdpb.ArchiveTenant) bool
 // the newest timeline if none has that name. The result is nil if that timeline failed
 // verification.
 func (v Verifier) lines(ctx context.Context, b *Backup, current string) (end *archive.Verified, _ error) {
-	var failures []error
+	failures := []error{b.unambiguous()}
+	if found := b.tree.Conflict(); b.chosen && len(found) > 0 {
+		v.Say("Warning: %v (%s), so a restore needs --line.", ErrConflict, timelines.Names(found))
+	}
 	for i, c := range b.Lines {
 		if len(b.Lines) > 1 {
 			v.Say("Timeline %s:", c.Line)
+		}
+		if id := timelines.WriterOf(c).Incarnation; id != 0 && len(b.Lines) > 1 {
+			v.Say("Written by incarnation %016x.", id)
 		}
 		if i > 0 && len(c.Bases) == 0 {
 			v.Say("It ended before its first snapshot was stored.")

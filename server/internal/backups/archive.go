@@ -30,9 +30,11 @@ import (
 func (b *Backups) openArchiver() {
 	var included *archiver.Included
 	var awaitBase func(context.Context) (func(), error)
+	var hostIncarnation func() uint64
 	if b.c.Tenant != nil {
 		awaitBase = b.c.Host.Snapshots.Acquire
-		included = &archiver.Included{Settings: b.includedSettings, Note: b.noteIncluded, Claim: b.claimIncluded}
+		included = &archiver.Included{Settings: b.includedSettings, Note: b.noteIncluded, Claim: b.claimIncluded, Register: b.fromLevel7(b.updateIncluded)}
+		hostIncarnation = func() uint64 { return b.c.HostCluster.View().Incarnation }
 	}
 	b.Archiver = archiver.New(archiver.Config{
 		Member: b.c.Identity.Member, View: b.c.Placement.View, Changed: b.c.Placement.Changed,
@@ -42,6 +44,7 @@ func (b *Backups) openArchiver() {
 			return g.First, err
 		},
 		Oldest: b.oldestKept, Note: b.c.Placement.NoteBackup, Claim: b.claimBackup,
+		Register: b.fromLevel7(b.update), HostIncarnation: hostIncarnation,
 		Watch: archiver.FromHub(b.c.Hub, b.oldestKept), Save: b.saveBase, AwaitBase: awaitBase, Hash: b.stateHash,
 		Moments: b.momentsOf, Newest: b.newestMoment,
 		Leases: func(ctx context.Context) ([]lease.Info, error) {
@@ -61,8 +64,27 @@ func (b *Backups) claimBackup(ctx context.Context, id uint64, lines uint32) (*kv
 	if b.c.Placement.View().Level() < version.Level5 {
 		return nil, nil
 	}
-	res, err := b.c.Placement.Update(ctx, clusterstate.Command(&kvdpb.NoteBackup{Id: id, Lines: lines}))
+	return b.update(ctx, &kvdpb.NoteBackup{Id: id, Lines: lines})
+}
+
+// recorder records a backup's progress in the cluster state, and returns all that is recorded.
+type recorder = func(context.Context, *kvdpb.NoteBackup) (*kvdpb.NoteBackup, error)
+
+// update is the recorder of the cluster's own backup.
+func (b *Backups) update(ctx context.Context, progress *kvdpb.NoteBackup) (*kvdpb.NoteBackup, error) {
+	res, err := b.c.Placement.Update(ctx, clusterstate.Command(progress))
 	return cmp.Or(res.GetBackup(), &kvdpb.NoteBackup{}), err
+}
+
+// fromLevel7 turns a recorder into an archiver.Config.Register.
+func (b *Backups) fromLevel7(record recorder) recorder {
+	return func(ctx context.Context, progress *kvdpb.NoteBackup) (*kvdpb.NoteBackup, error) {
+		if err := b.c.Placement.Barrier(ctx); err != nil || b.c.Placement.View().Incarnation == 0 {
+			return nil, err
+		}
+		noted, err := record(ctx, progress)
+		return cmp.Or(noted, &kvdpb.NoteBackup{}), err
+	}
 }
 
 // archiveHistory waits until the continuous backup has stored the history below a revision. It runs

@@ -27,14 +27,18 @@ import (
 func (b *Backups) backupConfiguration() func() *kvdpb.ArchiveConfig {
 	var mu sync.Mutex
 	var seen *clusterstate.View
+	var record *kvdpb.Tenant
 	var config *kvdpb.ArchiveConfig
 	return func() *kvdpb.ArchiveConfig {
 		mu.Lock()
 		defer mu.Unlock()
-		v := b.c.Placement.View()
-		if seen == nil || v.SettingsVersion != seen.SettingsVersion || !clusterstate.SameLimits(v, seen) ||
+		v, before := b.c.Placement.View(), record
+		if b.c.Tenant != nil {
+			record = b.c.Tenant()
+		}
+		if seen == nil || record != before || v.SettingsVersion != seen.SettingsVersion || !clusterstate.SameLimits(v, seen) ||
 			!slices.Equal(v.Tenants(), seen.Tenants()) {
-			if next := b.configurationOf(v); !proto.Equal(next, config) {
+			if next := b.configurationOf(v, record); !proto.Equal(next, config) {
 				config = next
 			}
 		}
@@ -43,8 +47,19 @@ func (b *Backups) backupConfiguration() func() *kvdpb.ArchiveConfig {
 	}
 }
 
-func (b *Backups) configurationOf(v *clusterstate.View) *kvdpb.ArchiveConfig {
+func (b *Backups) recordOf(t *kvdpb.Tenant) *kvdpb.ArchiveTenant {
+	return &kvdpb.ArchiveTenant{
+		Name: t.Name, ClusterId: t.ClusterId, ClientCa: t.ClientCa, Limits: t.Limits,
+		Port: uint32(b.c.Config.Tenants.Port(t.Port)), PortPosition: t.Port,
+	}
+}
+
+// configurationOf builds the configuration to store. own is nil unless the cluster is a tenant.
+func (b *Backups) configurationOf(v *clusterstate.View, own *kvdpb.Tenant) *kvdpb.ArchiveConfig {
 	config := &kvdpb.ArchiveConfig{Settings: map[string]string{}, Limits: v.Limits()}
+	if own != nil && own.State == kvdpb.Tenant_SERVING {
+		config.Record = b.recordOf(own)
+	}
 	for _, s := range clusterstate.Settings(v.Settings) {
 		if s.Set {
 			config.Settings[s.Name] = s.Value
@@ -53,10 +68,7 @@ func (b *Backups) configurationOf(v *clusterstate.View) *kvdpb.ArchiveConfig {
 	holders := map[uint32]*kvdpb.Tenant{}
 	for _, t := range v.Tenants() {
 		if holders[t.Port] = t; t.State == kvdpb.Tenant_SERVING {
-			config.Tenants = append(config.Tenants, &kvdpb.ArchiveTenant{
-				Name: t.Name, ClusterId: t.ClusterId, ClientCa: t.ClientCa, Limits: t.Limits,
-				Port: uint32(b.c.Config.Tenants.Port(t.Port)), PortPosition: t.Port,
-			})
+			config.Tenants = append(config.Tenants, b.recordOf(t))
 		}
 	}
 	for position := uint32(1); v.LastTenant() > 0 && position <= uint32(b.c.Config.Tenants.Ports()); position++ {

@@ -1,0 +1,72 @@
+package timelines
+
+import (
+	"fmt"
+
+	"github.com/kvd-io/kvd/backup/archive"
+)
+
+// MarkerPrefix begins the names of markers, which are empty files in a timeline's directory.
+const MarkerPrefix = "mark-"
+
+const (
+	writerFormat     = MarkerPrefix + "writer-%016x-%016x-%d-%d-%d"
+	preferenceFormat = MarkerPrefix + "preferred-%d-%d"
+)
+
+// Writer is the marker that a member stores before it writes to a timeline, from level 7 on.
+// Times are in milliseconds since 1970.
+type Writer struct {
+	// Incarnation identifies the cluster or tenant. Host identifies a tenant's host cluster, and is
+	// 0 for other clusters.
+	Incarnation, Host uint64
+	// Parent is the number of the cluster's previous timeline plus one, or 0 if that is unknown.
+	Parent int
+	// AfterMs is the latest time in the other timelines when this one began, or 0 if that is
+	// unknown. It does not depend on the new writer's clock.
+	AfterMs int64
+	// StartedMs is when the writer started. The cluster state records it first.
+	StartedMs int64
+}
+
+// Name returns the marker's path relative to its timeline's directory.
+func (w Writer) Name() string {
+	return fmt.Sprintf(writerFormat, w.Incarnation, w.Host, w.Parent, w.AfterMs, w.StartedMs)
+}
+
+// Writers parses the writers' markers among the given names.
+func Writers(names []string) (all []Writer) {
+	for _, name := range names {
+		var w Writer
+		_, err := fmt.Sscanf(name, writerFormat, &w.Incarnation, &w.Host, &w.Parent, &w.AfterMs, &w.StartedMs)
+		if err == nil && w.Name() == name {
+			all = append(all, w)
+		}
+	}
+	return all
+}
+
+// WriterOf combines the markers of a timeline's writers. It returns zero if there are none.
+func WriterOf(c *archive.Catalog) (sum Writer) {
+	for _, w := range Writers(c.Markers) {
+		if w.StartedMs >= sum.StartedMs {
+			sum.Incarnation, sum.Host, sum.StartedMs = w.Incarnation, w.Host, w.StartedMs
+		}
+		sum.Parent, sum.AfterMs = max(sum.Parent, w.Parent), max(sum.AfterMs, w.AfterMs)
+	}
+	return sum
+}
+
+// preference is the marker with which an operator chooses a timeline. Only the one with the highest
+// serial counts. untilMs is the latest time in the other timelines when the choice was made.
+type preference struct {
+	serial  int
+	untilMs int64
+}
+
+func (p preference) name() string { return fmt.Sprintf(preferenceFormat, p.serial, p.untilMs) }
+
+func parsePreference(name string) (p preference, ok bool) {
+	_, err := fmt.Sscanf(name, preferenceFormat, &p.serial, &p.untilMs)
+	return p, err == nil && p.name() == name
+}

@@ -1,0 +1,176 @@
+package timelines
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/kvd-io/kvd/backup/archive"
+)
+
+// clockSkew is how far a timeline without markers may overlap its predecessor without a conflict.
+const clockSkew = 2 * time.Second
+
+// Tree holds the timelines of one backup ID. Its methods take the catalogs that it was built from,
+// and return catalogs in the order of their numbers.
+type Tree struct {
+	lines []*archive.Catalog
+	nodes map[*archive.Catalog]node
+}
+
+type node struct {
+	parent         *archive.Catalog
+	beginMs, endMs int64
+}
+
+// New relates the timelines of one backup ID.
+func New(lines []*archive.Catalog) *Tree {
+	t := &Tree{slices.Clone(lines), map[*archive.Catalog]node{}}
+	slices.SortFunc(t.lines, func(a, b *archive.Catalog) int { return cmp.Compare(a.Line.Number, b.Line.Number) })
+	for i, c := range t.lines {
+		w := WriterOf(c)
+		n := node{beginMs: w.AfterMs, endMs: c.Latest().UnixMilli()}
+		if n.beginMs == 0 {
+			began := c.Latest()
+			if len(c.Bases) > 0 {
+				began = c.Bases[0].Time
+			}
+			n.beginMs = began.Add(clockSkew).UnixMilli()
+		}
+		for _, earlier := range t.lines[:i] {
+			if earlier.Line.Number+1 == w.Parent || w.Parent == 0 && t.nodes[earlier].endMs <= n.beginMs {
+				n.parent = earlier
+			}
+		}
+		t.nodes[c] = n
+	}
+	return t
+}
+
+// Empty reports whether a timeline has nothing but markers.
+func Empty(c *archive.Catalog) bool { return len(c.Logs)+len(c.Bases) == 0 }
+
+// EndMs returns the latest time in the timelines, in milliseconds since 1970, or 0.
+func EndMs(lines []*archive.Catalog) (end int64) {
+	for _, c := range lines {
+		end = max(end, c.Latest().UnixMilli())
+	}
+	return end
+}
+
+// Names lists the names of timelines for a message.
+func Names(lines []*archive.Catalog) string {
+	var names []string
+	for _, c := range lines {
+		names = append(names, c.Line.String())
+	}
+	return strings.Join(names, ", ")
+}
+
+// IsLater reports whether a name is that of a timeline that may have predecessors.
+func IsLater(name string) bool { return name != "" && !strings.HasSuffix(name, "-0000") }
+
+// All returns every timeline.
+func (t *Tree) All() []*archive.Catalog { return slices.Clone(t.lines) }
+
+// Concurrent reports whether the older of two timelines was still written after the newer began.
+func (t *Tree) Concurrent(a, b *archive.Catalog) bool {
+	if a.Line.Number > b.Line.Number {
+		a, b = b, a
+	}
+	return a != b && !Empty(b) && t.nodes[a].endMs > t.nodes[b].beginMs
+}
+
+// Overlapping returns those of the given timelines that ran at the same time as another of them.
+func (t *Tree) Overlapping(lines []*archive.Catalog) (found []*archive.Catalog) {
+	for _, a := range lines {
+		if slices.ContainsFunc(lines, func(b *archive.Catalog) bool { return t.Concurrent(a, b) }) {
+			found = append(found, a)
+		}
+	}
+	return found
+}
+
+// Lineage returns the timelines that c descends from, followed by c.
+func (t *Tree) Lineage(c *archive.Catalog) (all []*archive.Catalog) {
+	for ; c != nil; c = t.nodes[c].parent {
+		all = append(all, c)
+	}
+	slices.Reverse(all)
+	return all
+}
+
+// Succession returns c, followed by the descendants that each began after their parent had ended.
+func (t *Tree) Succession(c *archive.Catalog) []*archive.Catalog {
+	all := []*archive.Catalog{c}
+	for _, next := range t.lines {
+		if parent := t.nodes[next].parent; slices.Contains(all, parent) && !t.Concurrent(parent, next) {
+			all = append(all, next)
+		}
+	}
+	return all
+}
+
+// Preferred returns the timeline that the operator has chosen, or nil. A choice lapses as soon as a
+// cluster other than the chosen one and its successors writes to the backup.
+func (t *Tree) Preferred() *archive.Catalog {
+	c, p := t.lastPreference()
+	if c == nil || t.othersEndMs(c) > p.untilMs || len(t.Overlapping(t.Succession(c))) > 0 {
+		return nil
+	}
+	return c
+}
+
+func (t *Tree) lastPreference() (chosen *archive.Catalog, last preference) {
+	for _, c := range t.lines {
+		for _, name := range c.Markers {
+			if p, ok := parsePreference(name); ok && p.serial > last.serial {
+				chosen, last = c, p
+			}
+		}
+	}
+	return chosen, last
+}
+
+func (t *Tree) othersEndMs(c *archive.Catalog) int64 {
+	own := t.Succession(c)
+	return EndMs(slices.DeleteFunc(t.All(), func(other *archive.Catalog) bool { return slices.Contains(own, other) }))
+}
+
+// Preference returns the path of the marker that makes c the preferred timeline.
+func (t *Tree) Preference(c *archive.Catalog) string {
+	_, last := t.lastPreference()
+	return c.Line.Prefix() + preference{last.serial + 1, t.othersEndMs(c)}.name()
+}
+
+// Conflict returns the timelines that ran at the same time, unless one timeline is preferred.
+func (t *Tree) Conflict() []*archive.Catalog {
+	if t.Preferred() != nil {
+		return nil
+	}
+	return t.Overlapping(t.lines)
+}
+
+// Default returns the timelines to read if the operator names none: the preferred timeline with its
+// ancestors and successors, or else all timelines.
+func (t *Tree) Default() []*archive.Catalog {
+	if c := t.Preferred(); c != nil {
+		return append(t.Lineage(c), t.Succession(c)[1:]...)
+	}
+	return t.All()
+}
+
+// ForeignHost returns a function that reports whether a tenant's timeline was written under an
+// incarnation of the host cluster that wrote a timeline of t, but none of those in own.
+func (t *Tree) ForeignHost(own []*archive.Catalog) func(tenant *archive.Catalog) bool {
+	foreign := map[uint64]bool{}
+	for _, c := range t.lines {
+		foreign[WriterOf(c).Incarnation] = true
+	}
+	for _, c := range own {
+		delete(foreign, WriterOf(c).Incarnation)
+	}
+	delete(foreign, 0)
+	return func(tenant *archive.Catalog) bool { return foreign[WriterOf(tenant).Host] }
+}
