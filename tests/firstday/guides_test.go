@@ -15,15 +15,15 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// TestCommandsInHowToGuidesWork runs the commands of the how-to guides. Guides share a cluster
-// where they can.
+// TestCommandsInHowToGuidesWork runs the commands of the how-to guides. They run on clusters from
+// securedCluster, which they share where they can.
 func TestCommandsInHowToGuidesWork(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts several clusters")
 	}
 	programs := install(t)
 	for name, guides := range map[string]func(*testing.T, string){
-		"bootstrap": bootstrapGuides, "daily": dailyGuides, "topology": topologyGuides, "migration": migrationGuides,
+		"open": openClusterGuides, "daily": dailyGuides, "topology": topologyGuides, "migration": migrationGuides,
 		"backup": backupGuides, "tenants": tenantGuides, "tenant backup": tenantBackupGuide,
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -48,9 +48,9 @@ func localCluster(t *testing.T, programs string) (sh *shell, replacements []stri
 	return sh, replacements
 }
 
-// runningCluster starts a cluster, and returns a shell whose endpoints are its members.
-func runningCluster(t *testing.T, programs string, members int) (*cluster.Cluster, *shell) {
-	c := testcluster.New(t, cluster.Options{Binary: filepath.Join(programs, "kvd"), Members: members})
+// migrationSource starts a member without TLS or authentication, and returns a shell that uses it.
+func migrationSource(t *testing.T, programs string) (*cluster.Cluster, *shell) {
+	c := testcluster.New(t, cluster.Options{Binary: filepath.Join(programs, "kvd")})
 	require.NoError(t, c.StartAll(testcluster.Context(t)))
 	sh := newShell(t, programs, "ETCDCTL_ENDPOINTS="+strings.Join(c.Endpoints(), ","))
 	// Wait until the new cluster has raised its compatibility level. This setting cannot be changed
@@ -59,7 +59,8 @@ func runningCluster(t *testing.T, programs string, members int) (*cluster.Cluste
 	return c, sh
 }
 
-func bootstrapGuides(t *testing.T, programs string) {
+// openClusterGuides runs the commands that are meant for a cluster without TLS or authentication.
+func openClusterGuides(t *testing.T, programs string) {
 	sh, ports := localCluster(t, programs)
 	endpoints := strings.NewReplacer(ports...).Replace("export ETCDCTL_ENDPOINTS=127.0.0.1:12379,127.0.0.1:22379,127.0.0.1:32379\n")
 	var start string
@@ -70,23 +71,37 @@ func bootstrapGuides(t *testing.T, programs string) {
 		g.commands("kill %1") // runs when the members are stopped
 	})
 	sh.exports += endpoints
-	follow(t, "snapshots.md", sh, ports, func(t *testing.T, g *guide) {
-		members := g.startMembers(start)
-		g.run("snapshot save store.db")
-		g.run("--keep")
-		sh.run(t, "kvctl del hello")
-		members.stop()
-		sh.run(t, "rm -r m1.etcd m2.etcd m3.etcd")
-		g.run("snapshot restore")
-		g.startMembers(start)
-		require.Equal(t, "world\n", sh.run(t, "kvctl get hello --print-value-only"))
-		sh.retry(t, "kvctl status")
+	sh.run(t, "rm -r m1.etcd m2.etcd m3.etcd")
+	snapshots := openGuide(t, "snapshots.md", sh, ports)
+	snapshots.run("m$i.etcd")
+	snapshots.startMembers(start)
+	require.Equal(t, "world\n", sh.run(t, "kvctl get hello --print-value-only"))
+	sh.retry(t, "kvctl status")
+
+	local := strings.NewReplacer(ports...).Replace
+	t.Run("http.md", func(t *testing.T) {
+		g := openGuide(t, "http.md", sh, []string{"127.0.0.1:2379", local("127.0.0.1:12379")})
+		g.needs("curl")
+		g.run("curl http:")
+		require.Equal(t, "bar\n", sh.run(t, "kvctl get foo --print-value-only"))
+		require.Len(t, listShards(t, sh), 2)
+	})
+	peer, client := loopback.Address(t), loopback.Address(t)
+	openGuide(t, "members.md", sh, []string{
+		"m1:2380", local("127.0.0.1:12380"), "m2:2380", local("127.0.0.1:22380"),
+		"0.0.0.0:2380", peer, "m4:2380", peer, "0.0.0.0:2379", client, "m4:2379", client,
+	}).start("--join").await(t, "ready to serve client requests", 1)
+	follow(t, "authentication.md", sh, nil, func(t *testing.T, g *guide) {
+		g.run("user add")
+		require.Contains(t, g.run("auth enable"), "OK\n")
+		_, err := sh.try(t, "kvctl --user alice:secret put /other value")
+		require.ErrorContains(t, err, "permission denied")
 	})
 }
 
 func dailyGuides(t *testing.T, programs string) {
-	c, sh := runningCluster(t, programs, 1)
-	address := []string{"127.0.0.1:2379", c.Members[0].Address}
+	p := securedCluster(t, programs, "m1")
+	sh, address := p.sh, []string{"10.0.0.1:2379", p.address("m1")}
 	sh.run(t, "kvctl put /registry/pods/web running")
 	follow(t, "status.md", sh, nil, func(t *testing.T, g *guide) {
 		g.needs("jq")
@@ -111,25 +126,13 @@ func dailyGuides(t *testing.T, programs string) {
 		require.Contains(t, g.run("compaction"), "compacted revision")
 		require.Contains(t, g.run("history-seconds"), "86400")
 	})
-	follow(t, "http.md", sh, address, func(t *testing.T, g *guide) {
-		g.needs("curl")
-		g.run("curl")
-		require.Equal(t, "bar\n", sh.run(t, "kvctl get foo --print-value-only"))
-		require.Len(t, listShards(t, sh), 2)
-	})
+	follow(t, "http.md", sh, address, jsonClientGuide)
 	follow(t, "logging.md", sh, address, func(t *testing.T, g *guide) {
 		g.needs("curl")
 		require.Contains(t, g.run("curl"), `"debug"`)
 	})
-	follow(t, "console.md", sh, nil, func(t *testing.T, g *guide) {
-		g.start("kvctl console").await(t, "/console/", 1)
-	})
-	follow(t, "authentication.md", sh, nil, func(t *testing.T, g *guide) {
-		g.run("user add")
-		require.Contains(t, g.run("auth enable"), "OK\n")
-		_, err := sh.try(t, "kvctl --user alice:secret put /other value")
-		require.ErrorContains(t, err, "permission denied")
-	})
+	follow(t, "console.md", sh, nil, func(t *testing.T, g *guide) { consoleGuide(t, g, p) })
+	p.requireSecured(t)
 }
 
 func listShards(t *testing.T, sh *shell) (shards []cluster.Shard) {
@@ -139,19 +142,40 @@ func listShards(t *testing.T, sh *shell) (shards []cluster.Shard) {
 }
 
 func topologyGuides(t *testing.T, programs string) {
-	c, sh := runningCluster(t, programs, 3)
+	members := []string{"m1", "m2", "m3"}
+	p := securedCluster(t, programs, members...)
+	sh, m4 := p.sh, p.reserve(t, "m4")
 	sh.run(t, "kvctl put hello world")
-	peer, client := loopback.Address(t), loopback.Address(t)
+	follow(t, "snapshots.md", sh, nil, func(t *testing.T, g *guide) {
+		g.run("snapshot save store.db")
+		g.run("--keep")
+		g.commands("m$i.etcd") // see openClusterGuides
+		sh.run(t, "kvctl del hello; kvctl --tenant neighbor snapshot save neighbor.db")
+		p.killAll()
+		sh.run(t, "rm -r prod/members/*/data")
+		for _, name := range members {
+			g.replacements = []string{
+				"--name m1", "--name " + name, "/var/lib/kvd", "prod/members/" + name + "/data", "kvd:", "$(id -u)",
+				"urls https://10.0.0.1:2380", "urls https://" + p.peerAddress(name),
+				"10.0.0.1:2380", p.peerAddress("m1"), "10.0.0.2:2380", p.peerAddress("m2"), "10.0.0.3:2380", p.peerAddress("m3"),
+			}
+			g.run("/var/lib/kvd")
+		}
+		p.serve(t, "", members...)
+		require.Equal(t, "world\n", sh.run(t, "kvctl get hello --print-value-only"))
+		p.awaitNewestLevel(t)
+		sh.run(t, "kvctl tenant create neighbor --from neighbor.db")
+	})
 	values := []string{
-		" 7", fmt.Sprint(" ", listShards(t, sh)[0].ID), "127.0.0.1:12379", c.Members[0].Address,
-		"http://m1:2380", c.Members[0].PeerURL, "http://m2:2380", c.Members[1].PeerURL,
-		"0.0.0.0:2380", peer, "m4:2380", peer, "0.0.0.0:2379", client, "m4:2379", client,
+		" 7", fmt.Sprint(" ", listShards(t, sh)[0].ID),
+		"127.0.0.1:12379", "https://" + p.address("m1") + " --context prod", // as recovery.md says
 	}
 	follow(t, "operations.md", sh, nil, func(_ *testing.T, g *guide) { g.run("safe-to-stop") })
 	follow(t, "upgrades.md", sh, nil, func(t *testing.T, g *guide) {
 		g.retry("snapshot save")
 		g.run("safe-to-stop")
-		require.NoError(t, c.Members[0].Restart(testcluster.Context(t)))
+		p.running["m1"].stop()
+		p.serve(t, "", "m1")
 		g.retry("raise-level off")
 		require.Contains(t, g.run("cluster versions"), "m3")
 		g.run("reset raise-level")
@@ -162,8 +186,9 @@ func topologyGuides(t *testing.T, programs string) {
 		g.commands("truncate") // tests/e2e/lostlog_test.go follows these steps on a damaged log
 	})
 	follow(t, "members.md", sh, values, func(t *testing.T, g *guide) {
-		added := g.start("--join")
-		added.await(t, "ready to serve client requests", 1)
+		g.commands("--join") // see openClusterGuides
+		sh.run(t, "kvctl cert add-member prod "+m4)
+		p.serve(t, "", "m4")
 		follow(t, "shards.md", sh, values, func(t *testing.T, g *guide) {
 			g.run("shard show")
 			g.retry("shard split")
@@ -175,11 +200,13 @@ func topologyGuides(t *testing.T, programs string) {
 		})
 		g.retry("member remove")
 		require.NotContains(t, sh.run(t, "kvctl member list"), "m4")
+		sh.run(t, "kvctl cert remove-member prod m4")
 	})
+	p.requireSecured(t)
 	follow(t, "recovery.md", sh, values, func(t *testing.T, g *guide) {
 		sh.retry(t, "kvctl status")
-		require.NoError(t, c.Members[1].Kill())
-		require.NoError(t, c.Members[2].Kill())
+		p.running["m2"].kill()
+		p.running["m3"].kill()
 		g.retry("snapshot save")
 		sh.run(t, "kvctl snapshot status m1.db")
 	})
@@ -188,10 +215,11 @@ func topologyGuides(t *testing.T, programs string) {
 // migrationGuides runs the migration guides with kvd as both source and target. The tests in
 // internal/procedure/migrate/e2e cover stock etcd as the source.
 func migrationGuides(t *testing.T, programs string) {
-	source, old := runningCluster(t, programs, 1)
-	target, sh := runningCluster(t, programs, 1)
-	from, to, proxy := source.Members[0].Address, target.Members[0].Address, loopback.Address(t)
-	addresses := []string{"10.0.0.1:2379", from, "10.0.1.1:2379", to}
+	source, old := migrationSource(t, programs)
+	p := securedCluster(t, programs, "m1")
+	sh := p.sh
+	from, to, proxy := source.Members[0].Address, "https://"+p.address("m1"), loopback.Address(t)
+	addresses := []string{"10.0.0.1:2379", from, "export KVCTL_ENDPOINTS=http://10.0.1.1:2379", "kvctl context use prod"}
 	old.run(t, "kvctl put /app/hello world && kvctl lease grant 3600") // the rollback has to renew the lease
 
 	follow(t, "migration.md", sh, addresses, func(t *testing.T, g *guide) {
@@ -214,20 +242,26 @@ func migrationGuides(t *testing.T, programs string) {
 		g.start("migrate copy")
 		sh.retry(t, "kvctl get /copy/hello | grep back")
 	})
-	follow(t, "proxy.md", sh, []string{"10.0.0.1:12379", from, "10.0.1.1:2379", to, "10.0.0.1:2379", proxy}, func(t *testing.T, g *guide) {
+	follow(t, "proxy.md", sh, []string{"10.0.0.1:12379", from, "http://10.0.1.1:2379", to, "10.0.0.1:2379", proxy}, func(t *testing.T, g *guide) {
 		g.needs("curl")
-		g.start("kvd proxy")
+		sh.run(t, "kvctl user add proxy:secret; kvctl user grant-role proxy root; kvctl cert add-user prod app --read /copy/")
+		sh.start(t, "KVD_PROXY_USER=proxy:secret exec "+strings.TrimSpace(g.commands("kvd proxy"))+
+			" --to-cacert prod/users/app/ca.crt --to-cert prod/users/app/client.crt --to-key prod/users/app/client.key")
 		sh.retry(t, "kvctl --endpoints "+proxy+" get /app/hello | grep back")
 		g.run("ACTIVATE")
 		sh.retry(t, "kvctl --endpoints "+proxy+" get /copy/hello | grep back") // only the new cluster has it
+		_, err := sh.try(t, "kvctl --endpoints "+proxy+" get /other")
+		require.ErrorContains(t, err, "permission denied", "clients act as the user of the proxy's certificate")
 	})
+	p.requireSecured(t)
 }
 
 // backupGuides runs the backup and history guides. It replaces their times of day with revisions,
 // so that the test does not depend on the clock.
 func backupGuides(t *testing.T, programs string) {
-	_, sh := runningCluster(t, programs, 1)
 	target := "file://" + t.TempDir()
+	p := securedCluster(t, programs, "m1")
+	sh := p.sh
 	values := []string{
 		"file:///mnt/backups/store", target, "s3://bucket/store", target,
 		`--at "2026-12-01 14:05"`, "--rev 2",
@@ -249,4 +283,5 @@ func backupGuides(t *testing.T, programs string) {
 			require.Equal(t, "good\n", sh.run(t, "kvctl get /app/config --print-value-only"))
 		}
 	})
+	p.requireSecured(t)
 }

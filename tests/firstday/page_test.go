@@ -66,12 +66,17 @@ type guide struct {
 	replacements []string
 }
 
+// openGuide reads the page docs/name. Unlike follow, it does not require that all blocks are run.
+func openGuide(t *testing.T, name string, sh *shell, replacements []string) *guide {
+	return &guide{t: t, page: readPage(t, "docs/"+name), sh: sh, replacements: replacements}
+}
+
 // follow tests the page docs/name in a subtest, by calling steps to run the page's commands. The
 // test fails if the page has an sh code block that steps did not use.
 func follow(t *testing.T, name string, sh *shell, replacements []string, steps func(*testing.T, *guide)) {
 	t.Helper()
 	passed := t.Run(name, func(t *testing.T) {
-		g := &guide{t: t, page: readPage(t, "docs/"+name), sh: sh, replacements: replacements}
+		g := openGuide(t, name, sh, replacements)
 		steps(t, g)
 		for block := range g.page.pending {
 			t.Errorf("no test runs this block of docs/%s:\n%s", name, block)
@@ -183,5 +188,10 @@ func (j *job) await(t *testing.T, text string, times int) {
 
 func (j *job) stop() {
 	_ = j.Signal(syscall.SIGTERM) // it may have exited already
+	<-j.Exited()
+}
+
+func (j *job) kill() {
+	_ = j.Signal(syscall.SIGKILL) // it may have exited already
 	<-j.Exited()
 }

@@ -16,21 +16,12 @@ func TestMigrationWorksWhenTargetRootUserHasNoPassword(t *testing.T) {
 		t.Skip("starts two members")
 	}
 	t.Parallel()
-	ports, err := loopback.ReserveRow(2)
-	require.NoError(t, err)
-	for _, port := range ports {
-		t.Cleanup(port.Release)
-	}
-	source := loopback.Address(t)
-	sh := newShell(t, install(t), "KVCTL_COMMAND_TIMEOUT=1m", "KVCTL_DIAL_TIMEOUT=1m")
-	sh.run(t, fmt.Sprintf("echo secret >root; kvctl cert init new m1=127.0.0.1:%d --config-dir . --data-dir data; kvctl context use new", ports[0].Number))
-	for _, member := range []*job{
-		sh.start(t, "cd new/members/m1; exec kvd --config-file kvd.yaml"),
-		sh.start(t, fmt.Sprintf("exec kvd --auth-bootstrap --auth-bootstrap-password-file root --bcrypt-cost 4 "+
-			"--listen-client-urls http://%s --advertise-client-urls http://%[1]s --listen-peer-urls http://%s", source, loopback.Address(t))),
-	} {
-		member.await(t, "ready to serve client requests", 1)
-	}
+	p, source := prepare(t, install(t), "m1"), loopback.Address(t)
+	sh := p.sh
+	old := sh.start(t, fmt.Sprintf("echo secret >root; exec kvd --auth-bootstrap --auth-bootstrap-password-file root --bcrypt-cost 4 "+
+		"--listen-client-urls http://%s --advertise-client-urls http://%[1]s --listen-peer-urls http://%s", source, loopback.Address(t)))
+	p.serve(t, "", "m1")
+	old.await(t, "ready to serve client requests", 1)
 	sh.run(t, "kvctl --endpoints "+source+" --user root:secret put k v")
 
 	sh.start(t, "exec kvctl migrate start --dir . --from-user root:secret --from http://"+source).await(t, "The initial copy is complete", 1)

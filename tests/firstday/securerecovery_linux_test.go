@@ -9,18 +9,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/kvd-io/kvd/internal/loopback"
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
-
-// prepared is a cluster that was configured by `kvctl cert init`. Its members run in the
-// directories prod/members/NAME.
-type prepared struct {
-	sh *shell
-	// ports holds the client port of each member. Its peer port is the next one.
-	ports   map[string]int
-	running map[string]*job
-}
 
 var preparedMembers = []string{"m1", "m2", "m3"}
 
@@ -32,20 +22,7 @@ func TestVolumeRestoreAndCAReplacementWorkWithTLSAndAuth(t *testing.T) {
 		t.Skip("starts three members several times")
 	}
 	t.Parallel()
-	p := &prepared{
-		sh:    newShell(t, install(t), "KVCTL_COMMAND_TIMEOUT=1m", "KVCTL_DIAL_TIMEOUT=1m"),
-		ports: map[string]int{}, running: map[string]*job{},
-	}
-	for _, name := range preparedMembers {
-		ports, err := loopback.ReserveRow(2)
-		require.NoError(t, err)
-		for _, port := range ports {
-			t.Cleanup(port.Release)
-		}
-		p.ports[name] = ports[0].Number
-	}
-	p.init(t, "prod")
-	p.sh.run(t, "kvctl context use prod")
+	p := prepare(t, install(t), preparedMembers...)
 	p.serve(t, "", preparedMembers...)
 	p.sh.run(t, "kvctl cert add-user prod app --readwrite /app/; kvctl put /app/early v")
 
@@ -58,43 +35,6 @@ func TestVolumeRestoreAndCAReplacementWorkWithTLSAndAuth(t *testing.T) {
 	p.continueFromOneMember(t)
 	p.salvage(t, before)
 	p.replaceCAs(t)
-}
-
-func (p *prepared) init(t *testing.T, dir string) {
-	p.sh.run(t, fmt.Sprintf("kvctl cert init %s m1=127.0.0.1:%d m2=127.0.0.1:%d m3=127.0.0.1:%d --config-dir . --data-dir data",
-		dir, p.ports["m1"], p.ports["m2"], p.ports["m3"]))
-}
-
-// start starts a member with one more line in its configuration file.
-func (p *prepared) start(t *testing.T, setting, name string) *job {
-	p.running[name] = p.sh.start(t, fmt.Sprintf(
-		"cd prod/members/%s; { cat kvd.yaml; echo '%s'; } >edited.yaml; exec kvd --config-file edited.yaml", name, setting))
-	return p.running[name]
-}
-
-// serve starts members and waits until they are ready.
-func (p *prepared) serve(t *testing.T, setting string, names ...string) {
-	t.Helper()
-	for _, name := range names {
-		p.start(t, setting, name)
-	}
-	for _, name := range names {
-		p.running[name].await(t, "ready to serve client requests", 1)
-	}
-}
-
-func (p *prepared) killAll() {
-	for _, member := range p.running {
-		_ = member.Signal(syscall.SIGKILL) // it may have exited already
-		<-member.Exited()
-	}
-}
-
-// as returns the beginning of a kvctl command line that connects to one member with a user's
-// certificate. dir is the `kvctl cert init` directory that holds the certificate.
-func (p *prepared) as(dir, user, member string) string {
-	return fmt.Sprintf("kvctl --endpoints https://127.0.0.1:%d --cacert %s/users/%s/ca.crt "+
-		"--cert %[2]s/users/%[3]s/client.crt --key %[2]s/users/%[3]s/client.key ", p.ports[member], dir, user)
 }
 
 // check verifies that the cluster is healthy, that it has exactly the given keys under /app/, and
@@ -137,9 +77,9 @@ func (p *prepared) restoreVolumes(t *testing.T) {
 // continueFromOneMember runs the procedure "Restore from volume snapshots" in docs/recovery.md.
 func (p *prepared) continueFromOneMember(t *testing.T) {
 	p.restoreVolumes(t)
-	newest := p.start(t, "", "m1")
+	newest := p.start("", "m1")
 	for _, name := range []string{"m2", "m3"} {
-		p.start(t, "", name).await(t, "this data directory is not the newest one of its member", 1)
+		p.start("", name).await(t, "this data directory is not the newest one of its member", 1)
 	}
 	select {
 	case <-newest.Exited():

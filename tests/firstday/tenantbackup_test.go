@@ -2,25 +2,17 @@ package firstday
 
 import (
 	"fmt"
-	"os"
-	"path/filepath"
 	"testing"
 
 	"github.com/stretchr/testify/require"
-
-	"github.com/kvd-io/kvd/tests/cluster"
-	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
 // tenantBackupGuide runs the commands of docs/backup-tenants.md. It drops the guide's --at flag, so
 // that restores use the newest state instead of the example time.
 func tenantBackupGuide(t *testing.T, programs string) {
 	target := "file://" + t.TempDir() // the directory is removed after the member has stopped
-	c := testcluster.New(t, cluster.Options{Binary: filepath.Join(programs, "kvd"), Members: 1, TenantPorts: 4})
-	require.NoError(t, c.StartAll(testcluster.Context(t)))
-	m := c.Members[0]
-	sh := newShell(t, programs, "ETCDCTL_COMMAND_TIMEOUT=30s", "ETCDCTL_DIAL_TIMEOUT=30s", "ETCDCTL_ENDPOINTS="+m.ClientURL)
-	testcluster.AwaitNewestLevel(t, c)
+	p := securedCluster(t, programs, "m1")
+	sh := p.sh
 	sh.run(t, "kvctl tenant create gone && kvctl tenant delete gone && kvctl tenant purge gone")
 	sh.run(t, "kvctl tenant create team-a --writes 500 && kvctl --tenant team-a put k old")
 	definitions := sh.run(t, "kvctl tenant export")
@@ -43,25 +35,26 @@ func tenantBackupGuide(t *testing.T, programs string) {
 		definitions = sh.run(t, "kvctl tenant export")
 		require.Contains(t, definitions, "86400")
 		sh.run(t, "kvctl --tenant team-a backup snapshot && kvctl tenant delete team-a")
-		sh.run(t, "kvctl tenant purge team-a --number 2 && kvctl tenant purge team-a --number 3")
+		sh.run(t, "kvctl tenant purge team-a --number 3 && kvctl tenant purge team-a --number 4")
 		g.run("--only")
 		requireRestored(t)
 		require.Contains(t, sh.run(t, "kvctl --tenant team-a backup snapshot && kvctl backup rebuild "+target+" --only team-a"), "skipped\n")
 
 		require.NotContains(t, sh.run(t, "kvctl user add last --no-password && kvctl backup stop"), "Warning")
 		require.Contains(t, g.run("backup list"), "team-a (former)")
-		require.NoError(t, m.Kill())
-		require.NoError(t, os.RemoveAll(m.DataDir))
+		p.killAll()
 		g.run("-o host.db")
-		sh.run(t, fmt.Sprintf("kvctl snapshot restore host.db --name %s --data-dir %s --initial-cluster %[1]s=%[3]s --initial-advertise-peer-urls %[3]s",
-			m.Name, m.DataDir, m.PeerURL))
-		require.NoError(t, m.Restart(testcluster.Context(t)))
-		testcluster.AwaitNewestLevel(t, c)
-		g.run(`rebuild s3://bucket/store --at`)
+		sh.run(t, fmt.Sprintf("rm -r prod/members/m1/data; kvctl snapshot restore host.db --name m1 --data-dir prod/members/m1/data "+
+			"--initial-cluster m1=https://%s --initial-advertise-peer-urls https://%[1]s", p.peerAddress("m1")))
+		p.serve(t, "", "m1")
+		p.awaitNewestLevel(t)
+		require.Contains(t, sh.run(t, "exec 2>&1\n"+g.commands(`rebuild s3://bucket/store --at`)), openTenantWarning)
 		requireRestored(t)
-		require.Equal(t, "last\n", sh.run(t, "kvctl user list"))
-		// Only two of the four tenant ports are free: the purged tenant's port is not reused, and
-		// team-a has one.
-		sh.run(t, "kvctl tenant create b && kvctl tenant create c && ! kvctl tenant create d")
+		require.Equal(t, "app\nlast\nroot\n", sh.run(t, "kvctl user list"))
+		// The purged tenant's port is not reused, and neighbor and team-a have one each.
+		sh.run(t, fmt.Sprintf("for i in $(seq %d); do kvctl tenant create new$i; done", tenantPorts-3))
+		_, err := sh.try(t, "kvctl tenant create extra")
+		require.ErrorContains(t, err, "has belonged to another tenant")
 	})
+	p.requireSecured(t)
 }
