@@ -151,8 +151,9 @@ test: $(if $(RACE),gcc) build ## Run the unit tests and a few cluster tests. RAC
 	$(if $(RACE),CGO_ENABLED=1) go test -vet=off -tags kvd_invariants -parallel 4 $(if $(RACE),-race -skip '$(BULK)',-short) -timeout 20m $(ARGS) $(UNITS)
 	$(MAKE) -j2 -o build test-firstday test-choice
 
+# The kubeadm guide's test builds etcd, so test-others runs it.
 test-firstday: build
-	$(CLUSTER_ENV) go test -vet=off -count=1 -timeout 5m $(ARGS) ./tests/firstday
+	$(CLUSTER_ENV) go test -vet=off -count=1 -timeout 5m -skip Kubeadm $(ARGS) ./tests/firstday
 
 test-choice: build
 	$(CLUSTER_ENV) go test -vet=off -count=1 -timeout 5m $(ARGS) ./tests/e2e -run '$(CHOICE)'
@@ -190,6 +191,7 @@ test-others: build
 	cd tests/etcd && go test .
 	cd packaging/monitoring && go test .
 	cd tests/backup && $(CLUSTER_ENV) go test -count=1 .
+	$(CLUSTER_ENV) go test -count=1 ./tests/firstday -run Kubeadm
 
 .PHONY: test-power-loss
 test-power-loss: build ## Cut the power of members on loop devices, and check that no acknowledged write is lost. Needs root.
