@@ -43,6 +43,9 @@ type rebuildRound struct {
 	// serial is a counter that is used to generate unique names and values.
 	serial int
 	saved  *tenantSnapshot
+	// clone is the running copy of a member, or nil. line is the original cluster's timeline.
+	clone *member
+	line  string
 
 	// crashedAt is nonzero while members are down, and stoppedAt is nonzero while the backup is
 	// stopped. Changes that were made after either time may be missing from the backup.
@@ -88,6 +91,7 @@ var rebuildMix = []rebuildStep{
 	{3, (*rebuildRound).toggleCrash},
 	{2, (*rebuildRound).controlBackup},
 	{1, (*rebuildRound).verifyLive},
+	{2, (*rebuildRound).toggleClone},
 }
 
 func rebuildFromBackup(s *spread) {
@@ -109,6 +113,10 @@ func rebuildFromBackup(s *spread) {
 		time.Sleep(between(r.rng, 5*time.Millisecond, 2*time.Second))
 	}
 	complete := r.loseCluster()
+	if r.clone != nil {
+		r.Counts["clones that outlive the cluster"]++
+		r.discardClone()
+	}
 	if complete && !r.mayHaveGaps() {
 		r.verifyFiles()
 	}

@@ -66,10 +66,6 @@ func (r *rebuildRound) rebuildCluster(complete bool) {
 	r.startRestoredCluster()
 	rebuild := rebuildWith(recovery.Rebuild{At: at}, 0)
 	r.must("backup rebuild", r.persist("backup rebuild", 6+4*len(claims), 15*len(claims), rebuild))
-	if r.rng.IntN(3) == 0 {
-		time.Sleep(between(r.rng, time.Millisecond, 3*time.Second))
-		r.must("a second backup rebuild", r.invoke(&interruption{}, rebuild))
-	}
 	r.compareCluster(claims)
 	r.checkResumedBackup(claims[""])
 	if r.rng.IntN(3) == 0 {

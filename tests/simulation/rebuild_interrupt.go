@@ -31,8 +31,8 @@ var errInterrupted = status.Error(codes.Unavailable, "the simulator has interrup
 // interruption makes one RPC or storage read of a simulated kvctl command fail. The zero value
 // makes nothing fail.
 type interruption struct {
-	// calls counts down the RPCs, and reads counts down the reads of the backup storage. The RPC or
-	// read that brings its counter to zero fails.
+	// calls counts down the RPCs, and reads counts down the reads and writes of backup files. The
+	// one that brings its counter to zero fails.
 	calls, reads int
 	timing       timing
 	// delay is how long an RPC runs before it is interrupted. It applies only if timing is
@@ -123,4 +123,13 @@ func (s interruptedStore) Get(ctx context.Context, name string) (io.ReadCloser, 
 	}
 	s.strike("before reading " + name)
 	return nil, &fs.PathError{Op: "open", Path: name, Err: syscall.EIO}
+}
+
+// Put implements store.Store.
+func (s interruptedStore) Put(ctx context.Context, name string, content io.Reader, size int64) error {
+	if s.reads--; s.reads != 0 {
+		return s.Store.Put(ctx, name, content, size)
+	}
+	s.strike("before writing " + name)
+	return &fs.PathError{Op: "open", Path: name, Err: syscall.EIO}
 }

@@ -71,13 +71,24 @@ func (r *rebuildRound) invoke(fault *interruption, p procedure) error {
 }
 
 // persist runs a simulated kvctl command, and interrupts it at a random RPC or file read. It
-// retries until the command succeeds or has run without an interruption.
+// retries until the command succeeds or has run without an interruption. Sometimes it then does
+// all that again, as an operator would who missed the result.
 //
 // The two numbers estimate how many RPCs and how many file reads the command makes. The point of
 // the interruption is chosen within these counts.
 func (r *rebuildRound) persist(name string, calls, reads int, p procedure) error {
 	r.Counts[name]++
 	r.warned = false
+	err := r.complete(name, calls, reads, p)
+	if err != nil || r.rng.IntN(3) > 0 {
+		return err
+	}
+	r.Counts["finished commands repeated"]++
+	time.Sleep(between(r.rng, time.Millisecond, 3*time.Second))
+	return r.complete(name+" again", calls, reads, p)
+}
+
+func (r *rebuildRound) complete(name string, calls, reads int, p procedure) error {
 	for interrupted := true; ; interrupted = r.rng.IntN(2) == 0 {
 		r.Note("OPERATION %s", name)
 		fault := &interruption{timing: pick(r.rng, []timing{beforeCall, duringCall, afterCall, afterCall})}
@@ -185,7 +196,8 @@ func (r *rebuildRound) awaitBackup() {
 	r.until(completionTimeout, "the backup works", func(ctx context.Context) error {
 		tenants, _, err := r.fleet().List(ctx)
 		for _, t := range tenants {
-			if problem := recovery.TenantProblem(t); problem != "" && !r.mayHaveGaps() {
+			problem := recovery.TenantProblem(t)
+			if expected := r.mayHaveGaps() || r.clone != nil && strings.Contains(problem, conflictText); problem != "" && !expected {
 				return fmt.Errorf("tenant %s: %s", t.Tenant.Name, problem)
 			}
 		}
@@ -209,7 +221,11 @@ func (r *rebuildRound) verifyLive() {
 		return
 	}
 	r.awaitBackup()
-	r.must("backup verify", r.persist("backup verify", 4+len(r.tenants), 20, func(ctx context.Context, v invocation) error {
+	check := r.must
+	if r.clone != nil {
+		check = r.expectConflict
+	}
+	check("backup verify", r.persist("backup verify", 4+len(r.tenants), 20, func(ctx context.Context, v invocation) error {
 		return v.verifier().Live(ctx, v.fleet, func(_ string, id uint64) (*recovery.Backup, error) {
 			return v.open(ctx, recovery.Selection{Cluster: id})
 		})
