@@ -139,4 +139,13 @@ func TestIdleTenantInheritsItsHostsConflict(t *testing.T) {
 	require.NoError(t, b.unambiguous())
 	b.inheritConflict(t.Context(), host)
 	require.ErrorIs(t, b.unambiguous(), ErrConflict)
+
+	// The preference holds both before and after the tenant's next file.
+	tenant.put(b.tree.Preference(b.Lines[1]), nil)
+	for range 2 {
+		b = tenant.backup()
+		require.NoError(t, b.unambiguous())
+		require.Equal(t, line, b.Lines[0].Line)
+		tenant.put(line.Prefix()+archive.Log{From: 3, To: 2, Time: at(100)}.Name(), nil)
+	}
 }

@@ -11,7 +11,7 @@ const MarkerPrefix = "mark-"
 
 const (
 	writerFormat     = MarkerPrefix + "writer-%016x-%016x-%d-%d-%d"
-	preferenceFormat = MarkerPrefix + "preferred-%d-%d"
+	preferenceFormat = MarkerPrefix + "preferred-%d-%d-%d"
 )
 
 // Writer is the marker that a member stores before it writes to a timeline, from level 7 on.
@@ -58,15 +58,18 @@ func WriterOf(c *archive.Catalog) (sum Writer) {
 }
 
 // preference is the marker with which an operator chooses a timeline. Only the one with the highest
-// serial counts. untilMs is the latest time in the other timelines when the choice was made.
+// serial counts. When the choice was made, newest was the highest number of a timeline, and untilMs
+// the latest time in the other timelines.
 type preference struct {
-	serial  int
-	untilMs int64
+	serial, newest int
+	untilMs        int64
 }
 
-func (p preference) name() string { return fmt.Sprintf(preferenceFormat, p.serial, p.untilMs) }
+func (p preference) name() string {
+	return fmt.Sprintf(preferenceFormat, p.serial, p.newest, p.untilMs)
+}
 
 func parsePreference(name string) (p preference, ok bool) {
-	_, err := fmt.Sscanf(name, preferenceFormat, &p.serial, &p.untilMs)
+	_, err := fmt.Sscanf(name, preferenceFormat, &p.serial, &p.newest, &p.untilMs)
 	return p, err == nil && p.name() == name
 }

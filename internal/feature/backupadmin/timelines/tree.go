@@ -102,10 +102,13 @@ func (t *Tree) Lineage(c *archive.Catalog) (all []*archive.Catalog) {
 }
 
 // Succession returns c, followed by the descendants that each began after their parent had ended.
+// The timelines that a preference has ruled out do not count, even if c was idle while they ran.
 func (t *Tree) Succession(c *archive.Catalog) []*archive.Catalog {
 	all := []*archive.Catalog{c}
+	chosen, p := t.lastPreference()
 	for _, next := range t.lines {
-		if parent := t.nodes[next].parent; slices.Contains(all, parent) && !t.Concurrent(parent, next) {
+		parent := t.nodes[next].parent
+		if ruledOut := parent == chosen && next.Line.Number <= p.newest; !ruledOut && slices.Contains(all, parent) && !t.Concurrent(parent, next) {
 			all = append(all, next)
 		}
 	}
@@ -116,7 +119,7 @@ func (t *Tree) Succession(c *archive.Catalog) []*archive.Catalog {
 // cluster other than the chosen one and its successors writes to the backup.
 func (t *Tree) Preferred() *archive.Catalog {
 	c, p := t.lastPreference()
-	if c == nil || t.othersEndMs(c) > p.untilMs || len(t.Overlapping(t.Succession(c))) > 0 {
+	if c == nil || t.othersEndMs(t.Succession(c)...) > p.untilMs || len(t.Overlapping(t.Succession(c))) > 0 {
 		return nil
 	}
 	return c
@@ -133,15 +136,14 @@ func (t *Tree) lastPreference() (chosen *archive.Catalog, last preference) {
 	return chosen, last
 }
 
-func (t *Tree) othersEndMs(c *archive.Catalog) int64 {
-	own := t.Succession(c)
+func (t *Tree) othersEndMs(own ...*archive.Catalog) int64 {
 	return EndMs(slices.DeleteFunc(t.All(), func(other *archive.Catalog) bool { return slices.Contains(own, other) }))
 }
 
 // Preference returns the path of the marker that makes c the preferred timeline.
 func (t *Tree) Preference(c *archive.Catalog) string {
 	_, last := t.lastPreference()
-	return c.Line.Prefix() + preference{last.serial + 1, t.othersEndMs(c)}.name()
+	return c.Line.Prefix() + preference{last.serial + 1, t.lines[len(t.lines)-1].Line.Number, t.othersEndMs(c)}.name()
 }
 
 // Conflict returns the timelines that ran at the same time, unless one timeline is preferred.
