@@ -20,7 +20,11 @@ import (
 // RPCs.
 type migration struct {
 	*spread
-	dest *round
+	migrationVariant
+	// rival is the second standby, or nil.
+	dest, rival *round
+	// destRoles lists the roles that a destination with its own users must have.
+	destRoles []string
 	// avoided, if set, is a member that the kvctl commands do not connect to.
 	avoided *member
 	// commands lists all kvctl commands that were started, oldest first.
@@ -37,24 +41,28 @@ type migration struct {
 	writes    []acknowledgedWrite
 }
 
-// newMigration starts the destination and the clients.
-func newMigration(s *spread) *migration {
-	x := &migration{spread: s}
-	x.dest = &round{World: s.World, rng: s.newRand(), plan: &plan{
-		founders: pick(s.rng, []int{1, 3}), splitKeys: pick(s.rng, [][]string{nil, {"k01/1", "lock/1"}}),
-	}}
+// newMigration starts the standbys and the clients.
+func newMigration(s *spread, variant migrationVariant) *migration {
+	x := &migration{spread: s, migrationVariant: variant}
 	s.OnExit = x.exited
-	x.dest.startCluster()
-	x.dest.until(recoveryTimeout, "the destination is healthy", x.dest.healthy)
+	x.prepareClusters()
 	x.startClients()
 	time.Sleep(upTo(s.rng, 2*time.Second))
 	return x
 }
 
 func migrateWithInterruptions(s *spread) {
-	x := newMigration(s)
+	x := newMigration(s, newMigrationVariant(s.rng))
+	if x.rival != nil {
+		x.rehearse()
+	}
 	x.replicate(s.rng.IntN(3))
+	if x.rival != nil && s.rng.IntN(3) == 0 {
+		x.raceToCutOver()
+	}
+	x.addDestinationRole()
 	for interruptions := 1 + s.rng.IntN(2); !x.cutOver(interruptions > 0); interruptions-- {
+		x.runRival()
 		if standby.Replaced(x.standbyStatus()) != nil {
 			continue
 		}
@@ -67,13 +75,19 @@ func migrateWithInterruptions(s *spread) {
 		}
 	}
 	x.moveClientsAndCheck()
+	x.repeatFinished(x.dest, "start", "switch", "abort")
+	x.runRival()
+	if x.rollsBack {
+		x.rollBack()
+	}
+	x.checkSecured()
 }
 
 // missCutover pauses a member of the source cluster for the whole cutover. When the member resumes,
 // it receives writes and a keep-alive before it has applied the fence, the alarm that blocks writes
 // on the source. It must acknowledge none of them.
 func missCutover(s *spread) {
-	x := newMigration(s)
+	x := newMigration(s, migrationVariant{})
 	paused := s.members[2]
 	x.avoided = paused
 	x.replicate(0)
@@ -128,7 +142,7 @@ func (x *migration) replicate(interruptions int) {
 		x.changeSource()
 		following := make(chan struct{})
 		reached := sync.OnceFunc(func() { close(following) })
-		c := x.run("start", x.newInterruption(interruptions > 0, "", 30), func(ctx context.Context, c *migrateCommand) error {
+		c := x.run(x.dest, "start", x.newInterruption(interruptions > 0, "", 30), func(ctx context.Context, c *migrateCommand) error {
 			replicator, err := c.attach(func(p standby.Progress) {
 				if p.Phase == standby.Following {
 					reached()
@@ -143,6 +157,7 @@ func (x *migration) replicate(interruptions int) {
 		time.Sleep(upTo(x.rng, 1500*time.Millisecond))
 		if x.recoverClusters(); !c.ended {
 			x.began = true
+			x.checkSecured()
 			return
 		}
 	}
@@ -183,16 +198,7 @@ func (x *migration) cutOver(interrupt bool) bool {
 		step  standby.Step
 		calls int
 	}{{"", 45}, {standby.Stopping, 3}, {standby.Stopping, 7}, {standby.Finishing, 30}, {standby.Finishing, 30}, {standby.Opening, 1}})
-	c := x.run("switch", x.newInterruption(interrupt, aim.step, aim.calls), func(ctx context.Context, c *migrateCommand) error {
-		if standby.Replaced(c.status) != nil {
-			return nil
-		}
-		replicator, err := c.attach(nil)
-		if err == nil {
-			_, err = replicator.Switch(ctx, standby.Turn{Client: c.from, MaxPause: 10 * time.Second, OnStep: c.enterStep})
-		}
-		return err
-	})
+	c := x.run(x.dest, "switch", x.newInterruption(interrupt, aim.step, aim.calls), migrateSwitch)
 	x.await(c, nil)
 	if c.err != nil {
 		x.recoverClusters()
@@ -207,11 +213,7 @@ func (x *migration) cutOver(interrupt bool) bool {
 // that the simulator interrupts on purpose.
 func (x *migration) abort(interruptions int) {
 	for ; ; interruptions-- {
-		c := x.run("abort", x.newInterruption(interruptions > 0, "", 6), func(ctx context.Context, c *migrateCommand) error {
-			ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
-			defer cancel()
-			return standby.Abort(ctx, c.from, c.to)
-		})
+		c := x.run(x.dest, "abort", x.newInterruption(interruptions > 0, "", 12), migrateAbort)
 		x.await(c, nil)
 		if x.recoverClusters(); c.err == nil {
 			x.checkSourceReopened(c)
@@ -241,7 +243,11 @@ func (x *migration) recoverClusters() {
 // never report that the two clusters have diverged.
 func (x *migration) exited(machine *whole.Machine, err error) {
 	x.spread.exited(machine, err)
-	x.dest.exited(machine, err)
+	for _, cluster := range []*round{x.dest, x.rival} {
+		if cluster != nil {
+			cluster.exited(machine, err)
+		}
+	}
 	for i, c := range x.commands {
 		if c.machine != machine {
 			continue
@@ -255,9 +261,11 @@ func (x *migration) exited(machine *whole.Machine, err error) {
 	}
 }
 
-func (x *migration) standbyStatus() (now *kvdpb.StandbyStatus) {
+func (x *migration) standbyStatus() *kvdpb.StandbyStatus { return x.statusOf(x.dest) }
+
+func (x *migration) statusOf(cluster *round) (now *kvdpb.StandbyStatus) {
 	x.until(recoveryTimeout, "the destination reports its status", func(ctx context.Context) (err error) {
-		now, err = kvdpb.NewStandbyAdminClient(x.dest.members[0].cli.ActiveConnection()).Status(ctx, &kvdpb.StandbyStatusRequest{})
+		now, err = kvdpb.NewStandbyAdminClient(cluster.members[0].cli.ActiveConnection()).Status(ctx, &kvdpb.StandbyStatusRequest{})
 		return err
 	})
 	return now
@@ -269,6 +277,7 @@ func (x *migration) checkSourceReopened(c *migrateCommand) {
 	if origin := standby.Replaced(x.standbyStatus()); origin != nil {
 		x.Fail("both clusters accept writes: migrate %s reopened the source, but the standby was opened at revision %d", c.name, origin.Revision)
 	}
+	x.checkSecured()
 	if c.interruption != nil && c.interruption.effect == callDelayed {
 		return // the delayed request may have raised the fence again
 	}

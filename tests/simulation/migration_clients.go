@@ -183,8 +183,11 @@ func (x *migration) checkMigrated() {
 		if !slices.EqualFunc(want.Kvs, got.Kvs, func(a, b *mvccpb.KeyValue) bool { return proto.Equal(a, b) }) {
 			x.Fail("the keys differ: the source had %v, and the destination had %v at revision %d", want.Kvs, got.Kvs, origin.Revision)
 		}
+		if x.keepsUsers() {
+			wantRoles.Roles = x.destRoles
+		}
 		if !slices.Equal(wantRoles.Roles, gotRoles.Roles) {
-			x.Fail("the roles differ: the source has %v, and the destination %v", wantRoles.Roles, gotRoles.Roles)
+			x.Fail("the roles differ: expected %v, but the destination has %v", wantRoles.Roles, gotRoles.Roles)
 		}
 		return nil
 	})

@@ -42,7 +42,7 @@ type migrateCommand struct {
 	// therefore keep running after the command has exited.
 	outside chan func()
 
-	// disturbed is set if the command was interrupted, or ran during a member's fault.
+	// disturbed is set if the command was interrupted, ran during a fault, or may be rejected.
 	disturbed, ended bool
 	err              error
 	done             chan struct{}
@@ -102,7 +102,7 @@ func (x *migration) newInterruption(wanted bool, step standby.Step, calls int) *
 }
 
 // run starts a command, which connects and reads the destination's status as kvctl does.
-func (x *migration) run(name string, at *callInterruption, do func(context.Context, *migrateCommand) error) *migrateCommand {
+func (x *migration) run(dest *round, name string, at *callInterruption, do func(context.Context, *migrateCommand) error) *migrateCommand {
 	c := &migrateCommand{
 		x: x, name: name, machine: x.AddMachine(), interruption: at,
 		calls: map[string]int{}, outside: make(chan func(), 1), done: make(chan struct{}),
@@ -114,7 +114,13 @@ func (x *migration) run(name string, at *callInterruption, do func(context.Conte
 	c.machine.Spawn(func(root string) (err error) {
 		ctx, cancel := context.WithCancel(context.Background())
 		defer cancel()
-		c.dir, c.ctrlC, c.from, c.to = root, cancel, c.connect(x.round), c.connect(x.dest)
+		c.dir, c.ctrlC = root, cancel
+		if c.from, err = c.connect(x.round); err != nil {
+			return err
+		}
+		if c.to, err = c.connect(dest); err != nil {
+			return err
+		}
 		short, end := context.WithTimeout(ctx, callTimeout)
 		defer end()
 		if c.status, err = kvdpb.NewStandbyAdminClient(c.to.ActiveConnection()).Status(short, &kvdpb.StandbyStatusRequest{}); err != nil {
@@ -123,6 +129,31 @@ func (x *migration) run(name string, at *callInterruption, do func(context.Conte
 		return do(ctx, c)
 	})
 	return c
+}
+
+func migrateStart(ctx context.Context, c *migrateCommand) error {
+	replicator, err := c.attach(nil)
+	if err != nil {
+		return err
+	}
+	return replicator.Run(ctx)
+}
+
+func migrateSwitch(ctx context.Context, c *migrateCommand) error {
+	if standby.Replaced(c.status) != nil {
+		return nil
+	}
+	replicator, err := c.attach(nil)
+	if err == nil {
+		_, err = replicator.Switch(ctx, standby.Turn{Client: c.from, MaxPause: 10 * time.Second, OnStep: c.enterStep})
+	}
+	return err
+}
+
+func migrateAbort(ctx context.Context, c *migrateCommand) error {
+	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
+	defer cancel()
+	return standby.Abort(ctx, c.from, c.to)
 }
 
 func (c *migrateCommand) attach(progress func(standby.Progress)) (*standby.Replicator, error) {
@@ -141,7 +172,7 @@ func (c *migrateCommand) enterStep(step standby.Step) {
 }
 
 // connect returns a client of one or all members of a cluster, whose calls can be interrupted.
-func (c *migrateCommand) connect(cluster *round) *clientv3.Client {
+func (c *migrateCommand) connect(cluster *round) (*clientv3.Client, error) {
 	unary := func(ctx context.Context, method string, req, reply any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
 		return c.intercept(path.Base(method),
 			func() error { return invoke(ctx, method, req, reply, conn, opts...) },
@@ -159,17 +190,13 @@ func (c *migrateCommand) connect(cluster *round) *clientv3.Client {
 		DialOptions: []grpc.DialOption{grpc.WithNoProxy(), grpc.WithChainUnaryInterceptor(unary), grpc.WithChainStreamInterceptor(streams)}}
 	for _, m := range cluster.members {
 		if m != c.x.avoided {
-			config.Endpoints = append(config.Endpoints, m.ClientURL())
+			config.Endpoints = append(config.Endpoints, m.cli.Endpoints()[0])
 		}
 	}
 	if c.x.rng.IntN(2) == 0 {
 		config.Endpoints = []string{pick(c.x.rng, config.Endpoints)}
 	}
-	client, err := clientv3.New(config)
-	if err != nil {
-		c.x.Fail("connecting to %v: %v", config.Endpoints, err)
-	}
-	return client
+	return c.x.connectAsRoot(config)
 }
 
 // migrateStream wraps a gRPC stream so that each sent or received message counts as an RPC at which
@@ -264,6 +291,9 @@ func (c *migrateCommand) runOutside(do func()) {
 // a request that the network delays, and that the server executes although the client has canceled
 // it.
 func (c *migrateCommand) deliverLate(cluster *round, method string, req, reply any) {
+	if _, ok := req.(proto.Message); !ok {
+		return // a rollback's transactions are already encoded, and are lost instead
+	}
 	req, reply = proto.Clone(req.(proto.Message)), proto.Clone(reply.(proto.Message))
 	c.runOutside(func() {
 		time.Sleep(upTo(c.x.rng, time.Millisecond<<c.x.rng.IntN(6)))
@@ -278,6 +308,9 @@ func (c *migrateCommand) deliverLate(cluster *round, method string, req, reply a
 // The fault often lasts until the cutover has finished, so that the member misses the cutover.
 func (x *migration) failMember(during *migrateCommand) {
 	cluster := pick(x.rng, []*round{x.round, x.round, x.dest})
+	if x.rollsBack {
+		cluster = x.dest // the source stands in for etcd, but would skip revisions after a fault
+	}
 	m := pick(x.rng, cluster.members)
 	f := pick(x.rng, []struct {
 		name   string
