@@ -53,11 +53,19 @@ func (c *Config) logs() logstore.Options {
 }
 
 // checkStampExists returns ErrLogLost if the directory has been used before, but its raft.json file
-// is missing.
+// is missing. It also fails if a directory of the log exists without that file.
 func (c *Config) checkStampExists() error {
 	path := filepath.Join(c.Dir, stampFile)
-	if _, err := os.Stat(path); c.Used && errors.Is(err, fs.ErrNotExist) {
+	if _, err := os.Stat(path); !errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if c.Used {
 		return fmt.Errorf("%w: there is no %s", ErrLogLost, path)
+	}
+	for _, log := range c.directories() {
+		if _, err := os.Stat(log); err == nil {
+			return fmt.Errorf("multiraft: there is a raft log in %s but no %s", log, path)
+		}
 	}
 	return nil
 }
@@ -159,7 +167,7 @@ func (h *Host) prepareDirs() error {
 	}
 	data := h.cfg.directories()
 	var err error
-	if h.stamp, err = readStamp(h.cfg.Dir, h.cfg.stamp(), data); err != nil {
+	if h.stamp, err = readStamp(h.cfg.Dir, h.cfg.stamp()); err != nil {
 		return err
 	}
 	if h.stamp.Complete {

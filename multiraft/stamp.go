@@ -40,17 +40,11 @@ func (c *Config) stamp() stamp {
 
 // readStamp reads the directory's raft.json, checks that its settings match the wanted settings,
 // and returns the settings in effect. If raft.json does not exist, readStamp creates it with the
-// Complete field set to false. But a missing raft.json is an error if one of the given Raft log
-// directories already exists.
-func readStamp(dir string, want stamp, logs []string) (stamp, error) {
+// Complete field set to false.
+func readStamp(dir string, want stamp) (stamp, error) {
 	path := filepath.Join(dir, stampFile)
 	b, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
-		for _, log := range logs {
-			if _, err := os.Stat(log); err == nil {
-				return stamp{}, fmt.Errorf("multiraft: there is a raft log in %s but no %s", log, path)
-			}
-		}
 		return want, writeStamp(dir, want)
 	}
 	if err != nil {

@@ -12,12 +12,16 @@ import (
 	"github.com/kvd-io/kvd/server/internal/joining"
 )
 
-// CheckDirectory makes those startup checks of an existing data directory that need no lock and
-// write nothing.
+// CheckDirectory makes those startup checks of the data directory that need no lock and write
+// nothing.
 func CheckDirectory(ctx context.Context, cfg *config.Config) error {
 	stamp, err := datadir.Look(cfg.DataDir)
+	log := multiraft.Config{Dir: filepath.Join(cfg.DataDir, joining.RaftDir), WALDir: cfg.WALDir}
 	switch {
-	case stamp == nil:
+	case err != nil:
+		return err
+	case stamp == nil: // the data directory is new, but --wal-dir may not be
+		_, err := multiraft.CheckLogs(log)
 		return err
 	case stamp.Left:
 		return joining.CheckRejoin(cfg)
@@ -30,9 +34,7 @@ func CheckDirectory(ctx context.Context, cfg *config.Config) error {
 	if err != nil {
 		return err
 	}
-	log := multiraft.Config{
-		Dir: filepath.Join(cfg.DataDir, joining.RaftDir), WALDir: cfg.WALDir, MemberID: id.Member, DeploymentID: id.Cluster,
-	}
+	log.MemberID, log.DeploymentID = id.Member, id.Cluster
 	if log.Used, err = joining.LogUsed(cfg.DataDir); err != nil {
 		return err
 	}
