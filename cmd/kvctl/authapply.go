@@ -40,7 +40,8 @@ Other users and roles stay unchanged. The file looks like this:
 			defer client.Close()
 			for _, user := range users {
 				ctx, cancel := context.WithTimeout(cmd.Context(), grantTimeout(global))
-				err := grants.Apply(ctx, client, user, passwords[user.Name])
+				hadPassword, _, _ := grants.HasPassword(ctx, client, user.Name) // fails for a new user
+				err := grants.Apply(ctx, client, clusterOf(cmd), user, passwords[user.Name])
 				var others []string
 				if err == nil {
 					others, err = grants.OtherRoles(ctx, client, user.Name)
@@ -48,6 +49,9 @@ Other users and roles stay unchanged. The file looks like this:
 				cancel()
 				if err != nil {
 					return fmt.Errorf("cannot apply user %s: %w", user.Name, err)
+				}
+				if hadPassword && user.PasswordFile == "" {
+					warnf(cmd, "removed the password of user %s, because %s lists no password-file for it", user.Name, path)
 				}
 				for _, role := range others {
 					fmt.Fprintf(cmd.ErrOrStderr(), "Warning: user %s also has the role %s, which can permit more than the listed prefixes. "+

@@ -20,6 +20,7 @@ import (
 	"github.com/kvd-io/kvd/cmd/internal/contexts"
 	"github.com/kvd-io/kvd/cmd/internal/grants"
 	"github.com/kvd-io/kvd/cmd/internal/pki"
+	"github.com/kvd-io/kvd/internal/suggest"
 )
 
 func newCertCommand(global *command.GlobalFlags) *cobra.Command {
@@ -277,7 +278,7 @@ func grantAsRoot(cmd *cobra.Command, global command.GlobalFlags, d *pki.Director
 			return err
 		}
 	}
-	return grants.Add(ctx, client, user, password)
+	return grants.Add(ctx, client, suggest.Host, user, password)
 }
 
 // initialPassword returns the password with which a JSON client's user is created. It returns an

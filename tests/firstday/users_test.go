@@ -50,7 +50,7 @@ func TestAuthApplyCreatesAndUpdatesUsersFromFile(t *testing.T) {
 	member.await(t, `"target":"app","permission":"prefix \"/old/\""`, 1)
 
 	withoutPassword := apply("{name: app, read: [/app/]}")
-	sh.run(t, withoutPassword)
+	require.Contains(t, sh.run(t, withoutPassword+" 2>&1"), "removed the password of user app")
 	fails("kvctl --user app:second get /app/k", "authentication failed")
 	revision = sh.run(t, "kvctl auth status")
 	sh.run(t, withoutPassword)
@@ -64,4 +64,8 @@ func TestAuthApplyCreatesAndUpdatesUsersFromFile(t *testing.T) {
 	fails(apply("{name: new}, {name: root}"), "root has access to all keys")
 	fails(apply("{name: new}, {name: other, password-file: missing}"), "no such file")
 	require.Equal(t, "app\ncertified\nroot\n", sh.run(t, "kvctl user list"))
+
+	// A new tenant has authentication disabled. The advice must not delete the host cluster's user.
+	sh.run(t, "kvctl tenant create a;"+apply("{name: app}, {name: other, password-file: app}")+" --tenant a")
+	fails(apply("{name: app, password-file: app}")+" --tenant a", "kvctl --tenant a user delete app, and kvctl --tenant a role delete app")
 }

@@ -5,13 +5,15 @@ import (
 	"slices"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/kvd-io/kvd/internal/suggest"
 )
 
 // Apply is like Add, but also revokes the permissions of the user's role that u does not list, and
 // updates the password. An empty password removes the user's password. Apply skips whatever is
 // already up to date, so that repeating it does not invalidate clients' tokens.
-func Apply(ctx context.Context, auth *clientv3.Client, u User, password string) error {
-	if err := Add(ctx, auth, u, password); err != nil {
+func Apply(ctx context.Context, auth *clientv3.Client, cluster suggest.Cluster, u User, password string) error {
+	if err := Add(ctx, auth, cluster, u, password); err != nil {
 		return err
 	}
 	role, err := auth.RoleGet(ctx, u.Name)
@@ -30,7 +32,7 @@ func Apply(ctx context.Context, auth *clientv3.Client, u User, password string) 
 	if password == "" {
 		return removePassword(ctx, auth, u.Name)
 	}
-	return setPassword(ctx, auth, u.Name, password)
+	return setPassword(ctx, auth, cluster, u.Name, password)
 }
 
 // OtherRoles returns the user's roles other than the one named after the user, which Apply manages.

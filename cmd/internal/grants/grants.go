@@ -8,6 +8,8 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/kvd-io/kvd/internal/suggest"
 )
 
 // User is a user and the key prefixes that it may use.
@@ -46,8 +48,8 @@ func (u *User) permissions() map[string]clientv3.PermissionType {
 }
 
 // Add creates the user and its role if they are missing, and grants the prefixes. With an empty
-// password, a new user can log in only with a certificate.
-func Add(ctx context.Context, auth clientv3.Auth, u User, password string) error {
+// password, a new user can log in only with a certificate. Errors suggest commands for cluster.
+func Add(ctx context.Context, auth clientv3.Auth, cluster suggest.Cluster, u User, password string) error {
 	var roles []string
 	user, err := auth.UserGet(ctx, u.Name)
 	if err == nil {
@@ -56,7 +58,7 @@ func Add(ctx context.Context, auth clientv3.Auth, u User, password string) error
 		return err
 	}
 	if !slices.Contains(roles, u.Name) {
-		if err := addRole(ctx, auth, u.Name); err != nil {
+		if err := addRole(ctx, auth, cluster, u.Name); err != nil {
 			return err
 		}
 		_, err := auth.UserAddWithOptions(ctx, u.Name, password, &clientv3.UserAddOptions{NoPassword: password == ""})
@@ -90,7 +92,7 @@ func Add(ctx context.Context, auth clientv3.Auth, u User, password string) error
 
 // addRole creates the role that is named after a user. If the role already exists, addRole fails
 // unless the role has no permissions.
-func addRole(ctx context.Context, auth clientv3.Auth, name string) error {
+func addRole(ctx context.Context, auth clientv3.Auth, cluster suggest.Cluster, name string) error {
 	_, err := auth.RoleAdd(ctx, name)
 	if !errors.Is(err, rpctypes.ErrRoleAlreadyExist) {
 		return err
@@ -98,7 +100,7 @@ func addRole(ctx context.Context, auth clientv3.Auth, name string) error {
 	role, err := auth.RoleGet(ctx, name)
 	if err == nil && len(role.Perm) > 0 {
 		return fmt.Errorf("a role named %s already has permissions, which the user would get too: "+
-			"choose another name, or delete that role (kvctl role delete %[1]s)", name)
+			"choose another name, or delete that role (%s)", name, cluster.Command("role delete %s", name))
 	}
 	return err
 }

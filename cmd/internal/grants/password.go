@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"github.com/kvd-io/kvd/internal/remote"
+	"github.com/kvd-io/kvd/internal/suggest"
 )
 
 // HasPassword reports whether a user has a password. known is false if the server does not say.
@@ -40,7 +41,7 @@ func removePassword(ctx context.Context, client *clientv3.Client, name string) e
 	return err
 }
 
-func setPassword(ctx context.Context, auth clientv3.Auth, name, password string) error {
+func setPassword(ctx context.Context, auth *clientv3.Client, cluster suggest.Cluster, name, password string) error {
 	_, err := auth.Authenticate(ctx, name, password)
 	if !errors.Is(err, rpctypes.ErrAuthFailed) && !errors.Is(err, rpctypes.ErrAuthNotEnabled) {
 		return err
@@ -48,13 +49,16 @@ func setPassword(ctx context.Context, auth clientv3.Auth, name, password string)
 	if _, err := auth.UserChangePassword(ctx, name, password); err != nil {
 		return err
 	}
-	switch _, err := auth.Authenticate(ctx, name, password); {
-	case errors.Is(err, rpctypes.ErrAuthFailed):
-		return fmt.Errorf("the user was created without a password, and cannot get one: run kvctl user delete %s, "+
-			"and kvctl role delete %[1]s", name)
-	case errors.Is(err, rpctypes.ErrAuthNotEnabled):
-		return nil
-	default:
-		return err
+	_, err = auth.Authenticate(ctx, name, password)
+	ignored := errors.Is(err, rpctypes.ErrAuthFailed)
+	if errors.Is(err, rpctypes.ErrAuthNotEnabled) {
+		var has, known bool
+		has, known, err = HasPassword(ctx, auth, name)
+		ignored = known && !has
 	}
+	if ignored {
+		return fmt.Errorf("the user was created without a password, and cannot get one: run %s, and %s",
+			cluster.Command("user delete %s", name), cluster.Command("role delete %s", name))
+	}
+	return err
 }
