@@ -83,6 +83,7 @@ func TestForcingASingleMemberRenewsOnlyItsIncarnation(t *testing.T) {
 	c.stop(0)
 	c.startWith(t, func(cfg *config.Config) { cfg.ForceNewCluster = true }, 0)
 	require.NotEqual(t, before, c.incarnation(t, 0))
+	require.Equal(t, []datadir.ID{before}, c.members[0].host.Dir.Stamp().ForcedFrom)
 	second, err := c.client(t, 0).Put(t.Context(), "k", "v")
 	require.NoError(t, err)
 	require.Equal(t, first.Header.ClusterId, second.Header.ClusterId)
@@ -99,6 +100,10 @@ func TestDataDirectoryCheckAgreesWithTheStart(t *testing.T) {
 		},
 		"start without --wal-dir": func(cfg *config.Config) error {
 			cfg.WALDir = t.TempDir()
+			return nil
+		},
+		"there is a raft log in": func(cfg *config.Config) error {
+			cfg.DataDir, cfg.WALDir = t.TempDir(), filepath.Join(cfg.DataDir, "raft")
 			return nil
 		},
 		"there is no": func(cfg *config.Config) error { return os.RemoveAll(filepath.Join(cfg.DataDir, "raft")) },

@@ -33,8 +33,8 @@ const (
 )
 
 // Stamp is the content of a data directory's identity file (kvd.json). It says which member of
-// which cluster the directory belongs to. For a given member, only Level, Left, Incarnation and
-// PeerURLs change after it is written.
+// which cluster the directory belongs to. For a given member, only Level, Left, Incarnation,
+// PeerURLs and ForcedFrom change after it is written.
 type Stamp struct {
 	// Format is the version of the layout.
 	Format int `json:"format"`
@@ -58,6 +58,8 @@ type Stamp struct {
 	// list. Both are copied from the cluster state once the member has caught up.
 	Incarnation ID       `json:"incarnation,omitempty"`
 	PeerURLs    []string `json:"peer_urls,omitempty"`
+	// ForcedFrom lists the incarnation IDs that --force-new-cluster has replaced on this member.
+	ForcedFrom []ID `json:"forced_from,omitempty"`
 }
 
 // Peer holds the ID and peer URLs that another member had when this member joined the cluster.
@@ -201,6 +203,9 @@ func (d *Dir) Record(incarnation ID, peerURLs []string) error {
 		return nil
 	}
 	s := *old
+	if old.Incarnation != 0 && old.Incarnation != incarnation {
+		s.ForcedFrom = append(slices.Clone(old.ForcedFrom), old.Incarnation)
+	}
 	s.Incarnation, s.PeerURLs = incarnation, peerURLs
 	return d.write(s)
 }

@@ -53,9 +53,11 @@ var apiExceptions = map[string]string{
 	"server/safety.Safety.InSync":                 "package safety owns readiness",
 
 	"backup/datadir.Dir.Record":        "package datadir owns the identity file",
+	"backup/datadir.Stamp.ForcedFrom":  "package datadir owns the identity file",
 	"backup/datadir.Stamp.Incarnation": "package datadir owns the identity file",
 	"backup/datadir.Stamp.PeerURLs":    "package datadir owns the identity file",
 	"multiraft.CheckLogs":              "package multiraft owns the directories of the Raft log",
+	"multiraft/peer.Config.ForcedFrom": "the server configures the peer port only through Config",
 	"multiraft/peer.Config.Origin":     "the server configures the peer port only through Config",
 	"server.CheckDataDir":              "kvd check must make the same checks as a starting member",
 

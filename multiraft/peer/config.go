@@ -121,6 +121,9 @@ type Config struct {
 	// Origin returns the cluster's incarnation ID and compatibility level, as recorded in the data
 	// directory. Peers of another incarnation are rejected. It may be nil.
 	Origin func() (incarnation uint64, level version.Level)
+	// ForcedFrom reports whether --force-new-cluster created this cluster from the given
+	// incarnation. It may be nil.
+	ForcedFrom func(incarnation uint64) bool
 	// Open lists the full names of the gRPC methods that non-members may call. A process can call
 	// them before it has joined the cluster or knows the cluster ID.
 	Open []string

@@ -253,7 +253,7 @@ func (m *Mesh) judge(h hello) (status uint8, reason string) {
 		denied = m.cfg.Allowed(h.from)
 	}
 	switch {
-	case errors.Is(denied, ErrRemoved):
+	case errors.Is(denied, ErrRemoved) && !m.unrelated(h.origin):
 		// This case comes first, so that the members that --force-new-cluster has removed exit.
 		return statusRemoved, denied.Error()
 	case m.origin().differs(h.origin):

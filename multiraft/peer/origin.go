@@ -43,6 +43,13 @@ func (o origin) differs(other origin) bool {
 	return min(o.level, other.level) < version.Level7
 }
 
+// unrelated reports whether a directory was never part of this cluster. Such a member must not be
+// told that it was removed, because it would advise the operator to delete its data. A directory
+// without an ID may have been removed before the cluster got one.
+func (m *Mesh) unrelated(o origin) bool {
+	return o.incarnation != 0 && m.origin().differs(o) && (m.cfg.ForcedFrom == nil || !m.cfg.ForcedFrom(o.incarnation))
+}
+
 func (o origin) String() string {
 	if o.incarnation == 0 {
 		return fmt.Sprintf("none (level %d)", o.level)

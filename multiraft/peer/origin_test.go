@@ -47,3 +47,22 @@ func TestOnlyMembersOfOneIncarnationConnect(t *testing.T) {
 		})
 	}
 }
+
+func TestRemovalDoesNotApplyToAnUnrelatedIncarnation(t *testing.T) {
+	const current, forcedFrom, unrelated = 1, 2, 3
+	m := newTestNet(t).member(1, func(c *Config) {
+		c.Origin = func() (uint64, version.Level) { return current, version.Level7 }
+		c.ForcedFrom = func(id uint64) bool { return id == forcedFrom }
+		c.Allowed = func(uint64) error { return ErrRemoved }
+	})
+	for theirs, want := range map[origin]uint8{
+		{}:                                   statusRemoved,
+		{known: true, level: version.Level6}: statusRemoved,
+		{known: true, level: version.Level7, incarnation: current}:    statusRemoved,
+		{known: true, level: version.Level7, incarnation: forcedFrom}: statusRemoved,
+		{known: true, level: version.Level7, incarnation: unrelated}:  statusCluster,
+	} {
+		got, reason := m.judge(hello{version: protocolVersion, cluster: m.cfg.ClusterID, from: 2, to: 1, origin: theirs})
+		require.Equal(t, want, got, "%v: %s", theirs, reason)
+	}
+}

@@ -5,9 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"slices"
 
 	"google.golang.org/grpc"
 
+	"github.com/kvd-io/kvd/backup/datadir"
 	"github.com/kvd-io/kvd/internal/peerframe"
 	"github.com/kvd-io/kvd/multiraft/peer"
 	"github.com/kvd-io/kvd/placement"
@@ -33,7 +35,8 @@ func (h *Host) openMesh(context.Context) error {
 			ClusterID: h.Identity.Cluster, MemberID: h.Identity.Member, Incarnation: h.Identity.Incarnation,
 			Listeners: ports, Admit: h.Descriptors.Peer, ClientTLS: clientTLS, RelayedTLS: relayedTLS,
 			Addresses: h.Roster.peerURLs, Reachable: h.Roster.OwnURLs, Allowed: h.Roster.allowed,
-			Members: h.Roster.certificateHolders(), Began: h.Roster.hasServed, Level: h.Roster.level, Origin: h.origin,
+			Members: h.Roster.certificateHolders(), Began: h.Roster.hasServed, Level: h.Roster.level,
+			Origin: h.origin, ForcedFrom: h.forcedFrom,
 			Open: []string{placement.DescribeMethod, kvdpb.Membership_Join_FullMethodName},
 			Runs: h.Runs, Lineage: h.Roster.lineage, OnOutlived: h.Fail, OnRemoved: h.residents.hostRemoved,
 			Unknown:   func(_ any, call grpc.ServerStream) error { return h.tunnels.Serve(call) },
@@ -54,6 +57,11 @@ func (h *Host) openMesh(context.Context) error {
 func (h *Host) origin() (uint64, version.Level) {
 	stamp := h.Dir.Stamp()
 	return uint64(stamp.Incarnation), stamp.Level
+}
+
+// forcedFrom implements peer.Config.ForcedFrom.
+func (h *Host) forcedFrom(incarnation uint64) bool {
+	return slices.Contains(h.Dir.Stamp().ForcedFrom, datadir.ID(incarnation))
 }
 
 // Listen accepts peer connections. It passes the tenants' frames and calls to tunnels, and all
