@@ -207,6 +207,9 @@ With --tenant and the URL of the host cluster's backup, it restores the tenant t
 			if err != nil {
 				return err
 			}
+			if note := b.SuccessorNote(wanted.Catalog); note != "" {
+				printer(cmd.ErrOrStderr())("%s", note)
+			}
 			if !moment.IsZero() {
 				fmt.Fprintf(cmd.ErrOrStderr(), "At %s revision %d was current.\n", showTime(moment), wanted.Revision)
 			}

@@ -89,7 +89,9 @@ func TestClusterThatIsForcedAtEveryStartKeepsItsBackup(t *testing.T) {
 			require.Empty(t, m.report().Problem)
 			require.Positive(t, m.report().BaseRevision)
 		}
-		require.Len(t, catalogs(t, m.storage), 4, "timelines expire one day after the retention period")
+		lines := catalogs(t, m.storage)
+		require.Len(t, lines, 4, "timelines expire one day after the retention period")
+		require.Same(t, lines[2], timelines.New(lines).Resumed(lines[3]))
 	})
 }
 

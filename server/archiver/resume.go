@@ -67,6 +67,9 @@ func (a *Archiver) resume(ctx context.Context, j *job, s store.Store) (*writer, 
 	}
 	if w.marker = timelines.WriterOf(c); timelines.Empty(c) {
 		w.marker.AfterMs = cmp.Or(w.marker.AfterMs, timelines.EndMs(lines))
+		if len(c.Markers) == 0 {
+			w.marker.Inherited = most
+		}
 	}
 	return w, nil
 }

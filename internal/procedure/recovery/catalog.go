@@ -43,6 +43,9 @@ type Backup struct {
 	unlisted error
 	// conflict lists the timelines that ran at the same time, if the operator has yet to choose.
 	conflict []*archive.Catalog
+	// twinned is set for a tenant whose newest timeline may be that of a copy of its host cluster,
+	// although no incarnation ID says so.
+	twinned bool
 }
 
 // Selection chooses which backup to read if a target holds several, and sets the options for
@@ -77,7 +80,7 @@ func Open(ctx context.Context, where target.Target, s Selection) (*Backup, error
 		return nil, err
 	}
 	b, err := s.open(ctx, files, where)
-	if err == nil && archive.IsTenantTarget(where.String()) && len(b.Lines) > 1 {
+	if err == nil && archive.IsTenantTarget(where.String()) && len(b.tree.All()) > 1 {
 		// The operator may have only the tenant's directory, so a failure is ignored.
 		if files, err := store.Open(ctx, hostTarget(where)); err == nil {
 			b.inheritConflict(ctx, files)
@@ -201,11 +204,28 @@ func (b *Backup) Resolve(ctx context.Context, p archive.Point) (archive.Wanted, 
 	if err := b.unambiguous(); err != nil && p.Time.IsZero() && p.Revision == 0 {
 		return archive.Wanted{}, err
 	}
-	w, err := archive.Resolve(ctx, b.Place, b.Lines, p)
+	lines, within := b.bridgeRestarts(p)
+	w, err := archive.Resolve(ctx, b.Place, lines, within)
 	if err != nil || !b.undisputed(w.Catalog) {
 		return archive.Wanted{}, cmp.Or(err, b.unambiguous())
 	}
-	return w, nil
+	return w, b.checkBranches(w.Catalog, p)
+}
+
+// bridgeRestarts returns the timelines and the point to search for p. Where one timeline resumes
+// another, their common revision is not ambiguous, and it was current in the time between them.
+func (b *Backup) bridgeRestarts(p archive.Point) ([]*archive.Catalog, archive.Point) {
+	lines := slices.Clone(b.Lines)
+	for i, c := range b.Lines[:len(b.Lines)-1] {
+		switch parent := b.Lines[i+1]; {
+		case len(b.conflict) > 0 || b.tree.Resumed(c) != parent:
+		case p.Time.After(parent.Latest()) && p.Time.Before(c.Bases[0].Time):
+			return []*archive.Catalog{parent}, archive.Point{}
+		case p.Revision == parent.Last() && p.Revision == parent.Newest():
+			lines = slices.DeleteFunc(lines, func(other *archive.Catalog) bool { return other == c })
+		}
+	}
+	return lines, p
 }
 
 // configAt returns the cluster configuration that the backup recorded for the given time, or the

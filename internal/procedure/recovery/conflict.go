@@ -36,7 +36,8 @@ func (b *Backup) selectLines(all []*archive.Catalog, name string) {
 // followHost selects the tenant's timelines that belong to the host cluster's selected ones.
 func (t *Tenant) followHost(all []*archive.Catalog) {
 	host := t.host
-	if t.selectLines(all, ""); !host.chosen && host.tree.Preferred() == nil {
+	t.selectLines(all, "")
+	if t.inheritTwins(host.tree); t.twinned || !host.chosen && host.tree.Preferred() == nil {
 		return
 	}
 	history := append(host.tree.Lineage(host.Lines[0]), host.Lines...)
@@ -51,12 +52,36 @@ func (t *Tenant) followHost(all []*archive.Catalog) {
 // inheritConflict applies a conflict in the host cluster's backup to the tenant's backup b. An idle
 // tenant's own files show the conflict up to a minute later.
 func (b *Backup) inheritConflict(ctx context.Context, host store.Store) {
-	if len(b.conflict) > 0 || b.tree.Preferred() != nil {
+	lines, err := archive.LinesOf(ctx, host, b.ID())
+	if err != nil {
 		return
 	}
-	if lines, err := archive.LinesOf(ctx, host, b.ID()); err == nil && len(timelines.New(lines).Conflict()) > 0 {
+	tree := timelines.New(lines)
+	if b.inheritTwins(tree); len(tree.Conflict()) > 0 {
+		b.requireChoice()
+	}
+}
+
+// inheritTwins requires a choice for the tenant's backup b if its newest timeline began while the
+// host cluster had a twin. Choosing the host cluster's timeline does not identify the tenant's.
+func (b *Backup) inheritTwins(host *timelines.Tree) {
+	lines := newestFirst(b.tree.All())
+	if b.twinned = len(lines) > 1 && len(lines[0].Bases) > 0 && host.TwinsRan(lines[0].Bases[0].Time, idleGrace); b.twinned {
+		b.requireChoice()
+	}
+}
+
+// requireChoice puts all timelines in conflict, unless the operator has chosen one.
+func (b *Backup) requireChoice() {
+	if len(b.Lines) > 1 && len(b.conflict) == 0 && b.tree.Preferred() == nil {
 		b.conflict = b.tree.All()
 	}
+}
+
+// mayBeOfTwin reports whether a twin of the host cluster's selected timeline may have written the
+// end of the tenant's backup. Only the host cluster's records then show whose tenant it is.
+func (t *Tenant) mayBeOfTwin() bool {
+	return t.End().Add(-idleGrace).UnixMilli() <= timelines.EndMs(t.host.tree.Twins(t.host.Lines[0]))
 }
 
 // unambiguous returns ErrConflict, with the choices, if the operator has to choose a timeline.
@@ -75,6 +100,9 @@ func (b *Backup) unambiguous() error {
 			fmt.Fprintf(&choices, ", branched from %04d", w.Parent-1)
 		}
 	}
+	if slices.ContainsFunc(b.conflict, func(c *archive.Catalog) bool { return b.twinned || len(b.tree.Twins(c)) > 0 }) {
+		choices.WriteString("\nThe copy may have taken over the older timeline. If in doubt, restore both and compare the data.")
+	}
 	return fmt.Errorf("%w in %s (%s), because a copy of the cluster wrote to its backup. Choose one:%s\n"+
 		"To record the choice, stop the copy's backup and run `kvctl backup prefer` with that URL and --line",
 		ErrConflict, b.Where, timelines.Names(b.conflict), choices.String())
@@ -84,6 +112,31 @@ func (b *Backup) unambiguous() error {
 func (b *Backup) undisputed(c *archive.Catalog) bool {
 	return c == b.Lines[len(b.Lines)-1] ||
 		!slices.ContainsFunc(b.conflict, func(other *archive.Catalog) bool { return !slices.Contains(b.tree.Lineage(other), c) })
+}
+
+// checkBranches rejects a point in timeline c that another cluster may have written after the real
+// cluster had left c. That applies if the operator has chosen a branch of c, or if a copy may have
+// taken over c.
+func (b *Backup) checkBranches(c *archive.Catalog, p archive.Point) error {
+	for _, newer := range b.Lines[:slices.Index(b.Lines, c)] {
+		left := len(b.conflict) == 0 || timelines.SameIncarnation(c, newer)
+		if left && b.tree.Concurrent(c, newer) && b.tree.AfterBranch(c, newer, p) {
+			return fmt.Errorf("%w, and only %s has that point, so it may hold a copy's data. "+
+				"Choose another point, or name the timeline:%s", ErrConflict, c.Line, archive.DescribeLines(b.Lines))
+		}
+	}
+	return nil
+}
+
+// SuccessorNote returns a note if c follows another timeline and the operator has not chosen it.
+// A copy that started after the original's backup had ended looks like such a successor.
+func (b *Backup) SuccessorNote(c *archive.Catalog) string {
+	earlier := b.Lines[slices.Index(b.Lines, c)+1:]
+	if len(earlier) == 0 || b.tree.Preferred() == c {
+		return ""
+	}
+	return fmt.Sprintf("Reading timeline %s. If a copy of the cluster wrote it, for example for staging, use %s with --line %s instead; "+
+		"that timeline ends at %s.", c.Line, b.Where, earlier[0].Line, earlier[0].Latest().Local().Format(timeFormat))
 }
 
 // withSuccessors returns the selected timelines and the later ones of the same cluster, newest
@@ -109,16 +162,18 @@ func (b *Backup) Prefer(ctx context.Context, say Printer) error {
 	if _, err := b.withSuccessors(); err != nil {
 		return fmt.Errorf("nothing was changed: %w", err)
 	}
-	if len(b.tree.Overlapping(b.tree.All())) == 0 {
-		if host, _, ok := b.AsTenant(); ok {
-			return fmt.Errorf("nothing was changed: the tenant's own timelines do not overlap. Choose the host cluster's timeline in %s", host)
-		}
+	host, _, isTenant := b.AsTenant()
+	overlap := len(b.tree.Overlapping(b.tree.All())) > 0
+	switch later := newestFirst(b.tree.Succession(b.Lines[0])[1:]); {
+	case b.twinned: // an idle tenant's timelines need not overlap
+	case !overlap && isTenant:
+		return fmt.Errorf("nothing was changed: the tenant's own timelines do not overlap. Choose the host cluster's timeline in %s", host)
+	case len(later) > 0:
+		return fmt.Errorf("nothing was changed: timeline %s has ended, and was continued in %s. Name the cluster's last timeline. "+
+			"If a copy continued it, add --line to each restore instead", b.Lines[0].Line, timelines.Names(later))
+	case !overlap && slices.Index(newestFirst(b.tree.Default()), b.Lines[0]) == 0:
 		say("No timelines ran at the same time in %s, so nothing was changed.", b.Where)
 		return nil
-	}
-	if later := newestFirst(b.tree.Succession(b.Lines[0])[1:]); len(later) > 0 {
-		return fmt.Errorf("nothing was changed: timeline %s has ended, and was continued in %s. Name the cluster's last timeline",
-			b.Lines[0].Line, timelines.Names(later))
 	}
 	tenants, err := b.Tenants(ctx, "")
 	if err != nil {

@@ -30,9 +30,12 @@ func (f *files) branch(number, parent, from, to int, owner string) {
 	})
 	f.add(shopDir, from, to, []string{owner}, &kvdpb.ArchiveConfig{AtMs: at(from).UnixMilli()})
 	prefix := archive.Line{Cluster: line.Cluster, Number: number}.Prefix()
-	w := timelines.Writer{Incarnation: uint64(10 + number), Parent: parent + 1, AfterMs: at(from).UnixMilli()}
+	w := timelines.Writer{Incarnation: uint64(10 + number), Parent: parent + 1, AfterMs: at(from).UnixMilli(), StartedMs: at(from).UnixMilli()}
+	if f.unforced {
+		w.Incarnation = 10
+	}
 	f.put(prefix+w.Name(), nil)
-	w.Host, w.Incarnation = w.Incarnation, uint64(20+number)
+	w.Host, w.Incarnation = w.Incarnation, w.Incarnation+10
 	f.put(shopDir+prefix+w.Name(), nil)
 }
 
@@ -147,5 +150,112 @@ func TestIdleTenantInheritsItsHostsConflict(t *testing.T) {
 		require.NoError(t, b.unambiguous())
 		require.Equal(t, line, b.Lines[0].Line)
 		tenant.put(line.Prefix()+archive.Log{From: 3, To: 2, Time: at(100)}.Name(), nil)
+	}
+}
+
+func (f *files) prefer(number int) error {
+	f.chosen = archive.Line{Cluster: line.Cluster, Number: number}.String()
+	defer func() { f.chosen = "" }()
+	return f.backup().Prefer(f.t.Context(), f.t.Logf)
+}
+
+func TestTimelineThatTheClusterLeftIsNotRestoredSilently(t *testing.T) {
+	for _, unforced := range []bool{false, true} {
+		f := &files{t: t, unforced: unforced}
+		f.branch(0, -1, 0, 200, "other")
+		f.put(line.Prefix()+timelines.Writer{Incarnation: 10, StartedMs: at(45).UnixMilli()}.Name(), nil)
+		f.put(line.Prefix()+archive.Log{From: 3, To: 9, Time: at(210)}.Name(), nil)
+		if f.branch(1, 0, 50, 100, "production"); !unforced {
+			require.NoError(t, f.prefer(1))
+		}
+		for p, want := range map[archive.Point]error{{Time: at(20)}: nil, {Time: at(150)}: ErrConflict, {Revision: 9}: ErrConflict} {
+			_, err := f.backup().Resolve(t.Context(), p)
+			require.ErrorIs(t, err, want, "%v, unforced: %t", p, unforced)
+		}
+	}
+}
+
+func TestRebuildLeavesOutTheTenantsOfATwin(t *testing.T) {
+	f := &files{t: t, unforced: true, chosen: line.String()}
+	f.branch(0, -1, 0, 100, "production")
+	f.number = 1
+	f.add("", 50, 200, []string{"staging"})
+	for id, name := range map[uint64]string{2: "shop", 3: "new"} {
+		config := &kvdpb.ArchiveConfig{AtMs: at(150).UnixMilli(), Record: tenantRecord(name, id)}
+		f.add(fmt.Sprintf("kvd-tenants/%s-%016x/", name, id), 150, 200, []string{"staging"}, config)
+	}
+	for _, r := range []Rebuild{{}, {Only: []string{"shop"}}} {
+		w := newWorld(t)
+		require.NoError(t, w.rebuild(f, r))
+		require.Equal(t, []string{"production"}, w.clusters["shop"].values)
+		require.NotContains(t, w.clusters, "new")
+	}
+}
+
+func TestIdleTenantOfTwinsNeedsItsOwnChoice(t *testing.T) {
+	f, ctx := &files{t: t, unforced: true}, t.Context()
+	f.branch(0, -1, 0, 40, "production")
+	f.add("", 0, 70, []string{"production"})
+	f.branch(1, 0, 50, 60, "staging")
+	require.ErrorIs(t, f.prefer(0), ErrConflict)
+	shop, err := f.backup().Named(ctx, "shop", time.Time{})
+	require.NoError(t, err)
+	_, _, err = shop.Resolve(ctx, archive.Point{})
+	require.ErrorIs(t, err, ErrConflict)
+
+	own := &files{t: t, chosen: line.String()} // the tenant's directory
+	own.add("", 0, 40, []string{"production"})
+	own.number = 1
+	own.add("", 50, 60, []string{"staging"})
+	b := own.backup()
+	b.inheritConflict(ctx, f)
+	require.NoError(t, b.Prefer(ctx, t.Logf))
+	f.put(shopDir+line.Prefix()+own.backup().Lines[0].Markers[0], nil)
+	shop, err = f.backup().Named(ctx, "shop", time.Time{})
+	require.NoError(t, err)
+	wanted, _, err := shop.Resolve(ctx, archive.Point{})
+	require.NoError(t, err)
+	require.Equal(t, line, wanted.Catalog.Line)
+}
+
+func TestCopyThatStartedAfterTheOriginalEnded(t *testing.T) {
+	f := &files{t: t}
+	f.branch(0, -1, 0, 100, "production")
+	f.branch(1, 0, 150, 200, "forced")
+	b := f.backup()
+	require.Contains(t, b.SuccessorNote(b.Lines[0]), "--line "+line.String())
+	require.Empty(t, b.SuccessorNote(b.Lines[1]))
+	require.ErrorContains(t, f.prefer(0), "nothing was changed")
+
+	f.branch(2, 0, 250, 300, "staging")
+	require.NoError(t, f.prefer(1))
+	w := newWorld(t)
+	require.NoError(t, w.rebuild(f, Rebuild{}))
+	require.Equal(t, []string{"forced"}, w.clusters["shop"].values)
+	require.Equal(t, "forced", w.clusters[""].settings[keysSetting])
+}
+
+func TestDiscardedCopyWithoutMarkersIsNoAncestor(t *testing.T) {
+	f := &files{t: t}
+	for number, span := range [][2]int{{0, 100}, {40, 60}, {150, 200}} {
+		f.number = number
+		f.add("", span[0], span[1], []string{"v"})
+	}
+	require.NoError(t, f.prefer(2))
+	wanted, err := f.backup().Resolve(t.Context(), archive.Point{Time: at(50)})
+	require.NoError(t, err)
+	require.Equal(t, line, wanted.Catalog.Line)
+}
+
+func TestRestartWithForceNewClusterLeavesNoGap(t *testing.T) {
+	for inherited, restorable := range map[int64]bool{2: true, 1: false} { // 1: an older disk image
+		f, next := &files{t: t}, archive.Line{Cluster: line.Cluster, Number: 1}.Prefix()
+		f.branch(0, -1, 0, 100, "production")
+		f.put(next+archive.Base{Revision: 2, Time: at(150)}.Name(), nil)
+		f.put(next+timelines.Writer{Incarnation: 11, Parent: 1, Inherited: inherited}.Name(), nil)
+		for _, p := range []archive.Point{{Time: at(120)}, {Revision: 2}} {
+			wanted, err := f.backup().Resolve(t.Context(), p)
+			require.Equal(t, restorable, err == nil && wanted.Revision == 2 && wanted.Catalog.Line == line, "%v: %v", p, err)
+		}
 	}
 }

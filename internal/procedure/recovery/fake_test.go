@@ -326,6 +326,8 @@ type files struct {
 	// number is the timeline that add writes, and chosen the one that open selects.
 	number int
 	chosen string
+	// unforced makes branch keep the incarnation IDs.
+	unforced bool
 }
 
 func (f *files) Get(ctx context.Context, name string) (io.ReadCloser, error) {

@@ -77,7 +77,7 @@ func sameRecord(a, b *kvdpb.ArchiveTenant) bool {
 func (t *Tenant) outlastsHost() bool {
 	host := t.host
 	return t.End().After(host.End()) && len(newestFirst(host.tree.Succession(host.Lines[0]))) == 1 &&
-		!host.tree.ForeignHost(host.Lines[:1])(t.Lines[0])
+		!host.tree.ForeignHost(host.Lines[:1])(t.Lines[0]) && !t.mayBeOfTwin()
 }
 
 // lateConfig returns the tenant's configuration at the given time if it holds a record that is

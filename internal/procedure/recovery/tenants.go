@@ -155,7 +155,7 @@ func (b *Backup) Named(ctx context.Context, name string, at time.Time) (*Tenant,
 	case len(all) == 0 || record != nil && findTenant(all, record) == nil:
 		return nil, fmt.Errorf("%s is the backup of a host cluster, and has no files of tenant %s. "+
 			"To list its tenants, run kvctl backup list with no tenant selected", b.Where, name)
-	case record != nil && (!at.IsZero() && !at.After(b.End()) || all[0].begin().UnixMilli() <= config.AtMs):
+	case record != nil && (!at.IsZero() && !at.After(b.End()) || all[0].begin().UnixMilli() <= config.AtMs || all[0].mayBeOfTwin()):
 		// Several tenants may have had this name. Use the tenant that the host cluster's recorded
 		// configuration lists. It may not have the newest backup, because an older tenant may have
 		// been undeleted. The exception is a tenant whose backup began after the configuration was

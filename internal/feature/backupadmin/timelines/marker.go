@@ -10,7 +10,7 @@ import (
 const MarkerPrefix = "mark-"
 
 const (
-	writerFormat     = MarkerPrefix + "writer-%016x-%016x-%d-%d-%d"
+	writerFormat     = MarkerPrefix + "writer-%016x-%016x-%d-%d-%d-%d"
 	preferenceFormat = MarkerPrefix + "preferred-%d-%d-%d"
 )
 
@@ -27,18 +27,21 @@ type Writer struct {
 	AfterMs int64
 	// StartedMs is when the writer started. The cluster state records it first.
 	StartedMs int64
+	// Inherited is the last revision that the cluster had itself written to the parent timeline, or
+	// 0 if that is unknown.
+	Inherited int64
 }
 
 // Name returns the marker's path relative to its timeline's directory.
 func (w Writer) Name() string {
-	return fmt.Sprintf(writerFormat, w.Incarnation, w.Host, w.Parent, w.AfterMs, w.StartedMs)
+	return fmt.Sprintf(writerFormat, w.Incarnation, w.Host, w.Parent, w.AfterMs, w.StartedMs, w.Inherited)
 }
 
 // Writers parses the writers' markers among the given names.
 func Writers(names []string) (all []Writer) {
 	for _, name := range names {
 		var w Writer
-		_, err := fmt.Sscanf(name, writerFormat, &w.Incarnation, &w.Host, &w.Parent, &w.AfterMs, &w.StartedMs)
+		_, err := fmt.Sscanf(name, writerFormat, &w.Incarnation, &w.Host, &w.Parent, &w.AfterMs, &w.StartedMs, &w.Inherited)
 		if err == nil && w.Name() == name {
 			all = append(all, w)
 		}
@@ -53,6 +56,7 @@ func WriterOf(c *archive.Catalog) (sum Writer) {
 			sum.Incarnation, sum.Host, sum.StartedMs = w.Incarnation, w.Host, w.StartedMs
 		}
 		sum.Parent, sum.AfterMs = max(sum.Parent, w.Parent), max(sum.AfterMs, w.AfterMs)
+		sum.Inherited = max(sum.Inherited, w.Inherited)
 	}
 	return sum
 }

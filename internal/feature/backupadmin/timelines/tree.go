@@ -39,7 +39,9 @@ func New(lines []*archive.Catalog) *Tree {
 			n.beginMs = began.Add(clockSkew).UnixMilli()
 		}
 		for _, earlier := range t.lines[:i] {
-			if earlier.Line.Number+1 == w.Parent || w.Parent == 0 && t.nodes[earlier].endMs <= n.beginMs {
+			// If no parent is recorded, assume the timeline that was the last to end.
+			end := t.nodes[earlier].endMs
+			if earlier.Line.Number+1 == w.Parent || w.Parent == 0 && end <= n.beginMs && (n.parent == nil || end >= t.nodes[n.parent].endMs) {
 				n.parent = earlier
 			}
 		}
@@ -80,6 +82,17 @@ func (t *Tree) Concurrent(a, b *archive.Catalog) bool {
 		a, b = b, a
 	}
 	return a != b && !Empty(b) && t.nodes[a].endMs > t.nodes[b].beginMs
+}
+
+// Resumed returns c's parent if c begins with exactly the parent's last revision, as after a clean
+// restart of a single member with --force-new-cluster. Otherwise it returns nil.
+func (t *Tree) Resumed(c *archive.Catalog) *archive.Catalog {
+	parent, inherited := t.nodes[c].parent, WriterOf(c).Inherited
+	if parent == nil || len(c.Bases) == 0 || t.Concurrent(parent, c) || SameIncarnation(parent, c) ||
+		parent.Last() != inherited || c.Bases[0].Revision != inherited {
+		return nil
+	}
+	return parent
 }
 
 // Overlapping returns those of the given timelines that ran at the same time as another of them.
