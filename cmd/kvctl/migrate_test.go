@@ -165,3 +165,14 @@ func TestMigrateRejectsOutOfRangeFlagValues(t *testing.T) {
 		require.Contains(t, errs, want)
 	}
 }
+
+func TestMigrationPlanExplainsRootRole(t *testing.T) {
+	p := goodPlan()
+	p.Standby.Auth = true
+	p.Access = &preflight.Access{Prefixes: []preflight.PrefixAccess{{Prefix: "/registry/", Users: []string{"limited"}}}}
+	p.judge()
+	require.Contains(t, strings.Join(p.Differs, "\n"), "needs a user with the root role")
+	p.Source.Auth = true
+	p.judge()
+	require.Contains(t, strings.Join(p.Differs, "\n"), "access to all tenants")
+}

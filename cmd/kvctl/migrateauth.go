@@ -12,6 +12,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvd-io/kvd/internal/procedure/migrate/preflight"
+	"github.com/kvd-io/kvd/internal/suggest"
 	"github.com/kvd-io/kvd/version"
 )
 
@@ -55,6 +56,9 @@ func (p *movePlan) judgeAuth(differs func(format string, args ...any)) {
 			"clients must log in again after the cutover")
 		if b.Auth && !b.Standby {
 			differs("the source's users and roles replace the destination's, including root")
+			if p.cluster == suggest.Host {
+				differs("every user with the root role in the source gets access to all tenants of the destination")
+			}
 		}
 	case b.Auth:
 		differs("%s; create the users with `%s`", usersNeeded, p.cluster.Command("auth apply --file FILE"))
@@ -75,13 +79,14 @@ func (p *movePlan) judgeAccess(differs func(format string, args ...any)) {
 		return
 	}
 	for _, a := range p.Access.Prefixes {
+		if a.Prefix == "/registry/" {
+			differs("the Kubernetes API server (%q) needs a user with the root role, because it compacts the history; "+
+				"with kubeadm, its CN is kube-apiserver-etcd-client", a.Prefix)
+		}
 		switch {
 		case len(a.Users) > 0:
 			differs("the clients of %q can write as user %s", a.Prefix, strings.Join(a.Users, " or "))
-		case a.Prefix == "/registry/":
-			differs("the Kubernetes API server (%q) needs a user with the root role, because it compacts the history; "+
-				"with kubeadm, its CN is kube-apiserver-etcd-client", a.Prefix)
-		default:
+		case a.Prefix != "/registry/":
 			differs("the clients of %q need a user: only root may write all of its keys", a.Prefix)
 		}
 	}

@@ -52,7 +52,8 @@ func newMigrateBackCommand(global *command.GlobalFlags) *cobra.Command {
 			}
 			last, err := back.Turn(cmd.Context(), settings)
 			if errors.Is(err, back.ErrClosed) {
-				return &alwaysPrintedError{fmt.Errorf("%w\nnext: run this command again to finish the rollback", err)}
+				return &alwaysPrintedError{fmt.Errorf("%w\nnext: run this command again to finish the rollback, or `%s` for the alternatives",
+					err, clusterOf(cmd).Command("migrate status"))}
 			}
 			if err == nil && !reporter.json {
 				fmt.Fprintf(reporter.out, "The etcd has taken over after revision %d. kvd no longer accepts writes.\n", last)

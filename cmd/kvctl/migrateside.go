@@ -174,7 +174,8 @@ func foreignAdvice(err error) string {
 	if errors.Is(err, fence.ErrReserved) {
 		return reservedAdvice
 	}
-	return "leave the source fenced, and check the migration status of its other standbys; if one has taken over, delete this standby"
+	return "leave the source fenced, and check the migration status of its other standbys; if one has taken over, delete this standby. " +
+		"Only if no cluster has taken over or is cutting over, run `etcdctl alarm disarm` on the source"
 }
 
 // credentialFlags repeats the cluster's credential flags for a suggested command, in which the

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -107,6 +108,8 @@ type moveStatus struct {
 	unclaimed bool
 	// migratedOn means that this cluster is fenced as the source of a later migration.
 	migratedOn bool
+	// rollingBack means that a rollback has fenced this cluster, but no etcd has taken over.
+	rollingBack bool
 }
 
 type comparedJSON struct {
@@ -139,11 +142,11 @@ func (m *move) status(ctx context.Context, failed error) (*moveStatus, error) {
 			return nil, err
 		}
 		if s.migratedOn = slices.ContainsFunc(own.Claims, alarmid.Forward.Has); own.Stands() && !s.migratedOn {
-			s.Phase = phaseReturned
+			s.Phase, s.rollingBack = phaseReturned, own.RollingBack()
 		}
 	}
 	if failed == nil {
-		failed = s.askSource(ctx, m.source, id.Owner())
+		failed = s.askSource(ctx, m.source, id)
 	}
 	if failed != nil {
 		s.SourceError = failed.Error()
@@ -197,18 +200,20 @@ func moveStatusOf(now *kvdpb.StandbyStatus, cluster suggest.Cluster) *moveStatus
 
 // askSource queries the source cluster, and adds its revision and whether its writes are blocked to
 // the status.
-func (s *moveStatus) askSource(ctx context.Context, client *clientv3.Client, owner fence.Owner) error {
+func (s *moveStatus) askSource(ctx context.Context, client *clientv3.Client, id standby.Identity) error {
+	owner := id.Owner()
 	state, err := fence.Read(ctx, client)
 	if err != nil {
 		return err
 	}
-	s.SourceClosed, s.foreign, s.unclaimed = state.Stands(), owner.Check(state), state.Stands() && len(state.Claims) == 0
-	reserved, err := fence.Reserved(ctx, client)
+	s.SourceClosed, s.foreign, s.unclaimed = state.Stands(), owner.Check(state), state.Unclaimed()
+	reservation, err := fence.ReadReservation(ctx, client)
 	if err != nil || s.Phase == phaseSwitched || s.Phase == phaseReturned {
-		s.SourceFed = reserved
+		s.foreign = cmp.Or(s.foreign, reservation.Check(id.Status.GetIncarnation()))
+		s.SourceFed = reservation.Active && s.foreign == nil
 		return err
 	}
-	if reserved {
+	if reservation.Active {
 		s.foreign = fence.ErrReserved
 	}
 	resp, err := client.Get(ctx, "\x00kvd", clientv3.WithCountOnly())
@@ -232,12 +237,15 @@ func (s *moveStatus) advise(now *kvdpb.StandbyStatus) {
 	switch {
 	case s.migratedOn:
 		s.Next = "leave this cluster fenced: it is the source of a later migration; check the migration status of that destination"
+	case s.rollingBack:
+		s.Next = "if the rollback was interrupted, finish it with " + back + " --switch; " +
+			"to cancel it instead, make sure that no client uses the etcd, and run " + s.cluster.Command("alarm disarm")
 	case s.Phase == phaseReturned && s.SourceFed:
 		s.Next = "leave this cluster fenced; if a rollback to the source was interrupted, finish it with " + back + " --switch"
 	case s.Phase == phaseReturned:
 		s.Next = "leave this cluster fenced, or two clusters will accept writes"
 	case s.Phase == phaseSwitched && s.foreign != nil:
-		s.Next = "leave the source fenced; only if the clients use this cluster, keep a rollback path with " + back + " --force"
+		s.Next = "leave the source as it is; only if the clients use this cluster, keep a rollback path with " + back + " --force"
 	case s.Phase == phaseSwitched && s.SourceFed:
 		s.Next = "keep " + back + " running for as long as you may need to roll back; add --switch to roll back"
 	case s.Phase == phaseSwitched:
@@ -279,7 +287,7 @@ func (s *moveStatus) show(out io.Writer) error {
 	case phaseSwitched:
 		line("Phase", "switched: the cluster has taken the source's place after revision %d", s.Revision)
 	case phaseReturned:
-		if s.SourceFed {
+		if s.SourceFed || s.rollingBack {
 			line("Phase", "returned: the cluster rejects writes, but the source has not taken over")
 			break
 		}

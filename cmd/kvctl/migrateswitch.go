@@ -66,6 +66,7 @@ func newMigrateSwitchCommand(global *command.GlobalFlags) *cobra.Command {
 			if err != nil {
 				return err
 			}
+			m.warnIfUnclaimed(cmd)
 			leftBehind := m.leftBehind(cmd.Context())
 			turn.Client, turn.OnStep, turn.OnCompared = m.source, reporter.step, reporter.compared
 			turned, err := replicator.Switch(cmd.Context(), turn)
@@ -107,6 +108,18 @@ func (m *move) checkUnfenced(ctx context.Context) error {
 		return fmt.Errorf("cannot cut over again: a rollback or a later migration has fenced this cluster; see `%s`", m.cluster.Command("migrate status"))
 	}
 	return err
+}
+
+// warnIfUnclaimed prints a warning if the standby can only assume that the source's fence is its
+// own, which is the case after a cutover with an older kvctl.
+func (m *move) warnIfUnclaimed(cmd *cobra.Command) {
+	ctx, cancel := context.WithTimeout(cmd.Context(), m.global.CommandTimeOut)
+	defer cancel()
+	owner := standby.Identity{Status: m.now}.Owner()
+	if state, err := fence.Read(ctx, m.source); err == nil && state.Unclaimed() && owner.Check(state) == nil {
+		fmt.Fprintln(cmd.ErrOrStderr(), "Warning: the source's fence names no owner, so it is treated as this standby's. "+
+			"If another standby has taken over, two clusters will accept writes: keep clients away from the source and this standby.")
+	}
 }
 
 // leftBehind lists what the source has that the migration does not copy, such as tenants and
@@ -154,6 +167,7 @@ cutover, use kvctl migrate back.`,
 				return err
 			}
 			defer m.close()
+			m.warnIfUnclaimed(cmd)
 			ctx, cancel := context.WithTimeout(cmd.Context(), abortTimeout)
 			defer cancel()
 			err := standby.Abort(ctx, m.source, m.to)

@@ -36,7 +36,7 @@ type Config struct {
 	OnProgress func(Progress)
 	// OnTrouble, if set, is called for each failure that is retried. Calls may be concurrent.
 	OnTrouble func(error)
-	// Force lifts the etcd's fence even if this cluster did not raise it.
+	// Force takes over the etcd's fence and reservation even if they belong to another cluster.
 	Force  bool
 	Logger *zap.Logger
 }
@@ -135,6 +135,7 @@ func (c *replicator) run(ctx context.Context) error {
 	running.Go(func() error { return c.leases.Follow(runCtx) })
 	running.Go(func() error { return c.from.Follow(runCtx, c.planned, c.take) })
 	running.Go(func() error { return c.send(runCtx) })
+	running.Go(func() error { return c.watchReservation(runCtx) })
 	return running.Wait()
 }
 

@@ -1,14 +1,17 @@
 package back
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"time"
 
 	"google.golang.org/grpc/codes"
 
 	"github.com/kvd-io/kvd/internal/alarmid"
+	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/internal/procedure/migrate/fence"
 	"github.com/kvd-io/kvd/internal/procedure/migrate/internal/retry"
 	"github.com/kvd-io/kvd/internal/procedure/migrate/standby"
@@ -25,8 +28,9 @@ func (e *FinishedError) Error() string {
 type fences struct {
 	kvd, etcd           fence.State
 	kvdOwner, etcdOwner fence.Owner
-	// reserved means that the etcd is marked as not ready for clients.
-	reserved bool
+	// reservation is the etcd's, and incarnation is kvd's.
+	reservation fence.Reservation
+	incarnation uint64
 }
 
 // checkFences reads the fences. It fails if replication could disturb a cutover that has finished.
@@ -42,22 +46,23 @@ func (c *replicator) checkFences(ctx context.Context) (*fences, error) {
 	case id.Status.GetStandby() != nil:
 		return nil, errors.New("cannot roll back: the cluster is still a standby. To cancel its migration, use migrate abort")
 	}
-	f := &fences{etcdOwner: id.Owner(), kvdOwner: fence.Owner{
+	f := &fences{incarnation: id.Status.GetIncarnation(), etcdOwner: id.Owner(), kvdOwner: fence.Owner{
 		Claim: alarmid.Rollback.Claim(etcd.ClusterID, uint16(rand.Uint32())), Unclaimed: true,
 		Earlier: func(claim uint64) bool { return alarmid.Rollback.Names(claim, etcd.ClusterID) },
+		Shared:  alarmid.Rollback.Has, // the etcd may replace that of an interrupted rollback
 	}}
+	// Read the reservation first, so that a rollback that has released the etcd is seen as sealed.
+	if f.reservation, err = fence.ReadReservation(ctx, c.To); err != nil {
+		return nil, err
+	}
 	if f.kvd, err = fence.Read(ctx, c.From); err != nil {
 		return nil, err
 	}
 	if f.etcd, err = fence.Read(ctx, c.To); err != nil {
 		return nil, err
 	}
-	err = fence.CheckUnreserved(ctx, c.To)
-	if f.reserved = errors.Is(err, fence.ErrReserved); err != nil && !f.reserved {
-		return nil, err
-	}
 	// A rollback reserves the etcd before it fences kvd, and releases the etcd as its last step.
-	if f.kvd.Stands() && !f.reserved {
+	if f.kvd.Stands() && !f.kvd.RollingBack() && !f.reservation.Active {
 		last, err := c.from.Revision(ctx)
 		if err != nil {
 			return nil, err
@@ -69,9 +74,26 @@ func (c *replicator) checkFences(ctx context.Context) (*fences, error) {
 	}
 	if c.Force {
 		f.etcdOwner.Earlier = alarmid.IsClaim
+		return f, nil
 	}
-	if err := f.etcdOwner.Check(f.etcd); err != nil {
+	if err := cmp.Or(f.etcdOwner.Check(f.etcd), f.reservation.Check(f.incarnation)); err != nil {
 		return nil, fmt.Errorf("cannot reopen the etcd: %w. If the clients use this cluster, for example after a recovery, add --force", err)
 	}
 	return f, nil
+}
+
+// reservationInterval is how often a running replication checks that the etcd is still reserved.
+const reservationInterval = time.Second
+
+var errReleased = errors.New("replication has stopped: the etcd is no longer reserved, for example because the rollback is complete")
+
+// watchReservation fails once another command has released the etcd. Otherwise this run would renew
+// the etcd's leases forever, and a crashed client would never lose its locks.
+func (c *replicator) watchReservation(ctx context.Context) error {
+	for pause.For(ctx, reservationInterval) {
+		if r, err := fence.ReadReservation(ctx, c.To); err == nil && !r.Active {
+			return errReleased
+		}
+	}
+	return context.Cause(ctx)
 }

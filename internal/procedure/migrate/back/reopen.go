@@ -18,8 +18,8 @@ import (
 // leader, because a new leader resets all lease TTLs.
 func (c *replicator) reopen(ctx context.Context) error {
 	f, err := c.checkFences(ctx)
-	if err == nil && !f.reserved {
-		err = fence.Reserve(ctx, c.To)
+	if err == nil {
+		err = fence.Reserve(ctx, c.To, f.reservation, f.incarnation)
 	}
 	if err != nil {
 		return err

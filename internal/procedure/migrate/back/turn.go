@@ -62,6 +62,9 @@ func Turn(ctx context.Context, cfg Config) (revision int64, err error) {
 	select {
 	case <-caught:
 	case err := <-ended:
+		if f.kvd.Stands() {
+			err = fmt.Errorf("%w: %w", ErrClosed, err)
+		}
 		return 0, err
 	}
 
@@ -71,7 +74,7 @@ func Turn(ctx context.Context, cfg Config) (revision int64, err error) {
 		if !closed {
 			opening, end := context.WithTimeout(context.WithoutCancel(ctx), retry.Attempt)
 			defer end()
-			f.kvdOwner.Earlier = nil // any other claim is now that of a later attempt
+			f.kvdOwner.Earlier, f.kvdOwner.Shared = nil, nil // any other claim is now that of a later attempt
 			failed := f.kvdOwner.Lift(opening, cfg.From)
 			closed, err = failed != nil, errors.Join(err, failed)
 		}

@@ -14,6 +14,7 @@ import (
 	"github.com/kvd-io/kvd/internal/alarmid"
 	"github.com/kvd-io/kvd/internal/procedure/migrate/back"
 	"github.com/kvd-io/kvd/internal/procedure/migrate/fence"
+	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/tests/cluster"
 )
 
@@ -74,7 +75,7 @@ func TestFinishedCutoversAreFinalAndDestinationStaysSecured(t *testing.T) {
 		t.Helper()
 		before := must(fence.Read(ctx, from))
 		require.NotContains(t, rehearsal.status().Next, "kvctl")
-		require.Contains(t, rehearsal.refused("switch"), "another migration")
+		require.Regexp(t, `another migration.*\nnext: .*(alarm disarm|delete the role)`, rehearsal.refused("switch"))
 		require.Contains(t, rehearsal.run("abort"), "was not reopened")
 		require.ErrorContains(t, back.Run(ctx, back.Config{From: rehearsed, To: from}), "still a standby")
 		require.Equal(t, before, must(fence.Read(ctx, from)))
@@ -112,4 +113,47 @@ func TestFinishedCutoversAreFinalAndDestinationStaysSecured(t *testing.T) {
 	}
 	require.Contains(t, m.refused("switch"), "has fenced this cluster")
 	require.ErrorIs(t, last(app.Put(ctx, "/app/b", "v")), rpctypes.ErrCorrupt)
+}
+
+// The etcd belongs to one rollback at a time, and a new etcd can replace one that has diverged
+// during an interrupted rollback.
+func TestRollbackOwnsItsEtcdAndSurvivesItsLoss(t *testing.T) {
+	t.Parallel()
+	ctx := testContext(t)
+	old, fresh := start(ctx, t, cluster.Options{Binary: binaries.etcd}), start(ctx, t, cluster.Options{Binary: binaries.kvd})
+	etcd, kvd := connect(t, old.Endpoints()...), connect(t, fresh.Endpoints()...)
+	waitFor(ctx, t, "kvd has an incarnation ID", func() bool { return clusterStatus(ctx, kvd).GetIncarnation() != 0 })
+	first := must(etcd.Put(ctx, "k", "v")).Header
+	m := newMover(ctx, t, old, fresh)
+	m.until(`"following"`, "start")
+
+	// An older kvctl was killed during its cutover.
+	must(kvdpb.NewStandbyAdminClient(kvd.ActiveConnection()).Follow(ctx, &kvdpb.StandbyFollow{Source: first.ClusterId}))
+	must(pb.NewMaintenanceClient(etcd.ActiveConnection()).Alarm(ctx,
+		&pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, MemberID: alarmid.Fence, Alarm: pb.AlarmType_CORRUPT}))
+	require.Contains(t, m.run("switch"), "names no owner")
+
+	require.NoError(t, fence.Reserve(ctx, etcd, fence.Reservation{}, 1))
+	require.ErrorContains(t, last(back.Turn(ctx, back.Config{From: kvd, To: etcd})), "rollback of another cluster")
+	require.Contains(t, m.status().Next, "--force")
+	syncing, stop := context.WithCancel(ctx)
+	defer stop()
+	require.ErrorIs(t, back.Run(syncing, back.Config{From: kvd, To: etcd, Force: true, OnProgress: func(back.Progress) { stop() }}), context.Canceled)
+	require.Error(t, must(fence.ReadReservation(ctx, etcd)).Check(1))
+
+	killed := fence.Owner{Claim: alarmid.Rollback.Claim(first.ClusterId, 1)}
+	must(killed.Acquire(ctx, kvd))
+	must(etcd.Delete(ctx, "k"))
+	require.ErrorIs(t, last(back.Turn(ctx, back.Config{From: kvd, To: etcd})), back.ErrClosed)
+	require.Contains(t, m.status().Next, "alarm disarm")
+
+	// A replication that is left running must stop renewing leases after the rollback.
+	replacement := connect(t, start(ctx, t, cluster.Options{Binary: binaries.etcd}).Endpoints()...)
+	must(replacement.Put(ctx, "k", "v"))
+	forgotten := make(chan error, 1)
+	go func() { forgotten <- back.Run(ctx, back.Config{From: kvd, To: replacement}) }()
+	require.Equal(t, first.Revision, must(back.Turn(ctx, back.Config{From: kvd, To: replacement})))
+	require.ErrorContains(t, <-forgotten, "no longer reserved")
+	require.NotContains(t, m.status().Next, "alarm disarm")
+	require.ErrorIs(t, last(back.Turn(ctx, back.Config{From: kvd, To: etcd})), fence.ErrForeign)
 }

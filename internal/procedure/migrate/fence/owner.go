@@ -25,6 +25,14 @@ type State struct {
 // Stands reports whether any alarm of a migration blocks the cluster's writes.
 func (s State) Stands() bool { return s.Raised || s.Sealed || len(s.Claims) > 0 }
 
+// Unclaimed reports whether there is a fence that names no owner.
+func (s State) Unclaimed() bool { return s.Stands() && len(s.Claims) == 0 }
+
+// RollingBack reports whether the fence is that of a rollback that cannot have handed over yet.
+func (s State) RollingBack() bool {
+	return !s.Sealed && len(s.Claims) > 0 && !slices.ContainsFunc(s.Claims, alarmid.Forward.Has)
+}
+
 // Read returns the state of a cluster's fence.
 func Read(ctx context.Context, client *clientv3.Client) (s State, _ error) {
 	alarms, err := (&fence{client: client}).alarms(ctx)
@@ -55,6 +63,8 @@ type Owner struct {
 	Shared func(claim uint64) bool
 	// Unclaimed means that a fence without a claim may be the owner's.
 	Unclaimed bool
+	// UntilSealed limits Unclaimed to a fence that is not sealed, for the same reason as Shared.
+	UntilSealed bool
 	// InFlight is set after a request to raise an alarm has failed, because it may still apply.
 	InFlight bool
 }
@@ -68,8 +78,11 @@ func (o *Owner) owns(claim uint64) bool {
 
 // Check returns an error that wraps ErrForeign, unless there is no fence or it is the owner's.
 func (o *Owner) Check(s State) error {
-	if s.Stands() && len(s.Claims) == 0 && !o.Unclaimed {
+	if s.Unclaimed() && !o.Unclaimed {
 		return fmt.Errorf("the fence belongs to another migration, so %w", ErrForeign)
+	}
+	if s.Unclaimed() && o.UntilSealed && s.Raised && s.Sealed {
+		return fmt.Errorf("the fence names no owner and its cutover reached the last step, so %w", ErrForeign)
 	}
 	for _, claim := range s.Claims {
 		switch {
@@ -94,7 +107,7 @@ func (o *Owner) Acquire(ctx context.Context, client *clientv3.Client) (sealed bo
 		return false, &CorruptError{Members: s.corrupt}
 	}
 	f := fence{client: client}
-	o.Unclaimed = true // a failure may leave only the first alarm
+	o.Unclaimed, o.UntilSealed = true, false // a failure may leave only the first alarm
 	if err := f.change(ctx, etcdserverpb.AlarmRequest_ACTIVATE, alarmid.Fence, o.Claim); err != nil {
 		o.InFlight = true
 		return false, err

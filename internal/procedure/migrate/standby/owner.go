@@ -55,6 +55,8 @@ func (id Identity) Owner() fence.Owner {
 		},
 		Shared:    func(claim uint64) bool { return recorded(claim) || !record.GetComplete() && byClusterID(claim) },
 		Unclaimed: origin != nil || !record.GetComplete(),
+		// An older kvctl may have completed the cutover to another standby.
+		UntilSealed: id.Status.GetStandby() != nil && len(record.GetClaims()) == 0,
 	}
 }
 

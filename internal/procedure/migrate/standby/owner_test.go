@@ -22,17 +22,19 @@ func TestStandbyRecognizesOnlyItsOwnFences(t *testing.T) {
 		// unsealed and sealed say whether the cluster may lift the fence in that state.
 		unsealed, sealed bool
 	}{
-		"own attempt":               {first, attempted, false, []uint64{own}, true, true},
-		"same cluster ID":           {second, idle, false, []uint64{own}, false, false},
-		"attempt of a disk copy":    {first, attempted, false, []uint64{own + 1}, false, false},
-		"forced":                    {second, attempted, false, []uint64{own}, true, false},
-		"switched":                  {first, attempted, true, []uint64{own}, true, true},
-		"switched and forced":       {second, attempted, true, []uint64{own}, true, false},
-		"older release":             {first, nil, false, nil, true, true},
-		"older release of another":  {first, idle, false, nil, false, false},
-		"below level 7":             {0, nil, false, []uint64{early}, true, false},
-		"level has risen":           {first, nil, false, []uint64{early}, true, false},
-		"switched, level has risen": {first, nil, true, []uint64{early}, true, true},
+		"own attempt":                {first, attempted, false, []uint64{own}, true, true},
+		"same cluster ID":            {second, idle, false, []uint64{own}, false, false},
+		"attempt of a disk copy":     {first, attempted, false, []uint64{own + 1}, false, false},
+		"forced":                     {second, attempted, false, []uint64{own}, true, false},
+		"switched":                   {first, attempted, true, []uint64{own}, true, true},
+		"switched and forced":        {second, attempted, true, []uint64{own}, true, false},
+		"older release":              {first, nil, false, nil, true, false},
+		"older release, switched":    {first, nil, true, nil, true, true},
+		"own attempt, partly lifted": {first, attempted, false, nil, true, true},
+		"older release of another":   {first, idle, false, nil, false, false},
+		"below level 7":              {0, nil, false, []uint64{early}, true, false},
+		"level has risen":            {first, nil, false, []uint64{early}, true, false},
+		"switched, level has risen":  {first, nil, true, []uint64{early}, true, true},
 	} {
 		status := &kvdpb.StandbyStatus{Incarnation: c.incarnation, Standby: &kvdpb.Standby{Fences: c.record}}
 		if c.switched {
