@@ -10,8 +10,10 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/kvd-io/kvd/auth"
+	"github.com/kvd-io/kvd/internal/known"
 	"github.com/kvd-io/kvd/placement"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -81,6 +83,10 @@ func (s *Service) change(ctx context.Context, cmd *kvdpb.StandbyCommand) (*kvdpb
 		return nil, status.Errorf(codes.FailedPrecondition, "kvd: the cluster is at level %d, and a standby needs level %d: "+
 			"upgrade all members, and see `kvctl cluster versions`", level, version.Level2)
 	}
+	// The command contains parts of the request, and an unknown field would stop every member.
+	if known.Check(cmd) != nil {
+		return nil, status.Error(codes.InvalidArgument, "kvd: the request has a field that this release does not know: upgrade the members")
+	}
 	ctx, cancel := context.WithTimeout(ctx, updateTimeout)
 	defer cancel()
 	result, err := s.cfg.Placement.Update(ctx, clusterstate.Command(cmd))
@@ -126,6 +132,15 @@ func (s *Service) now() *kvdpb.StandbyStatus {
 func (s *Service) Follow(ctx context.Context, req *kvdpb.StandbyFollow) (*kvdpb.StandbyStatus, error) {
 	if len(req.Name) > maxText {
 		return nil, status.Errorf(codes.InvalidArgument, "kvd: the source's name is longer than %d bytes", maxText)
+	}
+	// Below level 7, a member may run an older release, which would exit at a newer field.
+	if old := (&kvdpb.StandbyFollow{Source: req.Source, Name: req.Name, Feeder: req.Feeder, Again: req.Again}); !proto.Equal(req, old) {
+		if _, err := s.Status(ctx, nil); err != nil { // the view must have the current level
+			return nil, err
+		}
+		if s.cfg.Placement.View().Level() < version.Level7 {
+			req = old
+		}
 	}
 	return s.change(ctx, &kvdpb.StandbyCommand{Step: &kvdpb.StandbyCommand_Follow{Follow: req}})
 }

@@ -31,6 +31,8 @@ type fake struct {
 	// errors.
 	steps []string
 	fails func(step string) error
+	// proposed is the last command.
+	proposed *kvdpb.PlacementCommand
 }
 
 func newFake(t *testing.T) *fake { return newFakeAt(t, version.Level2) }
@@ -60,7 +62,7 @@ func (f *fake) Update(_ context.Context, cmd *kvdpb.PlacementCommand) (*kvdpb.Pl
 			return nil, err
 		}
 	}
-	cmd.Epoch = 1
+	cmd.Epoch, f.proposed = 1, cmd
 	res := f.state.Apply(cmd)
 	if res.Rejection != kvdpb.PlacementResult_NONE {
 		return res, &placement.RejectedError{Rejection: res.Rejection, Reason: res.Reason}

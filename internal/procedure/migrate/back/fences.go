@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -71,6 +72,10 @@ func (c *replicator) checkFences(ctx context.Context) (*fences, error) {
 			return nil, &FinishedError{last}
 		}
 		return nil, fmt.Errorf("cannot roll back: kvd is fenced, so %w. Leave the fence in place", fence.ErrForeign)
+	}
+	// An etcd that was restored from a snapshot of the fenced kvd has a copy of kvd's fence.
+	if f.kvd.RollingBack() && etcd.ClusterID != id.ClusterID && f.etcd.RollingBack() {
+		f.etcdOwner.Shared = func(claim uint64) bool { return slices.Contains(f.kvd.Claims, claim) }
 	}
 	if c.Force {
 		f.etcdOwner.Earlier = alarmid.IsClaim

@@ -150,6 +150,7 @@ func TestRollbackOwnsItsEtcdAndSurvivesItsLoss(t *testing.T) {
 	// A replication that is left running must stop renewing leases after the rollback.
 	replacement := connect(t, start(ctx, t, cluster.Options{Binary: binaries.etcd}).Endpoints()...)
 	must(replacement.Put(ctx, "k", "v"))
+	must(killed.Acquire(ctx, replacement)) // a snapshot contains the alarms
 	forgotten := make(chan error, 1)
 	go func() { forgotten <- back.Run(ctx, back.Config{From: kvd, To: replacement}) }()
 	require.Equal(t, first.Revision, must(back.Turn(ctx, back.Config{From: kvd, To: replacement})))

@@ -274,7 +274,7 @@ func (c *Replicator) awaitSpace(ctx context.Context) error {
 // another replicator's. Each write stream uses its own session, so the standby rejects late
 // messages from an earlier stream.
 func (c *Replicator) enter(ctx context.Context, again bool) (*kvdpb.StandbyStatus, error) {
-	now, err := c.admin().Follow(ctx, &kvdpb.StandbyFollow{Source: c.source, Name: c.cfg.Name, Feeder: c.number, Again: again,
+	now, err := beginSession(ctx, c.admin(), &kvdpb.StandbyFollow{Source: c.source, Name: c.cfg.Name, Feeder: c.number, Again: again,
 		RecordsClaims: true, Claim: c.owner.Claim, KeepAuth: true})
 	if err != nil {
 		return nil, err
