@@ -37,14 +37,20 @@ const usersNeeded = "the source has no authentication, but the destination keeps
 
 // warnIfUsersNeeded prints a warning if only the destination has authentication enabled.
 func warnIfUsersNeeded(cmd *cobra.Command, timeout time.Duration, from, to clientv3.Auth) {
-	ctx, cancel := context.WithTimeout(cmd.Context(), timeout)
-	defer cancel()
-	if now, err := to.AuthStatus(ctx); err != nil || !now.Enabled {
-		return
-	}
-	if enabled, err := preflight.AuthEnabled(ctx, from); err == nil && !enabled {
+	if keepsOwnUsers(cmd.Context(), timeout, from, to) {
 		fmt.Fprintf(cmd.ErrOrStderr(), "Warning: %s.\n", usersNeeded)
 	}
+}
+
+// keepsOwnUsers reports whether it is certain that only the destination has authentication enabled.
+func keepsOwnUsers(ctx context.Context, timeout time.Duration, from, to clientv3.Auth) bool {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	if now, err := to.AuthStatus(ctx); err != nil || !now.Enabled {
+		return false
+	}
+	enabled, err := preflight.AuthEnabled(ctx, from)
+	return err == nil && !enabled
 }
 
 // judgeAuth calls differs for each effect of the migration on users and authentication.

@@ -70,8 +70,11 @@ func (m *move) verify(ctx context.Context, share float64, reporter *moveReporter
 	result := comparedJSON{Keys: done.Keys, First: done.First, Last: done.Last}
 	switch {
 	case err == nil:
-		reporter.say("All %d keys are the same at revisions %d to %d. Leases, users and roles also match.",
-			done.Keys, done.First, done.Last)
+		rest := "Leases, users and roles also match."
+		if keepsOwnUsers(ctx, m.global.CommandTimeOut, m.source, m.to) {
+			rest = "Leases also match. The standby has its own users and roles, which were not compared."
+		}
+		reporter.say("All %d keys are the same at revisions %d to %d. %s", done.Keys, done.First, done.Last, rest)
 	case standby.Diverged(err):
 		result.Difference = err.Error()
 	default:

@@ -70,6 +70,7 @@ func TestFinishedCutoversAreFinalAndDestinationStaysSecured(t *testing.T) {
 	require.ErrorContains(t, last(to.AuthDisable(ctx)), "after the cutover")
 	require.ErrorContains(t, last(to.Put(ctx, "k", "v")), "is a standby")
 	require.Contains(t, m.run("check"), "can write as user app")
+	require.Contains(t, m.run("verify", "--once", "-w", "simple"), "has its own users")
 
 	rehearsalChangesNothing := func() {
 		t.Helper()
