@@ -29,9 +29,15 @@ export CGO_ENABLED := 0
 ARGS    ?=
 MEASURE := go run -buildvcs=false ./tests/measure
 
+COMMON_TARGETS := build run test test-long lint generate simulate stress test-etcd test-upgrade bench clean
+TARGET_HELP = sed -E 's/^/  /; s/:.*\#\# /\t/' | expand -t 24
+
 .PHONY: help
 help: ## List the targets.
-	@grep -hE '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 22
+	@echo 'Common targets:'
+	@for target in $(COMMON_TARGETS); do grep -hE "^$$target:.*## " $(MAKEFILE_LIST); done | $(TARGET_HELP)
+	@printf '\nOther targets:\n'
+	@grep -hE '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | grep -v $(COMMON_TARGETS:%=-e ^%:) | sort | $(TARGET_HELP)
 
 .PHONY: go
 go:
