@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"runtime"
+	"strings"
 	"testing"
 	"time"
 
@@ -74,7 +75,20 @@ func stress(t *testing.T, binary string, seed uint64) {
 		succeeded, err = contention.Run(ctx, r.traffic, conns, mix, seed, stop)
 		return err
 	})
-	require.NoError(t, err, "to repeat this round: make stress ARGS=-seed=%d", seed)
+	if err != nil {
+		// The error can be hundreds of lines long, and some CI systems keep only the last few.
+		t.Log(err)
+		t.Fatalf("repeat with make stress ARGS=-seed=%d: %.900s", seed, summary(err))
+	}
 	require.Positive(t, succeeded, "no action of the competing clients succeeded")
 	t.Logf("%d actions succeeded; history: %+v", succeeded, result.Report)
+}
+
+// summary returns an error's text on one line, from a member's crash report on if there is one.
+func summary(err error) string {
+	text := strings.Join(strings.Fields(err.Error()), " ")
+	if _, crash, ok := strings.Cut(text, " printed "); ok {
+		return strings.ReplaceAll(crash, "github.com/kvd-io/kvd/", "")
+	}
+	return text
 }
