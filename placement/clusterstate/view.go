@@ -16,8 +16,8 @@ import (
 type View struct {
 	// ClusterID is zero until the bootstrap entry is applied.
 	ClusterID uint64
-	// Incarnation tells this cluster from others with the same ClusterID (see incarnation.go). It is
-	// zero below level 7.
+	// Incarnation tells this cluster from others with the same ClusterID (see incarnation.go). It
+	// is zero below level 7.
 	Incarnation uint64
 	// Index is the raft index of the last applied entry.
 	Index uint64
