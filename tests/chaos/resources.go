@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/tests/cluster"
 )
 
@@ -33,7 +34,11 @@ const (
 
 // measure returns each member's resource use.
 func (r *round) measure(ctx context.Context) ([]resources, error) {
-	shards, err := r.shards(ctx)
+	// All members run, so there is no need for the short timeouts of r.shards. Those are below the
+	// time for which the list itself may wait for a busy owner.
+	ctx, cancel := context.WithTimeout(ctx, r.cfg.Recovery)
+	defer cancel()
+	list, err := kvdpb.NewShardAdminClient(r.plain[0].ActiveConnection()).List(ctx, &kvdpb.ShardListRequest{})
 	if err != nil {
 		return nil, fmt.Errorf("counting replicas: %w", err)
 	}
@@ -43,7 +48,7 @@ func (r *round) measure(ctx context.Context) ([]resources, error) {
 		if err != nil {
 			return nil, fmt.Errorf("measuring %s: %w", m.Name, err)
 		}
-		for _, shard := range shards {
+		for _, shard := range list.Shards {
 			for _, replica := range shard.Replicas {
 				if r.ids[replica.MemberId] == m {
 					u.replicas++
