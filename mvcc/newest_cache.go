@@ -39,8 +39,9 @@ type newestCache struct {
 	// committing is held while a batch is committed, and while a new cache page takes its snapshot
 	// and registers for updates. The page therefore misses no write.
 	committing sync.Mutex
-	// pages is the number of cache pages. It lets a read of an empty cache avoid the lock. misses
-	// counts the point reads of keys that are worth caching but were not cached.
+	// pages is the number of cache pages. It lets a read of an empty cache avoid the lock. Writes
+	// must not rely on it, because it is briefly too low while a page is replaced. misses counts
+	// the point reads of keys that are worth caching but were not cached.
 	pages, misses atomic.Int64
 
 	mu struct {
@@ -169,7 +170,10 @@ func (p *newestCache) clear() { p.removeIf(func(*page) bool { return true }) }
 
 // take applies a batch to the cached pages, just before the batch is committed.
 func (p *newestCache) take(b *Batch) {
-	if p.pages.Load() == 0 {
+	p.mu.RLock()
+	empty := p.mu.byEnd.Len() == 0
+	p.mu.RUnlock()
+	if empty {
 		return
 	}
 	if b.importing || b.staging != nil || len(b.drops) > 0 {

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	expect "github.com/stretchr/testify/assert"
@@ -84,6 +85,42 @@ func TestCachedReadsMatchDiskReads(t *testing.T) {
 	require.Positive(t, withPages.Load())
 	require.NoError(t, s.Close())
 	require.Zero(t, e.newestCacheBudget.used.Load())
+}
+
+// fillPage removes its placeholder before it adds the filled page. A commit in between must not
+// take the cache for empty, or the page would keep returning the key's previous value.
+func TestCommitUpdatesPageThatIsBeingReplaced(t *testing.T) {
+	s := openStore(t, newTestEngineOn(t, vfs.NewMem()), "db")
+	commit := func(version int64) error {
+		b := s.NewBatch()
+		b.Put(version+1, 0, put("k", fmt.Sprint(version), version))
+		return b.Commit()
+	}
+	require.NoError(t, commit(1))
+	g := s.current.Load()
+	require.NotNil(t, g.fillPage(key("k")))
+
+	p, committed := g.newestCache, make(chan struct{})
+	p.mu.Lock()
+	pg := p.fromLocked(key("k"))
+	p.removeLocked(pg)
+	go func() {
+		defer close(committed)
+		expect.NoError(t, commit(2))
+	}()
+	select {
+	case <-committed:
+	case <-time.After(100 * time.Millisecond): // a correct commit waits for the lock
+	}
+	p.addLocked(pg)
+	p.mu.Unlock()
+	<-committed
+
+	sn := s.NewSnapshot()
+	defer sn.Close()
+	kv, err := sn.Get(key("k"), 0)
+	require.NoError(t, err)
+	require.Equal(t, "2", string(kv.Value))
 }
 
 // Keys are cached once they have many versions and are read. Cache pages are evicted if they are
