@@ -92,6 +92,8 @@ func _[_ any]() {
 	var _ *func() version.Level = &new(api.Config).Level
 	var _ *func(context.Context) error = &new(api.Config).ShardsServed
 	var _ *func(context.Context) error = &new(api.Config).Sequenced
+	var _ *func(context.Context) error = &new(api.Config).CaughtUp
+	var _ *func() api.Storage = &new(api.Config).Progress
 	var _ *func([]byte) bool = &new(api.Config).HoldsKey
 	var _ *func() []*etcdserverpb.AlarmMember = &new(api.Config).Alarms
 	var _ **usage.Recorder = &new(api.Config).Usage
@@ -405,6 +407,7 @@ func _[_ any]() {
 	var _ *int64 = &new(api.Storage).LiveBytes
 	var _ *uint64 = &new(api.Storage).Applied
 	var _ *int64 = &new(api.Storage).Revision
+	var _ *string = &new(api.Storage).Lag
 	var _ = *new(api.Storage) == *new(api.Storage)
 }
 

@@ -35,6 +35,7 @@ func _[_ any]() {
 	var _ *archive.Line = &new(archive.Catalog).Line
 	var _ *[]archive.Log = &new(archive.Catalog).Logs
 	var _ *[]archive.Base = &new(archive.Catalog).Bases
+	var _ *[]string = &new(archive.Catalog).Markers
 	var _ interface {
 		At(context.Context, archive.Place, time.Time) (int64, error)
 	} = new(archive.Catalog)

@@ -29,6 +29,9 @@ func _[_ any]() {
 	var _ interface{ Level() version.Level } = new(datadir.Dir)
 	var _ interface{ Others() []string } = new(datadir.Dir)
 	var _ interface{ Raise(version.Level) error } = new(datadir.Dir)
+	var _ interface {
+		Record(datadir.ID, []string) error
+	} = new(datadir.Dir)
 	var _ interface{ Renew() error } = new(datadir.Dir)
 	var _ interface{ Stamp() *datadir.Stamp } = new(datadir.Dir)
 	var _ interface{ WriteStamp(datadir.Stamp) error } = new(datadir.Dir)
@@ -96,6 +99,9 @@ func _[_ any]() {
 	var _ *[]datadir.Peer = &new(datadir.Stamp).Peers
 	var _ *version.Level = &new(datadir.Stamp).Level
 	var _ *bool = &new(datadir.Stamp).Left
+	var _ *datadir.ID = &new(datadir.Stamp).Incarnation
+	var _ *[]string = &new(datadir.Stamp).PeerURLs
+	var _ *[]datadir.ID = &new(datadir.Stamp).ForcedFrom
 }
 
 // TenantsName

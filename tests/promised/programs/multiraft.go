@@ -20,6 +20,11 @@ func _[_ any]() {
 	const _ multiraft.OutcomeKind = multiraft.Applied
 }
 
+// CheckLogs
+func _[_ any]() {
+	var _ func(multiraft.Config) (bool, error) = multiraft.CheckLogs
+}
+
 // Config
 func _[_ any]() {
 	type _ = multiraft.Config
@@ -45,6 +50,9 @@ func _[_ any]() {
 	var _ *func() = &new(multiraft.Config).Room
 	var _ *func() bool = &new(multiraft.Config).AwaitSpace
 	var _ *func() bool = &new(multiraft.Config).AwaitDescriptor
+	var _ = &new(multiraft.Config).Disks
+	var _ *func() int64 = &new(multiraft.Config).CopyRate
+	var _ *<-chan struct{} = &new(multiraft.Config).Joined
 	var _ *func(uint32) bool = &new(multiraft.Config).Throttled
 	var _ *int64 = &new(multiraft.Config).LogMemtableBytes
 	var _ *int = &new(multiraft.Config).OpenLogTables
@@ -163,6 +171,7 @@ func _[_ any]() {
 	} = new(multiraft.Host)
 	var _ interface{ Campaign(uint64) error } = new(multiraft.Host)
 	var _ interface{ Close() } = new(multiraft.Host)
+	var _ = (*multiraft.Host).Copies
 	var _ interface{ EraseLogs(context.Context) error } = new(multiraft.Host)
 	var _ interface{ FlushLog() error } = new(multiraft.Host)
 	var _ interface{ HasReplica(uint64, uint64) bool } = new(multiraft.Host)
@@ -423,6 +432,7 @@ func _[_ any]() {
 	var _ *uint64 = &new(multiraft.Stats).Applied
 	var _ *uint64 = &new(multiraft.Stats).SlowApplies
 	var _ = &new(multiraft.Stats).Applies
+	var _ *uint64 = &new(multiraft.Stats).Unapplied
 	var _ *uint64 = &new(multiraft.Stats).ReadIndexes
 	var _ *uint64 = &new(multiraft.Stats).ReadIndexesFailed
 	var _ *uint64 = &new(multiraft.Stats).ReadIndexesRepeated

@@ -55,6 +55,8 @@ func _[_ any]() {
 	var _ *func() iter.Seq2[uint64, []string] = &new(peer.Config).Members
 	var _ *func(uint64) bool = &new(peer.Config).Began
 	var _ *func() version.Level = &new(peer.Config).Level
+	var _ *func() (uint64, version.Level) = &new(peer.Config).Origin
+	var _ *func(uint64) bool = &new(peer.Config).ForcedFrom
 	var _ *[]string = &new(peer.Config).Open
 	var _ *grpc.StreamHandler = &new(peer.Config).Unknown
 	var _ *func(int) bool = &new(peer.Config).Admit

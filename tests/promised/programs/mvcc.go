@@ -398,6 +398,7 @@ func _[_ any]() {
 	} = new(mvcc.Store)
 	var _ interface{ CollectedRevision() int64 } = new(mvcc.Store)
 	var _ interface{ CompactRevision() int64 } = new(mvcc.Store)
+	var _ = (*mvcc.Store).Copies
 	var _ interface{ Damage() error } = new(mvcc.Store)
 	var _ interface{ Erase(context.Context) error } = new(mvcc.Store)
 	var _ interface{ Flush() error } = new(mvcc.Store)

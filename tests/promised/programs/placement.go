@@ -94,6 +94,8 @@ func _[_ any]() {
 	var _ *func(uint64) bool = &new(placement.Config).Alive
 	var _ *func(context.Context, uint64) bool = &new(placement.Config).Accepts
 	var _ *func(context.Context, uint64) (*placement.Refusal, error) = &new(placement.Config).Removal
+	var _ = &new(placement.Config).Space
+	var _ *func(uint64) bool = &new(placement.Config).MayReturn
 	var _ *version.Level = &new(placement.Config).RaiseTo
 	var _ *func(version.Level) error = &new(placement.Config).Stamp
 	var _ *func() version.Level = &new(placement.Config).Stamped
@@ -415,6 +417,7 @@ func _[_ any]() {
 	var _ interface {
 		Levels(context.Context) placement.Levels
 	} = new(placement.Node)
+	var _ interface{ ListedMembers() []*kvdpb.Member } = new(placement.Node)
 	var _ interface{ Machine() *placement.Machine } = new(placement.Node)
 	var _ interface{ Map() *clusterstate.Map } = new(placement.Node)
 	var _ = placement.Node.Map
@@ -447,6 +450,9 @@ func _[_ any]() {
 	var _ interface{ Release(context.Context) error } = new(placement.Node)
 	var _ interface {
 		RemoveMember(context.Context, uint64) ([]*kvdpb.Member, error)
+	} = new(placement.Node)
+	var _ interface {
+		RemoveMemberUnchecked(context.Context, uint64) ([]*kvdpb.Member, error)
 	} = new(placement.Node)
 	var _ interface {
 		ScheduleNow(func(member uint64) string) []string
@@ -843,6 +849,7 @@ func _[_ any]() {
 func _[_ any]() {
 	type _ = placement.View
 	var _ *uint64 = &new(placement.View).ClusterID
+	var _ *uint64 = &new(placement.View).Incarnation
 	var _ *uint64 = &new(placement.View).Index
 	var _ **clusterstate.Map = &new(placement.View).Map
 	var _ *[]*kvdpb.Member = &new(placement.View).Members
@@ -854,6 +861,8 @@ func _[_ any]() {
 	var _ *[]*kvdpb.Member = &new(placement.View).Departing
 	var _ **kvdpb.ClusterSettings = &new(placement.View).Settings
 	var _ *uint64 = &new(placement.View).SettingsVersion
+	var _ *bool = &new(placement.View).ReplicasLimited
+	var _ *uint64 = &new(placement.View).MergedEntries
 	var _ *uint64 = &new(placement.View).ReplicaID
 	var _ *[]*kvdpb.Alarm = &new(placement.View).Alarms
 	var _ **kvdpb.Downgrade = &new(placement.View).Downgrade
@@ -864,6 +873,9 @@ func _[_ any]() {
 	var _ interface{ Crowding(*kvdpb.Descriptor) int } = new(placement.View)
 	var _ interface{ Dead(uint64) bool } = new(placement.View)
 	var _ interface{ Departs(uint64) bool } = new(placement.View)
+	var _ interface {
+		Dispensable(uint64, func(member uint64) bool) bool
+	} = new(placement.View)
 	var _ interface{ Everybody() []uint64 } = new(placement.View)
 	var _ interface{ Hash() (uint64, error) } = new(placement.View)
 	var _ interface{ HistoryFloor() int64 } = new(placement.View)
@@ -872,7 +884,11 @@ func _[_ any]() {
 	var _ interface{ Level() version.Level } = new(placement.View)
 	var _ interface{ Limit(string) *kvdpb.Limit } = new(placement.View)
 	var _ interface{ Limits() []*kvdpb.Limit } = new(placement.View)
+	var _ interface {
+		Listed(func(member uint64) bool) []*kvdpb.Member
+	} = new(placement.View)
 	var _ interface{ Member(uint64) *kvdpb.Member } = new(placement.View)
+	var _ interface{ Missing(uint64) []uint64 } = new(placement.View)
 	var _ interface{ Needs(uint64) bool } = new(placement.View)
 	var _ interface {
 		Neighbours(*kvdpb.Descriptor, uint64) int
@@ -880,6 +896,7 @@ func _[_ any]() {
 	var _ interface{ NextFloor(time.Time) int64 } = new(placement.View)
 	var _ interface{ Origin() *kvdpb.StandbyOrigin } = new(placement.View)
 	var _ interface{ Peer(uint64) *kvdpb.Member } = new(placement.View)
+	var _ interface{ PlannedReplicas() int } = new(placement.View)
 	var _ interface{ Removed(uint64) bool } = new(placement.View)
 	var _ interface{ RemovedMembers() []uint64 } = new(placement.View)
 	var _ interface{ SameNews(*clusterstate.View) bool } = new(placement.View)

@@ -58,6 +58,7 @@ func _[_ any]() {
 	var _ *string = &new(authstate.Standby).Name
 	var _ *uint64 = &new(authstate.Standby).Session
 	var _ *bool = &new(authstate.Standby).Copying
+	var _ *bool = &new(authstate.Standby).OwnUsers
 	var _ = *new(authstate.Standby) == *new(authstate.Standby)
 }
 

@@ -505,6 +505,7 @@ func _[_ any]() {
 func _[_ any]() {
 	type _ = clusterstate.View
 	var _ *uint64 = &new(clusterstate.View).ClusterID
+	var _ *uint64 = &new(clusterstate.View).Incarnation
 	var _ *uint64 = &new(clusterstate.View).Index
 	var _ **clusterstate.Map = &new(clusterstate.View).Map
 	var _ *[]*kvdpb.Member = &new(clusterstate.View).Members
@@ -516,6 +517,8 @@ func _[_ any]() {
 	var _ *[]*kvdpb.Member = &new(clusterstate.View).Departing
 	var _ **kvdpb.ClusterSettings = &new(clusterstate.View).Settings
 	var _ *uint64 = &new(clusterstate.View).SettingsVersion
+	var _ *bool = &new(clusterstate.View).ReplicasLimited
+	var _ *uint64 = &new(clusterstate.View).MergedEntries
 	var _ *uint64 = &new(clusterstate.View).ReplicaID
 	var _ *[]*kvdpb.Alarm = &new(clusterstate.View).Alarms
 	var _ **kvdpb.Downgrade = &new(clusterstate.View).Downgrade
@@ -526,6 +529,9 @@ func _[_ any]() {
 	var _ interface{ Crowding(*kvdpb.Descriptor) int } = new(clusterstate.View)
 	var _ interface{ Dead(uint64) bool } = new(clusterstate.View)
 	var _ interface{ Departs(uint64) bool } = new(clusterstate.View)
+	var _ interface {
+		Dispensable(uint64, func(member uint64) bool) bool
+	} = new(clusterstate.View)
 	var _ interface{ Everybody() []uint64 } = new(clusterstate.View)
 	var _ interface{ Hash() (uint64, error) } = new(clusterstate.View)
 	var _ interface{ HistoryFloor() int64 } = new(clusterstate.View)
@@ -534,7 +540,11 @@ func _[_ any]() {
 	var _ interface{ Level() version.Level } = new(clusterstate.View)
 	var _ interface{ Limit(string) *kvdpb.Limit } = new(clusterstate.View)
 	var _ interface{ Limits() []*kvdpb.Limit } = new(clusterstate.View)
+	var _ interface {
+		Listed(func(member uint64) bool) []*kvdpb.Member
+	} = new(clusterstate.View)
 	var _ interface{ Member(uint64) *kvdpb.Member } = new(clusterstate.View)
+	var _ interface{ Missing(uint64) []uint64 } = new(clusterstate.View)
 	var _ interface{ Needs(uint64) bool } = new(clusterstate.View)
 	var _ interface {
 		Neighbours(*kvdpb.Descriptor, uint64) int
@@ -542,6 +552,7 @@ func _[_ any]() {
 	var _ interface{ NextFloor(time.Time) int64 } = new(clusterstate.View)
 	var _ interface{ Origin() *kvdpb.StandbyOrigin } = new(clusterstate.View)
 	var _ interface{ Peer(uint64) *kvdpb.Member } = new(clusterstate.View)
+	var _ interface{ PlannedReplicas() int } = new(clusterstate.View)
 	var _ interface{ Removed(uint64) bool } = new(clusterstate.View)
 	var _ interface{ RemovedMembers() []uint64 } = new(clusterstate.View)
 	var _ interface{ SameNews(*clusterstate.View) bool } = new(clusterstate.View)

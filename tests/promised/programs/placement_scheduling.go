@@ -18,6 +18,8 @@ func _[_ any]() {
 // Plan
 func _[_ any]() {
 	type _ = scheduling.Plan
+	var _ *func(uint64) bool = &new(scheduling.Plan).MayReturn
+	var _ = &new(scheduling.Plan).Space
 	var _ interface {
 		Decide(bool) []*kvdpb.PlacementCommand
 	} = new(scheduling.Plan)

@@ -34,9 +34,11 @@ func _[_ any]() {
 func _[_ any]() {
 	type _ = seating.Plan
 	var _ interface{ Decide(bool) []*kvdpb.Tenant } = new(seating.Plan)
+	var _ interface{ ForLearners(*kvdpb.Tenant) bool } = new(seating.Plan)
 	var _ interface {
 		Founders(uint32, bool) []*kvdpb.Seat
 	} = new(seating.Plan)
+	var _ interface{ Voters(*kvdpb.Tenant) int } = new(seating.Plan)
 	var _ interface{ Wanted() int } = new(seating.Plan)
 }
 

@@ -389,10 +389,12 @@ func _[_ any]() {
 	var _ *[]uint32 = &new(kvdpb.ArchiveConfig).RetiredPorts
 	var _ *bool = &new(kvdpb.ArchiveConfig).First
 	var _ *bool = &new(kvdpb.ArchiveConfig).Uncertain
+	var _ **kvdpb.ArchiveTenant = &new(kvdpb.ArchiveConfig).Record
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.ArchiveConfig)
 	var _ interface{ GetAtMs() int64 } = new(kvdpb.ArchiveConfig)
 	var _ interface{ GetFirst() bool } = new(kvdpb.ArchiveConfig)
 	var _ interface{ GetLimits() []*kvdpb.Limit } = new(kvdpb.ArchiveConfig)
+	var _ interface{ GetRecord() *kvdpb.ArchiveTenant } = new(kvdpb.ArchiveConfig)
 	var _ interface{ GetRetiredPorts() []uint32 } = new(kvdpb.ArchiveConfig)
 	var _ interface{ GetSettings() map[string]string } = new(kvdpb.ArchiveConfig)
 	var _ interface{ GetTenants() []*kvdpb.ArchiveTenant } = new(kvdpb.ArchiveConfig)
@@ -1312,8 +1314,10 @@ func _[_ any]() {
 	var _ *int64 = &new(kvdpb.CertificateLife).LifetimeSeconds
 	var _ *string = &new(kvdpb.CertificateLife).Error
 	var _ *bool = &new(kvdpb.CertificateLife).AcceptsClients
+	var _ *string = &new(kvdpb.CertificateLife).CaSubject
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.CertificateLife)
 	var _ interface{ GetAcceptsClients() bool } = new(kvdpb.CertificateLife)
+	var _ interface{ GetCaSubject() string } = new(kvdpb.CertificateLife)
 	var _ interface{ GetError() string } = new(kvdpb.CertificateLife)
 	var _ interface{ GetLeftSeconds() int64 } = new(kvdpb.CertificateLife)
 	var _ interface{ GetLifetimeSeconds() int64 } = new(kvdpb.CertificateLife)
@@ -1500,6 +1504,7 @@ func _[_ any]() {
 	var _ **uint32 = &new(kvdpb.ClusterSettings).HistorySeconds
 	var _ **string = &new(kvdpb.ClusterSettings).BackupEncryptTo
 	var _ **bool = &new(kvdpb.ClusterSettings).BackupTenants
+	var _ **uint64 = &new(kvdpb.ClusterSettings).CopyBytesPerSecond
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.ClusterSettings)
 	var _ interface{ GetBackupEncryptTo() string } = new(kvdpb.ClusterSettings)
 	var _ interface{ GetBackupKeepDays() uint32 } = new(kvdpb.ClusterSettings)
@@ -1507,6 +1512,7 @@ func _[_ any]() {
 	var _ interface{ GetBackupTenants() bool } = new(kvdpb.ClusterSettings)
 	var _ interface{ GetBalanceOwners() bool } = new(kvdpb.ClusterSettings)
 	var _ interface{ GetBalanceReplicas() bool } = new(kvdpb.ClusterSettings)
+	var _ interface{ GetCopyBytesPerSecond() uint64 } = new(kvdpb.ClusterSettings)
 	var _ interface{ GetHistorySeconds() uint32 } = new(kvdpb.ClusterSettings)
 	var _ interface{ GetMaxChanges() uint32 } = new(kvdpb.ClusterSettings)
 	var _ interface{ GetMaxMergesPerMinute() uint32 } = new(kvdpb.ClusterSettings)
@@ -1579,6 +1585,164 @@ func _[_ any]() {
 	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.ConfirmSeed)
 	var _ interface{ Reset() } = new(kvdpb.ConfirmSeed)
 	var _ interface{ String() string } = new(kvdpb.ConfirmSeed)
+}
+
+// CopiesClient
+func _[_ any]() {
+	type _ = kvdpb.CopiesClient
+	var _ interface {
+		Offer(context.Context, *kvdpb.CopyOffer, ...grpc.CallOption) (*kvdpb.CopyOfferReply, error)
+		Read(context.Context, *kvdpb.CopyRead, ...grpc.CallOption) (*kvdpb.CopyPiece, error)
+	} = kvdpb.CopiesClient(nil)
+}
+
+// CopiesServer
+func _[_ any]() {
+	type _ = kvdpb.CopiesServer
+	var _ = kvdpb.CopiesServer.Offer
+	var _ = kvdpb.CopiesServer.Read
+}
+
+// Copies_Offer_FullMethodName
+func _[_ any]() {
+	const _ = kvdpb.Copies_Offer_FullMethodName
+}
+
+// Copies_Read_FullMethodName
+func _[_ any]() {
+	const _ = kvdpb.Copies_Read_FullMethodName
+}
+
+// Copies_ServiceDesc
+func _[_ any]() {
+	var _ *grpc.ServiceDesc = &kvdpb.Copies_ServiceDesc
+}
+
+// CopyFile
+func _[_ any]() {
+	type _ = kvdpb.CopyFile
+	var _ *string = &new(kvdpb.CopyFile).Name
+	var _ *int64 = &new(kvdpb.CopyFile).Size
+	var _ *uint64 = &new(kvdpb.CopyFile).Tail
+	var _ *bool = &new(kvdpb.CopyFile).Shared
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.CopyFile)
+	var _ interface{ GetName() string } = new(kvdpb.CopyFile)
+	var _ interface{ GetShared() bool } = new(kvdpb.CopyFile)
+	var _ interface{ GetSize() int64 } = new(kvdpb.CopyFile)
+	var _ interface{ GetTail() uint64 } = new(kvdpb.CopyFile)
+	var _ interface{ ProtoMessage() } = new(kvdpb.CopyFile)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.CopyFile)
+	var _ interface{ Reset() } = new(kvdpb.CopyFile)
+	var _ interface{ String() string } = new(kvdpb.CopyFile)
+}
+
+// CopyOffer
+func _[_ any]() {
+	type _ = kvdpb.CopyOffer
+	var _ *[][]byte = &new(kvdpb.CopyOffer).Chunks
+	var _ *[]*kvdpb.CopyFile = &new(kvdpb.CopyOffer).Files
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.CopyOffer)
+	var _ interface{ GetChunks() [][]byte } = new(kvdpb.CopyOffer)
+	var _ interface{ GetFiles() []*kvdpb.CopyFile } = new(kvdpb.CopyOffer)
+	var _ interface{ ProtoMessage() } = new(kvdpb.CopyOffer)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.CopyOffer)
+	var _ interface{ Reset() } = new(kvdpb.CopyOffer)
+	var _ interface{ String() string } = new(kvdpb.CopyOffer)
+}
+
+// CopyOfferReply
+func _[_ any]() {
+	type _ = kvdpb.CopyOfferReply
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.CopyOfferReply)
+	var _ interface{ ProtoMessage() } = new(kvdpb.CopyOfferReply)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.CopyOfferReply)
+	var _ interface{ Reset() } = new(kvdpb.CopyOfferReply)
+	var _ interface{ String() string } = new(kvdpb.CopyOfferReply)
+}
+
+// CopyPiece
+func _[_ any]() {
+	type _ = kvdpb.CopyPiece
+	var _ *[]byte = &new(kvdpb.CopyPiece).Data
+	var _ *bool = &new(kvdpb.CopyPiece).Compressed
+	var _ *uint64 = &new(kvdpb.CopyPiece).Hash
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.CopyPiece)
+	var _ interface{ GetCompressed() bool } = new(kvdpb.CopyPiece)
+	var _ interface{ GetData() []byte } = new(kvdpb.CopyPiece)
+	var _ interface{ GetHash() uint64 } = new(kvdpb.CopyPiece)
+	var _ interface{ ProtoMessage() } = new(kvdpb.CopyPiece)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.CopyPiece)
+	var _ interface{ Reset() } = new(kvdpb.CopyPiece)
+	var _ interface{ String() string } = new(kvdpb.CopyPiece)
+}
+
+// CopyRead
+func _[_ any]() {
+	type _ = kvdpb.CopyRead
+	var _ *uint64 = &new(kvdpb.CopyRead).Group
+	var _ *uint64 = &new(kvdpb.CopyRead).Checkpoint
+	var _ *uint32 = &new(kvdpb.CopyRead).File
+	var _ *kvdpb.CopyRead_Kind = &new(kvdpb.CopyRead).Kind
+	var _ *int64 = &new(kvdpb.CopyRead).Offset
+	var _ *int64 = &new(kvdpb.CopyRead).Length
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.CopyRead)
+	var _ interface{ GetCheckpoint() uint64 } = new(kvdpb.CopyRead)
+	var _ interface{ GetFile() uint32 } = new(kvdpb.CopyRead)
+	var _ interface{ GetGroup() uint64 } = new(kvdpb.CopyRead)
+	var _ interface{ GetKind() kvdpb.CopyRead_Kind } = new(kvdpb.CopyRead)
+	var _ interface{ GetLength() int64 } = new(kvdpb.CopyRead)
+	var _ interface{ GetOffset() int64 } = new(kvdpb.CopyRead)
+	var _ interface{ ProtoMessage() } = new(kvdpb.CopyRead)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.CopyRead)
+	var _ interface{ Reset() } = new(kvdpb.CopyRead)
+	var _ interface{ String() string } = new(kvdpb.CopyRead)
+}
+
+// CopyRead_DATA
+func _[_ any]() {
+	const _ kvdpb.CopyRead_Kind = kvdpb.CopyRead_DATA
+}
+
+// CopyRead_HASH
+func _[_ any]() {
+	const _ kvdpb.CopyRead_Kind = kvdpb.CopyRead_HASH
+}
+
+// CopyRead_Kind
+func _[_ any]() {
+	type _ = kvdpb.CopyRead_Kind
+	var _ = (*int32)(new(kvdpb.CopyRead_Kind))
+	var _ interface {
+		Descriptor() protoreflect.EnumDescriptor
+	} = new(kvdpb.CopyRead_Kind)
+	var _ = kvdpb.CopyRead_Kind.Descriptor
+	var _ interface{ Enum() *kvdpb.CopyRead_Kind } = new(kvdpb.CopyRead_Kind)
+	var _ = kvdpb.CopyRead_Kind.Enum
+	var _ interface{ EnumDescriptor() ([]byte, []int) } = new(kvdpb.CopyRead_Kind)
+	var _ = kvdpb.CopyRead_Kind.EnumDescriptor
+	var _ interface {
+		Number() protoreflect.EnumNumber
+	} = new(kvdpb.CopyRead_Kind)
+	var _ = kvdpb.CopyRead_Kind.Number
+	var _ interface{ String() string } = new(kvdpb.CopyRead_Kind)
+	var _ = kvdpb.CopyRead_Kind.String
+	var _ interface{ Type() protoreflect.EnumType } = new(kvdpb.CopyRead_Kind)
+	var _ = kvdpb.CopyRead_Kind.Type
+}
+
+// CopyRead_Kind_name
+func _[_ any]() {
+	var _ *map[int32]string = &kvdpb.CopyRead_Kind_name
+}
+
+// CopyRead_Kind_value
+func _[_ any]() {
+	var _ *map[string]int32 = &kvdpb.CopyRead_Kind_value
+}
+
+// CopyRead_VERIFY
+func _[_ any]() {
+	const _ kvdpb.CopyRead_Kind = kvdpb.CopyRead_VERIFY
 }
 
 // DescribeRequest
@@ -2020,6 +2184,11 @@ func _[_ any]() {
 	var _ *protoreflect.FileDescriptor = &kvdpb.File_kvdpb_backupadmin_proto
 }
 
+// File_kvdpb_copy_proto
+func _[_ any]() {
+	var _ *protoreflect.FileDescriptor = &kvdpb.File_kvdpb_copy_proto
+}
+
 // File_kvdpb_elastic_proto
 func _[_ any]() {
 	var _ *protoreflect.FileDescriptor = &kvdpb.File_kvdpb_elastic_proto
@@ -2170,6 +2339,18 @@ func _[_ any]() {
 	var _ *protoreflect.FileDescriptor = &kvdpb.File_kvdpb_watch_proto
 }
 
+// FinishPromotion
+func _[_ any]() {
+	type _ = kvdpb.FinishPromotion
+	var _ *uint64 = &new(kvdpb.FinishPromotion).Id
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.FinishPromotion)
+	var _ interface{ GetId() uint64 } = new(kvdpb.FinishPromotion)
+	var _ interface{ ProtoMessage() } = new(kvdpb.FinishPromotion)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.FinishPromotion)
+	var _ interface{ Reset() } = new(kvdpb.FinishPromotion)
+	var _ interface{ String() string } = new(kvdpb.FinishPromotion)
+}
+
 // FitnessClient
 func _[_ any]() {
 	type _ = kvdpb.FitnessClient
@@ -2271,9 +2452,13 @@ func _[_ any]() {
 	var _ *int64 = &new(kvdpb.ForceNewCluster).Revision
 	var _ *int64 = &new(kvdpb.ForceNewCluster).CompactRevision
 	var _ *bool = &new(kvdpb.ForceNewCluster).EmptyShard
+	var _ *uint64 = &new(kvdpb.ForceNewCluster).Incarnation
+	var _ *bool = &new(kvdpb.ForceNewCluster).AlreadyAlone
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.ForceNewCluster)
+	var _ interface{ GetAlreadyAlone() bool } = new(kvdpb.ForceNewCluster)
 	var _ interface{ GetCompactRevision() int64 } = new(kvdpb.ForceNewCluster)
 	var _ interface{ GetEmptyShard() bool } = new(kvdpb.ForceNewCluster)
+	var _ interface{ GetIncarnation() uint64 } = new(kvdpb.ForceNewCluster)
 	var _ interface{ GetMember() uint64 } = new(kvdpb.ForceNewCluster)
 	var _ interface{ GetRevision() int64 } = new(kvdpb.ForceNewCluster)
 	var _ interface{ ProtoMessage() } = new(kvdpb.ForceNewCluster)
@@ -3836,6 +4021,18 @@ func _[_ any]() {
 	var _ interface{ String() string } = new(kvdpb.LimitRemoveResponse)
 }
 
+// LimitReplicas
+func _[_ any]() {
+	type _ = kvdpb.LimitReplicas
+	var _ *bool = &new(kvdpb.LimitReplicas).Limited
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.LimitReplicas)
+	var _ interface{ GetLimited() bool } = new(kvdpb.LimitReplicas)
+	var _ interface{ ProtoMessage() } = new(kvdpb.LimitReplicas)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.LimitReplicas)
+	var _ interface{ Reset() } = new(kvdpb.LimitReplicas)
+	var _ interface{ String() string } = new(kvdpb.LimitReplicas)
+}
+
 // LimitSetRequest
 func _[_ any]() {
 	type _ = kvdpb.LimitSetRequest
@@ -4112,13 +4309,17 @@ func _[_ any]() {
 	var _ *uint64 = &new(kvdpb.Member).Replica
 	var _ *bool = &new(kvdpb.Member).Votes
 	var _ *string = &new(kvdpb.Member).Zone
+	var _ *bool = &new(kvdpb.Member).Promoting
+	var _ *bool = &new(kvdpb.Member).Unlisted
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.Member)
 	var _ interface{ GetClientUrls() []string } = new(kvdpb.Member)
 	var _ interface{ GetId() uint64 } = new(kvdpb.Member)
 	var _ interface{ GetLearner() bool } = new(kvdpb.Member)
 	var _ interface{ GetName() string } = new(kvdpb.Member)
 	var _ interface{ GetPeerUrls() []string } = new(kvdpb.Member)
+	var _ interface{ GetPromoting() bool } = new(kvdpb.Member)
 	var _ interface{ GetReplica() uint64 } = new(kvdpb.Member)
+	var _ interface{ GetUnlisted() bool } = new(kvdpb.Member)
 	var _ interface{ GetVotes() bool } = new(kvdpb.Member)
 	var _ interface{ GetZone() string } = new(kvdpb.Member)
 	var _ interface{ ProtoMessage() } = new(kvdpb.Member)
@@ -4128,6 +4329,24 @@ func _[_ any]() {
 	} = new(kvdpb.Member)
 	var _ interface{ Reset() } = new(kvdpb.Member)
 	var _ interface{ String() string } = new(kvdpb.Member)
+}
+
+// MemberRemoval
+func _[_ any]() {
+	type _ = kvdpb.MemberRemoval
+	var _ *uint64 = &new(kvdpb.MemberRemoval).MemberId
+	var _ *string = &new(kvdpb.MemberRemoval).Name
+	var _ *uint32 = &new(kvdpb.MemberRemoval).Replicas
+	var _ *uint32 = &new(kvdpb.MemberRemoval).Tenants
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.MemberRemoval)
+	var _ interface{ GetMemberId() uint64 } = new(kvdpb.MemberRemoval)
+	var _ interface{ GetName() string } = new(kvdpb.MemberRemoval)
+	var _ interface{ GetReplicas() uint32 } = new(kvdpb.MemberRemoval)
+	var _ interface{ GetTenants() uint32 } = new(kvdpb.MemberRemoval)
+	var _ interface{ ProtoMessage() } = new(kvdpb.MemberRemoval)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.MemberRemoval)
+	var _ interface{ Reset() } = new(kvdpb.MemberRemoval)
+	var _ interface{ String() string } = new(kvdpb.MemberRemoval)
 }
 
 // MemberReport
@@ -4151,6 +4370,7 @@ func _[_ any]() {
 	var _ *int64 = &new(kvdpb.MemberReport).ClockUnixMillis
 	var _ **int64 = &new(kvdpb.MemberReport).HistoryBytes
 	var _ *[]uint64 = &new(kvdpb.MemberReport).CopyingShards
+	var _ *[]*kvdpb.ReplicaCopy = &new(kvdpb.MemberReport).Copies
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.MemberReport)
 	var _ interface{ GetAbsences() []*kvdpb.Absence } = new(kvdpb.MemberReport)
 	var _ interface{ GetArchiver() *kvdpb.ArchiverReport } = new(kvdpb.MemberReport)
@@ -4159,6 +4379,7 @@ func _[_ any]() {
 	} = new(kvdpb.MemberReport)
 	var _ interface{ GetClients() []*kvdpb.ClientTraffic } = new(kvdpb.MemberReport)
 	var _ interface{ GetClockUnixMillis() int64 } = new(kvdpb.MemberReport)
+	var _ interface{ GetCopies() []*kvdpb.ReplicaCopy } = new(kvdpb.MemberReport)
 	var _ interface{ GetCopyingShards() []uint64 } = new(kvdpb.MemberReport)
 	var _ interface{ GetDamagedReplicas() uint32 } = new(kvdpb.MemberReport)
 	var _ interface {
@@ -4271,8 +4492,10 @@ func _[_ any]() {
 	var _ *[]*kvdpb.Member = &new(kvdpb.MembershipResponse).Members
 	var _ *[]uint64 = &new(kvdpb.MembershipResponse).Removed
 	var _ *uint32 = &new(kvdpb.MembershipResponse).Level
+	var _ *[]*kvdpb.Member = &new(kvdpb.MembershipResponse).Departing
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.MembershipResponse)
 	var _ interface{ GetClusterId() uint64 } = new(kvdpb.MembershipResponse)
+	var _ interface{ GetDeparting() []*kvdpb.Member } = new(kvdpb.MembershipResponse)
 	var _ interface{ GetLevel() uint32 } = new(kvdpb.MembershipResponse)
 	var _ interface{ GetMembers() []*kvdpb.Member } = new(kvdpb.MembershipResponse)
 	var _ interface{ GetRemoved() []uint64 } = new(kvdpb.MembershipResponse)
@@ -4347,9 +4570,11 @@ func _[_ any]() {
 	type _ = kvdpb.MergeDone
 	var _ *uint64 = &new(kvdpb.MergeDone).Left
 	var _ *uint64 = &new(kvdpb.MergeDone).Attempt
+	var _ *uint64 = &new(kvdpb.MergeDone).RightIndex
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.MergeDone)
 	var _ interface{ GetAttempt() uint64 } = new(kvdpb.MergeDone)
 	var _ interface{ GetLeft() uint64 } = new(kvdpb.MergeDone)
+	var _ interface{ GetRightIndex() uint64 } = new(kvdpb.MergeDone)
 	var _ interface{ ProtoMessage() } = new(kvdpb.MergeDone)
 	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.MergeDone)
 	var _ interface{ Reset() } = new(kvdpb.MergeDone)
@@ -4491,6 +4716,11 @@ func _[_ any]() {
 	var _ func(grpc.ClientConnInterface) kvdpb.ConditionsClient = kvdpb.NewConditionsClient
 }
 
+// NewCopiesClient
+func _[_ any]() {
+	var _ func(grpc.ClientConnInterface) kvdpb.CopiesClient = kvdpb.NewCopiesClient
+}
+
 // NewFeedClient
 func _[_ any]() {
 	var _ func(grpc.ClientConnInterface) kvdpb.FeedClient = kvdpb.NewFeedClient
@@ -4594,10 +4824,14 @@ func _[_ any]() {
 	var _ *uint64 = &new(kvdpb.NoteBackup).Id
 	var _ *uint32 = &new(kvdpb.NoteBackup).Lines
 	var _ **kvdpb.NoteBackup = &new(kvdpb.NoteBackup).Included
+	var _ *int64 = &new(kvdpb.NoteBackup).StartedMs
+	var _ *uint32 = &new(kvdpb.NoteBackup).MarkedLines
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.NoteBackup)
 	var _ interface{ GetId() uint64 } = new(kvdpb.NoteBackup)
 	var _ interface{ GetIncluded() *kvdpb.NoteBackup } = new(kvdpb.NoteBackup)
 	var _ interface{ GetLines() uint32 } = new(kvdpb.NoteBackup)
+	var _ interface{ GetMarkedLines() uint32 } = new(kvdpb.NoteBackup)
+	var _ interface{ GetStartedMs() int64 } = new(kvdpb.NoteBackup)
 	var _ interface{ GetStored() int64 } = new(kvdpb.NoteBackup)
 	var _ interface{ GetStoring() int64 } = new(kvdpb.NoteBackup)
 	var _ interface{ ProtoMessage() } = new(kvdpb.NoteBackup)
@@ -5149,10 +5383,12 @@ func _[_ any]() {
 	var _ interface{ GetDropReplica() *kvdpb.DropReplica } = new(kvdpb.PlacementCommand)
 	var _ interface{ GetEpoch() uint64 } = new(kvdpb.PlacementCommand)
 	var _ interface{ GetExtendWindow() *kvdpb.ExtendWindow } = new(kvdpb.PlacementCommand)
+	var _ interface{ GetFinishPromotion() *kvdpb.FinishPromotion } = new(kvdpb.PlacementCommand)
 	var _ interface{ GetForceNewCluster() *kvdpb.ForceNewCluster } = new(kvdpb.PlacementCommand)
 	var _ interface{ GetForgetMember() *kvdpb.ForgetMember } = new(kvdpb.PlacementCommand)
 	var _ interface{ GetInit() *kvdpb.PlacementInit } = new(kvdpb.PlacementCommand)
 	var _ interface{ GetKeepHistory() *kvdpb.KeepHistory } = new(kvdpb.PlacementCommand)
+	var _ interface{ GetLimitReplicas() *kvdpb.LimitReplicas } = new(kvdpb.PlacementCommand)
 	var _ interface{ GetMergeAborted() *kvdpb.MergeAborted } = new(kvdpb.PlacementCommand)
 	var _ interface{ GetMergeDone() *kvdpb.MergeDone } = new(kvdpb.PlacementCommand)
 	var _ interface {
@@ -5178,6 +5414,7 @@ func _[_ any]() {
 	} = new(kvdpb.PlacementCommand)
 	var _ interface{ GetSetPeerUrls() *kvdpb.SetPeerURLs } = new(kvdpb.PlacementCommand)
 	var _ interface{ GetStandby() *kvdpb.StandbyCommand } = new(kvdpb.PlacementCommand)
+	var _ interface{ GetUnlistMember() *kvdpb.UnlistMember } = new(kvdpb.PlacementCommand)
 	var _ interface{ GetUpdateMember() *kvdpb.UpdateMember } = new(kvdpb.PlacementCommand)
 	var _ interface{ ProtoMessage() } = new(kvdpb.PlacementCommand)
 	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.PlacementCommand)
@@ -5297,6 +5534,13 @@ func _[_ any]() {
 	var _ = *new(kvdpb.PlacementCommand_ExtendWindow) == *new(kvdpb.PlacementCommand_ExtendWindow)
 }
 
+// PlacementCommand_FinishPromotion
+func _[_ any]() {
+	type _ = kvdpb.PlacementCommand_FinishPromotion
+	var _ **kvdpb.FinishPromotion = &new(kvdpb.PlacementCommand_FinishPromotion).FinishPromotion
+	var _ = *new(kvdpb.PlacementCommand_FinishPromotion) == *new(kvdpb.PlacementCommand_FinishPromotion)
+}
+
 // PlacementCommand_ForceNewCluster
 func _[_ any]() {
 	type _ = kvdpb.PlacementCommand_ForceNewCluster
@@ -5323,6 +5567,13 @@ func _[_ any]() {
 	type _ = kvdpb.PlacementCommand_KeepHistory
 	var _ **kvdpb.KeepHistory = &new(kvdpb.PlacementCommand_KeepHistory).KeepHistory
 	var _ = *new(kvdpb.PlacementCommand_KeepHistory) == *new(kvdpb.PlacementCommand_KeepHistory)
+}
+
+// PlacementCommand_LimitReplicas
+func _[_ any]() {
+	type _ = kvdpb.PlacementCommand_LimitReplicas
+	var _ **kvdpb.LimitReplicas = &new(kvdpb.PlacementCommand_LimitReplicas).LimitReplicas
+	var _ = *new(kvdpb.PlacementCommand_LimitReplicas) == *new(kvdpb.PlacementCommand_LimitReplicas)
 }
 
 // PlacementCommand_MergeAborted
@@ -5444,6 +5695,13 @@ func _[_ any]() {
 	var _ = *new(kvdpb.PlacementCommand_Standby) == *new(kvdpb.PlacementCommand_Standby)
 }
 
+// PlacementCommand_UnlistMember
+func _[_ any]() {
+	type _ = kvdpb.PlacementCommand_UnlistMember
+	var _ **kvdpb.UnlistMember = &new(kvdpb.PlacementCommand_UnlistMember).UnlistMember
+	var _ = *new(kvdpb.PlacementCommand_UnlistMember) == *new(kvdpb.PlacementCommand_UnlistMember)
+}
+
 // PlacementCommand_UpdateMember
 func _[_ any]() {
 	type _ = kvdpb.PlacementCommand_UpdateMember
@@ -5461,10 +5719,12 @@ func _[_ any]() {
 	var _ *int64 = &new(kvdpb.PlacementInit).CompactRevision
 	var _ **kvdpb.AuthState = &new(kvdpb.PlacementInit).Auth
 	var _ *uint32 = &new(kvdpb.PlacementInit).Level
+	var _ *uint64 = &new(kvdpb.PlacementInit).Incarnation
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.PlacementInit)
 	var _ interface{ GetAuth() *kvdpb.AuthState } = new(kvdpb.PlacementInit)
 	var _ interface{ GetClusterId() uint64 } = new(kvdpb.PlacementInit)
 	var _ interface{ GetCompactRevision() int64 } = new(kvdpb.PlacementInit)
+	var _ interface{ GetIncarnation() uint64 } = new(kvdpb.PlacementInit)
 	var _ interface{ GetLevel() uint32 } = new(kvdpb.PlacementInit)
 	var _ interface{ GetMembers() []*kvdpb.Member } = new(kvdpb.PlacementInit)
 	var _ interface{ GetRevision() int64 } = new(kvdpb.PlacementInit)
@@ -5671,6 +5931,9 @@ func _[_ any]() {
 	var _ *[]*kvdpb.Tenant = &new(kvdpb.PlacementState).Tenants
 	var _ *uint32 = &new(kvdpb.PlacementState).LastTenant
 	var _ *[]byte = &new(kvdpb.PlacementState).UsedTenantPorts
+	var _ *bool = &new(kvdpb.PlacementState).ReplicasLimited
+	var _ *uint64 = &new(kvdpb.PlacementState).MergedEntries
+	var _ *uint64 = &new(kvdpb.PlacementState).Incarnation
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.PlacementState)
 	var _ interface{ GetAlarms() []*kvdpb.Alarm } = new(kvdpb.PlacementState)
 	var _ interface{ GetAuth() *kvdpb.AuthState } = new(kvdpb.PlacementState)
@@ -5681,11 +5944,13 @@ func _[_ any]() {
 	var _ interface{ GetDeparting() []*kvdpb.Member } = new(kvdpb.PlacementState)
 	var _ interface{ GetDowngrade() *kvdpb.Downgrade } = new(kvdpb.PlacementState)
 	var _ interface{ GetHistoryFloor() int64 } = new(kvdpb.PlacementState)
+	var _ interface{ GetIncarnation() uint64 } = new(kvdpb.PlacementState)
 	var _ interface{ GetInitialized() bool } = new(kvdpb.PlacementState)
 	var _ interface{ GetLastTenant() uint32 } = new(kvdpb.PlacementState)
 	var _ interface{ GetLevel() uint32 } = new(kvdpb.PlacementState)
 	var _ interface{ GetLimits() []*kvdpb.Limit } = new(kvdpb.PlacementState)
 	var _ interface{ GetMembers() []*kvdpb.Member } = new(kvdpb.PlacementState)
+	var _ interface{ GetMergedEntries() uint64 } = new(kvdpb.PlacementState)
 	var _ interface{ GetNextReplica() uint64 } = new(kvdpb.PlacementState)
 	var _ interface{ GetNextShard() uint64 } = new(kvdpb.PlacementState)
 	var _ interface{ GetOrigin() *kvdpb.StandbyOrigin } = new(kvdpb.PlacementState)
@@ -5694,6 +5959,7 @@ func _[_ any]() {
 		GetReleased() *kvdpb.PlacementRelease
 	} = new(kvdpb.PlacementState)
 	var _ interface{ GetRemoved() []uint64 } = new(kvdpb.PlacementState)
+	var _ interface{ GetReplicasLimited() bool } = new(kvdpb.PlacementState)
 	var _ interface{ GetSettings() *kvdpb.ClusterSettings } = new(kvdpb.PlacementState)
 	var _ interface{ GetSettingsVersion() uint64 } = new(kvdpb.PlacementState)
 	var _ interface{ GetShards() []*kvdpb.Descriptor } = new(kvdpb.PlacementState)
@@ -6008,7 +6274,9 @@ func _[_ any]() {
 	type _ = kvdpb.PromoteReplica
 	var _ *uint64 = &new(kvdpb.PromoteReplica).Shard
 	var _ *uint64 = &new(kvdpb.PromoteReplica).Replica
+	var _ *bool = &new(kvdpb.PromoteReplica).Learner
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.PromoteReplica)
+	var _ interface{ GetLearner() bool } = new(kvdpb.PromoteReplica)
 	var _ interface{ GetReplica() uint64 } = new(kvdpb.PromoteReplica)
 	var _ interface{ GetShard() uint64 } = new(kvdpb.PromoteReplica)
 	var _ interface{ ProtoMessage() } = new(kvdpb.PromoteReplica)
@@ -6034,7 +6302,9 @@ func _[_ any]() {
 	type _ = kvdpb.RaiseLevel
 	var _ *uint32 = &new(kvdpb.RaiseLevel).Level
 	var _ *[]uint64 = &new(kvdpb.RaiseLevel).Members
+	var _ *uint64 = &new(kvdpb.RaiseLevel).Incarnation
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.RaiseLevel)
+	var _ interface{ GetIncarnation() uint64 } = new(kvdpb.RaiseLevel)
 	var _ interface{ GetLevel() uint32 } = new(kvdpb.RaiseLevel)
 	var _ interface{ GetMembers() []uint64 } = new(kvdpb.RaiseLevel)
 	var _ interface{ ProtoMessage() } = new(kvdpb.RaiseLevel)
@@ -6048,7 +6318,9 @@ func _[_ any]() {
 	type _ = kvdpb.ReachedRequest
 	var _ *[]uint64 = &new(kvdpb.ReachedRequest).Groups
 	var _ *[]uint64 = &new(kvdpb.ReachedRequest).Indexes
+	var _ *bool = &new(kvdpb.ReachedRequest).CheckSync
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.ReachedRequest)
+	var _ interface{ GetCheckSync() bool } = new(kvdpb.ReachedRequest)
 	var _ interface{ GetGroups() []uint64 } = new(kvdpb.ReachedRequest)
 	var _ interface{ GetIndexes() []uint64 } = new(kvdpb.ReachedRequest)
 	var _ interface{ ProtoMessage() } = new(kvdpb.ReachedRequest)
@@ -6063,8 +6335,10 @@ func _[_ any]() {
 	var _ *[]uint64 = &new(kvdpb.ReachedResponse).Behind
 	var _ *[]uint64 = &new(kvdpb.ReachedResponse).Unsound
 	var _ *bool = &new(kvdpb.ReachedResponse).Ready
+	var _ *string = &new(kvdpb.ReachedResponse).NotInSync
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.ReachedResponse)
 	var _ interface{ GetBehind() []uint64 } = new(kvdpb.ReachedResponse)
+	var _ interface{ GetNotInSync() string } = new(kvdpb.ReachedResponse)
 	var _ interface{ GetReady() bool } = new(kvdpb.ReachedResponse)
 	var _ interface{ GetUnsound() []uint64 } = new(kvdpb.ReachedResponse)
 	var _ interface{ ProtoMessage() } = new(kvdpb.ReachedResponse)
@@ -6131,6 +6405,11 @@ func _[_ any]() {
 // RegisterConditionsServer
 func _[_ any]() {
 	var _ func(grpc.ServiceRegistrar, kvdpb.ConditionsServer) = kvdpb.RegisterConditionsServer
+}
+
+// RegisterCopiesServer
+func _[_ any]() {
+	var _ func(grpc.ServiceRegistrar, kvdpb.CopiesServer) = kvdpb.RegisterCopiesServer
 }
 
 // RegisterFeedServer
@@ -6318,8 +6597,10 @@ func _[_ any]() {
 	var _ *bool = &new(kvdpb.Replica).Leaving
 	var _ *uint64 = &new(kvdpb.Replica).Replaces
 	var _ *bool = &new(kvdpb.Replica).Rebuild
+	var _ *bool = &new(kvdpb.Replica).Learner
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.Replica)
 	var _ interface{ GetJoining() bool } = new(kvdpb.Replica)
+	var _ interface{ GetLearner() bool } = new(kvdpb.Replica)
 	var _ interface{ GetLeaving() bool } = new(kvdpb.Replica)
 	var _ interface{ GetMember() uint64 } = new(kvdpb.Replica)
 	var _ interface{ GetNonVoting() bool } = new(kvdpb.Replica)
@@ -6331,6 +6612,38 @@ func _[_ any]() {
 	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.Replica)
 	var _ interface{ Reset() } = new(kvdpb.Replica)
 	var _ interface{ String() string } = new(kvdpb.Replica)
+}
+
+// ReplicaCopy
+func _[_ any]() {
+	type _ = kvdpb.ReplicaCopy
+	var _ *uint64 = &new(kvdpb.ReplicaCopy).Shard
+	var _ *string = &new(kvdpb.ReplicaCopy).Tenant
+	var _ *string = &new(kvdpb.ReplicaCopy).Sender
+	var _ *int64 = &new(kvdpb.ReplicaCopy).DoneBytes
+	var _ *int64 = &new(kvdpb.ReplicaCopy).TotalBytes
+	var _ *int64 = &new(kvdpb.ReplicaCopy).LeftSeconds
+	var _ *int64 = &new(kvdpb.ReplicaCopy).BytesPerSecond
+	var _ *uint32 = &new(kvdpb.ReplicaCopy).Attempts
+	var _ *int64 = &new(kvdpb.ReplicaCopy).IdleSeconds
+	var _ *bool = &new(kvdpb.ReplicaCopy).Stalled
+	var _ *string = &new(kvdpb.ReplicaCopy).Waiting
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.ReplicaCopy)
+	var _ interface{ GetAttempts() uint32 } = new(kvdpb.ReplicaCopy)
+	var _ interface{ GetBytesPerSecond() int64 } = new(kvdpb.ReplicaCopy)
+	var _ interface{ GetDoneBytes() int64 } = new(kvdpb.ReplicaCopy)
+	var _ interface{ GetIdleSeconds() int64 } = new(kvdpb.ReplicaCopy)
+	var _ interface{ GetLeftSeconds() int64 } = new(kvdpb.ReplicaCopy)
+	var _ interface{ GetSender() string } = new(kvdpb.ReplicaCopy)
+	var _ interface{ GetShard() uint64 } = new(kvdpb.ReplicaCopy)
+	var _ interface{ GetStalled() bool } = new(kvdpb.ReplicaCopy)
+	var _ interface{ GetTenant() string } = new(kvdpb.ReplicaCopy)
+	var _ interface{ GetTotalBytes() int64 } = new(kvdpb.ReplicaCopy)
+	var _ interface{ GetWaiting() string } = new(kvdpb.ReplicaCopy)
+	var _ interface{ ProtoMessage() } = new(kvdpb.ReplicaCopy)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.ReplicaCopy)
+	var _ interface{ Reset() } = new(kvdpb.ReplicaCopy)
+	var _ interface{ String() string } = new(kvdpb.ReplicaCopy)
 }
 
 // ReplicaStatus
@@ -6693,7 +7006,10 @@ func _[_ any]() {
 	var _ *uint64 = &new(kvdpb.Seat).Host
 	var _ *kvdpb.Seat_State = &new(kvdpb.Seat).State
 	var _ *uint64 = &new(kvdpb.Seat).Replica
+	var _ *bool = &new(kvdpb.Seat).AwaitsPromotion
+	var _ interface{ Changing() bool } = new(kvdpb.Seat)
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.Seat)
+	var _ interface{ GetAwaitsPromotion() bool } = new(kvdpb.Seat)
 	var _ interface{ GetHost() uint64 } = new(kvdpb.Seat)
 	var _ interface{ GetReplica() uint64 } = new(kvdpb.Seat)
 	var _ interface{ GetState() kvdpb.Seat_State } = new(kvdpb.Seat)
@@ -6723,6 +7039,7 @@ func _[_ any]() {
 	var _ *bool = &new(kvdpb.SeatReport).Corrupt
 	var _ *bool = &new(kvdpb.SeatReport).Fenced
 	var _ *string = &new(kvdpb.SeatReport).StandbyProblem
+	var _ *bool = &new(kvdpb.SeatReport).AuthEnabled
 	var _ *[]string = &new(kvdpb.SeatReport).ClientUrls
 	var _ *bool = &new(kvdpb.SeatReport).Asleep
 	var _ *bool = &new(kvdpb.SeatReport).BackupWriting
@@ -6738,6 +7055,7 @@ func _[_ any]() {
 		GetAdmission() []*kvdpb.AdmissionCount
 	} = new(kvdpb.SeatReport)
 	var _ interface{ GetAsleep() bool } = new(kvdpb.SeatReport)
+	var _ interface{ GetAuthEnabled() bool } = new(kvdpb.SeatReport)
 	var _ interface{ GetBackup() *kvdpb.ArchiverReport } = new(kvdpb.SeatReport)
 	var _ interface{ GetBackupProblem() string } = new(kvdpb.SeatReport)
 	var _ interface{ GetBackupWriting() bool } = new(kvdpb.SeatReport)
@@ -8754,14 +9072,20 @@ func _[_ any]() {
 	var _ *uint64 = &new(kvdpb.Standby).Feeder
 	var _ **kvdpb.StandbyProgress = &new(kvdpb.Standby).Progress
 	var _ **kvdpb.StandbyComparison = &new(kvdpb.Standby).Comparison
+	var _ **kvdpb.StandbyFences = &new(kvdpb.Standby).Fences
+	var _ *bool = &new(kvdpb.Standby).OwnUsers
+	var _ *bool = &new(kvdpb.Standby).BeganWithoutAuth
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.Standby)
+	var _ interface{ GetBeganWithoutAuth() bool } = new(kvdpb.Standby)
 	var _ interface {
 		GetComparison() *kvdpb.StandbyComparison
 	} = new(kvdpb.Standby)
 	var _ interface{ GetExact() int64 } = new(kvdpb.Standby)
 	var _ interface{ GetFeeder() uint64 } = new(kvdpb.Standby)
+	var _ interface{ GetFences() *kvdpb.StandbyFences } = new(kvdpb.Standby)
 	var _ interface{ GetIncomplete() bool } = new(kvdpb.Standby)
 	var _ interface{ GetName() string } = new(kvdpb.Standby)
+	var _ interface{ GetOwnUsers() bool } = new(kvdpb.Standby)
 	var _ interface{ GetProgress() *kvdpb.StandbyProgress } = new(kvdpb.Standby)
 	var _ interface{ GetSession() uint64 } = new(kvdpb.Standby)
 	var _ interface{ GetSource() uint64 } = new(kvdpb.Standby)
@@ -8910,6 +9234,7 @@ func _[_ any]() {
 	} = new(kvdpb.StandbyCommand)
 	var _ interface{ GetCopy() *kvdpb.StandbyCopy } = new(kvdpb.StandbyCommand)
 	var _ interface{ GetFollow() *kvdpb.StandbyFollow } = new(kvdpb.StandbyCommand)
+	var _ interface{ GetKeepUsers() bool } = new(kvdpb.StandbyCommand)
 	var _ interface{ GetOpen() *kvdpb.StandbyOpen } = new(kvdpb.StandbyCommand)
 	var _ interface{ GetProgress() *kvdpb.StandbyProgress } = new(kvdpb.StandbyCommand)
 	var _ interface{ GetSession() uint64 } = new(kvdpb.StandbyCommand)
@@ -8947,6 +9272,13 @@ func _[_ any]() {
 	type _ = kvdpb.StandbyCommand_Follow
 	var _ **kvdpb.StandbyFollow = &new(kvdpb.StandbyCommand_Follow).Follow
 	var _ = *new(kvdpb.StandbyCommand_Follow) == *new(kvdpb.StandbyCommand_Follow)
+}
+
+// StandbyCommand_KeepUsers
+func _[_ any]() {
+	type _ = kvdpb.StandbyCommand_KeepUsers
+	var _ *bool = &new(kvdpb.StandbyCommand_KeepUsers).KeepUsers
+	var _ = *new(kvdpb.StandbyCommand_KeepUsers) == *new(kvdpb.StandbyCommand_KeepUsers)
 }
 
 // StandbyCommand_Open
@@ -9016,6 +9348,20 @@ func _[_ any]() {
 	var _ interface{ String() string } = new(kvdpb.StandbyCopyRequest)
 }
 
+// StandbyFences
+func _[_ any]() {
+	type _ = kvdpb.StandbyFences
+	var _ *[]uint64 = &new(kvdpb.StandbyFences).Claims
+	var _ *bool = &new(kvdpb.StandbyFences).Complete
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.StandbyFences)
+	var _ interface{ GetClaims() []uint64 } = new(kvdpb.StandbyFences)
+	var _ interface{ GetComplete() bool } = new(kvdpb.StandbyFences)
+	var _ interface{ ProtoMessage() } = new(kvdpb.StandbyFences)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.StandbyFences)
+	var _ interface{ Reset() } = new(kvdpb.StandbyFences)
+	var _ interface{ String() string } = new(kvdpb.StandbyFences)
+}
+
 // StandbyFollow
 func _[_ any]() {
 	type _ = kvdpb.StandbyFollow
@@ -9023,10 +9369,18 @@ func _[_ any]() {
 	var _ *string = &new(kvdpb.StandbyFollow).Name
 	var _ *uint64 = &new(kvdpb.StandbyFollow).Feeder
 	var _ *bool = &new(kvdpb.StandbyFollow).Again
+	var _ *bool = &new(kvdpb.StandbyFollow).RecordsClaims
+	var _ *uint64 = &new(kvdpb.StandbyFollow).Claim
+	var _ *bool = &new(kvdpb.StandbyFollow).KeepAuth
+	var _ *bool = &new(kvdpb.StandbyFollow).Lifted
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.StandbyFollow)
 	var _ interface{ GetAgain() bool } = new(kvdpb.StandbyFollow)
+	var _ interface{ GetClaim() uint64 } = new(kvdpb.StandbyFollow)
 	var _ interface{ GetFeeder() uint64 } = new(kvdpb.StandbyFollow)
+	var _ interface{ GetKeepAuth() bool } = new(kvdpb.StandbyFollow)
+	var _ interface{ GetLifted() bool } = new(kvdpb.StandbyFollow)
 	var _ interface{ GetName() string } = new(kvdpb.StandbyFollow)
+	var _ interface{ GetRecordsClaims() bool } = new(kvdpb.StandbyFollow)
 	var _ interface{ GetSource() uint64 } = new(kvdpb.StandbyFollow)
 	var _ interface{ ProtoMessage() } = new(kvdpb.StandbyFollow)
 	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.StandbyFollow)
@@ -9111,8 +9465,10 @@ func _[_ any]() {
 	var _ *string = &new(kvdpb.StandbyOrigin).Name
 	var _ *int64 = &new(kvdpb.StandbyOrigin).Revision
 	var _ *int64 = &new(kvdpb.StandbyOrigin).AtMs
+	var _ **kvdpb.StandbyFences = &new(kvdpb.StandbyOrigin).Fences
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.StandbyOrigin)
 	var _ interface{ GetAtMs() int64 } = new(kvdpb.StandbyOrigin)
+	var _ interface{ GetFences() *kvdpb.StandbyFences } = new(kvdpb.StandbyOrigin)
 	var _ interface{ GetName() string } = new(kvdpb.StandbyOrigin)
 	var _ interface{ GetRevision() int64 } = new(kvdpb.StandbyOrigin)
 	var _ interface{ GetSource() uint64 } = new(kvdpb.StandbyOrigin)
@@ -9153,11 +9509,13 @@ func _[_ any]() {
 	var _ **kvdpb.StandbyOrigin = &new(kvdpb.StandbyStatus).Origin
 	var _ *int64 = &new(kvdpb.StandbyStatus).NowMs
 	var _ **kvdpb.MigrationCapabilities = &new(kvdpb.StandbyStatus).Capabilities
+	var _ *uint64 = &new(kvdpb.StandbyStatus).Incarnation
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.StandbyStatus)
 	var _ interface {
 		GetCapabilities() *kvdpb.MigrationCapabilities
 	} = new(kvdpb.StandbyStatus)
 	var _ interface{ GetCopying() bool } = new(kvdpb.StandbyStatus)
+	var _ interface{ GetIncarnation() uint64 } = new(kvdpb.StandbyStatus)
 	var _ interface{ GetNowMs() int64 } = new(kvdpb.StandbyStatus)
 	var _ interface{ GetOrigin() *kvdpb.StandbyOrigin } = new(kvdpb.StandbyStatus)
 	var _ interface{ GetReached() int64 } = new(kvdpb.StandbyStatus)
@@ -9201,7 +9559,9 @@ func _[_ any]() {
 	type _ = kvdpb.StandbyUsersRequest
 	var _ *uint64 = &new(kvdpb.StandbyUsersRequest).Session
 	var _ **kvdpb.AuthState = &new(kvdpb.StandbyUsersRequest).Users
+	var _ *bool = &new(kvdpb.StandbyUsersRequest).KeepAuth
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.StandbyUsersRequest)
+	var _ interface{ GetKeepAuth() bool } = new(kvdpb.StandbyUsersRequest)
 	var _ interface{ GetSession() uint64 } = new(kvdpb.StandbyUsersRequest)
 	var _ interface{ GetUsers() *kvdpb.AuthState } = new(kvdpb.StandbyUsersRequest)
 	var _ interface{ ProtoMessage() } = new(kvdpb.StandbyUsersRequest)
@@ -9298,6 +9658,8 @@ func _[_ any]() {
 	var _ *string = &new(kvdpb.StatusResponse).Tenant
 	var _ *[]*kvdpb.Problem = &new(kvdpb.StatusResponse).Warnings
 	var _ **kvdpb.FaultTolerance = &new(kvdpb.StatusResponse).FaultTolerance
+	var _ *[]*kvdpb.MemberRemoval = &new(kvdpb.StatusResponse).Removals
+	var _ *uint64 = &new(kvdpb.StatusResponse).Incarnation
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.StatusResponse)
 	var _ interface{ GetAlarms() []*kvdpb.Alarm } = new(kvdpb.StatusResponse)
 	var _ interface{ GetBusiestClients() []*kvdpb.ClientTraffic } = new(kvdpb.StatusResponse)
@@ -9311,6 +9673,7 @@ func _[_ any]() {
 	var _ interface{ GetGroups() uint32 } = new(kvdpb.StatusResponse)
 	var _ interface{ GetHeldBack() string } = new(kvdpb.StatusResponse)
 	var _ interface{ GetHistoryFrom() *kvdpb.HistoryMoment } = new(kvdpb.StatusResponse)
+	var _ interface{ GetIncarnation() uint64 } = new(kvdpb.StatusResponse)
 	var _ interface{ GetLeaderMemberId() uint64 } = new(kvdpb.StatusResponse)
 	var _ interface{ GetLevel() uint32 } = new(kvdpb.StatusResponse)
 	var _ interface{ GetMemberId() uint64 } = new(kvdpb.StatusResponse)
@@ -9319,6 +9682,7 @@ func _[_ any]() {
 		GetOperations() []*kvdpb.ShardOperation
 	} = new(kvdpb.StatusResponse)
 	var _ interface{ GetProblems() []*kvdpb.Problem } = new(kvdpb.StatusResponse)
+	var _ interface{ GetRemovals() []*kvdpb.MemberRemoval } = new(kvdpb.StatusResponse)
 	var _ interface{ GetShards() *kvdpb.ShardCounts } = new(kvdpb.StatusResponse)
 	var _ interface{ GetStandbyFor() string } = new(kvdpb.StatusResponse)
 	var _ interface{ GetTenant() string } = new(kvdpb.StatusResponse)
@@ -10548,6 +10912,20 @@ func _[_ any]() {
 	var _ = kvdpb.UnimplementedConditionsServer.Report
 }
 
+// UnimplementedCopiesServer
+func _[_ any]() {
+	type _ = kvdpb.UnimplementedCopiesServer
+	var _ = *new(kvdpb.UnimplementedCopiesServer) == *new(kvdpb.UnimplementedCopiesServer)
+	var _ interface {
+		Offer(context.Context, *kvdpb.CopyOffer) (*kvdpb.CopyOfferReply, error)
+	} = new(kvdpb.UnimplementedCopiesServer)
+	var _ = kvdpb.UnimplementedCopiesServer.Offer
+	var _ interface {
+		Read(context.Context, *kvdpb.CopyRead) (*kvdpb.CopyPiece, error)
+	} = new(kvdpb.UnimplementedCopiesServer)
+	var _ = kvdpb.UnimplementedCopiesServer.Read
+}
+
 // UnimplementedFeedServer
 func _[_ any]() {
 	type _ = kvdpb.UnimplementedFeedServer
@@ -11014,6 +11392,18 @@ func _[_ any]() {
 	var _ = kvdpb.UnimplementedUndoServer.Write
 }
 
+// UnlistMember
+func _[_ any]() {
+	type _ = kvdpb.UnlistMember
+	var _ *uint64 = &new(kvdpb.UnlistMember).Id
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.UnlistMember)
+	var _ interface{ GetId() uint64 } = new(kvdpb.UnlistMember)
+	var _ interface{ ProtoMessage() } = new(kvdpb.UnlistMember)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.UnlistMember)
+	var _ interface{ Reset() } = new(kvdpb.UnlistMember)
+	var _ interface{ String() string } = new(kvdpb.UnlistMember)
+}
+
 // UnsafeArchiversServer
 func _[_ any]() {
 	type _ = kvdpb.UnsafeArchiversServer
@@ -11032,6 +11422,11 @@ func _[_ any]() {
 // UnsafeConditionsServer
 func _[_ any]() {
 	type _ = kvdpb.UnsafeConditionsServer
+}
+
+// UnsafeCopiesServer
+func _[_ any]() {
+	type _ = kvdpb.UnsafeCopiesServer
 }
 
 // UnsafeFeedServer

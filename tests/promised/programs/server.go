@@ -10,6 +10,11 @@ import (
 	config "github.com/kvd-io/kvd/server/config"
 )
 
+// CheckDataDir
+func _[_ any]() {
+	var _ func(context.Context, *config.Config) error = server.CheckDataDir
+}
+
 // Cluster
 func _[_ any]() {
 	type _ = server.Cluster

@@ -50,6 +50,8 @@ func _[_ any]() {
 	var _ *func() int64 = &new(archiver.Config).Oldest
 	var _ *func(context.Context, int64, int64) (int64, error) = &new(archiver.Config).Note
 	var _ *func(context.Context, uint64, uint32) (*kvdpb.NoteBackup, error) = &new(archiver.Config).Claim
+	var _ *func(context.Context, *kvdpb.NoteBackup) (*kvdpb.NoteBackup, error) = &new(archiver.Config).Register
+	var _ *func() uint64 = &new(archiver.Config).HostIncarnation
 	var _ *func(context.Context, int64, func(events []*mvccpb.Event, upto int64) error) error = &new(archiver.Config).Watch
 	var _ *func(context.Context) (*archiver.Snapshot, error) = &new(archiver.Config).Save
 	var _ *func(context.Context, int64) (uint32, error) = &new(archiver.Config).Hash
@@ -79,6 +81,7 @@ func _[_ any]() {
 	var _ *func() *kvdpb.ClusterSettings = &new(archiver.Included).Settings
 	var _ *func(context.Context, int64, int64) (int64, error) = &new(archiver.Included).Note
 	var _ *func(context.Context, uint64, uint32) (*kvdpb.NoteBackup, error) = &new(archiver.Included).Claim
+	var _ *func(context.Context, *kvdpb.NoteBackup) (*kvdpb.NoteBackup, error) = &new(archiver.Included).Register
 }
 
 // New

@@ -70,6 +70,7 @@ func _[_ any]() {
 	var _ *func() *kvdpb.ArchiverReport = &new(condition.Config).Archiver
 	var _ *func() string = &new(condition.Config).Tenant
 	var _ *func() []uint64 = &new(condition.Config).Copying
+	var _ *func() []*kvdpb.ReplicaCopy = &new(condition.Config).Copies
 	var _ **zap.Logger = &new(condition.Config).Logger
 }
 

@@ -31,6 +31,9 @@ func _[_ any]() {
 	var _ interface{ Level() version.Level } = new(datadir.Dir)
 	var _ interface{ Others() []string } = new(datadir.Dir)
 	var _ interface{ Raise(version.Level) error } = new(datadir.Dir)
+	var _ interface {
+		Record(datadir2.ID, []string) error
+	} = new(datadir.Dir)
 	var _ interface{ Renew() error } = new(datadir.Dir)
 	var _ interface{ Stamp() *datadir2.Stamp } = new(datadir.Dir)
 	var _ interface{ WriteStamp(datadir2.Stamp) error } = new(datadir.Dir)
@@ -90,6 +93,9 @@ func _[_ any]() {
 	var _ *[]datadir2.Peer = &new(datadir.Stamp).Peers
 	var _ *version.Level = &new(datadir.Stamp).Level
 	var _ *bool = &new(datadir.Stamp).Left
+	var _ *datadir2.ID = &new(datadir.Stamp).Incarnation
+	var _ *[]string = &new(datadir.Stamp).PeerURLs
+	var _ *[]datadir2.ID = &new(datadir.Stamp).ForcedFrom
 	var _ *datadir.ID = &new(datadir.Stamp).ClusterID
 	var _ *datadir.ID = &new(datadir.Stamp).MemberID
 	var _ *[]datadir.Peer = &new(datadir.Stamp).Peers

@@ -61,6 +61,7 @@ func _[_ any]() {
 	var _ *func() *clusterstate.View = &new(metrics.Sources).View
 	var _ **sequencer.Counters = &new(metrics.Sources).Counters
 	var _ *func(func(*shard.Replica) bool) = &new(metrics.Sources).Replicas
+	var _ *func() uint64 = &new(metrics.Sources).Applied
 	var _ *func() uint64 = &new(metrics.Sources).LeaderChanges
 	var _ *func() router.RangeStats = &new(metrics.Sources).Ranges
 	var _ *func() metrics.LeaseStats = &new(metrics.Sources).Leases

@@ -36,6 +36,8 @@ func _[_ any]() {
 func _[_ any]() {
 	type _ = safety.Config
 	var _ *safety.Tenants = &new(safety.Config).Tenants
+	var _ *func(bool, bool) error = &new(safety.Config).MissingTenants
+	var _ *func() []uint64 = &new(safety.Config).Receiving
 	var _ *uint64 = &new(safety.Config).Member
 	var _ *safety.Placement = &new(safety.Config).Placement
 	var _ *safety.Replicas = &new(safety.Config).Replicas
@@ -160,7 +162,11 @@ func _[_ any]() {
 	var _ *kvdpb.UnimplementedSafetyServer = &new(safety.Safety).UnimplementedSafetyServer
 	var _ interface{ Awaited(context.Context) string } = new(safety.Safety)
 	var _ interface{ BecomeReady(context.Context) } = new(safety.Safety)
+	var _ interface{ CaughtUp() error } = new(safety.Safety)
 	var _ interface{ Fragile() int } = new(safety.Safety)
+	var _ interface {
+		InSync(context.Context, uint64) error
+	} = new(safety.Safety)
 	var _ interface {
 		Look(context.Context) *safety.Picture
 	} = new(safety.Safety)

@@ -95,6 +95,11 @@ func _[_ any]() {
 	var _ func(string, *zap.Logger) *space.Ballast = space.NewBallast
 }
 
+// ReserveOf
+func _[_ any]() {
+	var _ func(space.Disk, int64) int64 = space.ReserveOf
+}
+
 // Reserved
 func _[_ any]() {
 	type _ = space.Reserved

@@ -24,6 +24,7 @@ func _[_ any]() {
 	var _ *func(context.Context, int) error = &new(standby.Config).Room
 	var _ *func(context.Context) = &new(standby.Config).CaughtUp
 	var _ *func() ([]byte, error) = &new(standby.Config).Secret
+	var _ *func() error = &new(standby.Config).CheckAuthDisable
 	var _ **zap.Logger = &new(standby.Config).Logger
 }
 

@@ -501,6 +501,7 @@ func _[_ any]() {
 	var _ interface {
 		Compact(context.Context, int64) error
 	} = new(shard.Replica)
+	var _ = (*shard.Replica).Copies
 	var _ interface {
 		Copy(context.Context, uint64, uint64, int64) (*shard.Copy, error)
 	} = new(shard.Replica)

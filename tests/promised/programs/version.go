@@ -70,6 +70,11 @@ func _[_ any]() {
 	const _ version.Level = version.Level6
 }
 
+// Level7
+func _[_ any]() {
+	const _ version.Level = version.Level7
+}
+
 // Newest
 func _[_ any]() {
 	const _ version.Level = version.Newest
