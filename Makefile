@@ -151,7 +151,7 @@ BULK := ^TestSplitStoresStopSharingBlobFilesToFreeDiskSpace$$/^the_|$(call any_o
   TestKeySamplingEstimatesLiveKeysAndOldVersions)
 
 # go vet is left to make lint, and randomized tests run fewer rounds unless RACE=1. Parallel tests mostly wait for
-# their clusters, not for the CPU. The tag enables the assertions of internal/invariants without recompiling Pebble.
+# their clusters, not for the CPU. The tag enables the assertions of internal/base/invariants without recompiling Pebble.
 .PHONY: test test-firstday test-choice
 test: $(if $(RACE),gcc) build ## Run the unit tests and a few cluster tests. RACE=1 adds the race detector, which needs gcc.
 	$(if $(RACE),CGO_ENABLED=1) go test -vet=off -tags kvd_invariants -parallel 4 $(if $(RACE),-race -skip '$(BULK)',-short) -timeout 20m $(ARGS) $(UNITS)
@@ -235,7 +235,7 @@ test-kubernetes-real: build kubernetes-image ## Test the Helm chart in a local K
 
 # The flags match those of make test RACE=1, so both use the same compiled packages.
 .PHONY: build-race
-build-race: LDFLAGS += -X $(MODULE)/internal/invariants.stalls=on
+build-race: LDFLAGS += -X $(MODULE)/internal/base/invariants.stalls=on
 build-race: gcc
 	CGO_ENABLED=1 $(GOBUILD) -race -tags kvd_invariants -o .tools/race/ ./cmd/kvd ./cmd/kvctl
 

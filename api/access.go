@@ -11,7 +11,7 @@ import (
 	"go.etcd.io/etcd/pkg/v3/httputil"
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/clientport"
+	"github.com/kvd-io/kvd/internal/net/clientport"
 )
 
 // httpGuard protects the HTTP endpoints of the client port, as etcd does. It rewrites the paths of

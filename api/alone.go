@@ -8,7 +8,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
 
-	"github.com/kvd-io/kvd/internal/noquorum"
+	"github.com/kvd-io/kvd/internal/request/reqctx"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -22,13 +22,13 @@ var errLoginWithoutQuorum = advised(rpctypes.ErrGRPCNoLeader,
 // state once quorum is lost. An operator needs these calls to diagnose the loss.
 func hasFallback(ctx context.Context, method string) bool {
 	return method == pb.Auth_Authenticate_FullMethodName ||
-		method == kvdpb.ShardAdmin_Settings_FullMethodName && noquorum.AcceptsStale(ctx)
+		method == kvdpb.ShardAdmin_Settings_FullMethodName && reqctx.AcceptsStale(ctx)
 }
 
 // serveAlone serves a call from this member's own state while quorum is lost. It is used only for
 // calls for which hasFallback is true.
 func serveAlone(ctx context.Context, req any, handler grpc.UnaryHandler) (any, error) {
-	resp, err := handler(noquorum.Allow(ctx), req)
+	resp, err := handler(reqctx.AllowWithoutQuorum(ctx), req)
 	switch {
 	case errors.Is(err, rpctypes.ErrGRPCAuthFailed):
 		return nil, errLoginWithoutQuorum

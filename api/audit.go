@@ -15,10 +15,10 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvd-io/kvd/api/codec"
-	"github.com/kvd-io/kvd/internal/audit"
+	"github.com/kvd-io/kvd/internal/admission"
 	"github.com/kvd-io/kvd/internal/feature"
-	"github.com/kvd-io/kvd/internal/feature/admission"
-	"github.com/kvd-io/kvd/internal/remote"
+	"github.com/kvd-io/kvd/internal/request/audit"
+	"github.com/kvd-io/kvd/internal/request/remote"
 )
 
 // auditor writes the audit log: one line for each administrative call and each failed login. The

@@ -10,9 +10,9 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvd-io/kvd/auth"
+	"github.com/kvd-io/kvd/internal/admission"
 	"github.com/kvd-io/kvd/internal/feature"
-	"github.com/kvd-io/kvd/internal/feature/admission"
-	"github.com/kvd-io/kvd/internal/noquorum"
+	"github.com/kvd-io/kvd/internal/request/reqctx"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -50,7 +50,7 @@ func (a *authorizer) interceptUnary(ctx context.Context, req any, info *grpc.Una
 		return handler(ctx, req)
 	}
 	if availability(req, a.policies.of(info.FullMethod).Availability) != feature.WithQuorum {
-		ctx = noquorum.Allow(ctx)
+		ctx = reqctx.AllowWithoutQuorum(ctx)
 	}
 	return a.call(ctx, r, req, handler)
 }
@@ -172,7 +172,7 @@ func (a *authorizer) interceptStream(srv any, ss grpc.ServerStream, info *grpc.S
 	// permission is checked again for each of its messages.
 	entersTenant := info.FullMethod == kvdpb.TenantAdmin_Connect_FullMethodName
 	if a.policies.of(info.FullMethod).Availability != feature.WithQuorum && (!info.IsClientStream || entersTenant) {
-		ctx = noquorum.Allow(ctx)
+		ctx = reqctx.AllowWithoutQuorum(ctx)
 	}
 	remember := &feature.Permission{Confirm: r.Confirm, Check: func(c *auth.Caller, req any) error {
 		user = c.Name()

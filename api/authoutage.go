@@ -14,9 +14,9 @@ import (
 
 	"github.com/kvd-io/kvd/api/codec"
 	"github.com/kvd-io/kvd/auth"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/internal/feature"
-	"github.com/kvd-io/kvd/internal/noquorum"
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/request/reqctx"
 	"github.com/kvd-io/kvd/router"
 	"github.com/kvd-io/kvd/shard/ownership"
 )
@@ -128,7 +128,7 @@ func (g *outageGuard) follow(ctx context.Context, o *outage) {
 	}
 	record := func(ctx context.Context) error { o.after = auth.Version(ctx); return nil }
 	for g.auth.RunConfirmed(ctx, (*auth.Caller).Anybody, record) != nil {
-		if !pause.For(ctx, confirmRetry) {
+		if !timeutil.Sleep(ctx, confirmRetry) {
 			return
 		}
 	}
@@ -140,7 +140,7 @@ func (g *outageGuard) follow(ctx context.Context, o *outage) {
 // roles have changed since the read's permission check.
 func (g *outageGuard) checkRead(ctx context.Context, revision int64) error {
 	o := g.last.Load()
-	if o == nil || !noquorum.Allowed(ctx) || g.auth.Off() {
+	if o == nil || !reqctx.AllowedWithoutQuorum(ctx) || g.auth.Off() {
 		return nil
 	}
 	if !isClosed(o.over) {
@@ -273,7 +273,7 @@ func (a *authorizer) wrapSnapshot(ss grpc.ServerStream, p *feature.Permission) g
 		if !errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, rpctypes.ErrGRPCTimeout) {
 			return err
 		}
-		return a.RunConfirmed(noquorum.Allow(ss.Context()), check, doNothing)
+		return a.RunConfirmed(reqctx.AllowWithoutQuorum(ss.Context()), check, doNothing)
 	})}
 }
 

@@ -17,7 +17,7 @@ import (
 
 	"github.com/kvd-io/kvd/api/codec"
 	"github.com/kvd-io/kvd/auth"
-	"github.com/kvd-io/kvd/internal/feature/admission"
+	"github.com/kvd-io/kvd/internal/admission"
 	"github.com/kvd-io/kvd/placement/authstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard/ownership"

@@ -20,10 +20,10 @@ import (
 	"github.com/kvd-io/kvd/api/codec"
 	"github.com/kvd-io/kvd/api/limit"
 	"github.com/kvd-io/kvd/auth"
+	"github.com/kvd-io/kvd/internal/admission"
 	"github.com/kvd-io/kvd/internal/feature"
-	"github.com/kvd-io/kvd/internal/feature/admission"
 	"github.com/kvd-io/kvd/internal/feature/tenantadmin"
-	"github.com/kvd-io/kvd/internal/remote"
+	"github.com/kvd-io/kvd/internal/request/remote"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 

@@ -14,8 +14,8 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/internal/feature"
-	"github.com/kvd-io/kvd/internal/tick"
 )
 
 // leaderlessTicks is how many election timeouts without a leader count as loss of quorum, as in
@@ -194,7 +194,7 @@ func (g *gate) interceptStream(srv any, ss grpc.ServerStream, info *grpc.StreamS
 // a leader.
 func (g *gate) run(ctx context.Context, every time.Duration, log *zap.Logger) {
 	missing := 0
-	for range tick.After(ctx, every) {
+	for range timeutil.EveryAfter(ctx, every) {
 		if g.cluster.SequencerMember() != 0 {
 			if missing = 0; g.setLost(false) {
 				log.Info("the cluster has a leader again")

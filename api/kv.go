@@ -14,9 +14,9 @@ import (
 	"github.com/kvd-io/kvd/api/check"
 	"github.com/kvd-io/kvd/api/codec"
 	"github.com/kvd-io/kvd/auth"
-	"github.com/kvd-io/kvd/internal/ctxerror"
+	"github.com/kvd-io/kvd/internal/admission"
 	"github.com/kvd-io/kvd/internal/feature"
-	"github.com/kvd-io/kvd/internal/feature/admission"
+	"github.com/kvd-io/kvd/internal/request/reqctx"
 	"github.com/kvd-io/kvd/proto/servedby"
 	"github.com/kvd-io/kvd/router"
 )
@@ -79,7 +79,7 @@ func kvMethod[T any, M interface {
 			err = s.validate(m, len(c.req.Raw))
 		}
 		if err == nil {
-			err = ctxerror.Hide(ctx, s.serve(ctx, m, c.req.Raw, &c.reply, &c.by, &c.held))
+			err = reqctx.HideInternalError(ctx, s.serve(ctx, m, c.req.Raw, &c.reply, &c.by, &c.held))
 		}
 		s.record(ctx, stat, slowCall{
 			began: began, took: time.Since(began), req: m, requestBytes: len(c.req.Raw), responseBytes: c.reply.Size(), err: err, by: c.by,
@@ -197,7 +197,7 @@ func compactMethod(srv any, ctx context.Context, dec func(any) error, _ grpc.Una
 	s, began, req := srv.(*kvServer), time.Now(), &pb.CompactionRequest{}
 	s.stats.kv[statCompact].started()
 	resp, err := s.compact(ctx, req, dec)
-	err = ctxerror.Hide(ctx, err)
+	err = reqctx.HideInternalError(ctx, err)
 	s.record(ctx, statCompact, slowCall{began: began, took: time.Since(began), req: req, err: err})
 	return resp, err
 }

@@ -11,7 +11,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/kvd-io/kvd/api/limit"
-	"github.com/kvd-io/kvd/internal/feature/admission"
+	"github.com/kvd-io/kvd/internal/admission"
 	"github.com/kvd-io/kvd/lease"
 )
 

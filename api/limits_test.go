@@ -22,7 +22,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvd-io/kvd/api/limit"
-	"github.com/kvd-io/kvd/internal/feature/admission"
+	"github.com/kvd-io/kvd/internal/admission"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 

@@ -12,10 +12,10 @@ import (
 	"google.golang.org/grpc/tap"
 
 	"github.com/kvd-io/kvd/api/codec"
-	"github.com/kvd-io/kvd/internal/clientport"
+	"github.com/kvd-io/kvd/internal/admission"
+	"github.com/kvd-io/kvd/internal/admission/memlimit"
 	"github.com/kvd-io/kvd/internal/feature"
-	"github.com/kvd-io/kvd/internal/feature/admission"
-	"github.com/kvd-io/kvd/internal/room"
+	"github.com/kvd-io/kvd/internal/net/clientport"
 )
 
 // Estimates of the memory that a tenant's clients occupy, including goroutine stacks and buffers.
@@ -56,7 +56,7 @@ const (
 // tenantMemory counts the memory that a tenant's clients occupy against the tenant's budget,
 // according to each method's policy. This file handles unary calls.
 type tenantMemory struct {
-	*room.Budget
+	*memlimit.Budget
 	admit      *admission.Control
 	maxMessage int64
 	features   *featureSet
@@ -80,7 +80,7 @@ func (m *tenantMemory) admitConn(conn net.Conn) (net.Conn, error) {
 	}
 	if vouched.Administrator {
 		m.Sessions.Add(connectionBytes)
-	} else if err := m.Sessions.Charge(connectionBytes, room.ForConnection); err != nil {
+	} else if err := m.Sessions.Charge(connectionBytes, memlimit.ForConnection); err != nil {
 		return conn, err
 	}
 	tracked := track(vouched.Conn)
@@ -94,7 +94,7 @@ func (m *tenantMemory) admitConn(conn net.Conn) (net.Conn, error) {
 func (m *tenantMemory) tap(ctx context.Context, info *tap.Info) (context.Context, error) {
 	if bytes := headerBytes(info.Header); bytes > smallBytes {
 		headers := &admission.Request{Control: m.admit}
-		if err := headers.Charge(ctx, bytes, room.ForCall); err != nil {
+		if err := headers.Charge(ctx, bytes, memlimit.ForCall); err != nil {
 			return nil, err
 		}
 		context.AfterFunc(ctx, headers.End)
@@ -155,9 +155,9 @@ type unaryCall struct {
 
 // receive counts the call against the tenant's memory budget, and decodes its request.
 func (c *unaryCall) receive(req any) error {
-	bytes, use := int64(callBytes), room.ForCall
+	bytes, use := int64(callBytes), memlimit.ForCall
 	if c.holds == feature.HoldsWaiter {
-		bytes, use = waiterBytes, room.ForConnection
+		bytes, use = waiterBytes, memlimit.ForConnection
 	}
 	if err := c.Charge(c.ctx, bytes, use); err != nil {
 		return err
@@ -214,12 +214,12 @@ func (c *unaryCall) decode(req any) error {
 	if c.Body = nil; size <= smallBytes {
 		return nil
 	}
-	return c.Charge(c.ctx, 2*size, room.ForCall)
+	return c.Charge(c.ctx, 2*size, memlimit.ForCall)
 }
 
 // respond counts a response against the tenant's memory budget until the response is written. It
 // skips large KV responses, which are already counted. Small responses are counted in batches. Each
-// connection sums their sizes, and once the sum reaches room.Step bytes, the current response is
+// connection sums their sizes, and once the sum reaches memlimit.Step bytes, the current response is
 // charged for the whole sum.
 func (c *unaryCall) respond(resp any) any {
 	reply, _ := resp.(*codec.Reply)
@@ -228,11 +228,11 @@ func (c *unaryCall) respond(resp any) any {
 	}
 	size := int64(messageSize(resp)) + responseOverhead
 	switch conn := connOf(c.ctx); {
-	case size >= room.Step && reply != nil: // the JSON gateway's HTTP request holds it
+	case size >= memlimit.Step && reply != nil: // the JSON gateway's HTTP request holds it
 		return resp
-	case size >= room.Step:
+	case size >= memlimit.Step:
 		size *= 2 // the message and its encoding
-	case conn == nil || conn.untracked.Add(size) < room.Step:
+	case conn == nil || conn.untracked.Add(size) < memlimit.Step:
 		return resp
 	default:
 		size = conn.untracked.Swap(0)

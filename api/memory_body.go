@@ -9,9 +9,9 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvd-io/kvd/api/gateway"
-	"github.com/kvd-io/kvd/internal/buffers"
-	"github.com/kvd-io/kvd/internal/feature/admission"
-	"github.com/kvd-io/kvd/internal/room"
+	"github.com/kvd-io/kvd/internal/admission"
+	"github.com/kvd-io/kvd/internal/admission/memlimit"
+	"github.com/kvd-io/kvd/internal/net/buffers"
 )
 
 // receive counts the request body against the tenant's memory budget. A large JSON body also needs
@@ -38,7 +38,7 @@ func (c *httpCall) receive(r *http.Request, held *admission.Request) (err error)
 	case mayWait && (size >= admission.LargeMessage || (size > smallBytes && held.Short)):
 		err = held.ReserveBody(c.ctx, (bodyCopies+2)*size, nil)
 	case size < admission.LargeMessage && held.Short:
-		return held.Charge(c.ctx, bodyCopies*size, room.ForCall)
+		return held.Charge(c.ctx, bodyCopies*size, memlimit.ForCall)
 	default:
 		err = c.chargeBody(size)
 	}

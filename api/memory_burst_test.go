@@ -19,8 +19,8 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/kvd-io/kvd/api/gateway"
-	"github.com/kvd-io/kvd/internal/feature/admission"
-	"github.com/kvd-io/kvd/internal/room"
+	"github.com/kvd-io/kvd/internal/admission"
+	"github.com/kvd-io/kvd/internal/admission/memlimit"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -51,7 +51,7 @@ func TestWaitingCallsAreRejectedOnlyIfBufferedBytesExceedMemoryBudget(t *testing
 		"tiny requests that fill the budget": {calls: 2048, bytesPerCall: 100, minKept: 2000},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			account := &room.NewPools(256 << 20).Open().Sessions // it can hold 32 MiB
+			account := &memlimit.NewPools(256 << 20).Open().Sessions // it can hold 32 MiB
 			ctx, cancel := context.WithCancel(t.Context())
 			var b backlog
 			var rejected atomic.Int64
@@ -61,7 +61,7 @@ func TestWaitingCallsAreRejectedOnlyIfBufferedBytesExceedMemoryBudget(t *testing
 					defer account.Add(-callBytes)
 					ctx, leave := b.join(ctx, account)
 					defer leave()
-					if <-ctx.Done(); context.Cause(ctx) == room.ErrExhausted {
+					if <-ctx.Done(); context.Cause(ctx) == memlimit.ErrExhausted {
 						rejected.Add(1)
 					}
 				}()
@@ -143,7 +143,7 @@ func TestBurstOfJSONPutsLeavesMemoryForLeases(t *testing.T) {
 	}
 	all := int64(puts * (streamBytes + callBytes + bodyCopies*len(body)))
 	require.Eventually(t, func() bool { return budget.Sessions.Bytes() >= all }, time.Minute, time.Millisecond)
-	require.False(t, budget.Sessions.Full(room.ForState))
+	require.False(t, budget.Sessions.Full(memlimit.ForState))
 }
 
 func testJSONBurst(t *testing.T, puts, valueBytes int, reader func([]byte) io.Reader) {
@@ -173,13 +173,13 @@ func testJSONBurst(t *testing.T, puts, valueBytes int, reader func([]byte) io.Re
 
 func TestOnlyLongJSONCallsUseTheMemoryForLeases(t *testing.T) {
 	f, budget, _ := smallTenant(t, nil)
-	for !budget.Sessions.Full(room.ForState) {
+	for !budget.Sessions.Full(memlimit.ForState) {
 		budget.Sessions.Add(1 << 10)
 	}
 	budget.Sessions.Add(-streamBytes / 2)
 	for path, long := range map[string]bool{"/v3/lease/grant": false, "/v3/lock/unlock": false, "/v3/lock/lock": true, "/v3/watch": true} {
 		full := !long
-		handler := http.HandlerFunc(func(http.ResponseWriter, *http.Request) { full = budget.Sessions.Full(room.ForState) })
+		handler := http.HandlerFunc(func(http.ResponseWriter, *http.Request) { full = budget.Sessions.Full(memlimit.ForState) })
 		f.server.memory.serveHTTP(handler).ServeHTTP(httptest.NewRecorder(), httptest.NewRequest(http.MethodPost, path, nil))
 		require.Equal(t, long, full, path)
 	}

@@ -6,7 +6,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/kvd-io/kvd/internal/room"
+	"github.com/kvd-io/kvd/internal/admission/memlimit"
 )
 
 // backlog accounts for the request bytes that gRPC has buffered on one connection while calls wait
@@ -22,10 +22,10 @@ type backlog struct {
 	active atomic.Bool
 	// flow identifies this connection in the queue for memory, which serves connections
 	// round-robin.
-	flow room.Flow
+	flow memlimit.Flow
 
 	mu      sync.Mutex
-	account *room.Account
+	account *memlimit.Account
 	charged int64
 	// waiting holds a context.CancelCauseFunc for each waiting call, in order of arrival.
 	waiting list.List
@@ -42,8 +42,8 @@ func (b *backlog) received(bytes int) {
 
 // join registers a waiting call until the function leave is called, and meanwhile charges the
 // connection's buffered bytes to account. If those bytes do not fit, the returned context is
-// canceled with the cause room.ErrExhausted.
-func (b *backlog) join(ctx context.Context, account *room.Account) (_ context.Context, leave func()) {
+// canceled with the cause memlimit.ErrExhausted.
+func (b *backlog) join(ctx context.Context, account *memlimit.Account) (_ context.Context, leave func()) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -73,7 +73,7 @@ func (b *backlog) settleLocked() {
 		more := min(max(unread, 0), windows) - b.charged
 		if more <= freed {
 			b.account.Add(more)
-		} else if err := b.account.Charge(more, room.ForCall); err != nil {
+		} else if err := b.account.Charge(more, memlimit.ForCall); err != nil {
 			b.waiting.Remove(b.waiting.Back()).(context.CancelCauseFunc)(err)
 			continue
 		}

@@ -15,9 +15,9 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvd-io/kvd/internal/admission"
+	"github.com/kvd-io/kvd/internal/admission/memlimit"
 	"github.com/kvd-io/kvd/internal/feature"
-	"github.com/kvd-io/kvd/internal/feature/admission"
-	"github.com/kvd-io/kvd/internal/room"
 )
 
 const (
@@ -49,15 +49,15 @@ type httpCall struct {
 	// It is empty for other HTTP requests.
 	id     string
 	abort  func()
-	body   *room.Hold
-	sender *room.Sender
+	body   *memlimit.Hold
+	sender *memlimit.Sender
 	// response is the memory reservation of a large response that passes through the JSON gateway,
 	// or nil. It is released when the HTTP request ends.
-	response atomic.Pointer[room.Answer]
+	response atomic.Pointer[memlimit.Answer]
 	written  atomic.Int64
 	// reserved is the memory reservation for a large request body and for the gRPC request that is
 	// built from it, or nil.
-	reserved *room.Answer
+	reserved *memlimit.Answer
 	// turn is the concurrency slot that the JSON gateway holds while it parses a large request or
 	// encodes a large response.
 	turn atomic.Pointer[admission.Turn]
@@ -93,7 +93,7 @@ func (m *tenantMemory) serveHTTP(next http.Handler) http.Handler {
 		}
 		held := &admission.Request{Control: m.admit, Short: cost == feature.ByHandler && !longCalls[path.Base(r.URL.Path)]}
 		defer held.End()
-		if err := held.Charge(r.Context(), streamBytes+headerBytes(r.Header)+int64(len(r.RequestURI)), room.ForCall); err != nil {
+		if err := held.Charge(r.Context(), streamBytes+headerBytes(r.Header)+int64(len(r.RequestURI)), memlimit.ForCall); err != nil {
 			rejectHTTP(w, r, err)
 			return
 		}
@@ -151,9 +151,9 @@ func rejectHTTP(w http.ResponseWriter, r *http.Request, err error) {
 }
 
 func (c *httpCall) chargeBody(bytes int64) error {
-	use := room.ForCall
+	use := memlimit.ForCall
 	if bytes > smallBytes {
-		use = room.ForConnection
+		use = memlimit.ForConnection
 	}
 	return c.body.Grow(bodyCopies*bytes, use)
 }

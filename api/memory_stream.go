@@ -8,9 +8,9 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvd-io/kvd/api/codec"
+	"github.com/kvd-io/kvd/internal/admission"
+	"github.com/kvd-io/kvd/internal/admission/memlimit"
 	"github.com/kvd-io/kvd/internal/feature"
-	"github.com/kvd-io/kvd/internal/feature/admission"
-	"github.com/kvd-io/kvd/internal/room"
 )
 
 const (
@@ -35,7 +35,7 @@ func (m *tenantMemory) interceptStream(srv any, ss grpc.ServerStream, info *grpc
 	if s.holds == feature.HoldsWaiter {
 		bytes = waiterBytes
 	}
-	if err := s.held.Charge(ctx, bytes, room.ForConnection); err != nil {
+	if err := s.held.Charge(ctx, bytes, memlimit.ForConnection); err != nil {
 		return err
 	}
 	s.request = m.Sessions.Hold()
@@ -52,13 +52,13 @@ type chargedStream struct {
 	grpc.ServerStream
 	holds feature.Memory
 	// request is the memory reservation for the most recently received message.
-	request *room.Hold
+	request *memlimit.Hold
 	// held tracks the memory and other resources that the stream has acquired. On a stream of keys,
 	// held.Response is the memory reservation for the response messages being built and sent. It is
 	// set when the first request arrives.
 	held admission.Request
 	// sender detects a client that has stopped reading. It is nil unless the stream sends events.
-	sender *room.Sender
+	sender *memlimit.Sender
 	// unwritten is the number of bytes passed to gRPC since its send queue was last known to be
 	// empty.
 	unwritten int
@@ -74,7 +74,7 @@ func (s *chargedStream) RecvMsg(m any) error {
 		call.consumed(size)
 	}
 	if size > smallBytes {
-		if err := s.request.Grow(size, room.ForCall); err != nil {
+		if err := s.request.Grow(size, memlimit.ForCall); err != nil {
 			return err
 		}
 	}

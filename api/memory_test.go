@@ -24,14 +24,14 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/emptypb"
 
-	"github.com/kvd-io/kvd/internal/feature/admission"
-	"github.com/kvd-io/kvd/internal/room"
+	"github.com/kvd-io/kvd/internal/admission"
+	"github.com/kvd-io/kvd/internal/admission/memlimit"
 	"github.com/kvd-io/kvd/router"
 )
 
 // smallTenant is a server with the budget of a tenant on a member with a heap of 256 MiB.
-func smallTenant(t *testing.T, edit func(*Config)) (*fixture, *room.Budget, *grpc.ClientConn) {
-	budget := room.NewPools(256 << 20).Open()
+func smallTenant(t *testing.T, edit func(*Config)) (*fixture, *memlimit.Budget, *grpc.ClientConn) {
+	budget := memlimit.NewPools(256 << 20).Open()
 	f := newFixture(t, func(c *Config) {
 		c.Tenancy.Memory, c.AnswerBytes, c.Gateway, c.Console = budget, 128<<20, true, true
 		if edit != nil {
@@ -54,14 +54,14 @@ func isZero(bytes int64) bool { return bytes == 0 }
 // TestEveryMethodAndRouteIsRejectedWhenTenantMemoryIsUsedUp calls everything that is registered,
 // with a budget that is used up.
 func TestEveryMethodAndRouteIsRejectedWhenTenantMemoryIsUsedUp(t *testing.T) {
-	cfg, budget := withAllFeatures(t), room.NewPools(256<<20).Open()
+	cfg, budget := withAllFeatures(t), memlimit.NewPools(256<<20).Open()
 	cfg.Tenancy.Memory = budget
 	s, err := New(cfg)
 	require.NoError(t, err)
 	defer s.Stop(0)
 	s.serveHTTP()
 	budget.Sessions.Add(1 << 30)
-	exhausted := status.Convert(room.ErrExhausted).Message()
+	exhausted := status.Convert(memlimit.ErrExhausted).Message()
 
 	for service, info := range s.grpc.GetServiceInfo() {
 		for _, m := range info.Methods {
@@ -132,7 +132,7 @@ func TestUnreadSmallResponsesAreCharged(t *testing.T) {
 	for range 1000 {
 		(&unaryCall{Request: admission.Request{Control: m.admit}, memory: m, ctx: ctx}).respond(&pb.StatusResponse{})
 	}
-	require.InDelta(t, 1000*responseOverhead, f.server.MemoryBytes(), room.Step)
+	require.InDelta(t, 1000*responseOverhead, f.server.MemoryBytes(), memlimit.Step)
 	tracked.cancel()
 	f.awaitMemory("a closed connection holds nothing", isZero)
 }

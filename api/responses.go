@@ -8,8 +8,8 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/peer"
 
-	"github.com/kvd-io/kvd/internal/clientport"
-	"github.com/kvd-io/kvd/internal/room"
+	"github.com/kvd-io/kvd/internal/admission/memlimit"
+	"github.com/kvd-io/kvd/internal/net/clientport"
 )
 
 // ResponseBytes returns the memory that the cluster's responses hold while they are built and sent.
@@ -27,7 +27,7 @@ func (s *Server) MemoryBytes() int64 {
 // hold keeps the memory of a response reserved until the response is sent or the client's
 // connection is closed. It returns the Progress and Sent callbacks for codec.Reply, which may be
 // nil.
-func hold(ctx context.Context, a *room.Answer) (progress, sent func()) {
+func hold(ctx context.Context, a *memlimit.Answer) (progress, sent func()) {
 	if call := httpCallOf(ctx); call != nil && call.id != "" {
 		call.response.Store(a)
 		context.AfterFunc(call.ctx, a.Release)

@@ -19,7 +19,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/kvd-io/kvd/internal/room"
+	"github.com/kvd-io/kvd/internal/admission/memlimit"
 	"github.com/kvd-io/kvd/router"
 )
 
@@ -32,7 +32,7 @@ func (l longLists) Do(ctx context.Context, req proto.Message, raw []byte) (route
 	if !ok {
 		return l.fakeRouter.Do(ctx, req, raw)
 	}
-	reading, m := room.Read(ctx), &pb.RangeResponse{}
+	reading, m := memlimit.Read(ctx), &pb.RangeResponse{}
 	for i := range r.Limit {
 		kv := &mvccpb.KeyValue{Key: fmt.Append(nil, i), Value: make([]byte, 256<<10)}
 		if err := reading.Add(len(kv.Key), len(kv.Value)); err != nil {

@@ -25,9 +25,9 @@ import (
 	"github.com/kvd-io/kvd/api/codec"
 	"github.com/kvd-io/kvd/api/inner"
 	"github.com/kvd-io/kvd/api/usage"
-	"github.com/kvd-io/kvd/internal/clientport"
-	"github.com/kvd-io/kvd/internal/feature/admission"
-	"github.com/kvd-io/kvd/internal/room"
+	"github.com/kvd-io/kvd/internal/admission"
+	"github.com/kvd-io/kvd/internal/admission/memlimit"
+	"github.com/kvd-io/kvd/internal/net/clientport"
 )
 
 const (
@@ -57,7 +57,7 @@ type Server struct {
 	budget     *budget
 	auditor    *auditor
 	watches    *guardedStreams
-	room       *room.Share
+	room       *memlimit.Share
 	memory     *tenantMemory
 	gateway    *ownGateway
 	grpc       *grpc.Server
@@ -100,7 +100,7 @@ func New(cfg Config) (*Server, error) {
 	}
 	memory := cfg.Tenancy.Room
 	if memory == nil {
-		memory = room.New(cfg.AnswerBytes)
+		memory = memlimit.New(cfg.AnswerBytes)
 	}
 	s.room = memory.Share()
 	context.AfterFunc(s.ctx, s.room.Close)

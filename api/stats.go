@@ -9,7 +9,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvd-io/kvd/internal/histogram"
+	"github.com/kvd-io/kvd/internal/base/histogram"
 )
 
 // callStat identifies one of the unary KV methods, whose hand-written handlers bypass the

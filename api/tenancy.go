@@ -14,10 +14,10 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/grpc/tap"
 
-	"github.com/kvd-io/kvd/internal/clientport"
-	"github.com/kvd-io/kvd/internal/feature/admission"
-	"github.com/kvd-io/kvd/internal/room"
-	"github.com/kvd-io/kvd/internal/suggest"
+	"github.com/kvd-io/kvd/internal/admission"
+	"github.com/kvd-io/kvd/internal/admission/memlimit"
+	"github.com/kvd-io/kvd/internal/base/suggest"
+	"github.com/kvd-io/kvd/internal/net/clientport"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -59,10 +59,10 @@ type Tenancy struct {
 	Turn func(context.Context) (done func(), err error)
 	// Room is the memory budget for large responses. Set it if several clusters in one process
 	// share that budget.
-	Room *room.Room
+	Room *memlimit.Room
 	// Memory is a tenant's budget for all memory that its clients occupy, other than large
 	// responses.
-	Memory *room.Budget
+	Memory *memlimit.Budget
 	// Bulk limits how many of the tenant's requests run concurrently, and queues the others (see
 	// package admission). It may be nil.
 	Bulk *admission.Tenant

@@ -6,10 +6,10 @@ import (
 
 	"google.golang.org/grpc"
 
-	"github.com/kvd-io/kvd/internal/ctxerror"
+	"github.com/kvd-io/kvd/internal/request/reqctx"
 )
 
-// hideContextErrors replaces internal context errors with etcd's timeout error (ctxerror.Hide), so
+// hideContextErrors replaces internal context errors with etcd's timeout error (reqctx.HideInternalError), so
 // that clientv3 does not repeat a write. It skips kvd's own services, which deliberately return
 // DeadlineExceeded, with an explanation, for operations that are safe to repeat.
 func hideContextErrors(ctx context.Context, req any, info *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (any, error) {
@@ -17,5 +17,5 @@ func hideContextErrors(ctx context.Context, req any, info *grpc.UnaryServerInfo,
 	if strings.HasPrefix(info.FullMethod, "/kvdpb.") {
 		return resp, err
 	}
-	return resp, ctxerror.Hide(ctx, err)
+	return resp, reqctx.HideInternalError(ctx, err)
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/kvd-io/kvd/api/busy"
 	"github.com/kvd-io/kvd/api/codec"
 	"github.com/kvd-io/kvd/auth"
-	"github.com/kvd-io/kvd/internal/feature/admission"
+	"github.com/kvd-io/kvd/internal/admission"
 	"github.com/kvd-io/kvd/watch"
 )
 

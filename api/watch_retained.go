@@ -5,7 +5,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/kvd-io/kvd/internal/retained"
+	"github.com/kvd-io/kvd/internal/request/reqctx"
 	"github.com/kvd-io/kvd/shard/ownership"
 	"github.com/kvd-io/kvd/watch"
 )
@@ -20,7 +20,7 @@ type historyRouter interface {
 // replicas still retain. Any user may read that history for the keys that the user may read now.
 func (s *watchServer) start(ctx context.Context, stream *watch.Stream, req *pb.WatchCreateRequest) error {
 	history, ok := s.router.(historyRouter)
-	if !ok || req.StartRevision <= 0 || !retained.Requested(ctx) {
+	if !ok || req.StartRevision <= 0 || !reqctx.RetainedRequested(ctx) {
 		return stream.Create(ctx, req)
 	}
 	oldest, _, err := history.Oldest(ctx)

@@ -11,7 +11,7 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvd-io/kvd/internal/noquorum"
+	"github.com/kvd-io/kvd/internal/request/reqctx"
 	"github.com/kvd-io/kvd/placement/authstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
@@ -150,7 +150,7 @@ func (s *Service) Look(ctx context.Context, check Check, look func(*authstate.St
 func (s *Service) Authenticate(ctx context.Context, name, password string) (string, error) {
 	wait, cancel := context.WithTimeout(ctx, s.cfg.RequestTimeout)
 	defer cancel()
-	if noquorum.Allowed(ctx) {
+	if reqctx.AllowedWithoutQuorum(ctx) {
 		token, err := s.authenticateLocally(wait, name, password)
 		return token, s.clientError(ctx, err)
 	}

@@ -15,7 +15,7 @@ import (
 	"github.com/golang-jwt/jwt/v5"
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/pemfile"
+	"github.com/kvd-io/kvd/internal/net/certfile"
 	"github.com/kvd-io/kvd/placement/authstate"
 )
 
@@ -90,7 +90,7 @@ func checkPEM(options map[string]string, private, public []byte) error {
 		if options[key.option] == "" {
 			continue
 		}
-		if err := pemfile.Check(options[key.option], key.content); err != nil {
+		if err := certfile.Check(options[key.option], key.content); err != nil {
 			return fmt.Errorf("%s: %w", key.option, err)
 		}
 	}

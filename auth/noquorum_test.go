@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
-	"github.com/kvd-io/kvd/internal/noquorum"
+	"github.com/kvd-io/kvd/internal/request/reqctx"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard/ownership"
 )
@@ -42,10 +42,10 @@ func TestMemberWithoutQuorumAuthorizesOnlyRequestsThatNeedNoQuorum(t *testing.T)
 
 		w.f.setCut(true)
 		began := time.Now()
-		require.NoError(t, run(noquorum.Allow(root), (*Caller).Root), "a request from before the loss was detected")
+		require.NoError(t, run(reqctx.AllowWithoutQuorum(root), (*Caller).Root), "a request from before the loss was detected")
 		require.LessOrEqual(t, time.Since(began), maxRulesAge)
-		require.Equal(t, rpctypes.ErrGRPCPermissionDenied, run(noquorum.Allow(alice), (*Caller).Root))
-		require.Equal(t, rpctypes.ErrGRPCUserEmpty, run(noquorum.Allow(t.Context()), read))
+		require.Equal(t, rpctypes.ErrGRPCPermissionDenied, run(reqctx.AllowWithoutQuorum(alice), (*Caller).Root))
+		require.Equal(t, rpctypes.ErrGRPCUserEmpty, run(reqctx.AllowWithoutQuorum(t.Context()), read))
 		require.Equal(t, rpctypes.ErrGRPCTimeout, run(root, (*Caller).Root))
 
 		// Once the sequencer is reachable again, a revocation that this member has missed is
@@ -54,7 +54,7 @@ func TestMemberWithoutQuorumAuthorizesOnlyRequestsThatNeedNoQuorum(t *testing.T)
 		w.f.setCut(false)
 		time.Sleep(2 * confirmInterval)
 		require.Equal(t, rpctypes.ErrGRPCNoLeader, w.s.Fresh())
-		require.Equal(t, rpctypes.ErrGRPCTimeout, run(noquorum.Allow(alice), read))
+		require.Equal(t, rpctypes.ErrGRPCTimeout, run(reqctx.AllowWithoutQuorum(alice), read))
 	})
 }
 
@@ -63,7 +63,7 @@ func TestTokenIssuedForOldPasswordIsRejectedOnceQuorumReturns(t *testing.T) {
 	w.enableWithUsers()
 	w.f.setCut(true)
 	w.change(&kvdpb.AuthCommand{Change: &kvdpb.AuthCommand_ChangePassword{ChangePassword: &kvdpb.AuthPutUser{Name: "alice"}}})
-	alone := noquorum.Allow(t.Context())
+	alone := reqctx.AllowWithoutQuorum(t.Context())
 	_, err := w.s.Authenticate(alone, "alice", "wrong")
 	require.Equal(t, rpctypes.ErrGRPCAuthFailed, err)
 	token, err := w.s.Authenticate(alone, "alice", "alicepw")
@@ -84,6 +84,6 @@ func TestJWTLoginNeedsQuorum(t *testing.T) {
 	w := newFixture(t, func(c *Config) { c.Token = "jwt,sign-method=HS256,priv-key=" + secret })
 	w.enableWithUsers()
 	w.token("root", "rootpw")
-	_, err := w.s.Authenticate(noquorum.Allow(t.Context()), "root", "rootpw")
+	_, err := w.s.Authenticate(reqctx.AllowWithoutQuorum(t.Context()), "root", "rootpw")
 	require.Equal(t, rpctypes.ErrGRPCNoLeader, err)
 }

@@ -12,8 +12,8 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/backoff"
-	"github.com/kvd-io/kvd/internal/noquorum"
+	"github.com/kvd-io/kvd/internal/base/backoff"
+	"github.com/kvd-io/kvd/internal/request/reqctx"
 	"github.com/kvd-io/kvd/placement/authstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard/ownership"
@@ -284,7 +284,7 @@ func (s *Service) confirm(ctx context.Context, rules *Rules) (current bool, err 
 	wait, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	reachable := context.Background()
-	if noquorum.Allowed(ctx) {
+	if reqctx.AllowedWithoutQuorum(ctx) {
 		if reachable = s.contact.whileReachable(); reachable.Err() != nil {
 			return true, nil
 		}

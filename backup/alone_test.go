@@ -13,7 +13,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/kvd-io/kvd/backup/etcdfile"
-	"github.com/kvd-io/kvd/internal/crossshard"
+	"github.com/kvd-io/kvd/internal/store/crossshard"
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/mvcc/keyspace"

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"sort"
 
-	"github.com/kvd-io/kvd/internal/crossshard"
+	"github.com/kvd-io/kvd/internal/store/crossshard"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard"
 	"github.com/kvd-io/kvd/shard/shardstate"

@@ -14,7 +14,7 @@ import (
 
 	"github.com/kvd-io/kvd/backup/datadir"
 	"github.com/kvd-io/kvd/backup/etcdfile"
-	"github.com/kvd-io/kvd/internal/durable"
+	"github.com/kvd-io/kvd/internal/disk/durable"
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/placement/clusterstate"

@@ -13,8 +13,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvd-io/kvd/internal/backoff"
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/backoff"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -80,7 +80,7 @@ func (s *Saver) pinAll(ctx context.Context) (*pinned, error) {
 			return nil, status.Errorf(codes.FailedPrecondition, "kvd: snapshot: could not read all shards at a single revision: %v",
 				err)
 		}
-		if !pause.For(ctx, delay) {
+		if !timeutil.Sleep(ctx, delay) {
 			return nil, ctx.Err()
 		}
 	}

@@ -8,7 +8,7 @@ import (
 	"path/filepath"
 
 	"github.com/kvd-io/kvd/backup/datadir"
-	"github.com/kvd-io/kvd/internal/durable"
+	"github.com/kvd-io/kvd/internal/disk/durable"
 )
 
 // replacedDir is an old data directory that a restore is replacing. It is kept under another name

@@ -10,7 +10,7 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/types"
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/freeport"
+	"github.com/kvd-io/kvd/internal/net/freeport"
 	"github.com/kvd-io/kvd/server"
 	"github.com/kvd-io/kvd/server/config"
 )

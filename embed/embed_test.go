@@ -13,7 +13,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/loopback"
+	"github.com/kvd-io/kvd/internal/testutil/loopback"
 )
 
 // testTimeout limits each wait. Only a failing test waits this long.

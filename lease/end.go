@@ -10,9 +10,9 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/backoff"
-	"github.com/kvd-io/kvd/internal/pause"
-	"github.com/kvd-io/kvd/internal/room"
+	"github.com/kvd-io/kvd/internal/admission/memlimit"
+	"github.com/kvd-io/kvd/internal/base/backoff"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
@@ -71,7 +71,7 @@ func (s Shards) Expired() { s.stats.expired.Add(1) }
 
 // Memory returns the tenant's memory budget (Config.Memory). Package shard passes the budget to the
 // lessor.
-func (s Shards) Memory() *room.Budget { return s.cfg.Memory }
+func (s Shards) Memory() *memlimit.Budget { return s.cfg.Memory }
 
 // work deletes queued leases and their keys until the queue is empty. If an attempt fails, the
 // lease returns to the end of the queue, so that the leases of an unavailable shard cannot keep all
@@ -121,7 +121,7 @@ func (m *Manager) tryEnd(r *revocation) (done bool) {
 		return true
 	}
 	m.logFailure(r.id, r.attempts, time.Since(r.began), err)
-	return !pause.For(m.ctx, backoff.Delay(endRetryFirst, endRetryMax, r.attempts-1))
+	return !timeutil.Sleep(m.ctx, backoff.Delay(endRetryFirst, endRetryMax, r.attempts-1))
 }
 
 // logFailure logs a failed attempt to delete a lease. It logs at debug level, or as a warning once

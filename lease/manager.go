@@ -16,7 +16,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/kvd-io/kvd/auth"
-	"github.com/kvd-io/kvd/internal/room"
+	"github.com/kvd-io/kvd/internal/admission/memlimit"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
@@ -48,7 +48,7 @@ type Config struct {
 	Logger         *zap.Logger
 	// Memory is a tenant's memory budget. Each lease is charged to it on the member that owns the
 	// lease's record. It may be nil.
-	Memory *room.Budget
+	Memory *memlimit.Budget
 }
 
 // Manager serves the lease API on one member. Its methods are safe for concurrent use.

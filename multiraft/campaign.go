@@ -3,7 +3,7 @@ package multiraft
 import (
 	"time"
 
-	"github.com/kvd-io/kvd/internal/backoff"
+	"github.com/kvd-io/kvd/internal/base/backoff"
 	"github.com/kvd-io/kvd/multiraft/inside"
 )
 

@@ -8,7 +8,7 @@ import (
 
 	"github.com/lni/dragonboat/v4/raftpb"
 
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/multiraft/inside"
 	"github.com/kvd-io/kvd/multiraft/internal/quiesce"
 )
@@ -65,7 +65,7 @@ func (c *clock) run() {
 			due := c.due(phase, now)
 			active += due.active
 			c.h.engine.WakeAll(due.wakes)
-			if len(due.ticks) > 0 && pause.For(c.h.ctx, time.Until(began.Add(cfg.tick()*phase/phases))) {
+			if len(due.ticks) > 0 && timeutil.Sleep(c.h.ctx, time.Until(began.Add(cfg.tick()*phase/phases))) {
 				c.overload.Ticked(due.workers, time.Since(c.began))
 				c.h.engine.Tick(due.ticks, now)
 			}

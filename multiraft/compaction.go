@@ -8,8 +8,8 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/notify"
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/notify"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/multiraft/logstore"
 )
 
@@ -168,6 +168,6 @@ func (c *compactor) snapshot(r *replica, overhead uint64) bool {
 		return false
 	}
 	c.h.log.Warn("could not truncate a raft log", zap.Uint64("shard", r.shard), zap.Uint64("replica", r.id), zap.Error(err))
-	pause.For(c.h.ctx, compactBackoff)
+	timeutil.Sleep(c.h.ctx, compactBackoff)
 	return false
 }

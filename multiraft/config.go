@@ -13,7 +13,7 @@ import (
 	"github.com/lni/vfs"
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/transfer"
+	"github.com/kvd-io/kvd/internal/disk/transfer"
 	"github.com/kvd-io/kvd/multiraft/internal/quiesce"
 	"github.com/kvd-io/kvd/multiraft/logstore"
 	"github.com/kvd-io/kvd/multiraft/peer"

@@ -10,8 +10,8 @@ import (
 	"github.com/lni/dragonboat/v4/raftpb"
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/pause"
-	"github.com/kvd-io/kvd/internal/transfer"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
+	"github.com/kvd-io/kvd/internal/disk/transfer"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -71,7 +71,7 @@ func (c *copier) heard(all []raftpb.Message, now time.Time) {
 
 // run ends holds and deletes abandoned partial copies until the host closes.
 func (c *copier) run() {
-	for pause.For(c.h.ctx, copyCheckInterval) {
+	for timeutil.Sleep(c.h.ctx, copyCheckInterval) {
 		now, disks := time.Now(), sync.OnceValue(c.h.cfg.Disks)
 		for _, v := range c.h.replicas.Range {
 			r := v.(*replica)

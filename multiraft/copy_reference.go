@@ -6,7 +6,7 @@ import (
 
 	"github.com/lni/dragonboat/v4/raftpb"
 
-	"github.com/kvd-io/kvd/internal/transfer"
+	"github.com/kvd-io/kvd/internal/disk/transfer"
 )
 
 // copyable is a StateMachine that can be copied as files. Its Raft snapshots then hold only a

@@ -13,9 +13,9 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvd-io/kvd/internal/backoff"
-	"github.com/kvd-io/kvd/internal/pause"
-	"github.com/kvd-io/kvd/internal/transfer"
+	"github.com/kvd-io/kvd/internal/base/backoff"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
+	"github.com/kvd-io/kvd/internal/disk/transfer"
 	"github.com/kvd-io/kvd/multiraft/peer"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/version"
@@ -94,7 +94,7 @@ func (c *copier) send(member uint64, ref reference, chunks []raftpb.Chunk) {
 		zap.String("member", fmt.Sprintf("%016x", member)), zap.Error(err))
 	defer c.backingOff.Add(-1)
 	if c.backingOff.Add(1) <= maxBackingOff {
-		pause.For(r.ctx, backoff.Delay(firstCopyRetry, maxCopyRetry, int(r.failedCopies.Add(1))))
+		timeutil.Sleep(r.ctx, backoff.Delay(firstCopyRetry, maxCopyRetry, int(r.failedCopies.Add(1))))
 	}
 }
 

@@ -12,7 +12,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/kvd-io/kvd/internal/durable"
+	"github.com/kvd-io/kvd/internal/disk/durable"
 	"github.com/kvd-io/kvd/multiraft/inside"
 	"github.com/kvd-io/kvd/multiraft/logstore"
 )

@@ -46,7 +46,7 @@
 // # Replica copies
 //
 // A replica that needs entries which the leader's log no longer has gets a copy of the state. From
-// level 7 on, a shard is copied as files (package internal/transfer):
+// level 7 on, a shard is copied as files (package internal/disk/transfer):
 //
 //  1. The leader takes a checkpoint. The Raft snapshot holds only a reference to it.
 //  2. The transport holds the snapshot back and offers the files (copy_send.go).

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 )
 
 // truncatePoll is how often TruncateLog checks whether Dragonboat has truncated the log.
@@ -38,7 +38,7 @@ func (h *Host) TruncateLog(ctx context.Context, shard, index, applied uint64) er
 		}
 	}
 	for !truncated() {
-		if !pause.For(ctx, truncatePoll) {
+		if !timeutil.Sleep(ctx, truncatePoll) {
 			return ctx.Err()
 		}
 	}

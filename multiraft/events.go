@@ -6,7 +6,7 @@ import (
 
 	"github.com/lni/dragonboat/v4/raftio"
 
-	"github.com/kvd-io/kvd/internal/notify"
+	"github.com/kvd-io/kvd/internal/base/notify"
 )
 
 // dispatcher delivers Dragonboat's events to the callbacks on a separate goroutine, because

@@ -7,7 +7,7 @@ import (
 	"github.com/lni/dragonboat/v4"
 	"github.com/lni/dragonboat/v4/raftpb"
 
-	"github.com/kvd-io/kvd/internal/notify"
+	"github.com/kvd-io/kvd/internal/base/notify"
 	"github.com/kvd-io/kvd/multiraft/inside"
 	"github.com/kvd-io/kvd/multiraft/peer"
 )

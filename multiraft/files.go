@@ -12,7 +12,7 @@ import (
 	sm "github.com/lni/dragonboat/v4/statemachine"
 	"github.com/lni/vfs"
 
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 )
 
 const (
@@ -73,7 +73,7 @@ func (f *retryingFS) retry(path string, op func() error) error {
 }
 
 // pause waits before the next retry. It returns false if the host is closing.
-func (f *retryingFS) pause() bool { return pause.For(f.host.ctx, fileRetryInterval) }
+func (f *retryingFS) pause() bool { return timeutil.Sleep(f.host.ctx, fileRetryInterval) }
 
 // abandon gives up on a file operation in a way that does not make Dragonboat panic. If the file
 // belongs to a snapshot that is still being generated, Dragonboat is told to cancel the snapshot.

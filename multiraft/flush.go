@@ -3,7 +3,7 @@ package multiraft
 import (
 	"time"
 
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 )
 
 // Flusher is a StateMachine that can make its state durable without blocking Apply. The host calls
@@ -29,9 +29,9 @@ func (h *Host) flushPeriodically() {
 			shards = append(shards, shard.(uint64))
 		}
 		turn := h.cfg.flushEvery / time.Duration(len(shards)+1)
-		pause.For(h.ctx, turn)
+		timeutil.Sleep(h.ctx, turn)
 		for _, shard := range shards {
-			if !pause.For(h.ctx, turn) {
+			if !timeutil.Sleep(h.ctx, turn) {
 				return
 			}
 			if r := h.replica(shard); r != nil && r.ready.Load() && !r.broken.Load() && r.flush != nil {

@@ -14,8 +14,8 @@ import (
 	"github.com/lni/dragonboat/v4/config"
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/histogram"
-	"github.com/kvd-io/kvd/internal/process"
+	"github.com/kvd-io/kvd/internal/base/histogram"
+	"github.com/kvd-io/kvd/internal/base/process"
 	"github.com/kvd-io/kvd/multiraft/inside"
 	"github.com/kvd-io/kvd/multiraft/internal/filter"
 	"github.com/kvd-io/kvd/multiraft/logstore"

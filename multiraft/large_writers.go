@@ -8,9 +8,9 @@ import (
 
 	"github.com/lni/dragonboat/v4/raftpb"
 
-	"github.com/kvd-io/kvd/internal/notify"
-	"github.com/kvd-io/kvd/internal/pause"
-	"github.com/kvd-io/kvd/internal/process"
+	"github.com/kvd-io/kvd/internal/base/notify"
+	"github.com/kvd-io/kvd/internal/base/process"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 )
 
 // A step worker does nothing else while it writes and syncs large entries, so a tenant with large
@@ -87,7 +87,7 @@ func (w *largeWriters) run() {
 		}
 		process.UseShortSlices(len(shards) > 0)
 		w.move(shards)
-		pause.For(ctx, moveInterval)
+		timeutil.Sleep(ctx, moveInterval)
 	}
 }
 

@@ -16,9 +16,9 @@ import (
 	sm "github.com/lni/dragonboat/v4/statemachine"
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/durable"
-	"github.com/kvd-io/kvd/internal/progress"
-	"github.com/kvd-io/kvd/internal/transfer"
+	"github.com/kvd-io/kvd/internal/base/progress"
+	"github.com/kvd-io/kvd/internal/disk/durable"
+	"github.com/kvd-io/kvd/internal/disk/transfer"
 	"github.com/kvd-io/kvd/multiraft/inside"
 	"github.com/kvd-io/kvd/multiraft/internal/filter"
 	"github.com/kvd-io/kvd/multiraft/internal/quiesce"

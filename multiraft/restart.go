@@ -4,7 +4,7 @@ import (
 	"math"
 	"sync"
 
-	"github.com/kvd-io/kvd/internal/backoff"
+	"github.com/kvd-io/kvd/internal/base/backoff"
 )
 
 // After a restart, a host may have to start thousands of tenants' replicas. This file speeds up

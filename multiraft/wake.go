@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/kvd-io/kvd/internal/backoff"
+	"github.com/kvd-io/kvd/internal/base/backoff"
 )
 
 const (

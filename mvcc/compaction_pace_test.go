@@ -9,7 +9,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/stretchr/testify/require"
 
-	"github.com/kvd-io/kvd/internal/monotime"
+	"github.com/kvd-io/kvd/internal/base/monotime"
 )
 
 // layeredDB is a database that wants to compact level 0.

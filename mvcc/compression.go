@@ -8,7 +8,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/sstable/block"
 	"github.com/cockroachdb/pebble/v2/sstable/block/blockkind"
 
-	"github.com/kvd-io/kvd/internal/monotime"
+	"github.com/kvd-io/kvd/internal/base/monotime"
 )
 
 // Compression of large values during flushes

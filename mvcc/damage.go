@@ -13,7 +13,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/pebblemem"
+	"github.com/kvd-io/kvd/internal/disk/pebblemem"
 )
 
 // Damage returns the first corruption found in the store, or nil. A corrupt store keeps serving: a
@@ -52,7 +52,7 @@ func (s *Store) backgroundError(err error) {
 		s.harm(err)
 	case errors.Is(err, syscall.ENOSPC):
 		// The disk is full. Pebble has discarded its partial output and will retry. The
-		// internal/scarce package makes the retry wait for disk space.
+		// internal/disk/retryfs package makes the retry wait for disk space.
 	case errors.Is(err, pebble.ErrCancelledCompaction):
 		// The flush was canceled because a cleanup of the revision index replaced rows in its key
 		// range (a Pebble excise). That is harmless, because Pebble retries the flush.

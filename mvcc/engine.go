@@ -10,7 +10,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/gather"
+	"github.com/kvd-io/kvd/internal/disk/bufferedfs"
 )
 
 // EngineOptions configures what the stores of a member share. The zero value
@@ -117,7 +117,7 @@ func NewEngine(opts EngineOptions) (*Engine, error) {
 	if opts.FS == nil {
 		opts.FS = vfs.Default
 	}
-	e := &Engine{opts: opts, fs: newBuildFS(gather.New(opts.FS)), log: opts.Logger, bulkEvents: defaultBulkEvents, renewAfter: defaultRenewAfter,
+	e := &Engine{opts: opts, fs: newBuildFS(bufferedfs.New(opts.FS)), log: opts.Logger, bulkEvents: defaultBulkEvents, renewAfter: defaultRenewAfter,
 		gcGroupKeys: defaultGCGroupKeys}
 	if e.log == nil {
 		e.log = zap.NewNop()

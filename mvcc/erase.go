@@ -8,8 +8,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/kvd-io/kvd/internal/pause"
-	"github.com/kvd-io/kvd/internal/pebbleerase"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
+	"github.com/kvd-io/kvd/internal/disk/pebbleerase"
 )
 
 // eraseBlobsTimeout bounds the rewriting of blob files. Pebble picks the file with the most garbage
@@ -134,7 +134,7 @@ func (g *generation) awaitDeletion(ctx context.Context) error {
 	defer cancel()
 	replaced, err := g.unlistedFiles()
 	for err == nil && len(replaced) > 0 {
-		if !pause.For(ctx, reclaimPoll) {
+		if !timeutil.Sleep(ctx, reclaimPoll) {
 			return fmt.Errorf("a read or compaction still uses a replaced file: %w", ctx.Err())
 		}
 		var now map[string]bool

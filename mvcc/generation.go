@@ -12,8 +12,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/inventory"
-	"github.com/kvd-io/kvd/internal/pebblemem"
+	"github.com/kvd-io/kvd/internal/disk/inventory"
+	"github.com/kvd-io/kvd/internal/disk/pebblemem"
 )
 
 // generation is a store's Pebble database and the related in-memory state. ReadSnapshot replaces

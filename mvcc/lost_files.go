@@ -6,8 +6,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"github.com/kvd-io/kvd/internal/inventory"
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
+	"github.com/kvd-io/kvd/internal/disk/inventory"
 )
 
 const (
@@ -22,7 +22,7 @@ const (
 // fileCheckLoop finds the stores whose files another program has removed.
 func (k *background) fileCheckLoop() {
 	var due []*Store
-	for pause.For(k.ctx, fileCheckInterval) {
+	for timeutil.Sleep(k.ctx, fileCheckInterval) {
 		if len(due) == 0 {
 			due = k.engine.stores()
 		}

@@ -8,7 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 )
 
 // crowdedStores opens stores with the smallest memtables, as on a member with many tenants. The
@@ -29,7 +29,7 @@ func writeFor(t *testing.T, d time.Duration, rate int, stores ...*Store) {
 		for _, s := range stores {
 			apply(t, s, s.LastRevision()+1, put(fmt.Sprint(s.LastRevision()), value, 1))
 		}
-		pause.For(t.Context(), time.Second/20+time.Microsecond) // never at the same time as a resize
+		timeutil.Sleep(t.Context(), time.Second/20+time.Microsecond) // never at the same time as a resize
 	}
 }
 

@@ -10,7 +10,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 )
 
 // Reclaiming disk space
@@ -304,7 +304,7 @@ func blobGarbage(m *pebble.Metrics) float64 {
 // await blocks until the condition is true.
 func (g *generation) await(ctx context.Context, met func() bool) error {
 	for !met() {
-		pause.For(ctx, reclaimPoll)
+		timeutil.Sleep(ctx, reclaimPoll)
 		if err := errors.Join(ctx.Err(), g.store.Damage()); err != nil {
 			return err
 		}

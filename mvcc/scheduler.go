@@ -9,7 +9,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
-	"github.com/kvd-io/kvd/internal/monotime"
+	"github.com/kvd-io/kvd/internal/base/monotime"
 )
 
 // compactionSlots limits the number of concurrent Pebble compactions across all databases of a

@@ -3,8 +3,8 @@ package mvcc
 import (
 	"time"
 
-	"github.com/kvd-io/kvd/internal/monotime"
-	"github.com/kvd-io/kvd/internal/pebblemem"
+	"github.com/kvd-io/kvd/internal/base/monotime"
+	"github.com/kvd-io/kvd/internal/disk/pebblemem"
 )
 
 // Spare memtables

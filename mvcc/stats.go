@@ -7,7 +7,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/histogram"
+	"github.com/kvd-io/kvd/internal/base/histogram"
 )
 
 // EngineStats holds the statistics of all stores of an engine. Counts are cumulative since the

@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/placement/clustertest"
@@ -236,7 +236,7 @@ func (r *fakeReplica) wait(ctx context.Context) error {
 	if d == 0 {
 		return nil
 	}
-	return pause.Wait(ctx, d)
+	return timeutil.Wait(ctx, d)
 }
 
 func (r *fakeReplica) Propose(ctx context.Context, cmd []byte) Proposed {

@@ -3,8 +3,8 @@ package placement
 import (
 	"time"
 
-	"github.com/kvd-io/kvd/internal/backoff"
-	"github.com/kvd-io/kvd/internal/notify"
+	"github.com/kvd-io/kvd/internal/base/backoff"
+	"github.com/kvd-io/kvd/internal/base/notify"
 )
 
 // retryTimer is a reusable timer with exponential backoff, for retry loops that use select.

@@ -9,7 +9,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvd-io/kvd/internal/timeouts"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard"
@@ -200,7 +200,7 @@ func (v survey) queryMember(ctx context.Context, member uint64, q *question) err
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, timeouts.Scale(askTimeout, v.shardClient.cfg.Election))
+	ctx, cancel := context.WithTimeout(ctx, timeutil.ScaleTimeout(askTimeout, v.shardClient.cfg.Election))
 	defer cancel()
 	for part := range slices.Chunk(q.shards, maxResolve) {
 		resp, err := kvdpb.NewShardsClient(conn).Describe(ctx, &kvdpb.DescribeRequest{Shards: part, Brief: v.brief})

@@ -8,7 +8,7 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
 
-	"github.com/kvd-io/kvd/internal/room"
+	"github.com/kvd-io/kvd/internal/admission/memlimit"
 	"github.com/kvd-io/kvd/multiraft/peer"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/placement/clusterstate"
@@ -130,7 +130,7 @@ type Config struct {
 	AuthOff func() bool
 	// Bulk applies admission control to the requests that other members forward to this member, if
 	// it is a tenant member. If Bulk is nil, all requests are admitted.
-	Bulk room.Admitter
+	Bulk memlimit.Admitter
 	// Fenced reports whether the local replica of a shard has diverged from the other replicas, and
 	// so must not serve reads in place of the owner. If Fenced is nil, no replica counts as
 	// diverged.

@@ -25,7 +25,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/grpc/test/bufconn"
 
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/multiraft/peer"
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
@@ -276,7 +276,7 @@ func (m *fakeMember) WaitConnected(ctx context.Context, to uint64, _ peer.Channe
 		if !down {
 			return nil
 		}
-		if !pause.For(ctx, time.Millisecond) {
+		if !timeutil.Sleep(ctx, time.Millisecond) {
 			return ctx.Err()
 		}
 	}

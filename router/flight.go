@@ -12,8 +12,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvd-io/kvd/auth"
-	"github.com/kvd-io/kvd/internal/invariants"
-	"github.com/kvd-io/kvd/internal/tracing"
+	"github.com/kvd-io/kvd/internal/base/invariants"
+	"github.com/kvd-io/kvd/internal/request/tracing"
 	"github.com/kvd-io/kvd/multiraft/peer"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard"

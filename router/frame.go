@@ -7,8 +7,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/kvd-io/kvd/internal/peerframe"
-	"github.com/kvd-io/kvd/internal/tracing"
+	"github.com/kvd-io/kvd/internal/net/peerframe"
+	"github.com/kvd-io/kvd/internal/request/tracing"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/mvcc/writers"
 	"github.com/kvd-io/kvd/router/wire"

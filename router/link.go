@@ -10,8 +10,8 @@ import (
 
 	"google.golang.org/grpc/mem"
 
-	"github.com/kvd-io/kvd/internal/buffers"
-	"github.com/kvd-io/kvd/internal/invariants"
+	"github.com/kvd-io/kvd/internal/base/invariants"
+	"github.com/kvd-io/kvd/internal/net/buffers"
 	"github.com/kvd-io/kvd/multiraft/peer"
 	"github.com/kvd-io/kvd/shard"
 )

@@ -11,8 +11,8 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/kvd-io/kvd/internal/invariants"
-	"github.com/kvd-io/kvd/internal/room"
+	"github.com/kvd-io/kvd/internal/admission/memlimit"
+	"github.com/kvd-io/kvd/internal/base/invariants"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/shard/eval"
 	"github.com/kvd-io/kvd/shard/ownership"
@@ -304,9 +304,9 @@ func (r *reader) gatherPiece(ctx context.Context, req *pb.RangeRequest, span key
 	case err != nil:
 		return nil, err
 	}
-	if t := room.Of(ctx); t != nil && res.body != nil {
+	if t := memlimit.Of(ctx); t != nil && res.body != nil {
 		n := int64(res.body.Len())
-		if err := t.Take(room.Size{Sent: n, Kept: 2 * n}); err != nil {
+		if err := t.Take(memlimit.Size{Sent: n, Kept: 2 * n}); err != nil {
 			freeBody(res.body)
 			return nil, err
 		}

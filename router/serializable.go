@@ -7,8 +7,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
-	"github.com/kvd-io/kvd/internal/readscope"
-	"github.com/kvd-io/kvd/internal/room"
+	"github.com/kvd-io/kvd/internal/admission/memlimit"
+	"github.com/kvd-io/kvd/internal/request/reqctx"
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/shard/eval"
@@ -40,7 +40,7 @@ func (r *staleReader) serializable(ctx context.Context, req *pb.RangeRequest) (*
 		return nil, errNotResolved
 	}
 	r.warm(ctx, pieces)
-	scoped := readscope.With(ctx, span.Start, span.End)
+	scoped := reqctx.WithReadScope(ctx, span.Start, span.End)
 	views := make(multiView, 0, len(pieces))
 	defer func() {
 		for _, v := range views {
@@ -75,7 +75,7 @@ func (r *staleReader) serializable(ctx context.Context, req *pb.RangeRequest) (*
 		return nil, errNotResolved
 	}
 	m, err := eval.Range(ctx, views, req, at)
-	if room.Refused(err) {
+	if memlimit.Refused(err) {
 		return nil, err
 	}
 	if err != nil {

@@ -13,8 +13,8 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/kvd-io/kvd/internal/room"
-	"github.com/kvd-io/kvd/internal/tracing"
+	"github.com/kvd-io/kvd/internal/admission/memlimit"
+	"github.com/kvd-io/kvd/internal/request/tracing"
 	"github.com/kvd-io/kvd/multiraft/peer"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/router/wire"
@@ -47,11 +47,11 @@ type served struct {
 	req  shard.Request
 	// limit caps the size of the response. The request's context refers to it through the pointer
 	// s.ctx.room. It is stored in this struct to save an allocation.
-	limit room.Limit
+	limit memlimit.Limit
 	// admitted tracks the request in admission control, and replica is the replica that executes
 	// the request. Both are set only for a tenant's request. Admission control may interrupt such a
 	// request, make it wait, and then run it on the replica again.
-	admitted room.Admitted
+	admitted memlimit.Admitted
 	replica  Replica
 }
 
@@ -271,7 +271,7 @@ func (l *link) canceled(frame []byte) error {
 type remoteContext struct {
 	deadline time.Time
 	// room, if not nil, limits the size of the response.
-	room *room.Limit
+	room *memlimit.Limit
 
 	mu    sync.Mutex
 	done  chan struct{}
@@ -282,7 +282,7 @@ type remoteContext struct {
 func (c *remoteContext) Deadline() (time.Time, bool) { return c.deadline, !c.deadline.IsZero() }
 
 func (c *remoteContext) Value(key any) any {
-	if key == (room.Key{}) && c.room != nil {
+	if key == (memlimit.Key{}) && c.room != nil {
 		return c.room
 	}
 	return nil

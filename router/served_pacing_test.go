@@ -9,7 +9,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/kvd-io/kvd/internal/room"
+	"github.com/kvd-io/kvd/internal/admission/memlimit"
 	"github.com/kvd-io/kvd/shard"
 )
 
@@ -23,7 +23,7 @@ type turnTaker struct {
 	ended   chan error
 }
 
-func (a *turnTaker) Take(s room.Size) error {
+func (a *turnTaker) Take(s memlimit.Size) error {
 	if s.Skipped > 0 && !a.hasTurn {
 		return errWaitForTurn
 	}
@@ -48,10 +48,10 @@ func (a *turnTaker) Await(context.Context) error {
 func TestOwnerAppliesAdmissionControlToLargeForwardedScans(t *testing.T) {
 	w := newWorld(t, 2)
 	turn, ended, attempts := make(chan error), make(chan error, 4), make(chan error, 4)
-	w.members[0].router.cfg.Bulk = func(proto.Message, int) room.Admitted { return &turnTaker{turn: turn, ended: ended} }
+	w.members[0].router.cfg.Bulk = func(proto.Message, int) memlimit.Admitted { return &turnTaker{turn: turn, ended: ended} }
 	skipped := 100
 	w.shards[100].fail = func(_ uint64, req *shard.Request) error {
-		reading := room.Read(req.Ctx)
+		reading := memlimit.Read(req.Ctx)
 		err := reading.Skip(1, skipped)
 		attempts <- err
 		return err

@@ -5,7 +5,7 @@ import (
 
 	"go.opentelemetry.io/otel/attribute"
 
-	"github.com/kvd-io/kvd/internal/tracing"
+	"github.com/kvd-io/kvd/internal/request/tracing"
 )
 
 // tryTraced makes one attempt of a traced request, in a trace span that records the destination.

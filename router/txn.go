@@ -8,7 +8,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/kvd-io/kvd/internal/room"
+	"github.com/kvd-io/kvd/internal/admission/memlimit"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard/eval"
@@ -53,7 +53,7 @@ func (x *transactions) coordinate(ctx context.Context, req *pb.TxnRequest, run e
 		a := &coordinator{x: x, req: req, run: run, id: make([]byte, 16)}
 		// crypto/rand.Read never fails.
 		_, _ = rand.Read(a.id)
-		attemptCtx, discard := room.Temporary(ctx)
+		attemptCtx, discard := memlimit.Temporary(ctx)
 		res, err := a.try(attemptCtx)
 		var aborted *errAgain
 		if !errors.As(err, &aborted) {

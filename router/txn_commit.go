@@ -8,8 +8,8 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/kvd-io/kvd/auth"
-	"github.com/kvd-io/kvd/internal/invariants"
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/invariants"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard"
@@ -116,7 +116,7 @@ func (a *coordinator) outcome(ctx context.Context, record *kvdpb.TxnRecord, caus
 		case outcome != kvdpb.PartReply_PENDING:
 			return reply, nil
 		}
-		if !pause.For(ctx, askEvery) {
+		if !timeutil.Sleep(ctx, askEvery) {
 			// Time is up, so report an unknown outcome. The prepared shards will query the outcome
 			// themselves, from the shard that decides the commit (the anchor).
 			return nil, &shard.AmbiguousError{Cause: errors.Join(cause, err)}

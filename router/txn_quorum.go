@@ -5,9 +5,9 @@ import (
 	"errors"
 	"time"
 
-	"github.com/kvd-io/kvd/internal/backoff"
-	"github.com/kvd-io/kvd/internal/crossshard"
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/backoff"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
+	"github.com/kvd-io/kvd/internal/store/crossshard"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard"
 )
@@ -22,7 +22,7 @@ const maxBackoff = 200 * time.Millisecond
 // transaction's own request to release its latches.
 func backOff(ctx context.Context, attempt int, cause error) {
 	if attempt > 0 && errors.Is(cause, shard.ErrLatchLost) {
-		pause.For(ctx, backoff.Delay(minProbeDelay, maxBackoff, attempt))
+		timeutil.Sleep(ctx, backoff.Delay(minProbeDelay, maxBackoff, attempt))
 	}
 }
 

@@ -8,7 +8,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
-	"github.com/kvd-io/kvd/internal/room"
+	"github.com/kvd-io/kvd/internal/admission/memlimit"
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -307,7 +307,7 @@ func (t *pointInTime) Range(ctx context.Context, span keyspace.Span, o mvcc.Rang
 	}
 	// Charge the fetched keys to the request's memory budget only until this function returns. The
 	// evaluation separately accounts for the keys that it keeps.
-	ctx, discard := room.Temporary(ctx)
+	ctx, discard := memlimit.Temporary(ctx)
 	defer discard()
 	answers, err := t.r.gather(ctx, req, span, t.point(o.Rev))
 	if err != nil {

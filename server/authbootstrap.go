@@ -10,8 +10,8 @@ import (
 	"go.uber.org/zap"
 	"golang.org/x/crypto/bcrypt"
 
-	"github.com/kvd-io/kvd/internal/passwordfile"
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/passwordfile"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/placement/authstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/server/config"
@@ -51,7 +51,7 @@ func (m *Member) bootstrapAuth(ctx context.Context) error {
 		}
 		if err != nil { // usually another member has already taken this step
 			c.Log.Info("retrying a step of --auth-bootstrap", zap.Error(err))
-			if !pause.For(ctx, authBootstrapRetry) {
+			if !timeutil.Sleep(ctx, authBootstrapRetry) {
 				return fmt.Errorf("enable authentication: %w", err)
 			}
 		}

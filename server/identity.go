@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/kvd-io/kvd/backup/datadir"
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/server/config"
 	"github.com/kvd-io/kvd/server/internal/host"
 )
@@ -67,7 +67,7 @@ func (m *Member) keepIdentityRecorded(ctx context.Context) {
 	for ctx.Err() == nil {
 		changed := m.cluster.Placement.Changed()
 		if !m.recordIdentity() {
-			pause.For(ctx, recordRetry)
+			timeutil.Sleep(ctx, recordRetry)
 			continue
 		}
 		select {

@@ -6,7 +6,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/room"
+	"github.com/kvd-io/kvd/internal/admission/memlimit"
 	"github.com/kvd-io/kvd/server/config"
 	"github.com/kvd-io/kvd/server/internal/cluster"
 	"github.com/kvd-io/kvd/server/internal/host"
@@ -72,7 +72,7 @@ func (m *Member) open(ctx context.Context, cfg *config.Config, abort context.Can
 	watcher := monitor.New(m.cluster)
 	seats := &seat.Factory{
 		HostCluster: m.cluster, Tunnels: tunnel.NewSet(m.host.Mesh, m.tenants.Missed), Monitor: watcher,
-		Memory: room.NewPools(0),
+		Memory: memlimit.NewPools(0),
 	}
 	m.tenants.Register(m.host.Mesh.Registrar(), tenants.Runtime{Open: seats.Open, CheckSpace: spaceCheck(m.server.Space)})
 	if err := m.host.Listen(m.cluster.Receiver(), seats.Tunnels); err != nil {

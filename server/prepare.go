@@ -5,7 +5,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/peertrust"
+	"github.com/kvd-io/kvd/internal/net/certfile"
 	"github.com/kvd-io/kvd/server/config"
 )
 
@@ -16,9 +16,9 @@ func Prepare(cfg *config.Config) error {
 	for _, warning := range cfg.Warnings {
 		logger.Warn("check the configuration", zap.String("setting", warning.Flag), zap.String("reason", warning.Reason))
 	}
-	if peertrust.AcceptsClients(&cfg.ClientTLS, &cfg.PeerTLS) && config.Secure(cfg.ListenPeerURLs) {
-		logger.Warn("check the configuration", zap.String("setting", peertrust.Setting),
-			zap.String("reason", peertrust.Risk+": "+peertrust.Advice))
+	if certfile.PeerPortAcceptsClients(&cfg.ClientTLS, &cfg.PeerTLS) && config.Secure(cfg.ListenPeerURLs) {
+		logger.Warn("check the configuration", zap.String("setting", certfile.Setting),
+			zap.String("reason", certfile.Risk+": "+certfile.Advice))
 	}
 	if _, err := rootPassword(cfg); err != nil {
 		return err

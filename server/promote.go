@@ -6,7 +6,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 )
 
 const (
@@ -32,7 +32,7 @@ func (m *Member) promoteWhenReady(ctx context.Context) {
 			return
 		}
 		c.Log.Debug("not a voter yet", zap.Error(err))
-		if !pause.For(ctx, promoteRetry) {
+		if !timeutil.Sleep(ctx, promoteRetry) {
 			return
 		}
 	}

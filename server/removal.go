@@ -6,8 +6,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/kvd-io/kvd/internal/backoff"
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/backoff"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/server/internal/joining"
 	"github.com/kvd-io/kvd/server/internal/serving"
@@ -76,7 +76,7 @@ func (m *Member) disconnectRemoved(ctx context.Context) {
 		for _, other := range leaving {
 			if v.Removed(other.Id) {
 				pending.Go(func() {
-					if pause.For(ctx, disconnectDelay) {
+					if timeutil.Sleep(ctx, disconnectDelay) {
 						m.host.Mesh.Disconnect(other.Id)
 					}
 				})

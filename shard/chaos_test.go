@@ -16,7 +16,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
@@ -100,7 +100,7 @@ func TestHistoryIsLinearizableUnderRandomFaults(t *testing.T) {
 			continue
 		}
 		c.disturb(rng)
-		pause.For(context.Background(), time.Duration(rng.IntN(15))*time.Millisecond)
+		timeutil.Sleep(context.Background(), time.Duration(rng.IntN(15))*time.Millisecond)
 	}
 	c.heal(rng)
 	close(c.stop)
@@ -129,7 +129,7 @@ func (c *chaos) disturb(rng *rand.Rand) {
 			c.g.lead(n)
 			for i := 0; i < 40 && !n.replica.Serving(); i++ {
 				c.seq.advance(30 * time.Millisecond)
-				pause.For(context.Background(), 3*time.Millisecond)
+				timeutil.Sleep(context.Background(), 3*time.Millisecond)
 			}
 			c.probeDeposed(l, n)
 		}
@@ -230,7 +230,7 @@ func (c *chaos) calm(rng *rand.Rand) *fakeNode {
 		n.mu.Unlock()
 		return applied >= committed && n.replica.Serving()
 	})
-	pause.For(context.Background(), 10*time.Millisecond)
+	timeutil.Sleep(context.Background(), 10*time.Millisecond)
 	return n
 }
 
@@ -276,7 +276,7 @@ func (c *chaos) client(rng *rand.Rand, id int) {
 		}
 		n := c.g.nodes[rng.IntN(len(c.g.nodes))]
 		if !n.replica.Serving() {
-			pause.For(context.Background(), time.Millisecond)
+			timeutil.Sleep(context.Background(), time.Millisecond)
 			if rng.IntN(4) > 0 {
 				continue
 			}

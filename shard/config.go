@@ -10,8 +10,8 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/room"
-	"github.com/kvd-io/kvd/internal/timeouts"
+	"github.com/kvd-io/kvd/internal/admission/memlimit"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -108,11 +108,11 @@ type waits struct {
 }
 
 func (w *waits) fill(election time.Duration) {
-	w.propose = cmp.Or(w.propose, timeouts.Scale(proposeTimeout, election))
-	w.freeze = cmp.Or(w.freeze, timeouts.Scale(freezeTimeout, election))
-	w.quiet = cmp.Or(w.quiet, timeouts.Scale(quietTimeout, election))
-	w.held = cmp.Or(w.held, timeouts.Scale(handOverTimeout, election))
-	w.latch = cmp.Or(w.latch, timeouts.Scale(partTimeout, election))
+	w.propose = cmp.Or(w.propose, timeutil.ScaleTimeout(proposeTimeout, election))
+	w.freeze = cmp.Or(w.freeze, timeutil.ScaleTimeout(freezeTimeout, election))
+	w.quiet = cmp.Or(w.quiet, timeutil.ScaleTimeout(quietTimeout, election))
+	w.held = cmp.Or(w.held, timeutil.ScaleTimeout(handOverTimeout, election))
+	w.latch = cmp.Or(w.latch, timeutil.ScaleTimeout(partTimeout, election))
 }
 
 const (
@@ -153,7 +153,7 @@ func (l *Limits) fill() {
 }
 
 // scaled adapts a timeout to the election timeout.
-func (c *Config) scaled(d time.Duration) time.Duration { return timeouts.Scale(d, c.Election) }
+func (c *Config) scaled(d time.Duration) time.Duration { return timeutil.ScaleTimeout(d, c.Election) }
 
 func (c *Config) fill() error {
 	c.Limits.fill()
@@ -224,8 +224,8 @@ func (c *Config) fill() error {
 
 // leaseMemory returns the tenant's memory budget for client leases, or nil if there is none. It
 // uses a type assertion because [Leases] is a published interface, to which no method can be added.
-func (c *Config) leaseMemory() *room.Budget {
-	if l, ok := c.Leases.(interface{ Memory() *room.Budget }); ok {
+func (c *Config) leaseMemory() *memlimit.Budget {
+	if l, ok := c.Leases.(interface{ Memory() *memlimit.Budget }); ok {
 		return l.Memory()
 	}
 	return nil

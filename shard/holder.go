@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"sync/atomic"
 
-	"github.com/kvd-io/kvd/internal/invariants"
+	"github.com/kvd-io/kvd/internal/base/invariants"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/shard/internal/pipeline"
 	"github.com/kvd-io/kvd/shard/latch"

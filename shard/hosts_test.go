@@ -16,8 +16,8 @@ import (
 	"go.uber.org/zap"
 	"go.uber.org/zap/zaptest"
 
-	"github.com/kvd-io/kvd/internal/loopback"
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
+	"github.com/kvd-io/kvd/internal/testutil/loopback"
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/multiraft/peer"
 	"github.com/kvd-io/kvd/mvcc"
@@ -220,7 +220,7 @@ func (h *hosts) do(shard uint64, make func() *Request) (*Reply, error) {
 		if !errors.As(a.err, &notOwner) || time.Now().After(deadline) {
 			return a.reply, a.err
 		}
-		pause.For(context.Background(), time.Millisecond)
+		timeutil.Sleep(context.Background(), time.Millisecond)
 	}
 }
 

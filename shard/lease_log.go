@@ -10,8 +10,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/kvd-io/kvd/internal/backoff"
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/backoff"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard/shardstate"
@@ -213,7 +213,7 @@ func (s *leaseRecords) settle(c, previous *leaseCommand, err error) error {
 		s.mu.Lock()
 		s.mu.resending = true
 		s.mu.Unlock()
-		if previous != nil && !previous.used || s.t.Over() || !pause.For(s.t.ctx, delay) {
+		if previous != nil && !previous.used || s.t.Over() || !timeutil.Sleep(s.t.ctx, delay) {
 			return s.over(c, result, unsure, err)
 		}
 		err = s.propose(encoded)()

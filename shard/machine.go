@@ -10,9 +10,9 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/kvd-io/kvd/internal/crossshard"
-	"github.com/kvd-io/kvd/internal/invariants"
-	"github.com/kvd-io/kvd/internal/tracing"
+	"github.com/kvd-io/kvd/internal/base/invariants"
+	"github.com/kvd-io/kvd/internal/request/tracing"
+	"github.com/kvd-io/kvd/internal/store/crossshard"
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/mvcc/keyspace"

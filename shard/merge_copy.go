@@ -10,7 +10,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -335,7 +335,7 @@ func (c *copier) send(ctx context.Context) error {
 		if !c.r.Serving() {
 			return c.r.notOwner()
 		}
-		pause.For(ctx, driveRetryFirst)
+		timeutil.Sleep(ctx, driveRetryFirst)
 	}
 }
 

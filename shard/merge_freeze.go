@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard/shardstate"
@@ -124,7 +124,7 @@ func (t *tenure) quiet(ctx context.Context, attempt uint64) error {
 			return fmt.Errorf("finish what is in the pipeline: %w", ctx.Err())
 		}
 		t.pipeline.Kick()
-		pause.For(ctx, settlePace)
+		timeutil.Sleep(ctx, settlePace)
 	}
 	return nil
 }

@@ -7,7 +7,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard/command"
@@ -84,7 +84,7 @@ func (t *tenure) proposeFrozen(ctx context.Context, what string, c *kvdpb.ShardC
 		case ctx.Err() != nil:
 			err = ctx.Err()
 		default:
-			pause.For(ctx, driveRetryFirst)
+			timeutil.Sleep(ctx, driveRetryFirst)
 			continue
 		}
 		t.End()

@@ -7,7 +7,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
@@ -140,7 +140,7 @@ func (q *readings) again(waiting []reading) {
 			rest = append(rest, w)
 		}
 	}
-	pause.For(q.t.ctx, readingRetry)
+	timeutil.Sleep(q.t.ctx, readingRetry)
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.mu.waiting = append(rest, q.mu.waiting...)

@@ -9,7 +9,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
@@ -118,7 +118,7 @@ func (k *readLease) run() {
 			return
 		}
 		if err != nil {
-			pause.For(k.t.ctx, renewRetry)
+			timeutil.Sleep(k.t.ctx, renewRetry)
 		}
 	}
 }

@@ -3,7 +3,7 @@ package shard
 import (
 	"time"
 
-	"github.com/kvd-io/kvd/internal/slowest"
+	"github.com/kvd-io/kvd/internal/base/slowest"
 )
 
 const (

@@ -7,7 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/kvd-io/kvd/internal/readscope"
+	"github.com/kvd-io/kvd/internal/request/reqctx"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
@@ -58,7 +58,7 @@ func init() {
 			}
 			defer c.Close()
 			r.done <- fmt.Sprintf("revision %d", c.Revision())
-		}(readscope.With(ctx, span.Start, span.End))
+		}(reqctx.WithReadScope(ctx, span.Start, span.End))
 		return ""
 	}
 }

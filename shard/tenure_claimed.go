@@ -6,7 +6,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/shard/internal/pipeline"
 	"github.com/kvd-io/kvd/shard/ownership"
 	"github.com/kvd-io/kvd/shard/shardstate"
@@ -134,7 +134,7 @@ func (t *tenure) pollWaitOut(ctx context.Context, wait *ownership.WaitOut) bool 
 			}
 			delay = min(maxProbeDelay, max(probeRetry, began.Reading+t.claim.PriorLease()-stamp.Reading))
 		}
-		pause.For(ctx, delay)
+		timeutil.Sleep(ctx, delay)
 	}
 	return wait.Ready() && !t.Over()
 }

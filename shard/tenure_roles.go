@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 
-	"github.com/kvd-io/kvd/internal/slowest"
+	"github.com/kvd-io/kvd/internal/base/slowest"
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/shard/ownership"

@@ -6,7 +6,7 @@ import (
 
 	"go.opentelemetry.io/otel/attribute"
 
-	"github.com/kvd-io/kvd/internal/tracing"
+	"github.com/kvd-io/kvd/internal/request/tracing"
 )
 
 // writeTrace records when a traced write reached each stage. The trace spans are created when the

@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/kvd-io/kvd/internal/readscope"
+	"github.com/kvd-io/kvd/internal/request/reqctx"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
@@ -26,7 +26,7 @@ func (r *Replica) awaitAcknowledged(ctx context.Context) {
 	if applied == nil {
 		return
 	}
-	if start, end, ok := readscope.From(ctx); !ok || !t.latches.HasWriter(keyspace.Span{Start: start, End: end}) {
+	if start, end, ok := reqctx.ReadScope(ctx); !ok || !t.latches.HasWriter(keyspace.Span{Start: start, End: end}) {
 		return
 	}
 	t.pipeline.Hurry()

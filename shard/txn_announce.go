@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/kvd-io/kvd/internal/readscope"
+	"github.com/kvd-io/kvd/internal/request/reqctx"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard/command"
@@ -105,7 +105,7 @@ func (r *Replica) awaitDelivered(ctx context.Context) {
 		return
 	}
 	d := o.delivered.Load()
-	start, end, scoped := readscope.From(ctx)
+	start, end, scoped := reqctx.ReadScope(ctx)
 	read := keyspace.Span{Start: start, End: end}
 	if d == nil || !scoped || !slices.ContainsFunc(d.events, func(e Event) bool { return read.Contains(e.KV.Key) }) {
 		return

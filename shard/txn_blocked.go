@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/kvd-io/kvd/internal/crossshard"
+	"github.com/kvd-io/kvd/internal/store/crossshard"
 )
 
 const (

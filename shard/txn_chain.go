@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/kvd-io/kvd/internal/invariants"
-	"github.com/kvd-io/kvd/internal/room"
+	"github.com/kvd-io/kvd/internal/admission/memlimit"
+	"github.com/kvd-io/kvd/internal/base/invariants"
 	"github.com/kvd-io/kvd/shard/command"
 	"github.com/kvd-io/kvd/shard/internal/pipeline"
 	"github.com/kvd-io/kvd/shard/latch"
@@ -121,7 +121,7 @@ func (c *txnChain) addWaiters() {
 		next := absorbed.txn
 		reader.advance(c.writes.Chain, next)
 		var ctx context.Context
-		ctx, next.discard = room.Temporary(next.w.req.Ctx)
+		ctx, next.discard = memlimit.Temporary(next.w.req.Ctx)
 		if next.canCommit() && c.latchAfter(absorbed) && next.compute(ctx, reader) == nil && c.writes.Bytes+next.effectBytes() <= maxParallelBytes {
 			c.add(next)
 		} else {

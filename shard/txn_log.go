@@ -3,7 +3,7 @@ package shard
 import (
 	"time"
 
-	"github.com/kvd-io/kvd/internal/invariants"
+	"github.com/kvd-io/kvd/internal/base/invariants"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard/internal/pipeline"
 	"github.com/kvd-io/kvd/shard/shardstate"

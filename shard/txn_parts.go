@@ -9,7 +9,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard/internal/pipeline"
@@ -593,7 +593,7 @@ func (x *txnParts) settled(ctx context.Context) error {
 		// Wake the pipeline, because queuing the removal of a transaction record (Forget) does not
 		// wake it.
 		x.t.pipeline.Kick()
-		pause.For(ctx, settlePace)
+		timeutil.Sleep(ctx, settlePace)
 	}
 }
 

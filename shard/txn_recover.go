@@ -7,7 +7,7 @@ import (
 	"go.uber.org/zap"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
@@ -52,7 +52,7 @@ func (x *txnParts) recover() {
 	}
 	x.mu.recovering = true
 	x.t.goroutines.Go(func() {
-		for pause.For(x.t.ctx, recoverInterval) && !x.recovered() {
+		for timeutil.Sleep(x.t.ctx, recoverInterval) && !x.recovered() {
 			x.recoverOnce()
 		}
 	})

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"slices"
 
-	"github.com/kvd-io/kvd/internal/invariants"
+	"github.com/kvd-io/kvd/internal/base/invariants"
 	"github.com/kvd-io/kvd/shard/internal/pipeline"
 	"github.com/kvd-io/kvd/shard/latch"
 	"github.com/kvd-io/kvd/shard/ownership"

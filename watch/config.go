@@ -10,7 +10,7 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
 
-	"github.com/kvd-io/kvd/internal/room"
+	"github.com/kvd-io/kvd/internal/admission/memlimit"
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -119,7 +119,7 @@ type Config struct {
 
 	// Memory is the tenant's memory budget, to which watches and queued events are charged. It may
 	// be nil.
-	Memory *room.Budget
+	Memory *memlimit.Budget
 	// AwaitTurn implements fair queuing of CPU time among the tenants of a host. A watch that
 	// catches up on a long history calls it before each read after the first, and calls release
 	// after the read. It may be nil.

@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/kvd-io/kvd/internal/timeouts"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
@@ -50,7 +50,7 @@ func (h *Hub) now(ctx context.Context) (reading, error) {
 	recent := time.Since(h.current.failed) < currentTimeout
 	h.current.Unlock()
 	if !recent {
-		asked, cancel := context.WithTimeout(ctx, timeouts.Scale(currentTimeout, h.cfg.Election))
+		asked, cancel := context.WithTimeout(ctx, timeutil.ScaleTimeout(currentTimeout, h.cfg.Election))
 		g, err := h.cfg.Revisions.Current(asked)
 		cancel()
 		if err == nil {

@@ -11,7 +11,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -109,7 +109,7 @@ func (f *feeds) dropFrozen(ended map[*segment]contents) {
 func (f *feeds) run(ctx context.Context, s *segment) {
 	delay := feedMinDelay
 	for waited := time.Duration(0); f.isReplica(s) && waited < localReplicaWait; waited += feedMinDelay {
-		if !pause.For(ctx, feedMinDelay) {
+		if !timeutil.Sleep(ctx, feedMinDelay) {
 			return
 		}
 	}
@@ -129,7 +129,7 @@ func (f *feeds) run(ctx context.Context, s *segment) {
 			zap.Uint64("member", member), zap.Int64("from-revision", s.resolved()+1), zap.Error(err))
 		// The keys may have moved to another shard.
 		f.hub.MapChanged()
-		if !pause.For(ctx, delay) {
+		if !timeutil.Sleep(ctx, delay) {
 			return
 		}
 		delay = min(delay+delay/4, feedMaxDelay)

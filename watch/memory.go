@@ -3,7 +3,7 @@ package watch
 import (
 	"time"
 
-	"github.com/kvd-io/kvd/internal/room"
+	"github.com/kvd-io/kvd/internal/admission/memlimit"
 )
 
 // This file charges a tenant's watches and queued events to its memory budget (Config.Memory).
@@ -33,7 +33,7 @@ func (s *Stream) chargeWatch(w *watcher) error {
 	if s.budget == nil {
 		return nil
 	}
-	return s.budget.Sessions.Charge(w.memory(), room.ForWatch)
+	return s.budget.Sessions.Charge(w.memory(), memlimit.ForWatch)
 }
 
 func (s *Stream) releaseWatch(w *watcher) {
@@ -76,12 +76,12 @@ func (s *Stream) releaseQueued(it *item) {
 // events b. Pass nil if the batch is not known yet.
 func (s *Stream) hasMemory(b *Batch) bool {
 	switch {
-	case s.budget == nil || !s.budget.Events.Full(room.ForState):
+	case s.budget == nil || !s.budget.Events.Full(memlimit.ForState):
 		return true
 	case s.cost.Load() >= smallBacklog:
 	case b != nil && (b.memory() < smallBacklog || b.queued.Load() > 0):
 		return true
-	case !s.budget.Events.Full(room.ForCall):
+	case !s.budget.Events.Full(memlimit.ForCall):
 		return true
 	}
 	s.budget.EventWaits.Add(1)

@@ -9,11 +9,11 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
-	"github.com/kvd-io/kvd/internal/room"
+	"github.com/kvd-io/kvd/internal/admission/memlimit"
 )
 
-func tenantWorld(t *testing.T) (*world, *room.Budget) {
-	budget := room.NewPools(32 << 20).Open() // 2 MiB of events and 4 MiB of sessions
+func tenantWorld(t *testing.T) (*world, *memlimit.Budget) {
+	budget := memlimit.NewPools(32 << 20).Open() // 2 MiB of events and 4 MiB of sessions
 	w := newWorld(t, Config{Memory: budget})
 	t.Cleanup(w.close)
 	w.addShard(1, "", "")

@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/kvd-io/kvd/internal/timeouts"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/shard"
 )
 
@@ -214,7 +214,7 @@ func (r *resolver) run(rd *round) {
 	rev, shards := r.gather(rd)
 	if len(shards) > 0 {
 		r.hub.stats.rounds.Add(1)
-		ctx, cancel := context.WithTimeout(r.hub.ctx, timeouts.Scale(roundTimeout, r.hub.cfg.Election))
+		ctx, cancel := context.WithTimeout(r.hub.ctx, timeutil.ScaleTimeout(roundTimeout, r.hub.cfg.Election))
 		r.hub.cfg.Resolver.Resolve(ctx, rev, shards, func(res shard.Resolved) { r.answer(rd, res) })
 		cancel()
 	}

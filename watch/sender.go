@@ -5,7 +5,7 @@ import (
 	"math/rand/v2"
 	"time"
 
-	"github.com/kvd-io/kvd/internal/notify"
+	"github.com/kvd-io/kvd/internal/base/notify"
 )
 
 // Run passes the stream's responses to send, one at a time and in order, until ctx ends, the stream

@@ -3,7 +3,7 @@ package watch
 import (
 	"sync"
 
-	"github.com/kvd-io/kvd/internal/invariants"
+	"github.com/kvd-io/kvd/internal/base/invariants"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/shard"
 )

@@ -15,9 +15,9 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvd-io/kvd/auth"
-	"github.com/kvd-io/kvd/internal/invariants"
-	"github.com/kvd-io/kvd/internal/notify"
-	"github.com/kvd-io/kvd/internal/room"
+	"github.com/kvd-io/kvd/internal/admission/memlimit"
+	"github.com/kvd-io/kvd/internal/base/invariants"
+	"github.com/kvd-io/kvd/internal/base/notify"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/shard/ownership"
 )
@@ -41,7 +41,7 @@ type Stream struct {
 	stats *counters
 	// budget is the tenant's memory budget. It is nil unless the stream belongs to a client of a
 	// tenant.
-	budget *room.Budget
+	budget *memlimit.Budget
 	// opened is when the stream was created.
 	opened time.Time
 

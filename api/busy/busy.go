@@ -13,7 +13,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/kvd-io/kvd/api/check"
-	"github.com/kvd-io/kvd/internal/remote"
+	"github.com/kvd-io/kvd/internal/request/remote"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 

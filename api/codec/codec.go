@@ -9,7 +9,7 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/kvd-io/kvd/internal/buffers"
+	"github.com/kvd-io/kvd/internal/net/buffers"
 	"github.com/kvd-io/kvd/router/wire"
 )
 

@@ -6,7 +6,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc/mem"
 
-	"github.com/kvd-io/kvd/internal/room"
+	"github.com/kvd-io/kvd/internal/admission/memlimit"
 	"github.com/kvd-io/kvd/router/wire"
 )
 
@@ -21,7 +21,7 @@ const (
 // marshalLong encodes a large range response into several buffers, which reference the large values
 // instead of copying them. It consumes r, so that the response is not in memory twice.
 func (m *Reply) marshalLong(r *pb.RangeResponse) mem.BufferSlice {
-	pieces := wire.Pieces(r, room.Shared)
+	pieces := wire.Pieces(r, memlimit.Shared)
 	head := wire.AppendHeaderField(make([]byte, 0, wire.SizeHeaderField(&m.Header)), &m.Header)
 	out := append(make(mem.BufferSlice, 0, 1+len(pieces)), mem.SliceBuffer(head))
 	for _, p := range pieces {

@@ -15,7 +15,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/encoding/protojson"
 
-	"github.com/kvd-io/kvd/internal/remote"
+	"github.com/kvd-io/kvd/internal/request/remote"
 )
 
 // Factor is how much larger a request may be in JSON than in protobuf. Base64 adds a third to keys

@@ -13,8 +13,8 @@ import (
 	"google.golang.org/genproto/googleapis/api/httpbody"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/kvd-io/kvd/internal/buffers"
-	"github.com/kvd-io/kvd/internal/process"
+	"github.com/kvd-io/kvd/internal/base/process"
+	"github.com/kvd-io/kvd/internal/net/buffers"
 )
 
 const (

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/kvd-io/kvd/internal/hotkeys"
+	"github.com/kvd-io/kvd/internal/base/hotkeys"
 )
 
 // spot holds the request counts for the keys from first to last, inclusive.

@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -163,7 +163,7 @@ func (n *lane) wait(ctx context.Context, amount float64, places int64, everywher
 		return false
 	}
 	for again := n.take(amount, time.Now()); again > 0; again = n.take(amount, time.Now()) {
-		if !pause.For(ctx, again) {
+		if !timeutil.Sleep(ctx, again) {
 			return false
 		}
 	}

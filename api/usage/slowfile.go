@@ -10,8 +10,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/kvd-io/kvd/internal/durable"
-	"github.com/kvd-io/kvd/internal/slowest"
+	"github.com/kvd-io/kvd/internal/base/slowest"
+	"github.com/kvd-io/kvd/internal/disk/durable"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 

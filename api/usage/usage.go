@@ -10,8 +10,8 @@ import (
 
 	"github.com/kvd-io/kvd/api/busy"
 	"github.com/kvd-io/kvd/api/heat"
-	"github.com/kvd-io/kvd/internal/histogram"
-	"github.com/kvd-io/kvd/internal/slowest"
+	"github.com/kvd-io/kvd/internal/base/histogram"
+	"github.com/kvd-io/kvd/internal/base/slowest"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 

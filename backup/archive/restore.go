@@ -10,7 +10,7 @@ import (
 	"path/filepath"
 
 	"github.com/kvd-io/kvd/backup/etcdfile"
-	"github.com/kvd-io/kvd/internal/durable"
+	"github.com/kvd-io/kvd/internal/disk/durable"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/version"
 )

@@ -15,7 +15,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/kvd-io/kvd/internal/durable"
+	"github.com/kvd-io/kvd/internal/disk/durable"
 	"github.com/kvd-io/kvd/version"
 )
 

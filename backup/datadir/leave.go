@@ -4,7 +4,7 @@ import (
 	"errors"
 	"os"
 
-	"github.com/kvd-io/kvd/internal/durable"
+	"github.com/kvd-io/kvd/internal/disk/durable"
 )
 
 // Leave durably records that the member has left its cluster, and that other members have all its

@@ -12,7 +12,7 @@ import (
 
 	"github.com/kvd-io/kvd/cmd/internal/grants"
 	"github.com/kvd-io/kvd/cmd/internal/yamlfile"
-	"github.com/kvd-io/kvd/internal/passwordfile"
+	"github.com/kvd-io/kvd/internal/base/passwordfile"
 )
 
 // addAuthApply adds a subcommand to etcdctl's auth command.

@@ -19,10 +19,10 @@ import (
 
 	"github.com/kvd-io/kvd/backup/archive"
 	backuptarget "github.com/kvd-io/kvd/backup/archive/target"
+	"github.com/kvd-io/kvd/internal/base/suggest"
 	"github.com/kvd-io/kvd/internal/feature/backupadmin/timelines"
 	"github.com/kvd-io/kvd/internal/procedure/provision"
 	"github.com/kvd-io/kvd/internal/procedure/recovery"
-	"github.com/kvd-io/kvd/internal/suggest"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 

@@ -19,7 +19,7 @@ import (
 	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
 	"go.etcd.io/etcd/pkg/v3/cobrautl"
 
-	"github.com/kvd-io/kvd/internal/durable"
+	"github.com/kvd-io/kvd/internal/disk/durable"
 	"github.com/kvd-io/kvd/version"
 )
 

@@ -16,7 +16,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/kvd-io/kvd/internal/noquorum"
+	"github.com/kvd-io/kvd/internal/request/reqctx"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -180,7 +180,7 @@ func (b *bundle) collectCluster(ctx context.Context, s *bundleSource) {
 	var wg sync.WaitGroup
 	wg.Go(func() { addResponse(ctx, b, "versions.json", admin.Versions, &kvdpb.VersionsRequest{}) })
 	wg.Go(func() {
-		addResponse(noquorum.AcceptStale(ctx), b, "settings.json", admin.Settings, &kvdpb.SettingsRequest{})
+		addResponse(reqctx.AcceptStale(ctx), b, "settings.json", admin.Settings, &kvdpb.SettingsRequest{})
 	})
 	wg.Go(func() { addResponse(ctx, b, "shards.json", admin.List, &kvdpb.ShardListRequest{}) })
 	wg.Go(func() { addResponse(ctx, b, "limits.json", admin.Limits, &kvdpb.LimitsRequest{}) })

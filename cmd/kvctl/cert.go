@@ -20,7 +20,7 @@ import (
 	"github.com/kvd-io/kvd/cmd/internal/contexts"
 	"github.com/kvd-io/kvd/cmd/internal/grants"
 	"github.com/kvd-io/kvd/cmd/internal/pki"
-	"github.com/kvd-io/kvd/internal/suggest"
+	"github.com/kvd-io/kvd/internal/base/suggest"
 )
 
 func newCertCommand(global *command.GlobalFlags) *cobra.Command {

@@ -13,7 +13,7 @@ import (
 	"go.etcd.io/etcd/pkg/v3/cobrautl"
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/relogin"
+	"github.com/kvd-io/kvd/internal/net/relogin"
 )
 
 // connect creates an etcd client for the command's target. The client's gRPC connection also works

@@ -13,7 +13,7 @@ import (
 	"go.etcd.io/etcd/pkg/v3/flags"
 
 	"github.com/kvd-io/kvd/cmd/internal/contexts"
-	"github.com/kvd-io/kvd/internal/passwordfile"
+	"github.com/kvd-io/kvd/internal/base/passwordfile"
 )
 
 const (

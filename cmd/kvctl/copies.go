@@ -13,8 +13,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvd-io/kvd/internal/tick"
-	"github.com/kvd-io/kvd/internal/transfer"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
+	"github.com/kvd-io/kvd/internal/disk/transfer"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -93,7 +93,7 @@ func (p copyProgress) follow(ctx context.Context, w io.Writer) (stop func()) {
 	var running sync.WaitGroup
 	running.Go(func() {
 		last := ""
-		for range tick.After(ctx, refreshEvery) {
+		for range timeutil.EveryAfter(ctx, refreshEvery) {
 			if text := strings.Join(p.lines(p.status(ctx)), "\n"); text != "" && text != last {
 				fmt.Fprintln(w, text)
 				last = text

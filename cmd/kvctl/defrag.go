@@ -14,7 +14,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 
-	"github.com/kvd-io/kvd/internal/erasuretrailer"
+	"github.com/kvd-io/kvd/internal/request/reqctx"
 )
 
 // newDefragCommand reimplements etcdctl's defrag with the same output. It also warns if a member
@@ -67,7 +67,7 @@ func defragment(cmd *cobra.Command, client *clientv3.Client, endpoint string, ti
 		return err
 	}
 	fmt.Fprintf(cmd.OutOrStdout(), "Finished defragmenting etcd member[%s]. took %s\n", endpoint, time.Since(began))
-	if obstacle := erasuretrailer.Get(trailer); obstacle != "" {
+	if obstacle := reqctx.ErasureTrailer(trailer); obstacle != "" {
 		fmt.Fprintf(cmd.ErrOrStderr(), "Warning: member[%s] has not erased all discarded history yet: %s. "+
 			"To erase a secret, fix the cause and run defrag again.\n", endpoint, obstacle)
 	}

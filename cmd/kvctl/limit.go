@@ -13,7 +13,7 @@ import (
 	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
 	"go.etcd.io/etcd/pkg/v3/cobrautl"
 
-	"github.com/kvd-io/kvd/internal/bytesize"
+	"github.com/kvd-io/kvd/internal/base/bytesize"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 

@@ -9,7 +9,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvd-io/kvd/internal/tick"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -24,7 +24,7 @@ const handoverInterval = 250 * time.Millisecond
 func awaitHandover(ctx context.Context, conn grpc.ClientConnInterface, member uint64) (note string) {
 	const advice = "keep it running until it exits, or the cluster has fewer copies of that data for a while"
 	running := false
-	for range tick.Every(ctx, handoverInterval) {
+	for range timeutil.Every(ctx, handoverInterval) {
 		replicas, tenants, err := heldBy(ctx, conn, member, running)
 		// Only the first call treats the member as possibly down. If it is down, heldBy returns
 		// zero and the loop ends. Otherwise the member is known to be running.

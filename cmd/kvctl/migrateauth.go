@@ -11,8 +11,8 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/kvd-io/kvd/internal/base/suggest"
 	"github.com/kvd-io/kvd/internal/procedure/migrate/preflight"
-	"github.com/kvd-io/kvd/internal/suggest"
 	"github.com/kvd-io/kvd/version"
 )
 

@@ -13,9 +13,9 @@ import (
 	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
 	"go.etcd.io/etcd/pkg/v3/cobrautl"
 
+	"github.com/kvd-io/kvd/internal/base/suggest"
 	"github.com/kvd-io/kvd/internal/procedure/migrate/preflight"
 	"github.com/kvd-io/kvd/internal/procedure/migrate/standby"
-	"github.com/kvd-io/kvd/internal/suggest"
 	"github.com/kvd-io/kvd/server/space"
 )
 

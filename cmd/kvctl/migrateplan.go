@@ -4,8 +4,8 @@ import (
 	"cmp"
 	"fmt"
 
+	"github.com/kvd-io/kvd/internal/base/suggest"
 	"github.com/kvd-io/kvd/internal/procedure/migrate/fence"
-	"github.com/kvd-io/kvd/internal/suggest"
 	"github.com/kvd-io/kvd/version"
 )
 

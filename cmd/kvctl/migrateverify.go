@@ -9,7 +9,7 @@ import (
 	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
 	"go.etcd.io/etcd/pkg/v3/cobrautl"
 
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/internal/procedure/migrate/standby"
 )
 
@@ -44,7 +44,7 @@ func newMigrateVerifyCommand(global *command.GlobalFlags) *cobra.Command {
 				if err := m.verify(cmd.Context(), share, reporter); err != nil || once {
 					return m.advise(err)
 				}
-				if !pause.For(cmd.Context(), verifyPause) {
+				if !timeutil.Sleep(cmd.Context(), verifyPause) {
 					return cmd.Context().Err()
 				}
 			}

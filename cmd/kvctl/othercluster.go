@@ -11,7 +11,7 @@ import (
 	"go.etcd.io/etcd/pkg/v3/cobrautl"
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/relogin"
+	"github.com/kvd-io/kvd/internal/net/relogin"
 )
 
 // otherSide holds the connection flags of a second cluster, such as the source of a migration.

@@ -14,7 +14,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -108,7 +108,7 @@ func (q *safeQuestion) until(cmd *cobra.Command, waitTimeout time.Duration) (las
 			said = why
 			fmt.Fprintf(cmd.ErrOrStderr(), "waiting: %s\n", oneLine(why))
 		}
-		if !pause.For(ctx, safePollInterval) {
+		if !timeutil.Sleep(ctx, safePollInterval) {
 			return last, ctx.Err()
 		}
 	}

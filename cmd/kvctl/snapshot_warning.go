@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/kvd-io/kvd/internal/crossshard"
+	"github.com/kvd-io/kvd/internal/store/crossshard"
 )
 
 // snapshotWarning returns a warning if the server's version string marks a snapshot as saved

@@ -15,7 +15,7 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -101,7 +101,7 @@ func redraw(ctx context.Context, out io.Writer, draw func(context.Context, io.Wr
 		if _, err := out.Write(screen.Bytes()); err != nil {
 			return err
 		}
-		if !pause.For(ctx, refreshEvery) {
+		if !timeutil.Sleep(ctx, refreshEvery) {
 			return nil
 		}
 	}

@@ -9,7 +9,7 @@ import (
 	"github.com/spf13/cobra"
 	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
 
-	"github.com/kvd-io/kvd/internal/suggest"
+	"github.com/kvd-io/kvd/internal/base/suggest"
 )
 
 // A command's target consists of endpoints, a tenant and credentials. resolveTarget determines it

@@ -23,8 +23,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvd-io/kvd/console"
-	"github.com/kvd-io/kvd/internal/carry"
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
+	"github.com/kvd-io/kvd/internal/net/streamrelay"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -165,7 +165,7 @@ func forwardToTenant(stream kvdpb.TenantAdmin_ConnectServer, address string) err
 	}
 	conn, err := net.Dial("tcp", address)
 	if err == nil {
-		carry.Bytes(conn, func(b []byte) error { return stream.Send(&kvdpb.CarriedBytes{Data: b}) }, stream.Recv)
+		streamrelay.Copy(conn, func(b []byte) error { return stream.Send(&kvdpb.CarriedBytes{Data: b}) }, stream.Recv)
 	}
 	return err
 }
@@ -229,7 +229,7 @@ func (use tenantUse) check(t *testing.T, command, backup string) {
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = strings.NewReader("\nget k\n\n\n"), out, out
 	require.NoError(t, cmd.Start())
 	if use.endless {
-		for !strings.Contains(tenantCalls.String(), use.tenant) && pause.For(ctx, 10*time.Millisecond) {
+		for !strings.Contains(tenantCalls.String(), use.tenant) && timeutil.Sleep(ctx, 10*time.Millisecond) {
 			readThroughConsole(ctx, out.String())
 		}
 		stop()

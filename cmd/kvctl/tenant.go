@@ -13,8 +13,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvd-io/kvd/internal/bytesize"
-	"github.com/kvd-io/kvd/internal/pemfile"
+	"github.com/kvd-io/kvd/internal/base/bytesize"
+	"github.com/kvd-io/kvd/internal/net/certfile"
 	"github.com/kvd-io/kvd/internal/procedure/provision"
 	"github.com/kvd-io/kvd/internal/procedure/recovery"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -323,7 +323,7 @@ func (f *tenantFlags) read(cmd *cobra.Command) (s *kvdpb.TenantSettings, err err
 	}
 	if given("client-ca") {
 		if s.ClientCa = []byte{}; f.clientCA != "" {
-			if s.ClientCa, err = pemfile.Read(f.clientCA); err != nil {
+			if s.ClientCa, err = certfile.Read(f.clientCA); err != nil {
 				return nil, &codedError{cobrautl.ExitBadArgs, fmt.Errorf("--client-ca: %w", err)}
 			}
 		}

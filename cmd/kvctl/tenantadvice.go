@@ -6,7 +6,7 @@ import (
 
 	"go.etcd.io/etcd/pkg/v3/flags"
 
-	"github.com/kvd-io/kvd/internal/suggest"
+	"github.com/kvd-io/kvd/internal/base/suggest"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 

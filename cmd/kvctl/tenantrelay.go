@@ -22,8 +22,8 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvd-io/kvd/internal/carry"
-	"github.com/kvd-io/kvd/internal/suggest"
+	"github.com/kvd-io/kvd/internal/base/suggest"
+	"github.com/kvd-io/kvd/internal/net/streamrelay"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -226,7 +226,7 @@ func (r *relay) serve(listener net.Listener) {
 			ctx, cancel := context.WithCancel(context.Background())
 			defer cancel()
 			if stream, err := r.connect(ctx, client); err == nil {
-				carry.Bytes(conn, func(b []byte) error { return stream.Send(&kvdpb.TenantConnectRequest{Data: b}) }, stream.Recv)
+				streamrelay.Copy(conn, func(b []byte) error { return stream.Send(&kvdpb.TenantConnectRequest{Data: b}) }, stream.Recv)
 			}
 		}()
 	}

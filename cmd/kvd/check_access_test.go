@@ -6,8 +6,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/kvd-io/kvd/internal/peertrust"
-	"github.com/kvd-io/kvd/internal/testcert"
+	"github.com/kvd-io/kvd/internal/net/certfile"
+	"github.com/kvd-io/kvd/internal/testutil/testcert"
 )
 
 func TestConfigCheckWarnsIfPeerPortTrustsTheClientCA(t *testing.T) {
@@ -22,7 +22,7 @@ func TestConfigCheckWarnsIfPeerPortTrustsTheClientCA(t *testing.T) {
 			"--cert-file=ca.crt", "--key-file=ca.key", "--trusted-ca-file=ca.crt", "--peer-cert-file=ca.crt", "--peer-key-file=ca.key",
 		}, more...)...).Warnings
 	}
-	warning := checkFinding{Setting: "peer-trusted-ca-file", Text: peertrust.Risk + ": " + peertrust.Advice}
+	warning := checkFinding{Setting: "peer-trusted-ca-file", Text: certfile.Risk + ": " + certfile.Advice}
 	require.Contains(t, warnings("--peer-trusted-ca-file=ca.crt"), warning)
 	require.NotContains(t, warnings("--peer-trusted-ca-file=other.crt"), warning)
 	require.NotContains(t, warnings("--peer-trusted-ca-file=ca.crt", "--peer-cert-allowed-cn=member"), warning)

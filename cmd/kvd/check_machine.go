@@ -22,8 +22,8 @@ import (
 
 	"github.com/kvd-io/kvd/auth"
 	"github.com/kvd-io/kvd/backup/datadir"
-	"github.com/kvd-io/kvd/internal/passwordfile"
-	"github.com/kvd-io/kvd/internal/peertrust"
+	"github.com/kvd-io/kvd/internal/base/passwordfile"
+	"github.com/kvd-io/kvd/internal/net/certfile"
 	"github.com/kvd-io/kvd/server"
 	"github.com/kvd-io/kvd/server/config"
 )
@@ -261,8 +261,8 @@ func firstCertificate(path string) (*x509.Certificate, error) {
 // access adds the access control settings to the report. It warns if the peer port would accept
 // client certificates, and checks root's password file.
 func (r *checkReport) access(cfg *config.Config) {
-	if peertrust.AcceptsClients(&cfg.ClientTLS, &cfg.PeerTLS) && config.Secure(cfg.ListenPeerURLs) {
-		r.warn(peertrust.Setting, "%s: %s", peertrust.Risk, peertrust.Advice)
+	if certfile.PeerPortAcceptsClients(&cfg.ClientTLS, &cfg.PeerTLS) && config.Secure(cfg.ListenPeerURLs) {
+		r.warn(certfile.Setting, "%s: %s", certfile.Risk, certfile.Advice)
 	}
 	if cfg.AuthBootstrap {
 		r.means("auth", "authentication is enabled before the member serves clients")

@@ -14,9 +14,9 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/kvd-io/kvd/internal/durable"
-	"github.com/kvd-io/kvd/internal/freeport"
-	"github.com/kvd-io/kvd/internal/shellquote"
+	"github.com/kvd-io/kvd/internal/base/shellquote"
+	"github.com/kvd-io/kvd/internal/disk/durable"
+	"github.com/kvd-io/kvd/internal/net/freeport"
 )
 
 // demoFile is the file in the demo's directory that stores its demoLayout.

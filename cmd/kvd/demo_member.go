@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/kvd-io/kvd/internal/tick"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 )
 
 // demoMember is a member of the demo, running or not.
@@ -89,7 +89,7 @@ func (d *demo) start(ctx context.Context, m *demoMember) error {
 // serves requests.
 func serves(life context.Context, url string) bool {
 	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}} // ignores HTTP_PROXY
-	for range tick.Every(life, 50*time.Millisecond) {
+	for range timeutil.Every(life, 50*time.Millisecond) {
 		request, err := http.NewRequestWithContext(life, http.MethodGet, url, nil)
 		if err != nil {
 			return false

@@ -5,8 +5,8 @@ import (
 	"runtime/debug"
 	"runtime/metrics"
 
-	"github.com/kvd-io/kvd/internal/pebblemem"
-	"github.com/kvd-io/kvd/internal/process"
+	"github.com/kvd-io/kvd/internal/base/process"
+	"github.com/kvd-io/kvd/internal/disk/pebblemem"
 )
 
 const (

@@ -9,7 +9,7 @@ import (
 	"go.uber.org/zap"
 	"golang.org/x/sys/unix"
 
-	"github.com/kvd-io/kvd/internal/process"
+	"github.com/kvd-io/kvd/internal/base/process"
 	"github.com/kvd-io/kvd/server/config"
 )
 

@@ -33,7 +33,7 @@
 //
 // The policy of a method declares its permission, its cost for a tenant, its audit line and whether
 // it needs quorum. The cost is required. A handler that reads or writes keys checks them with
-// internal/feature/admission. Routes are not authenticated. To serve other members, take
+// internal/admission. Routes are not authenticated. To serve other members, take
 // c.Mesh.Registrar() as a dependency and register a service.
 // api/features_test.go has a complete example.
 //

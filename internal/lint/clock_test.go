@@ -18,7 +18,7 @@ var wallClockFiles = []string{
 
 func TestDeadlinesUseTheMonotonicClock(t *testing.T) {
 	for _, file := range ownFiles(t) {
-		if file.test() || file.within("tests", "internal/monotime") {
+		if file.test() || file.within("tests", "internal/base/monotime") {
 			continue
 		}
 		allowed, found := slices.Contains(wallClockFiles, file.path), false
@@ -26,7 +26,7 @@ func TestDeadlinesUseTheMonotonicClock(t *testing.T) {
 			if selector, ok := node.(*ast.SelectorExpr); ok && selector.Sel.Name == "UnixNano" {
 				found = true
 				if !allowed {
-					t.Errorf("%s: UnixNano jumps with the wall clock; use internal/monotime for deadlines and ages", file.positions.Position(node.Pos()))
+					t.Errorf("%s: UnixNano jumps with the wall clock; use internal/base/monotime for deadlines and ages", file.positions.Position(node.Pos()))
 				}
 			}
 		}

@@ -95,8 +95,8 @@ func TestImportsFollowLayerOrder(t *testing.T) {
 var onlyImporters = map[string][]string{
 	"github.com/lni/": {"multiraft", "tests/promised/programs"},
 	"github.com/cockroachdb/pebble": {
-		"mvcc", "multiraft/logstore", "internal/scarce", "internal/gather", "internal/inventory", "internal/pebblemem",
-		"internal/pebbleerase", "internal/transfer", "tests/promised/programs",
+		"mvcc", "multiraft/logstore", "internal/disk/retryfs", "internal/disk/bufferedfs", "internal/disk/inventory", "internal/disk/pebblemem",
+		"internal/disk/pebbleerase", "internal/disk/transfer", "tests/promised/programs",
 	},
 	"go.etcd.io/etcd/etcdctl/":        {"cmd/kvctl"},
 	"github.com/minio/":               {"backup/archive/store"},

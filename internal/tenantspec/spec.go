@@ -13,7 +13,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/kvd-io/kvd/internal/bytesize"
+	"github.com/kvd-io/kvd/internal/base/bytesize"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 

@@ -6,7 +6,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/room"
+	"github.com/kvd-io/kvd/internal/admission/memlimit"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard/ownership"
@@ -22,7 +22,7 @@ type Env struct {
 	Endings Endings
 	// Memory is the tenant's memory budget, to which the leases are charged. It is nil in the host
 	// cluster.
-	Memory *room.Budget
+	Memory *memlimit.Budget
 	// Standby reports whether lease expiry is suspended.
 	Standby func() bool
 	Now     func() time.Time

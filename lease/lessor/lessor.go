@@ -10,8 +10,8 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/kvd-io/kvd/internal/notify"
-	"github.com/kvd-io/kvd/internal/room"
+	"github.com/kvd-io/kvd/internal/admission/memlimit"
+	"github.com/kvd-io/kvd/internal/base/notify"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard/ownership"
@@ -26,7 +26,7 @@ type Lessor struct {
 	shard localShard
 	// memory tracks what the leases are charged to the tenant's memory budget. It is nil unless the
 	// cluster is a tenant.
-	memory *room.Hold
+	memory *memlimit.Hold
 	// begun is closed when this replica starts to serve as the shard's owner. loaded is closed when
 	// the lease records have been read.
 	begun, loaded chan struct{}

@@ -1,6 +1,6 @@
 package lessor
 
-import "github.com/kvd-io/kvd/internal/room"
+import "github.com/kvd-io/kvd/internal/admission/memlimit"
 
 // leaseBytes is the number of bytes that one lease is charged to the tenant's memory budget, on the
 // member that owns its record.
@@ -13,7 +13,7 @@ func (s *Lessor) admit() error {
 	if s.memory == nil {
 		return nil
 	}
-	return s.memory.Grow(leaseBytes, room.ForState)
+	return s.memory.Grow(leaseBytes, memlimit.ForState)
 }
 
 // syncMemory sets the charge against the tenant's memory budget to match the current number of

@@ -6,12 +6,12 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/kvd-io/kvd/internal/room"
+	"github.com/kvd-io/kvd/internal/admission/memlimit"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
 func TestLeasesRespectTenantMemoryBudget(t *testing.T) {
-	budget := room.NewPools(1 << 20).Open() // the minimum: 1 MiB for leases
+	budget := memlimit.NewPools(1 << 20).Open() // the minimum: 1 MiB for leases
 	s := New(Env{Memory: budget, Now: time.Now})
 	var id int64
 	for s.admit() == nil {

@@ -10,7 +10,7 @@ import (
 	"github.com/lni/goutils/netutil/facebookgo/clock"
 	circuit "github.com/lni/goutils/netutil/rubyist/circuitbreaker"
 
-	"github.com/kvd-io/kvd/internal/monotime"
+	"github.com/kvd-io/kvd/internal/base/monotime"
 )
 
 // breakers gives access to Dragonboat's circuit breakers, of which it has one per peer.

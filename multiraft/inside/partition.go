@@ -10,8 +10,8 @@ import (
 	"time"
 	"unsafe"
 
-	"github.com/kvd-io/kvd/internal/notify"
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/notify"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 )
 
 // Dragonboat runs each Raft group on a fixed step worker. This file reserves half of the workers as
@@ -125,7 +125,7 @@ func (e *Engine) UseSpareWorkers(ctx context.Context, shards []uint64) {
 	outdated := e.assign(parked)
 	for shard, worker := range from {
 		for l := p.listOf(worker); l.Pointer() == outdated[worker].Pointer() || has(l, shard); l = p.listOf(worker) {
-			if !pause.For(ctx, loadPoll) {
+			if !timeutil.Sleep(ctx, loadPoll) {
 				return
 			}
 		}
@@ -134,7 +134,7 @@ func (e *Engine) UseSpareWorkers(ctx context.Context, shards []uint64) {
 	// Notifications were ignored during the move, so wake each group once its worker has loaded it.
 	for shard := range from {
 		for !has(p.listOf(p.GetPartitionID(shard)), shard) {
-			if _, runs := e.replicas.Load(shard); !runs || !pause.For(ctx, loadPoll) {
+			if _, runs := e.replicas.Load(shard); !runs || !timeutil.Sleep(ctx, loadPoll) {
 				break
 			}
 		}

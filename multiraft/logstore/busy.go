@@ -3,7 +3,7 @@ package logstore
 import (
 	"sync"
 
-	"github.com/kvd-io/kvd/internal/notify"
+	"github.com/kvd-io/kvd/internal/base/notify"
 )
 
 // busyNotifier tells a listener whether writes are stalled. It calls the listener from a separate

@@ -11,8 +11,8 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/wal"
 
-	"github.com/kvd-io/kvd/internal/pause"
-	"github.com/kvd-io/kvd/internal/pebbleerase"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
+	"github.com/kvd-io/kvd/internal/disk/pebbleerase"
 )
 
 // erasePoll is how long Erase gives Pebble to delete obsolete files before it checks again.
@@ -46,7 +46,7 @@ func (s *Store) Erase(ctx context.Context) error {
 		return fmt.Errorf("rewrite tables: %w", err)
 	}
 	for s.db.Metrics().Table.ObsoleteCount > 0 {
-		if !pause.For(ctx, erasePoll) {
+		if !timeutil.Sleep(ctx, erasePoll) {
 			return ctx.Err()
 		}
 	}
@@ -133,7 +133,7 @@ func (s *Store) eraseWriteAheadLogs(ctx context.Context) error {
 		if fresh = cmp.Or(fresh, slices.Max(logs)); slices.Min(logs) >= fresh {
 			return nil
 		}
-		if !pause.For(ctx, erasePoll) {
+		if !timeutil.Sleep(ctx, erasePoll) {
 			return ctx.Err()
 		}
 	}

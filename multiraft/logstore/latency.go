@@ -3,7 +3,7 @@ package logstore
 import (
 	"fmt"
 
-	"github.com/kvd-io/kvd/internal/histogram"
+	"github.com/kvd-io/kvd/internal/base/histogram"
 )
 
 // WriteLatency returns the histogram of write durations (Stats.Writes). It is cheaper than calling

@@ -9,9 +9,9 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
-	"github.com/kvd-io/kvd/internal/lineage"
-	"github.com/kvd-io/kvd/internal/notify"
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/notify"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
+	"github.com/kvd-io/kvd/internal/disk/lineage"
 )
 
 // This file stores the member's lineage table, which detects Raft logs that were rolled back (see
@@ -220,7 +220,7 @@ func (w *lineageWriter) run(ctx context.Context) error {
 			return nil
 		}
 		needed := w.needed.Load()
-		if !pause.For(ctx, lineageDelay) {
+		if !timeutil.Sleep(ctx, lineageDelay) {
 			return nil
 		}
 		if err := w.ensureSaved(needed); err != nil {

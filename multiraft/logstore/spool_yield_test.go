@@ -14,7 +14,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/version"
 )
 
@@ -41,7 +41,7 @@ func TestLargeWritePausesOnlyIfItDelaysNoOtherGroup(t *testing.T) {
 				o.Yields = func(shard uint64) bool { return shard == throttled }
 				s := openFiling(t, o)
 				must(t, s.SaveRaftState([]raftpb.Update{appended(3, sized(3, 1, 1, worthBytes))}, 1))
-				pause.For(t.Context(), c.idle)
+				timeutil.Sleep(t.Context(), c.idle)
 
 				var want tail
 				for i, size := range c.sizes {
@@ -118,7 +118,7 @@ func TestFreeingCommandFilesDoesNotBlockSmallWrites(t *testing.T) {
 			running.Go(func() {
 				for i := range uint64(50) { // long enough for the truncation to reach its locks
 					save(2, i+1, 10)
-					pause.For(t.Context(), time.Millisecond)
+					timeutil.Sleep(t.Context(), time.Millisecond)
 				}
 				saved.Store(true)
 			})

@@ -5,7 +5,7 @@ import (
 
 	dto "github.com/prometheus/client_model/go"
 
-	"github.com/kvd-io/kvd/internal/histogram"
+	"github.com/kvd-io/kvd/internal/base/histogram"
 )
 
 // Stats holds the store's statistics since it was opened.

@@ -16,12 +16,12 @@ import (
 	"github.com/lni/dragonboat/v4/raftio"
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/gather"
-	"github.com/kvd-io/kvd/internal/histogram"
-	"github.com/kvd-io/kvd/internal/lineage"
-	"github.com/kvd-io/kvd/internal/pebblemem"
-	"github.com/kvd-io/kvd/internal/process"
-	"github.com/kvd-io/kvd/internal/progress"
+	"github.com/kvd-io/kvd/internal/base/histogram"
+	"github.com/kvd-io/kvd/internal/base/process"
+	"github.com/kvd-io/kvd/internal/base/progress"
+	"github.com/kvd-io/kvd/internal/disk/bufferedfs"
+	"github.com/kvd-io/kvd/internal/disk/lineage"
+	"github.com/kvd-io/kvd/internal/disk/pebblemem"
 	_ "github.com/kvd-io/kvd/multiraft/inside/elsewhere/home"
 	"github.com/kvd-io/kvd/multiraft/internal/removal"
 	"github.com/kvd-io/kvd/version"
@@ -192,7 +192,7 @@ func Open(opts Options) (*Store, error) {
 	s.opts.FS, s.watch = vfs.WithDiskHealthChecks(s.opts.FS, slowDisk, nil, func(i vfs.DiskSlowInfo) {
 		s.opts.Logger.Warn("the disk of the raft log is slow", zap.Stringer("operation", i.OpType), zap.Duration("since", i.Duration))
 	})
-	s.opts.FS = &notingFS{FS: gather.New(s.opts.FS), ledger: s.ledger, lazy: opts.NoSync}
+	s.opts.FS = &notingFS{FS: bufferedfs.New(s.opts.FS), ledger: s.ledger, lazy: opts.NoSync}
 	s.failStop = &failStopFS{FS: s.opts.FS}
 	o := s.pebbleOptions()
 	if opts.OpenTables > 0 {

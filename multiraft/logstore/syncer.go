@@ -4,7 +4,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/kvd-io/kvd/internal/process"
+	"github.com/kvd-io/kvd/internal/base/process"
 )
 
 const (

@@ -8,7 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/kvd-io/kvd/internal/process"
+	"github.com/kvd-io/kvd/internal/base/process"
 )
 
 // BenchmarkRoundTrip measures echoed frames, with different numbers of frames in flight.

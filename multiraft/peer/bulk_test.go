@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvd-io/kvd/internal/testcert"
+	"github.com/kvd-io/kvd/internal/testutil/testcert"
 )
 
 // whoami answers health checks with an error that names the caller.

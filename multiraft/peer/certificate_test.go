@@ -13,7 +13,7 @@ import (
 	"google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvd-io/kvd/internal/testcert"
+	"github.com/kvd-io/kvd/internal/testutil/testcert"
 )
 
 func TestCertificateIsAttributedToMemberByHostNames(t *testing.T) {

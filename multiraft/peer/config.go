@@ -12,8 +12,8 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
 
-	"github.com/kvd-io/kvd/internal/histogram"
-	"github.com/kvd-io/kvd/internal/lineage"
+	"github.com/kvd-io/kvd/internal/base/histogram"
+	"github.com/kvd-io/kvd/internal/disk/lineage"
 	"github.com/kvd-io/kvd/version"
 )
 

@@ -11,7 +11,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/lineage"
+	"github.com/kvd-io/kvd/internal/disk/lineage"
 )
 
 // This file exchanges lineage tables, which detect Raft logs that were rolled back (see package

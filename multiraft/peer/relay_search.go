@@ -9,7 +9,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 )
 
 const (
@@ -39,7 +39,7 @@ func (o *outgoing) searchRelay() *relaySearch {
 	s := &relaySearch{found: make(chan *relayedConn, 1)}
 	stop := o.background(func(ctx context.Context) {
 		interval := o.m.cfg.relayAfter()
-		for attempt := 0; pause.For(ctx, interval); attempt++ {
+		for attempt := 0; timeutil.Sleep(ctx, interval); attempt++ {
 			if attempt == quickSearches {
 				interval *= slowSearchFactor
 			}
@@ -124,7 +124,7 @@ func (o *outgoing) awaitDirect(via uint64) (stop func()) {
 		zap.String("member", fmt.Sprintf("%016x", o.r.id)), zap.String("relay", fmt.Sprintf("%016x", via)), zap.Stringer("channel", o.ch))
 	return o.background(func(ctx context.Context) {
 		for successes := 0; successes < directProbes; {
-			if !pause.For(ctx, o.m.cfg.relayAfter()/2) {
+			if !timeutil.Sleep(ctx, o.m.cfg.relayAfter()/2) {
 				return
 			}
 			if successes++; !o.m.reachesDirectly(ctx, o.r.id) {

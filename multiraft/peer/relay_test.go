@@ -15,7 +15,7 @@ import (
 	"google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvd-io/kvd/internal/testcert"
+	"github.com/kvd-io/kvd/internal/testutil/testcert"
 )
 
 // lossyLink forwards connections to a URL and returns its own. While broken is set it accepts all

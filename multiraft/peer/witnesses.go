@@ -4,8 +4,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/kvd-io/kvd/internal/lineage"
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
+	"github.com/kvd-io/kvd/internal/disk/lineage"
 )
 
 const (
@@ -41,7 +41,7 @@ func (m *Mesh) consultWitnesses(member uint64, theirs []byte) error {
 		return !r.out[ChannelRaft].link().up && r.offered.Load() == nil && r.failures.Load() == failures[id]
 	}
 	for began := time.Now(); slices.ContainsFunc(witnesses, silent) && time.Since(began) < witnessTimeout; {
-		if !pause.For(m.ctx, witnessPoll) {
+		if !timeutil.Sleep(m.ctx, witnessPoll) {
 			break
 		}
 	}

@@ -3,7 +3,7 @@ package clusterstate
 import (
 	"slices"
 
-	"github.com/kvd-io/kvd/internal/known"
+	"github.com/kvd-io/kvd/internal/base/protocheck"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/version"
 )
@@ -39,10 +39,10 @@ func (s *State) raiseLevel(c *kvdpb.RaiseLevel) *kvdpb.PlacementResult {
 // with the same result.
 func Understood(c *kvdpb.PlacementCommand) error {
 	if max(c.GetRaiseLevel().GetLevel(), c.GetInit().GetLevel()) > uint32(version.Newest) {
-		return &known.Error{What: "the rise of the cluster's level"}
+		return &protocheck.Error{What: "the rise of the cluster's level"}
 	}
 	if c.GetCommand() == nil && len(c.ProtoReflect().GetUnknown()) > 0 {
-		return &known.Error{What: "a command of the placement group"}
+		return &protocheck.Error{What: "a command of the placement group"}
 	}
-	return known.Check(c)
+	return protocheck.Check(c)
 }

@@ -11,7 +11,7 @@ import (
 
 	"github.com/kvd-io/kvd/backup/archive/seal"
 	"github.com/kvd-io/kvd/backup/archive/target"
-	"github.com/kvd-io/kvd/internal/bytesize"
+	"github.com/kvd-io/kvd/internal/base/bytesize"
 	"github.com/kvd-io/kvd/placement/balance"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/version"

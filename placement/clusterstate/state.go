@@ -8,7 +8,7 @@ import (
 	"math"
 	"slices"
 
-	"github.com/kvd-io/kvd/internal/known"
+	"github.com/kvd-io/kvd/internal/base/protocheck"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/placement/authstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -371,11 +371,11 @@ func (s *State) meta() *kvdpb.PlacementState {
 // StateFromProto builds a state from p and takes ownership of p. It returns an error if p violates
 // an invariant or contains data that only a newer build understands.
 func StateFromProto(p *kvdpb.PlacementState) (*State, error) {
-	if err := known.Check(p); err != nil {
+	if err := protocheck.Check(p); err != nil {
 		return nil, err
 	}
 	if p.GetLevel() > uint32(version.Newest) {
-		return nil, &known.Error{What: "the placement group's state"}
+		return nil, &protocheck.Error{What: "the placement group's state"}
 	}
 	s := NewState()
 	s.setMeta(p)

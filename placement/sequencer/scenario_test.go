@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/kvd-io/kvd/internal/alarmid"
+	"github.com/kvd-io/kvd/internal/store/alarmid"
 	"github.com/kvd-io/kvd/placement/authstate"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"

@@ -17,7 +17,7 @@ import (
 	"github.com/kvd-io/kvd/backup/archive/seal"
 	"github.com/kvd-io/kvd/backup/archive/store"
 	"github.com/kvd-io/kvd/backup/archive/target"
-	"github.com/kvd-io/kvd/internal/backoff"
+	"github.com/kvd-io/kvd/internal/base/backoff"
 	"github.com/kvd-io/kvd/lease"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"

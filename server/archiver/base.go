@@ -11,7 +11,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/kvd-io/kvd/backup/archive"
-	"github.com/kvd-io/kvd/internal/backoff"
+	"github.com/kvd-io/kvd/internal/base/backoff"
 )
 
 // baseEvery is the interval between base snapshots, which are full copies of the store.

@@ -12,8 +12,8 @@ import (
 
 	"github.com/kvd-io/kvd/backup/archive"
 	"github.com/kvd-io/kvd/backup/archive/store"
+	"github.com/kvd-io/kvd/internal/base/notify"
 	"github.com/kvd-io/kvd/internal/feature/backupadmin/timelines"
-	"github.com/kvd-io/kvd/internal/notify"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 

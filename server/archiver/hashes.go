@@ -7,7 +7,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -49,7 +49,7 @@ func (h *hashes) take() []*kvdpb.ArchiveHash {
 
 func (h *hashes) run(ctx context.Context, a *Archiver) error {
 	var last int64
-	for delay := hashEvery; pause.For(ctx, delay); {
+	for delay := hashEvery; timeutil.Sleep(ctx, delay); {
 		h.mu.Lock()
 		revision := h.mu.reached
 		h.mu.Unlock()

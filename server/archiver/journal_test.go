@@ -14,9 +14,9 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"github.com/kvd-io/kvd/backup/archive"
+	"github.com/kvd-io/kvd/backup/archive/damage"
 	"github.com/kvd-io/kvd/backup/archive/store/storetest"
-	"github.com/kvd-io/kvd/internal/damage"
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/lease"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -229,7 +229,7 @@ func TestFirstBackupFileAfterFailoverWaitsForTheListOfLeases(t *testing.T) {
 		cfg.Current = func(context.Context) (int64, error) { return 129, nil }
 		cfg.Leases = func(context.Context) ([]lease.Info, error) { return []lease.Info{{ID: 4, TTL: 600}}, nil }
 		cfg.Watch = func(ctx context.Context, _ int64, fn func([]*mvccpb.Event, int64) error) error {
-			for pause.For(ctx, progressEvery+time.Second/2) && fn(nil, 129) == nil {
+			for timeutil.Sleep(ctx, progressEvery+time.Second/2) && fn(nil, 129) == nil {
 				continue
 			}
 			return ctx.Err()

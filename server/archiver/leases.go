@@ -10,8 +10,8 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/notify"
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/notify"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -62,7 +62,7 @@ func (j *leaseJournal) run(ctx context.Context, a *Archiver) {
 		began := time.Now()
 		j.observe(ctx, a)
 		rest := max(requestPause, min(listShare*time.Since(began), maxListPause))
-		if !pause.For(ctx, rest) {
+		if !timeutil.Sleep(ctx, rest) {
 			return
 		}
 		select {

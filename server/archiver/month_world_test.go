@@ -24,7 +24,7 @@ import (
 	"github.com/kvd-io/kvd/backup/archive/store"
 	"github.com/kvd-io/kvd/backup/archive/target"
 	"github.com/kvd-io/kvd/backup/etcdfile"
-	"github.com/kvd-io/kvd/internal/testconn"
+	"github.com/kvd-io/kvd/internal/testutil/testconn"
 	"github.com/kvd-io/kvd/lease"
 	"github.com/kvd-io/kvd/placement/authstate"
 	"github.com/kvd-io/kvd/placement/clusterstate"

@@ -8,8 +8,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/kvd-io/kvd/internal/notify"
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/notify"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -109,7 +109,7 @@ func (a *Archiver) awaitStored(ctx context.Context, revision int64) error {
 			// Omit the writer's error text: it may quote a backup target that a tenant's users must
 			// not see.
 			return errors.New("the continuous backup is failing")
-		case !pause.For(ctx, requestPause):
+		case !timeutil.Sleep(ctx, requestPause):
 			return fmt.Errorf("the continuous backup has not stored revision %d yet", revision)
 		}
 	}
@@ -134,6 +134,6 @@ func (a *Archiver) announceLeases(ctx context.Context) {
 		if a.destination().target != "" {
 			a.askWriter(ctx, askTimeout, &kvdpb.ArchiverReportRequest{LeasesChanged: true})
 		}
-		pause.For(ctx, requestPause)
+		timeutil.Sleep(ctx, requestPause)
 	}
 }

@@ -14,8 +14,8 @@ import (
 
 	"github.com/kvd-io/kvd/backup/archive"
 	"github.com/kvd-io/kvd/backup/archive/store"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/internal/feature/backupadmin/timelines"
-	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -115,7 +115,7 @@ func (a *Archiver) awaitDated(ctx context.Context, revision int64) {
 	ctx, cancel := context.WithTimeout(ctx, datingTimeout)
 	defer cancel()
 	for a.cfg.Newest().Revision < revision {
-		if !pause.For(ctx, requestPause) {
+		if !timeutil.Sleep(ctx, requestPause) {
 			return
 		}
 	}

@@ -10,7 +10,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"github.com/kvd-io/kvd/auth"
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/watch"
 )
 
@@ -34,7 +34,7 @@ func FromHub(hub *watch.Hub, oldest func() int64) func(context.Context, int64, f
 		asked := make(chan struct{})
 		go func() {
 			defer close(asked)
-			for pause.For(ctx, progressEvery) {
+			for timeutil.Sleep(ctx, progressEvery) {
 				if stream.Progress(ctx) != nil {
 					return
 				}

@@ -16,7 +16,7 @@ import (
 	"github.com/kvd-io/kvd/backup/archive"
 	"github.com/kvd-io/kvd/backup/archive/seal"
 	"github.com/kvd-io/kvd/backup/archive/store"
-	"github.com/kvd-io/kvd/internal/backoff"
+	"github.com/kvd-io/kvd/internal/base/backoff"
 	"github.com/kvd-io/kvd/internal/feature/backupadmin/timelines"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )

@@ -10,7 +10,7 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvd-io/kvd/internal/tick"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 )
 
 const (
@@ -80,7 +80,7 @@ func (c *Compactor) Start() {
 func (c *Compactor) run(every time.Duration, decide func(now time.Time, revision int64) int64, done func(time.Time, int64)) {
 	c.wg.Go(func() {
 		last := int64(0)
-		for range tick.Every(c.ctx, every) {
+		for range timeutil.Every(c.ctx, every) {
 			if revision, ok := c.current(every); ok {
 				now := time.Now()
 				if due := decide(now, revision); due > last && c.cfg.Owner() && c.compact(due) {

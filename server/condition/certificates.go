@@ -7,8 +7,8 @@ import (
 	"os"
 	"time"
 
+	"github.com/kvd-io/kvd/internal/net/certfile"
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/server/internal/certexpiry"
 )
 
 // CertificateFile is a file with certificates, and the flag that names it.
@@ -65,7 +65,7 @@ func (f CertificateFile) expiringCertificate() (*x509.Certificate, error) {
 	case len(all) == 0:
 		return nil, errors.New("the file contains no PEM certificate")
 	case f.Authorities:
-		return certexpiry.OfBundle(all), nil
+		return certfile.BundleExpiry(all), nil
 	}
-	return certexpiry.OfChain(all), nil
+	return certfile.ChainExpiry(all), nil
 }

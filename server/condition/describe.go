@@ -5,11 +5,11 @@ import (
 	"slices"
 	"time"
 
-	"github.com/kvd-io/kvd/internal/suggest"
+	"github.com/kvd-io/kvd/internal/base/suggest"
+	"github.com/kvd-io/kvd/internal/net/poll"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/server/internal/migration"
-	"github.com/kvd-io/kvd/server/internal/poll"
 	"github.com/kvd-io/kvd/server/safety"
 	"github.com/kvd-io/kvd/version"
 )

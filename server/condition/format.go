@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/kvd-io/kvd/internal/shellquote"
+	"github.com/kvd-io/kvd/internal/base/shellquote"
 )
 
 // span formats a duration in the largest unit in which it is at least 2, such as "90 minutes" or "3

@@ -8,11 +8,11 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvd-io/kvd/internal/timeouts"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
+	"github.com/kvd-io/kvd/internal/net/poll"
 	"github.com/kvd-io/kvd/placement"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/router"
-	"github.com/kvd-io/kvd/server/internal/poll"
 	"github.com/kvd-io/kvd/server/safety"
 )
 
@@ -52,7 +52,7 @@ func (c *Condition) gather(ctx context.Context, busiest uint32) *gathered {
 	ctx, cancel := context.WithTimeout(ctx, gatherTimeout)
 	defer cancel()
 	g := &gathered{reports: map[uint64]*kvdpb.MemberReport{}, silent: map[uint64]string{}}
-	timeout := timeouts.Scale(reportTimeout, c.cfg.Election)
+	timeout := timeutil.ScaleTimeout(reportTimeout, c.cfg.Election)
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		members := poll.Members[kvdpb.ConditionsClient]{

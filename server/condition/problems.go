@@ -6,9 +6,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/kvd-io/kvd/internal/alarmid"
+	"github.com/kvd-io/kvd/internal/base/suggest"
 	"github.com/kvd-io/kvd/internal/feature/backupadmin/timelines"
-	"github.com/kvd-io/kvd/internal/suggest"
+	"github.com/kvd-io/kvd/internal/store/alarmid"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/kvd-io/kvd/internal/replication"
-	"github.com/kvd-io/kvd/internal/suggest"
+	"github.com/kvd-io/kvd/internal/base/suggest"
+	"github.com/kvd-io/kvd/internal/store/replication"
 	"github.com/kvd-io/kvd/internal/tenantspec"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"

@@ -11,8 +11,8 @@ import (
 	"go.uber.org/zap"
 	"go.uber.org/zap/zapcore"
 
-	"github.com/kvd-io/kvd/internal/logqueue"
-	"github.com/kvd-io/kvd/internal/remote"
+	"github.com/kvd-io/kvd/internal/base/logqueue"
+	"github.com/kvd-io/kvd/internal/request/remote"
 )
 
 const journalOutput = "systemd/journal"

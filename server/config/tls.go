@@ -16,7 +16,7 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/types"
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/pemfile"
+	"github.com/kvd-io/kvd/internal/net/certfile"
 )
 
 // SetupTLS completes ClientTLS and PeerTLS. It reads their files once, so that a wrong path fails
@@ -107,11 +107,11 @@ func checkPair(certFile, keyFile string) error {
 	if certFile == "" || keyFile == "" {
 		return nil
 	}
-	cert, err := pemfile.Read(certFile)
+	cert, err := certfile.Read(certFile)
 	if err != nil {
 		return err
 	}
-	key, err := pemfile.Read(keyFile)
+	key, err := certfile.Read(keyFile)
 	if err != nil {
 		return err
 	}
@@ -127,7 +127,7 @@ func checkAuthorities(path string) error {
 	if path == "" {
 		return nil
 	}
-	b, err := pemfile.Read(path)
+	b, err := certfile.Read(path)
 	if err != nil {
 		return err
 	}

@@ -14,7 +14,7 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/pemfile"
+	"github.com/kvd-io/kvd/internal/net/certfile"
 )
 
 // reloaded is the parsed content of a file that operators replace in place. While the file is
@@ -72,7 +72,7 @@ func trustedCAs(info *transport.TLSInfo, initial *x509.CertPool) *reloaded[*x509
 // parseCAs parses a bundle of CA certificates. It rejects a bundle that is truncated in the middle
 // of a certificate, even if the preceding certificates are valid.
 func parseCAs(path string, content []byte) (*x509.CertPool, error) {
-	if err := pemfile.Check(path, content); err != nil {
+	if err := certfile.Check(path, content); err != nil {
 		return nil, err
 	}
 	pool, blocks, rest := x509.NewCertPool(), 0, content

@@ -19,7 +19,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/testcert"
+	"github.com/kvd-io/kvd/internal/testutil/testcert"
 )
 
 // revoking returns a revocation list of ca for one serial number.

@@ -13,7 +13,7 @@ import (
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
 
-	"github.com/kvd-io/kvd/internal/bytesize"
+	"github.com/kvd-io/kvd/internal/base/bytesize"
 )
 
 // value implements flag.Value for one field of Config.

@@ -5,7 +5,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/kvd-io/kvd/internal/monotime"
+	"github.com/kvd-io/kvd/internal/base/monotime"
 )
 
 // monitored holds the connections to the metrics and health ports. Scrapers keep idle connections

@@ -10,11 +10,11 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvd-io/kvd/api/heat"
-	"github.com/kvd-io/kvd/internal/hotkeys"
+	"github.com/kvd-io/kvd/internal/base/hotkeys"
+	"github.com/kvd-io/kvd/internal/net/poll"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/server/internal/poll"
 )
 
 const (

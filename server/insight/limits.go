@@ -4,8 +4,8 @@ import (
 	"context"
 	"slices"
 
+	"github.com/kvd-io/kvd/internal/net/poll"
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/server/internal/poll"
 )
 
 // Limits returns the cluster's rate limits and their usage, summed over all members.

@@ -8,8 +8,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvd-io/kvd/api/heat"
+	"github.com/kvd-io/kvd/internal/net/poll"
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/server/internal/poll"
 )
 
 // Pace returns request rates, latencies and error rates over time, for each member and in total.

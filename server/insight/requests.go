@@ -10,10 +10,10 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvd-io/kvd/internal/slowest"
+	"github.com/kvd-io/kvd/internal/base/slowest"
+	"github.com/kvd-io/kvd/internal/net/poll"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/server/internal/poll"
 	"github.com/kvd-io/kvd/shard"
 )
 

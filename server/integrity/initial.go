@@ -8,7 +8,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/tick"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -47,7 +47,7 @@ func (c *Checker) Verify(ctx context.Context) error {
 
 // compareOpen waits until the local replica of a shard is open, and then compares the shard.
 func (c *Checker) compareOpen(ctx context.Context, id uint64) *comparison {
-	for range tick.Every(ctx, openPollInterval) {
+	for range timeutil.Every(ctx, openPollInterval) {
 		if r, ok := c.cfg.Replicas.Replica(id); ok && r.Descriptor() != nil {
 			return c.compare(ctx, id)
 		}

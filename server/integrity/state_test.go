@@ -10,7 +10,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/kvd-io/kvd/internal/testconn"
+	"github.com/kvd-io/kvd/internal/testutil/testconn"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 

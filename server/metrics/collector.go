@@ -5,7 +5,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/kvd-io/kvd/internal/histogram"
+	"github.com/kvd-io/kvd/internal/base/histogram"
 )
 
 // Collector implements prometheus.Collector.

@@ -8,7 +8,7 @@ import (
 
 	etcdruntime "go.etcd.io/etcd/pkg/v3/runtime"
 
-	"github.com/kvd-io/kvd/internal/histogram"
+	"github.com/kvd-io/kvd/internal/base/histogram"
 	"github.com/kvd-io/kvd/version"
 )
 

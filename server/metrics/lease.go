@@ -3,7 +3,7 @@ package metrics
 import (
 	"time"
 
-	"github.com/kvd-io/kvd/internal/histogram"
+	"github.com/kvd-io/kvd/internal/base/histogram"
 )
 
 // LeaseStats holds the lease metrics since the member started.

@@ -11,13 +11,13 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvd-io/kvd/internal/pause"
-	"github.com/kvd-io/kvd/internal/process"
+	"github.com/kvd-io/kvd/internal/base/process"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
+	"github.com/kvd-io/kvd/internal/net/poll"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/placement/balance"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/server/internal/poll"
 	"github.com/kvd-io/kvd/shard"
 )
 
@@ -294,7 +294,7 @@ func (o *Operations) Rebalance(ctx context.Context) ([]string, error) {
 		if err == nil || status.Code(err) != codes.Aborted {
 			return resp.GetDecisions(), err
 		}
-		if !pause.For(ctx, pollInterval) {
+		if !timeutil.Sleep(ctx, pollInterval) {
 			return nil, err
 		}
 	}

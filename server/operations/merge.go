@@ -7,7 +7,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard"
@@ -57,7 +57,7 @@ func (o *Operations) beginMerge(ctx context.Context, id, rightID uint64) (*kvdpb
 		if c := status.Code(err); !moved || (c != codes.FailedPrecondition && c != codes.Aborted) {
 			return nil, err
 		}
-		if !pause.For(ctx, pollInterval) {
+		if !timeutil.Sleep(ctx, pollInterval) {
 			return nil, err
 		}
 	}
@@ -124,7 +124,7 @@ func (o *Operations) awaitOwner(ctx context.Context, id uint64) error {
 		if err != nil || info.Status.GetPhase() == string(shard.PhaseServing) {
 			return err
 		}
-		if !pause.For(ctx, pollInterval) {
+		if !timeutil.Sleep(ctx, pollInterval) {
 			return status.Errorf(codes.DeadlineExceeded, "kvd: the shards were merged, but shard %d is not serving yet", id)
 		}
 	}

@@ -13,7 +13,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/kvd-io/kvd/internal/noquorum"
+	"github.com/kvd-io/kvd/internal/request/reqctx"
 	"github.com/kvd-io/kvd/multiraft/peer"
 	"github.com/kvd-io/kvd/placement"
 	"github.com/kvd-io/kvd/placement/clusterstate"
@@ -392,7 +392,7 @@ func (o *Operations) Cancel(ctx context.Context, id uint64) (what string, err er
 
 // Settings implements api.Operations.
 func (o *Operations) Settings(ctx context.Context) ([]clusterstate.Setting, error) {
-	if !noquorum.Allowed(ctx) {
+	if !reqctx.AllowedWithoutQuorum(ctx) {
 		if err := o.placement.Barrier(ctx); err != nil {
 			return nil, err
 		}

@@ -10,8 +10,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/pause"
-	"github.com/kvd-io/kvd/internal/tick"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -74,7 +73,7 @@ func (k *Keeper) Start() {
 	ctx, cancel := context.WithCancel(context.Background())
 	k.cancel = cancel
 	k.done.Go(func() {
-		for range tick.After(ctx, checkInterval) {
+		for range timeutil.EveryAfter(ctx, checkInterval) {
 			if k.cfg.Owner() {
 				k.removeDismissed(ctx)
 			}
@@ -151,7 +150,7 @@ func podOf(m *kvdpb.Member) string {
 // The wait comes first because a removed member cannot serve the clients that a Kubernetes Service
 // still sends to it.
 func (k *Keeper) Retire(ctx context.Context) {
-	if pause.For(ctx, k.cfg.Linger) {
+	if timeutil.Sleep(ctx, k.cfg.Linger) {
 		k.depart(ctx)
 	}
 }
@@ -200,7 +199,7 @@ func (k *Keeper) leave(ctx context.Context) bool {
 			refusal = err.Error()
 			k.cfg.Logger.Info("the member cannot leave the cluster yet", zap.Error(err))
 		}
-		if !pause.For(ctx, leaveRetry) {
+		if !timeutil.Sleep(ctx, leaveRetry) {
 			k.cfg.Logger.Warn("exiting without having left the cluster; the member's volumes are kept", zap.String("reason", refusal))
 			return false
 		}
@@ -223,7 +222,7 @@ func (k *Keeper) awaitOthers(ctx context.Context) {
 			k.cfg.Logger.Info("delaying shutdown until this member is safe to stop; send another signal to exit now",
 				zap.String("reason", why))
 		}
-		if !pause.For(ctx, leaveRetry) {
+		if !timeutil.Sleep(ctx, leaveRetry) {
 			k.cfg.Logger.Warn("shutting down although the cluster still needs this member for quorum", zap.String("reason", last))
 			return
 		}

@@ -14,8 +14,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvd-io/kvd/internal/pause"
-	"github.com/kvd-io/kvd/internal/timeouts"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/placement"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -133,7 +132,7 @@ type answer struct {
 // Look queries all members and returns how up to date each voter of each Raft group is. It uses the
 // newest cluster state.
 func (s *Safety) Look(ctx context.Context) *Picture {
-	fresh, cancel := context.WithTimeout(ctx, timeouts.Scale(barrierTimeout, s.cfg.Election))
+	fresh, cancel := context.WithTimeout(ctx, timeutil.ScaleTimeout(barrierTimeout, s.cfg.Election))
 	defer cancel()
 	// Without quorum the barrier fails, and the local state is the best available.
 	_ = s.cfg.Placement.Barrier(fresh)
@@ -259,7 +258,7 @@ func (s *Safety) ask(ctx context.Context, member uint64, q *kvdpb.ReachedRequest
 	if q.CheckSync {
 		timeout = syncTimeout
 	}
-	ctx, cancel := context.WithTimeout(ctx, catchUpTimeout+timeouts.Scale(timeout, s.cfg.Election))
+	ctx, cancel := context.WithTimeout(ctx, catchUpTimeout+timeutil.ScaleTimeout(timeout, s.cfg.Election))
 	defer cancel()
 	if member == s.cfg.Member {
 		r, err := s.Reached(ctx, q)
@@ -331,7 +330,7 @@ func askOlderRelease(ctx context.Context, conn grpc.ClientConnInterface, q *kvdp
 		if len(open) == 0 || time.Now().After(ends) {
 			return a, nil
 		}
-		if !pause.For(ctx, describeInterval) {
+		if !timeutil.Sleep(ctx, describeInterval) {
 			return a, nil
 		}
 	}

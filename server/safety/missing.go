@@ -9,8 +9,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/kvd-io/kvd/internal/replication"
-	"github.com/kvd-io/kvd/internal/timeouts"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
+	"github.com/kvd-io/kvd/internal/store/replication"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/version"
@@ -21,7 +21,7 @@ var errCutOff = errors.New("the member cannot reach a quorum to check whether it
 // lacks compares this member's replicas with the current state of the cluster. It returns nil only
 // if it has observed that they have all caught up.
 func (s *Safety) lacks(ctx context.Context) error {
-	fresh, cancel := context.WithTimeout(ctx, timeouts.Scale(syncTimeout, s.cfg.Election))
+	fresh, cancel := context.WithTimeout(ctx, timeutil.ScaleTimeout(syncTimeout, s.cfg.Election))
 	defer cancel()
 	if s.cfg.Placement.Barrier(fresh) != nil {
 		return errCutOff

@@ -9,9 +9,9 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/backoff"
-	"github.com/kvd-io/kvd/internal/replication"
-	"github.com/kvd-io/kvd/internal/timeouts"
+	"github.com/kvd-io/kvd/internal/base/backoff"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
+	"github.com/kvd-io/kvd/internal/store/replication"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -80,7 +80,7 @@ func (s *Safety) BecomeReady(ctx context.Context) {
 		if lacks == nil || last == nil || !s.ready.why.CompareAndSwap(last, &lacks) {
 			break
 		}
-		s.ready.lastResort.Store(time.Since(began) >= timeouts.Scale(lastResortAfter, s.cfg.Election) && s.isLastResort(ctx))
+		s.ready.lastResort.Store(time.Since(began) >= timeutil.ScaleTimeout(lastResortAfter, s.cfg.Election) && s.isLastResort(ctx))
 		if s.Ready() != nil && (!said || time.Since(told) > logInterval) {
 			s.cfg.Logger.Info("not ready yet: do not stop another member until /readyz reports that this member is ready",
 				zap.Duration("for", time.Since(began).Round(time.Second)), zap.Error(lacks))

@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/kvd-io/kvd/internal/tick"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 )
 
 // watchEvery is how often the sequencer's member counts the Raft groups that cannot tolerate a
@@ -15,7 +15,7 @@ const watchEvery = 20 * time.Second
 // scrape need not query the whole cluster. It counts only while this member is the sequencer, and
 // runs until ctx ends.
 func (s *Safety) Watch(ctx context.Context) {
-	for range tick.After(ctx, watchEvery) {
+	for range timeutil.EveryAfter(ctx, watchEvery) {
 		n := 0
 		if s.cfg.Leads() {
 			n = len(Fragile(s.Look(ctx).Groups))

@@ -15,8 +15,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/kvd-io/kvd/backup/datadir"
-	"github.com/kvd-io/kvd/internal/scarce"
-	"github.com/kvd-io/kvd/internal/tick"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
+	"github.com/kvd-io/kvd/internal/disk/retryfs"
 )
 
 const (
@@ -108,7 +108,7 @@ func (b *Ballast) Start(before ...*Ballast) {
 		}
 	}
 	b.wg.Go(func() {
-		for range tick.Every(b.ctx, interval) {
+		for range timeutil.Every(b.ctx, interval) {
 			b.take()
 		}
 	})
@@ -180,7 +180,7 @@ func (b *Ballast) await(urgent bool) {
 	b.waiting.Add(1)
 	defer b.waiting.Add(-1)
 	for b.ctx.Err() == nil {
-		noInodes := scarce.OutOfInodes(b.dir) // releasing the ballast would not help
+		noInodes := retryfs.OutOfInodes(b.dir) // releasing the ballast would not help
 		switch {
 		case !noInodes && b.enough():
 			if waits {
@@ -237,7 +237,7 @@ func (b *Ballast) proves(need int64) bool {
 		return true
 	}
 	if err := b.try(need); err != nil {
-		if !scarce.OutOfInodes(b.dir) && !b.quota.Swap(true) {
+		if !retryfs.OutOfInodes(b.dir) && !b.quota.Swap(true) {
 			b.log.Warn("a file system quota allows less space than the disk has free", zap.String("dir", b.dir), zap.Error(err))
 		}
 		return false
@@ -321,7 +321,7 @@ func (b *Ballast) rememberQuota() {
 // take grows the ballast file back to its full size if there is plenty of free space.
 func (b *Ballast) take() {
 	disk, ok := b.disk()
-	if !ok || scarce.OutOfInodes(b.dir) {
+	if !ok || retryfs.OutOfInodes(b.dir) {
 		return // both are reported elsewhere
 	}
 	b.mu.Lock()

@@ -12,7 +12,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/tick"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -122,7 +122,7 @@ func (g *Guard) Start() { g.wg.Go(func() { g.Watch(g.ctx) }) }
 // Watch runs the periodic checks until ctx ends. It is a blocking alternative to Start, for a
 // caller that needs the checks only while the store changes or an alarm is active.
 func (g *Guard) Watch(ctx context.Context) {
-	for range tick.Every(ctx, interval) {
+	for range timeutil.Every(ctx, interval) {
 		g.check()
 	}
 }

@@ -7,7 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 )
 
 // The operator compacts and disarms the quota alarm through another member, while this member has
@@ -21,7 +21,7 @@ func TestQuotaAlarmIsNotRaisedAgainWhileStoreShrinks(t *testing.T) {
 		w.alarms = nil
 		require.NoError(t, g.Grow(t.Context(), 1), "a write arrives before the next check")
 		for ; w.size > 100; w.size -= 5 {
-			pause.For(t.Context(), time.Second)
+			timeutil.Sleep(t.Context(), time.Second)
 			g.check()
 			require.Empty(t, w.causes(), "the store is still shrinking at %d bytes", w.size)
 		}

@@ -13,7 +13,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/kvd-io/kvd/auth"
-	"github.com/kvd-io/kvd/internal/known"
+	"github.com/kvd-io/kvd/internal/base/protocheck"
 	"github.com/kvd-io/kvd/placement"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -84,7 +84,7 @@ func (s *Service) change(ctx context.Context, cmd *kvdpb.StandbyCommand) (*kvdpb
 			"upgrade all members, and see `kvctl cluster versions`", level, version.Level2)
 	}
 	// The command contains parts of the request, and an unknown field would stop every member.
-	if known.Check(cmd) != nil {
+	if protocheck.Check(cmd) != nil {
 		return nil, status.Error(codes.InvalidArgument, "kvd: the request has a field that this release does not know: upgrade the members")
 	}
 	ctx, cancel := context.WithTimeout(ctx, updateTimeout)

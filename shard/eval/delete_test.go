@@ -12,7 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"pgregory.net/rapid"
 
-	"github.com/kvd-io/kvd/internal/room"
+	"github.com/kvd-io/kvd/internal/admission/memlimit"
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
@@ -102,7 +102,7 @@ func TestWholeResponseCountsTowardMemoryBudget(t *testing.T) {
 	few := opRange(&pb.RangeRequest{Key: []byte("k"), RangeEnd: []byte{'k', 3}})
 	all := opDelete(&pb.DeleteRangeRequest{Key: []byte("k"), RangeEnd: []byte("l"), PrevKv: true})
 	run := func(ops []*pb.RequestOp) error {
-		_, err := Txn(room.With(t.Context(), &room.Limit{Bytes: 300 << 10, Err: errOverBudget}), h, &pb.TxnRequest{Success: ops}, Bounds{})
+		_, err := Txn(memlimit.With(t.Context(), &memlimit.Limit{Bytes: 300 << 10, Err: errOverBudget}), h, &pb.TxnRequest{Success: ops}, Bounds{})
 		return err
 	}
 	for i, ops := range [][]*pb.RequestOp{gets, puts, deletes, slices.Repeat([]*pb.RequestOp{few}, 20), {all}} {
@@ -126,25 +126,25 @@ func TestKeysReadButNotReturnedCountTowardReadLimit(t *testing.T) {
 		{Success: []*pb.RequestOp{opRange(&pb.RangeRequest{Key: from, RangeEnd: to, MinModRevision: 1000})}},
 		{Compare: []*pb.Compare{{Key: from, RangeEnd: to, Target: pb.Compare_VALUE, Result: pb.Compare_NOT_EQUAL}}},
 	} {
-		share := room.New(64 << 20).Share()
+		share := memlimit.New(64 << 20).Share()
 		counter := &skipCounter{Taker: share.Answer(), max: 1 << 30}
-		_, err := Txn(room.With(t.Context(), counter), h, txn, Bounds{})
+		_, err := Txn(memlimit.With(t.Context(), counter), h, txn, Bounds{})
 		require.NoError(t, err)
 		require.Greater(t, counter.skipped, int64(300<<10))
 		require.Zero(t, share.Stats().Bytes, "skipped keys hold no memory")
 
-		_, err = Txn(room.With(t.Context(), &skipCounter{Taker: share.Answer(), max: 100 << 10}), h, txn, Bounds{})
+		_, err = Txn(memlimit.With(t.Context(), &skipCounter{Taker: share.Answer(), max: 100 << 10}), h, txn, Bounds{})
 		require.ErrorIs(t, err, errOverBudget)
 	}
 }
 
 // skipCounter ends a read that skips more than max bytes.
 type skipCounter struct {
-	room.Taker
+	memlimit.Taker
 	skipped, max int64
 }
 
-func (c *skipCounter) Take(s room.Size) error {
+func (c *skipCounter) Take(s memlimit.Size) error {
 	if c.skipped += s.Skipped; c.skipped > c.max {
 		return errOverBudget
 	}

@@ -8,7 +8,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
-	"github.com/kvd-io/kvd/internal/room"
+	"github.com/kvd-io/kvd/internal/admission/memlimit"
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
@@ -132,7 +132,7 @@ func Put(r Reader, req *pb.PutRequest) (*Result, error) {
 // DeleteRange evaluates a delete against the newest state of r.
 func DeleteRange(ctx context.Context, r Reader, req *pb.DeleteRangeRequest) (*Result, error) {
 	res := &Result{}
-	ev := evaluation{ctx: ctx, Reader: r, res: res, namedLeft: bulkFrom, kept: room.Read(ctx)}
+	ev := evaluation{ctx: ctx, Reader: r, res: res, namedLeft: bulkFrom, kept: memlimit.Read(ctx)}
 	resp, err := ev.deleteRange(req)
 	if err != nil {
 		return nil, err
@@ -159,7 +159,7 @@ func NeedsBounds(req *pb.TxnRequest) bool {
 
 // Txn evaluates a transaction against the newest state of r.
 func Txn(ctx context.Context, r Reader, req *pb.TxnRequest, b Bounds) (*Result, error) {
-	ev := evaluation{ctx: ctx, Reader: r, res: &Result{}, bounds: b, namedLeft: bulkFrom, kept: room.Read(ctx)}
+	ev := evaluation{ctx: ctx, Reader: r, res: &Result{}, bounds: b, namedLeft: bulkFrom, kept: memlimit.Read(ctx)}
 	return ev.txn(req)
 }
 

@@ -10,7 +10,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
-	"github.com/kvd-io/kvd/internal/room"
+	"github.com/kvd-io/kvd/internal/admission/memlimit"
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
@@ -18,13 +18,13 @@ import (
 // Range evaluates a range at revision rev of r, or at the newest revision if rev is zero. The
 // caller must validate the request's revision, pass it as rev, and set the revision in the header.
 func Range(ctx context.Context, r Reader, req *pb.RangeRequest, rev int64) (*pb.RangeResponse, error) {
-	reading := room.Read(ctx)
+	reading := memlimit.Read(ctx)
 	return readRange(ctx, r, req, rev, &reading)
 }
 
 // readRange implements [Range]. The argument reading counts the scanned keys and values against the
 // request's memory budget.
-func readRange(ctx context.Context, r Reader, req *pb.RangeRequest, rev int64, reading *room.Reading) (*pb.RangeResponse, error) {
+func readRange(ctx context.Context, r Reader, req *pb.RangeRequest, rev int64, reading *memlimit.Reading) (*pb.RangeResponse, error) {
 	resp := &pb.RangeResponse{Header: &pb.ResponseHeader{}}
 	if len(req.RangeEnd) == 0 && !req.CountOnly {
 		kv, err := r.Get(keyspace.User(req.Key), rev)
@@ -157,7 +157,7 @@ func (ev *evaluation) txnRange(req *pb.RangeRequest) (*pb.RangeResponse, error) 
 	if req.Revision == 0 && len(ev.res.Effects) > 0 {
 		r = overlay{ev}
 	}
-	scan := room.Read(ev.context())
+	scan := memlimit.Read(ev.context())
 	resp, err := readRange(ev.context(), r, req, req.Revision, &scan)
 	// Release the memory that the scan reserved. The loop below charges the transaction only for
 	// the keys that remain after sorting and applying the limit.

@@ -9,7 +9,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
-	"github.com/kvd-io/kvd/internal/room"
+	"github.com/kvd-io/kvd/internal/admission/memlimit"
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
@@ -183,7 +183,7 @@ type evaluation struct {
 	bounds Bounds
 	index  effectIndex
 	// kept charges the keys and values of the response to the request's memory budget.
-	kept room.Reading
+	kept memlimit.Reading
 	// namedLeft is how many more bytes of keys the request may delete one by one, before it
 	// switches to bulk deletes (see [bulkFrom]).
 	namedLeft int64

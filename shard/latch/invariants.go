@@ -1,6 +1,6 @@
 package latch
 
-import "github.com/kvd-io/kvd/internal/invariants"
+import "github.com/kvd-io/kvd/internal/base/invariants"
 
 // checkGrantLocked asserts that no guard holds a latch that conflicts with a latch of g, which is
 // about to be granted. To keep the cost linear, it skips range latches if g has wideFrom or more

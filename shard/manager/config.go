@@ -6,7 +6,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/timeouts"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -110,7 +110,9 @@ type Config struct {
 const defaultSeeds = 64
 
 // scaled adapts a timeout to the election timeout.
-func (cfg *Config) scaled(d time.Duration) time.Duration { return timeouts.Scale(d, cfg.Election) }
+func (cfg *Config) scaled(d time.Duration) time.Duration {
+	return timeutil.ScaleTimeout(d, cfg.Election)
+}
 
 func (cfg *Config) fill() {
 	if cfg.Logger == nil {

@@ -10,9 +10,9 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/backoff"
-	"github.com/kvd-io/kvd/internal/monotime"
-	"github.com/kvd-io/kvd/internal/notify"
+	"github.com/kvd-io/kvd/internal/base/backoff"
+	"github.com/kvd-io/kvd/internal/base/monotime"
+	"github.com/kvd-io/kvd/internal/base/notify"
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/proto/kvdpb"

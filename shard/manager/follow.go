@@ -10,8 +10,8 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/backoff"
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/backoff"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard"
 )
@@ -245,7 +245,7 @@ func (m *Manager) Drain(ctx context.Context) error {
 		if err != nil || !again {
 			return err
 		}
-		if !pause.For(ctx, drainInterval) {
+		if !timeutil.Sleep(ctx, drainInterval) {
 			return fmt.Errorf("shards are still owned here: %w", ctx.Err())
 		}
 	}

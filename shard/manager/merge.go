@@ -8,7 +8,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard"
@@ -176,7 +176,7 @@ func (m *Manager) merge(left uint64) {
 			acted, err := m.mergeOnce(left)
 			if err != nil && m.ctx.Err() == nil {
 				m.log.Info("retrying a merge step", zap.Uint64("shard", left), zap.Error(err))
-				pause.For(m.ctx, mergeRetry(err))
+				timeutil.Sleep(m.ctx, mergeRetry(err))
 			}
 			m.mu.Lock()
 			// Also loop again if Wake was called during this step. Wake starts no second goroutine

@@ -10,8 +10,8 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/backoff"
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/backoff"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard"
@@ -170,7 +170,7 @@ func (m *Manager) reshape(id uint64) {
 			m.log.Info("retrying a replica change", zap.Uint64("shard", id), zap.Error(err))
 		}
 		if !acted || err != nil {
-			pause.For(m.ctx, reshapePause)
+			timeutil.Sleep(m.ctx, reshapePause)
 		}
 		m.note(id, func(r *record) { r.reshaping = false })
 		m.Wake()

@@ -9,7 +9,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -128,7 +128,7 @@ func (m *Manager) replica(a action, desc *kvdpb.Descriptor) (*shard.Replica, err
 func (m *Manager) awaitCapacity(ctx context.Context) error {
 	for {
 		err := m.cfg.Room(ctx, []uint64{m.cfg.Member})
-		if err == nil || !pause.For(ctx, retryAfter) {
+		if err == nil || !timeutil.Sleep(ctx, retryAfter) {
 			return err
 		}
 	}

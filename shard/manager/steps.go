@@ -9,7 +9,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -129,7 +129,7 @@ func (m *Manager) begin(a action) {
 		}
 		m.log.Warn("a shard operation failed; retrying",
 			zap.String("step", string(a.kind)), zap.Uint64("shard", a.shard), zap.Uint64("child", a.child), zap.Error(err))
-		pause.For(m.ctx, retryAfter)
+		timeutil.Sleep(m.ctx, retryAfter)
 	})
 }
 

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/kvd-io/kvd/internal/timeouts"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/version"
 )
 
@@ -19,7 +19,7 @@ const LeaseDuration = 400 * time.Millisecond
 // claims ownership. The duration depends on the member's election timeout and on the cluster
 // compatibility level. Zero means LeaseDuration.
 func LeaseMillis(election time.Duration, level version.Level) uint32 {
-	d := timeouts.Scale(LeaseDuration, election)
+	d := timeutil.ScaleTimeout(LeaseDuration, election)
 	if level < version.Level5 || d == LeaseDuration {
 		return 0
 	}

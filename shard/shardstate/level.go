@@ -1,7 +1,7 @@
 package shardstate
 
 import (
-	"github.com/kvd-io/kvd/internal/known"
+	"github.com/kvd-io/kvd/internal/base/protocheck"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/version"
 )
@@ -12,17 +12,17 @@ func (s *State) raise(level uint32) { s.level = max(s.level, version.Level(level
 // would.
 func Understood(c *kvdpb.ShardCommand) error {
 	if c.GetCommand() == nil {
-		return &known.Error{What: "a command of the shard"}
+		return &protocheck.Error{What: "a command of the shard"}
 	}
 	if max(c.GetClaim().GetLevel(), c.GetRaise().GetLevel()) > uint32(version.Newest) {
-		return &known.Error{What: "the shard's log"}
+		return &protocheck.Error{What: "the shard's log"}
 	}
-	return known.Check(c)
+	return protocheck.Check(c)
 }
 
 func understoodState(s *kvdpb.ShardState) error {
 	if s.GetLevel() > uint32(version.Newest) {
-		return &known.Error{What: "the shard's state"}
+		return &protocheck.Error{What: "the shard's state"}
 	}
-	return known.Check(s)
+	return protocheck.Check(s)
 }

@@ -9,7 +9,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/tests/cluster"
 )
@@ -103,7 +103,7 @@ func (r *round) merge(ctx context.Context, key string, cancels bool, after time.
 	if err != nil || !cancels {
 		return err
 	}
-	pause.For(ctx, after)
+	timeutil.Sleep(ctx, after)
 	_, err = admin.Cancel(ctx, &kvdpb.ShardCancelRequest{Id: shard.Id})
 	return err
 }

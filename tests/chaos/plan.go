@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 )
 
 // step is one entry in the sequence of faults that a round injects (its plan).
@@ -69,7 +69,7 @@ func (r *round) executeUnderLoad(ctx context.Context, plan []step, result *Resul
 	// Run the workload without faults at first, to exercise the parallel commit protocol.
 	// Cross-shard transactions use that protocol while one member owns all shards. That holds only
 	// until the first ownership transfer.
-	pause.For(ctx, r.cfg.Faults/2)
+	timeutil.Sleep(ctx, r.cfg.Faults/2)
 	err := r.execute(ctx, plan, result)
 	close(stop)
 	return errors.Join(err, <-stopped)
@@ -79,7 +79,7 @@ func (r *round) executeUnderLoad(ctx context.Context, plan []step, result *Resul
 func (r *round) execute(ctx context.Context, plan []step, result *Result) error {
 	var errs []error
 	for i := range plan {
-		if err := errors.Join(pause.Wait(ctx, plan[i].calm), r.inject(ctx, &plan[i], result)); err != nil {
+		if err := errors.Join(timeutil.Wait(ctx, plan[i].calm), r.inject(ctx, &plan[i], result)); err != nil {
 			errs = append(errs, err)
 			break
 		}
@@ -107,9 +107,9 @@ func (r *round) inject(ctx context.Context, s *step, result *Result) error {
 	begin := time.Now()
 	var errs []error
 	if s.overlap != nil {
-		errs = append(errs, pause.Wait(ctx, (s.hold-s.overlap.hold)/2), r.inject(ctx, s.overlap, result))
+		errs = append(errs, timeutil.Wait(ctx, (s.hold-s.overlap.hold)/2), r.inject(ctx, s.overlap, result))
 	}
-	errs = append(errs, pause.Wait(ctx, s.hold-time.Since(begin)))
+	errs = append(errs, timeutil.Wait(ctx, s.hold-time.Since(begin)))
 	if heal != nil {
 		errs = append(errs, heal(ctx))
 	}

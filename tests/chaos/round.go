@@ -16,7 +16,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/tests/cluster"
 	"github.com/kvd-io/kvd/tests/history"
 	"github.com/kvd-io/kvd/tests/traffic"
@@ -238,7 +238,7 @@ func (r *round) run(ctx context.Context, rng *rand.Rand, plan []step, result *Re
 	}
 	watchRNG := rand.New(rand.NewPCG(r.cfg.Seed, 2))
 	working.Go(func() { r.watchers.Come(watching, stop, watchRNG) })
-	if err := pause.Wait(ctx, 2*time.Second); err != nil {
+	if err := timeutil.Wait(ctx, 2*time.Second); err != nil {
 		return err
 	}
 	before, err := r.measure(ctx)

@@ -19,7 +19,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/kvd-io/kvd/internal/tick"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 )
 
 // The tests run their own test binary as a fake cluster member. The environment variable roleEnv
@@ -185,7 +185,7 @@ func TestMemberProcessesExitWhenParentProcessPanics(t *testing.T) {
 	defer os.RemoveAll(f[2])
 	pid, err := strconv.Atoi(f[1])
 	require.NoError(t, err)
-	for range tick.Every(testContext(t), pollInterval) {
+	for range timeutil.Every(testContext(t), pollInterval) {
 		// A zombie process, which init has not reaped yet, does not count as running.
 		stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 		if err != nil || strings.Contains(string(stat), ") Z ") {

@@ -16,7 +16,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/kvd-io/kvd/internal/loopback"
+	"github.com/kvd-io/kvd/internal/testutil/loopback"
 )
 
 // readyText is what a member logs once it serves clients; etcd's own suites wait for the same text.

@@ -10,7 +10,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
 
-	"github.com/kvd-io/kvd/internal/loopback"
+	"github.com/kvd-io/kvd/internal/testutil/loopback"
 )
 
 // TenantDomain is the value for --tenant-domain. It is never resolved through DNS.

@@ -9,7 +9,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/tests/internal/load"
 )
 
@@ -72,7 +72,7 @@ func (l *writers) put(st, worker int) (int64, error) {
 // waitCount waits until n entries of the package index have been written for the first time.
 func (l *writers) waitCount(ctx context.Context, n int64) error {
 	for l.loaded.Load() < n {
-		if !pause.For(ctx, 5*time.Millisecond) {
+		if !timeutil.Sleep(ctx, 5*time.Millisecond) {
 			return fmt.Errorf("loading: %w", ctx.Err())
 		}
 	}

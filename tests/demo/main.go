@@ -15,8 +15,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvd-io/kvd/internal/pause"
-	"github.com/kvd-io/kvd/internal/tick"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/tests/cluster"
 )
 
@@ -195,7 +194,7 @@ func (d *demo) admin() *admin { return &admin{kvctl: d.o.kvctl, endpoints: d.clu
 func (d *demo) progress(ctx context.Context, done chan<- struct{}) {
 	defer close(done)
 	last := 0
-	for range tick.After(ctx, time.Second) {
+	for range timeutil.EveryAfter(ctx, time.Second) {
 		answered, lost, rev, _ := d.model.counts()
 		line := fmt.Sprintf("     %6.1f s  %7d puts answered (%6d/s), %d of unknown fate, revision %d, watches at",
 			d.model.now().Seconds(), answered, answered-last, lost, rev)
@@ -285,7 +284,7 @@ func halving(n int) []int {
 // an owner again, and restarts the member.
 func (d *demo) killAndRestart(ctx context.Context) error {
 	step("updating for %v", d.o.calm)
-	if err := pause.Wait(ctx, d.o.calm); err != nil {
+	if err := timeutil.Wait(ctx, d.o.calm); err != nil {
 		return err
 	}
 	victim, err := d.leader(ctx)
@@ -305,7 +304,7 @@ func (d *demo) killAndRestart(ctx context.Context) error {
 	d.recovered = d.model.now()
 	fmt.Printf("  every shard has taken a put again after %v\n", (d.recovered - d.killed).Round(time.Millisecond))
 	d.mark("when new owners had answered for all shards")
-	if err := pause.Wait(ctx, d.o.calm); err != nil {
+	if err := timeutil.Wait(ctx, d.o.calm); err != nil {
 		return err
 	}
 	step("starting %s again", victim.Name)
@@ -323,7 +322,7 @@ func (d *demo) killAndRestart(ctx context.Context) error {
 	}
 	fmt.Printf("  ready and healthy after %v\n", time.Since(began).Round(time.Millisecond))
 	d.mark("when the member was back")
-	return pause.Wait(ctx, d.o.calm)
+	return timeutil.Wait(ctx, d.o.calm)
 }
 
 // leader returns the member that Status reports as the leader. In kvd, that is the member that runs

@@ -6,7 +6,7 @@ import (
 
 	dto "github.com/prometheus/client_model/go"
 
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/tests/cluster"
 )
 
@@ -46,7 +46,7 @@ func (o *observer) run(ctx context.Context) {
 		if count, err := o.count(ctx); err == nil {
 			o.record(count, began, o.now())
 		}
-		if !pause.For(ctx, pollInterval) {
+		if !timeutil.Sleep(ctx, pollInterval) {
 			return
 		}
 	}

@@ -10,7 +10,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvd-io/kvd/internal/notify"
+	"github.com/kvd-io/kvd/internal/base/notify"
 )
 
 // seen is a watch event, reduced to its revision and the number of the put that caused it.

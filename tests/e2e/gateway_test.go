@@ -18,7 +18,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/kvd-io/kvd/internal/loopback"
+	"github.com/kvd-io/kvd/internal/testutil/loopback"
 	"github.com/kvd-io/kvd/tests/cluster"
 	"github.com/kvd-io/kvd/tests/internal/probe"
 	"github.com/kvd-io/kvd/tests/internal/testcluster"

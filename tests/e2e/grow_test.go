@@ -15,7 +15,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/tests/cluster"
 	"github.com/kvd-io/kvd/tests/internal/load"
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
@@ -102,7 +102,7 @@ func retryMembershipChange(t *testing.T, change func() error) {
 			t.Fatal(err)
 		}
 		if err != nil {
-			pause.For(t.Context(), 200*time.Millisecond)
+			timeutil.Sleep(t.Context(), 200*time.Millisecond)
 		}
 		return err
 	})

@@ -17,7 +17,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
@@ -300,7 +300,7 @@ func testLeaseKeepAlive(t *testing.T, e *env, p string) {
 				t.Fatalf("lease %x ended after %v while it was kept alive", id, time.Since(began))
 			}
 		}
-		if !pause.For(ctx, 200*time.Millisecond) {
+		if !timeutil.Sleep(ctx, 200*time.Millisecond) {
 			t.Fatal(ctx.Err())
 		}
 	}

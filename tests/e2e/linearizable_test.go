@@ -15,7 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/tests/cluster"
 	"github.com/kvd-io/kvd/tests/internal/load"
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
@@ -165,7 +165,7 @@ func TestRequestsAreLinearizableUnderFaultsAndSplits(t *testing.T) {
 // faults so that the clients make progress.
 func (e *env) injectFaults(t *testing.T, rng *rand.Rand) {
 	t.Helper()
-	calm := func(d time.Duration) { pause.For(t.Context(), d) }
+	calm := func(d time.Duration) { timeutil.Sleep(t.Context(), d) }
 	calm(500 * time.Millisecond)
 	e.split(t, "reg/2")
 	calm(300 * time.Millisecond)

@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/tests/cluster"
 	"github.com/kvd-io/kvd/tests/internal/load"
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
@@ -48,7 +48,7 @@ func TestShardMergesUnderLoadCauseNoClientErrors(t *testing.T) {
 	}
 
 	steady, finish := e.startSteady(t, load.SteadyOptions{Writers: 4, Pairs: true})
-	pause.For(t.Context(), time.Second)
+	timeutil.Sleep(t.Context(), time.Second)
 	steady.Phase(fmt.Sprint(*merges, " splits and merges"))
 	for i := range *merges {
 		key := load.Key(100 + i*137%800)

@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/tests/cluster"
 	"github.com/kvd-io/kvd/tests/internal/load"
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
@@ -48,7 +48,7 @@ func TestMergeLarge(t *testing.T) {
 	})
 
 	steady, finish := e.startSteady(t, load.SteadyOptions{Writers: 2})
-	pause.For(t.Context(), time.Second)
+	timeutil.Sleep(t.Context(), time.Second)
 	steady.Phase("merge")
 	began := time.Now()
 	e.merge(t, e.shardAtBoundary(t, "large/", -1))

@@ -8,7 +8,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/tests/cluster"
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
@@ -39,7 +39,7 @@ func TestExpiredAuthTokenIsRejectedAndClientRenewsIt(t *testing.T) {
 			must(t, "a new token", withToken(ctx, t, through, resp.Token))
 			// Wait for twice the token's TTL, because etcd checks for expired simple tokens only
 			// once per second.
-			pause.For(t.Context(), 4*time.Second)
+			timeutil.Sleep(t.Context(), 4*time.Second)
 			for _, m := range c.Members {
 				refused(t, "ended token through "+m.Name, withToken(ctx, t, m, resp.Token), rpctypes.ErrInvalidAuthToken)
 			}

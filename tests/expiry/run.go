@@ -12,7 +12,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/tests/internal/load"
 )
 
@@ -107,13 +107,13 @@ func Run(ctx context.Context, cli *clientv3.Client, o Options) (*Report, error) 
 	var puts load.Recorder
 	writers := load.New(running)
 	writers.Loop(o.Writers, 0, func(writer, n int) error {
-		pause.For(running, o.Pace)
+		timeutil.Sleep(running, o.Pace)
 		began := time.Now()
 		_, err := cli.Put(running, fmt.Sprintf("%s%d/%d", writerPrefix, writer, n%100), strings.Repeat("v", 256))
 		return puts.Done(began, err)
 	})
 	log("measuring quiet writes for %v", o.Quiet)
-	if !pause.For(ctx, o.Quiet) {
+	if !timeutil.Sleep(ctx, o.Quiet) {
 		return nil, ctx.Err()
 	}
 	r := &Report{Leases: o.Leases, Quiet: puts.Take()}

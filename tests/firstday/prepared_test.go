@@ -7,7 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/kvd-io/kvd/internal/loopback"
+	"github.com/kvd-io/kvd/internal/testutil/loopback"
 	"github.com/kvd-io/kvd/version"
 )
 

@@ -9,7 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/kvd-io/kvd/internal/testcert"
+	"github.com/kvd-io/kvd/internal/testutil/testcert"
 )
 
 const openTenantWarning = "any client with a certificate from the host cluster's CA can read and write"

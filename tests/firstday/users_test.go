@@ -6,7 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/kvd-io/kvd/internal/loopback"
+	"github.com/kvd-io/kvd/internal/testutil/loopback"
 )
 
 // TestAuthApplyCreatesAndUpdatesUsersFromFile runs a member and kvctl as the Helm chart does with

@@ -15,7 +15,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
 
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/tests/cluster"
 	"github.com/kvd-io/kvd/tests/internal/load"
@@ -143,7 +143,7 @@ func (r *bystanderRun) startLoad(ctx context.Context, clients []*clientv3.Client
 	g.Loop(1, 0, func(_, _ int) error {
 		resp, open := <-watch
 		if !open {
-			pause.For(ctx, time.Second)
+			timeutil.Sleep(ctx, time.Second)
 			return errors.New("the watch ended")
 		}
 		for _, ev := range resp.Events {
@@ -217,11 +217,11 @@ func noFault(ctx context.Context) error {
 // pause is long enough for the other members to resolve those transactions without their
 // coordinator.
 func (r *bystanderRun) stutter(ctx context.Context) error {
-	for m := r.Members[2]; ctx.Err() == nil; pause.For(ctx, 300*time.Millisecond) {
+	for m := r.Members[2]; ctx.Err() == nil; timeutil.Sleep(ctx, 300*time.Millisecond) {
 		if err := m.Pause(); err != nil {
 			return err
 		}
-		pause.For(ctx, 1500*time.Millisecond)
+		timeutil.Sleep(ctx, 1500*time.Millisecond)
 		if err := m.Resume(); err != nil {
 			return err
 		}

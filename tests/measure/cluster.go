@@ -12,7 +12,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/tests/cluster"
 	"github.com/kvd-io/kvd/tests/internal/load"
 )
@@ -82,7 +82,7 @@ type usage struct {
 // idle measures the resource use of the members while they have no work. If o.profileDir is set, it
 // also saves their profiles, which requires members that run with --enable-pprof.
 func (b testbed) idle(ctx context.Context, o idleOptions) (u usage, err error) {
-	pause.For(ctx, o.settle)
+	timeutil.Sleep(ctx, o.settle)
 	before := make([]time.Duration, len(b.Members))
 	for i, m := range b.Members {
 		if before[i], err = cluster.CPUTime(m.Pid()); err != nil {
@@ -97,7 +97,7 @@ func (b testbed) idle(ctx context.Context, o idleOptions) (u usage, err error) {
 			return u, err
 		}
 	}
-	pause.For(ctx, o.duration-time.Since(began))
+	timeutil.Sleep(ctx, o.duration-time.Since(began))
 	for i, m := range b.Members {
 		cpu, cpuErr := cluster.CPUTime(m.Pid())
 		u.cores = append(u.cores, (cpu-before[i]).Seconds()/time.Since(began).Seconds())

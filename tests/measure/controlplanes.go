@@ -10,7 +10,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/tests/cluster"
 	"github.com/kvd-io/kvd/tests/internal/load"
@@ -110,7 +110,7 @@ func (r *tenantRun) measurePlanes(ctx context.Context, n int, servers []*cluster
 		}
 		return nil
 	})
-	pause.For(ctx, r.phase)
+	timeutil.Sleep(ctx, r.phase)
 	began, before := time.Now(), updated.Load()
 	u, err := testbed{Cluster: &cluster.Cluster{Members: servers}}.idle(ctx, idleOptions{duration: r.phase})
 	if err != nil {

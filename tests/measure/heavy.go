@@ -17,7 +17,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/tests/cluster"
 	"github.com/kvd-io/kvd/tests/internal/load"
@@ -115,7 +115,7 @@ func (r *tenantRun) measureLoad(ctx context.Context, kind string, h *heavyResult
 	}
 	puts := func(tenant int, interval time.Duration, into *load.Latencies) func() error {
 		return func() (err error) {
-			pause.For(ctx, warmUp)
+			timeutil.Sleep(ctx, warmUp)
 			*into, err = r.timePuts(ctx, tenant, interval, r.phase)
 			return err
 		}
@@ -172,7 +172,7 @@ func (r *tenantRun) profileLoad(ctx context.Context, kind string) error {
 	if r.profileDir == "" {
 		return nil
 	}
-	pause.For(ctx, warmUp)
+	timeutil.Sleep(ctx, warmUp)
 	dir := r.profileDir + "/" + kind
 	return r.Members[0].Profiles(ctx, dir, fmt.Sprint("profile?seconds=", max(int(r.phase.Seconds())-1, 1)), "heap")
 }

@@ -9,7 +9,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/tests/internal/load"
 )
@@ -77,7 +77,7 @@ func (r *tenantRun) timePuts(ctx context.Context, tenant int, interval, duration
 			_, err := cli.Put(ctx, "quiet", "v")
 			return puts.Done(began, err)
 		})
-		pause.For(ctx, duration)
+		timeutil.Sleep(ctx, duration)
 		return cmp.Or(g.Stop(), ctx.Err())
 	})
 	return puts.Take(), err

@@ -26,7 +26,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/tests/cluster"
 	"github.com/kvd-io/kvd/tests/internal/load"
 )
@@ -133,9 +133,9 @@ func sendLoad(ctx context.Context, kind, address string, tenant int, duration ti
 	if err := n.start(kind); err != nil {
 		return err
 	}
-	pause.For(ctx, warmUp)
+	timeutil.Sleep(ctx, warmUp)
 	began, bytes := time.Now(), n.bytes.Load()
-	pause.For(ctx, duration)
+	timeutil.Sleep(ctx, duration)
 	result := loadResult{Bytes: n.bytes.Load() - bytes, Elapsed: time.Since(began)}
 	cancel()
 	_ = n.clients.Stop() // ignore the error: noisy.repeat has counted the failed requests
@@ -228,7 +228,7 @@ func (n *noisy) repeat(clients int, request func(client int) error) {
 				n.refused.Add(1)
 				n.lastRefusal.Store(&err)
 			}
-			pause.For(n.ctx, time.Second)
+			timeutil.Sleep(n.ctx, time.Second)
 		}
 		return nil
 	})

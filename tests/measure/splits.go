@@ -11,7 +11,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/tests/cluster"
 	"github.com/kvd-io/kvd/tests/internal/load"
 	"github.com/kvd-io/kvd/tests/internal/probe"
@@ -48,14 +48,14 @@ func splits(opts *cluster.Options) func(context.Context) error {
 			defer puts.Stop()
 			puts.Rate(time.Second/time.Duration(*rate), func(n int) error { return d.put(ctx, b.cli, key(n*37%*keys)) })
 			var began []time.Time
-			pause.For(ctx, splitWindow)
+			timeutil.Sleep(ctx, splitWindow)
 			// The split keys are evenly spaced, and in the same shuffled order in every run.
 			for _, i := range rand.New(rand.NewPCG(1, 1)).Perm(*count) {
 				began = append(began, time.Now())
 				if _, err := b.Kvctl(ctx, *kvctl, "shard", "split", key(1 + *keys*i / *count)); err != nil {
 					return err
 				}
-				pause.For(ctx, splitWindow)
+				timeutil.Sleep(ctx, splitWindow)
 			}
 			if err := puts.Stop(); err != nil {
 				return err

@@ -9,7 +9,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/tests/cluster"
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
@@ -95,7 +95,7 @@ func (g *game) await(what string, cond func() error) error {
 		if err := g.follow(); err != nil {
 			return err
 		}
-		if err := pause.Wait(g.ctx, pollEvery); err != nil {
+		if err := timeutil.Wait(g.ctx, pollEvery); err != nil {
 			return err
 		}
 	}

@@ -6,7 +6,7 @@ import (
 	"os"
 	"time"
 
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/tests/cluster"
 	"github.com/kvd-io/kvd/tests/traffic"
 )
@@ -111,7 +111,7 @@ func (g *game) freeze(rng *rand.Rand) error {
 	if err := m.Pause(); err != nil {
 		return err
 	}
-	if err := pause.Wait(g.ctx, long); err != nil {
+	if err := timeutil.Wait(g.ctx, long); err != nil {
 		return err
 	}
 	if err := m.Resume(); err != nil {
@@ -137,7 +137,7 @@ func (g *game) crawl(rng *rand.Rand) error {
 		if err := g.disk.Freeze(); err != nil {
 			return err
 		}
-		if err := errors.Join(pause.Wait(g.ctx, still), g.disk.Thaw(), pause.Wait(g.ctx, 20*time.Millisecond)); err != nil {
+		if err := errors.Join(timeutil.Wait(g.ctx, still), g.disk.Thaw(), timeutil.Wait(g.ctx, 20*time.Millisecond)); err != nil {
 			return err
 		}
 	}

@@ -10,7 +10,7 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
 
-	"github.com/kvd-io/kvd/internal/relogin"
+	"github.com/kvd-io/kvd/internal/net/relogin"
 )
 
 var migrationFlags = []string{"--tenant-ports=23800-23809", "--auth-token-ttl=1000000"}

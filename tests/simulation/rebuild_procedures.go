@@ -16,9 +16,9 @@ import (
 	"github.com/kvd-io/kvd/backup/archive"
 	"github.com/kvd-io/kvd/backup/archive/seal"
 	"github.com/kvd-io/kvd/backup/archive/target"
+	"github.com/kvd-io/kvd/internal/base/suggest"
 	"github.com/kvd-io/kvd/internal/procedure/provision"
 	"github.com/kvd-io/kvd/internal/procedure/recovery"
-	"github.com/kvd-io/kvd/internal/suggest"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 

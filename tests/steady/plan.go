@@ -11,7 +11,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/tests/cluster"
 	"github.com/kvd-io/kvd/tests/internal/load"
 	"github.com/kvd-io/kvd/tests/internal/probe"
@@ -139,7 +139,7 @@ func (r *run) act() error {
 }
 
 func (r *run) quiet(int) error {
-	pause.For(r.ctx, r.Quiet)
+	timeutil.Sleep(r.ctx, r.Quiet)
 	return r.ctx.Err()
 }
 

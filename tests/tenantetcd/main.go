@@ -24,7 +24,7 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
 
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -163,7 +163,7 @@ func (m *member) serve(ctx context.Context, line string) {
 	admin := kvdpb.NewTenantAdminClient(first)
 	status, err := pb.NewMaintenanceClient(first).Status(ctx, &pb.StatusRequest{})
 	complain(ctx, err)
-	for ; ctx.Err() == nil; pause.For(ctx, 20*time.Millisecond) {
+	for ; ctx.Err() == nil; timeutil.Sleep(ctx, 20*time.Millisecond) {
 		list, err := admin.List(ctx, &kvdpb.TenantListRequest{})
 		i := slices.IndexFunc(list.GetTenants(), func(t *kvdpb.TenantStatus) bool { return t.Tenant.Name == tested })
 		if err == nil && i < 0 && m.port == firstPort && allStarted(ctx, first) {

@@ -13,7 +13,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -36,7 +36,7 @@ func (m *member) neighbours(ctx context.Context, admin kvdpb.TenantAdminClient) 
 	var all sync.WaitGroup
 	defer all.Wait()
 	all.Go(func() { complain(ctx, m.shout(ctx, admin)) })
-	for i := 0; pause.For(ctx, passEvery); i++ {
+	for i := 0; timeutil.Sleep(ctx, passEvery); i++ {
 		complain(ctx, m.pass(ctx, admin, fmt.Sprintf("passing-%d-%d", os.Getpid(), i)))
 	}
 }
@@ -58,7 +58,7 @@ func (m *member) shout(ctx context.Context, admin kvdpb.TenantAdminClient) error
 		clients.Go(func() {
 			for ctx.Err() == nil {
 				if _, err := pb.NewKVClient(conn).Put(ctx, neighboursPut); err != nil {
-					pause.For(ctx, passEvery)
+					timeutil.Sleep(ctx, passEvery)
 				}
 			}
 		})

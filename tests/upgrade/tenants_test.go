@@ -14,7 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/encoding/protojson"
 
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/tests/cluster"
 	"github.com/kvd-io/kvd/version"
@@ -88,7 +88,7 @@ func writeToOldTenant(t *testing.T, c *cluster.Cluster, kvctl string) (tenants u
 	acknowledged := make(chan []string, 1)
 	go func() {
 		var keys []string
-		for i := 0; pause.For(ctx, 3*time.Second); i++ {
+		for i := 0; timeutil.Sleep(ctx, 3*time.Second); i++ {
 			key := fmt.Sprintf("key%03d", i)
 			if _, err := c.Kvctl(ctx, kvctl, "--tenant", "old", "put", key, "v"); err == nil {
 				keys = append(keys, key)

@@ -13,7 +13,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/kvd-io/kvd/internal/durable"
+	"github.com/kvd-io/kvd/internal/disk/durable"
 )
 
 // directory is a Store that keeps its files under a directory of the file system.

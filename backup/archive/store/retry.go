@@ -13,7 +13,7 @@ import (
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/credentials"
 
-	"github.com/kvd-io/kvd/internal/backoff"
+	"github.com/kvd-io/kvd/internal/base/backoff"
 )
 
 const (

@@ -13,7 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/kvd-io/kvd/cmd/internal/yamlfile"
-	"github.com/kvd-io/kvd/internal/durable"
+	"github.com/kvd-io/kvd/internal/disk/durable"
 )
 
 // Editor changes a contexts file. The embedded File keeps the content from before the changes.

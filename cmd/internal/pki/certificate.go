@@ -15,8 +15,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/kvd-io/kvd/internal/durable"
-	"github.com/kvd-io/kvd/internal/pemfile"
+	"github.com/kvd-io/kvd/internal/disk/durable"
+	"github.com/kvd-io/kvd/internal/net/certfile"
 )
 
 const (
@@ -34,11 +34,11 @@ type pair struct {
 }
 
 func loadPair(base string) (*pair, error) {
-	certificate, err := pemfile.Read(base + ".crt")
+	certificate, err := certfile.Read(base + ".crt")
 	if err != nil {
 		return nil, err
 	}
-	key, err := pemfile.Read(base + ".key")
+	key, err := certfile.Read(base + ".key")
 	if err != nil {
 		return nil, err
 	}

@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/kvd-io/kvd/cmd/internal/yamlfile"
-	"github.com/kvd-io/kvd/internal/durable"
+	"github.com/kvd-io/kvd/internal/disk/durable"
 	"github.com/kvd-io/kvd/server/config"
 )
 

@@ -7,8 +7,8 @@ import (
 	"os"
 	"time"
 
-	"github.com/kvd-io/kvd/internal/durable"
-	"github.com/kvd-io/kvd/internal/passwordfile"
+	"github.com/kvd-io/kvd/internal/base/passwordfile"
+	"github.com/kvd-io/kvd/internal/disk/durable"
 )
 
 // AddUser issues a user's certificate. If the user has one, the error matches fs.ErrExist.

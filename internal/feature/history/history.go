@@ -12,8 +12,8 @@ import (
 
 	"github.com/kvd-io/kvd/api/check"
 	"github.com/kvd-io/kvd/api/limit"
+	"github.com/kvd-io/kvd/internal/admission"
 	"github.com/kvd-io/kvd/internal/feature"
-	"github.com/kvd-io/kvd/internal/feature/admission"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 

@@ -14,7 +14,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvd-io/kvd/internal/carry"
+	"github.com/kvd-io/kvd/internal/net/streamrelay"
 	"github.com/kvd-io/kvd/internal/tenantspec"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
@@ -61,7 +61,7 @@ func tunnel(ctx context.Context, host Conn, name string) (net.Conn, error) {
 	near, far := net.Pipe()
 	go func() {
 		defer far.Close()
-		carry.Bytes(far, func(b []byte) error { return stream.Send(&kvdpb.TenantConnectRequest{Data: b}) }, stream.Recv)
+		streamrelay.Copy(far, func(b []byte) error { return stream.Send(&kvdpb.TenantConnectRequest{Data: b}) }, stream.Recv)
 	}()
 	return near, nil
 }

@@ -13,12 +13,12 @@ import (
 	"time"
 
 	"github.com/kvd-io/kvd/backup/archive"
+	"github.com/kvd-io/kvd/backup/archive/damage"
 	"github.com/kvd-io/kvd/backup/archive/seal"
 	"github.com/kvd-io/kvd/backup/archive/store"
 	"github.com/kvd-io/kvd/backup/archive/target"
-	"github.com/kvd-io/kvd/internal/damage"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/internal/feature/backupadmin/timelines"
-	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -148,7 +148,7 @@ func openStore(ctx context.Context, where target.Target, note Printer) (store.St
 		if !damage.IsOutage(err) || time.Since(began) > openTimeout {
 			return files, err
 		}
-		if note("The storage is unavailable; retrying: %v", err); !pause.For(ctx, time.Second) {
+		if note("The storage is unavailable; retrying: %v", err); !timeutil.Sleep(ctx, time.Second) {
 			return nil, err
 		}
 	}

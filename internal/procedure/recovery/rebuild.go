@@ -14,9 +14,9 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvd-io/kvd/backup/archive"
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/suggest"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/internal/procedure/provision"
-	"github.com/kvd-io/kvd/internal/suggest"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/version"
 )
@@ -306,7 +306,7 @@ func (r *Rebuild) awaitLevel(ctx context.Context) error {
 			r.Say("Warning: the cluster is at level %d (%s), so the ports of former tenants may be assigned to new ones. "+
 				"Run this command again at level 5.", now.Level, cmp.Or(now.HeldBack, "see "+r.Name.Command("cluster versions")))
 			return nil
-		case !pause.For(ctx, time.Second/4):
+		case !timeutil.Sleep(ctx, time.Second/4):
 			return ctx.Err()
 		}
 	}

@@ -13,8 +13,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/kvd-io/kvd/backup/archive"
+	"github.com/kvd-io/kvd/backup/archive/damage"
 	"github.com/kvd-io/kvd/backup/archive/store"
-	"github.com/kvd-io/kvd/internal/damage"
 	"github.com/kvd-io/kvd/internal/procedure/provision"
 	"github.com/kvd-io/kvd/internal/tenantspec"
 	"github.com/kvd-io/kvd/proto/kvdpb"

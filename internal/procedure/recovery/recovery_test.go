@@ -10,8 +10,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvd-io/kvd/backup/archive"
+	"github.com/kvd-io/kvd/internal/base/suggest"
 	"github.com/kvd-io/kvd/internal/procedure/provision"
-	"github.com/kvd-io/kvd/internal/suggest"
 	"github.com/kvd-io/kvd/internal/tenantspec"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )

@@ -11,9 +11,9 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/suggest"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/internal/procedure/provision"
-	"github.com/kvd-io/kvd/internal/suggest"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -136,7 +136,7 @@ func awaitBackup(ctx context.Context, f provision.Fleet, name suggest.Cluster, w
 		case late:
 			return notWorking{fmt.Errorf("no member has stored a file at %s within %s", where, startTimeout)}
 		}
-		if !pause.For(ctx, time.Second) {
+		if !timeutil.Sleep(ctx, time.Second) {
 			return ctx.Err()
 		}
 	}

@@ -10,8 +10,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/internal/feature/backupadmin/timelines"
-	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/internal/procedure/provision"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
@@ -115,7 +115,7 @@ func flush(ctx context.Context, f provision.Fleet, tenant string) (revision int6
 			if revision = w.GetRevision(); old && revision >= current && w.BaseRevision > 0 {
 				break
 			}
-			if !old || w.GetError() != "" || !pause.For(waiting, time.Second/2) {
+			if !old || w.GetError() != "" || !timeutil.Sleep(waiting, time.Second/2) {
 				missing = describeMissing(w, current)
 				break
 			}

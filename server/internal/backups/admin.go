@@ -13,8 +13,8 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/kvd-io/kvd/internal/pause"
-	"github.com/kvd-io/kvd/internal/remote"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
+	"github.com/kvd-io/kvd/internal/request/remote"
 	"github.com/kvd-io/kvd/placement"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -236,7 +236,7 @@ func (a admin) awaitWriter(
 		case writer.Error != "" && time.Since(began) >= grace:
 			return nil, refused("%s cannot write the backup: %s", writer.member, writer.Error)
 		}
-		if !pause.For(ctx, pollEvery) {
+		if !timeutil.Sleep(ctx, pollEvery) {
 			return nil, status.FromContextError(ctx.Err()).Err()
 		}
 	}

@@ -18,7 +18,7 @@ import (
 	"github.com/kvd-io/kvd/backup/archive"
 	"github.com/kvd-io/kvd/backup/archive/store"
 	"github.com/kvd-io/kvd/backup/archive/target"
-	"github.com/kvd-io/kvd/internal/durable"
+	"github.com/kvd-io/kvd/internal/disk/durable"
 	"github.com/kvd-io/kvd/lease"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"

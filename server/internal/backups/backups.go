@@ -10,9 +10,9 @@ import (
 
 	"github.com/kvd-io/kvd/api"
 	"github.com/kvd-io/kvd/backup"
-	"github.com/kvd-io/kvd/internal/crossshard"
 	"github.com/kvd-io/kvd/internal/feature"
 	"github.com/kvd-io/kvd/internal/feature/backupadmin"
+	"github.com/kvd-io/kvd/internal/store/crossshard"
 	"github.com/kvd-io/kvd/placement"
 	"github.com/kvd-io/kvd/server/archiver"
 	"github.com/kvd-io/kvd/server/internal/cluster"

@@ -4,7 +4,7 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/kvd-io/kvd/internal/audit"
+	"github.com/kvd-io/kvd/internal/request/audit"
 )
 
 // AuditOwnChange writes an audit log entry for a membership change that this member made on its

@@ -4,8 +4,8 @@ import (
 	"time"
 
 	"github.com/kvd-io/kvd/auth"
-	"github.com/kvd-io/kvd/internal/crossshard"
-	"github.com/kvd-io/kvd/internal/peercall"
+	"github.com/kvd-io/kvd/internal/net/peercall"
+	"github.com/kvd-io/kvd/internal/store/crossshard"
 	"github.com/kvd-io/kvd/lease"
 	"github.com/kvd-io/kvd/placement"
 	"github.com/kvd-io/kvd/placement/clusterstate"

@@ -3,7 +3,7 @@ package cluster
 import (
 	"context"
 
-	"github.com/kvd-io/kvd/internal/replication"
+	"github.com/kvd-io/kvd/internal/store/replication"
 	"github.com/kvd-io/kvd/placement"
 )
 

@@ -14,8 +14,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/internal/feature"
-	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/placement"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/server/config"
@@ -227,7 +227,7 @@ func (s *Membership) awaitInSync(ctx context.Context, learner uint64) error {
 		wait = min(wait, time.Until(deadline)/2)
 	}
 	for began := time.Now(); ; {
-		if err := s.hooks.inSync(ctx, learner); err == nil || time.Since(began) >= wait || !pause.For(ctx, syncPoll) {
+		if err := s.hooks.inSync(ctx, learner); err == nil || time.Since(began) >= wait || !timeutil.Sleep(ctx, syncPoll) {
 			return err
 		}
 	}

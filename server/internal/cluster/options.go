@@ -7,8 +7,8 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
 
-	"github.com/kvd-io/kvd/internal/feature/admission"
-	"github.com/kvd-io/kvd/internal/room"
+	"github.com/kvd-io/kvd/internal/admission"
+	"github.com/kvd-io/kvd/internal/admission/memlimit"
 	"github.com/kvd-io/kvd/multiraft/peer"
 	"github.com/kvd-io/kvd/placement"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -52,7 +52,7 @@ type Options struct {
 	WatchRingBytes int
 	// Memory is the tenant's memory budget, and Admission queues its requests fairly with those of
 	// other tenants.
-	Memory    *room.Budget
+	Memory    *memlimit.Budget
 	Admission *admission.Tenant
 }
 

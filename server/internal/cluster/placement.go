@@ -8,8 +8,8 @@ import (
 
 	"google.golang.org/grpc"
 
-	"github.com/kvd-io/kvd/internal/peercall"
-	"github.com/kvd-io/kvd/internal/replication"
+	"github.com/kvd-io/kvd/internal/net/peercall"
+	"github.com/kvd-io/kvd/internal/store/replication"
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/placement"

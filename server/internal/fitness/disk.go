@@ -5,8 +5,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/kvd-io/kvd/internal/histogram"
-	"github.com/kvd-io/kvd/internal/timeouts"
+	"github.com/kvd-io/kvd/internal/base/histogram"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 )
 
 const (
@@ -44,7 +44,7 @@ func (d *Disk) Observe(s histogram.Snapshot, now time.Time) {
 	if len(s.Bounds) == 0 {
 		return
 	}
-	bucket, _ := slices.BinarySearch(s.Bounds, timeouts.Scale(slowSync, d.Election))
+	bucket, _ := slices.BinarySearch(s.Bounds, timeutil.ScaleTimeout(slowSync, d.Election))
 	slowTotal := s.Count - s.Cumulative[min(bucket, len(s.Bounds)-1)]
 	d.mu.Lock()
 	defer d.mu.Unlock()

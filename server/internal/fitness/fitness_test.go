@@ -10,8 +10,8 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/kvd-io/kvd/internal/histogram"
-	"github.com/kvd-io/kvd/internal/testconn"
+	"github.com/kvd-io/kvd/internal/base/histogram"
+	"github.com/kvd-io/kvd/internal/testutil/testconn"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 

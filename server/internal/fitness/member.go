@@ -9,7 +9,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvd-io/kvd/internal/timeouts"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -178,4 +178,6 @@ func (m *Member) refresh(member uint64, p *peer) {
 	m.cfg.Changed()
 }
 
-func (m *Member) scaled(d time.Duration) time.Duration { return timeouts.Scale(d, m.cfg.Election) }
+func (m *Member) scaled(d time.Duration) time.Duration {
+	return timeutil.ScaleTimeout(d, m.cfg.Election)
+}

@@ -3,7 +3,7 @@ package fitness
 import (
 	"time"
 
-	"github.com/kvd-io/kvd/internal/timeouts"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 )
 
 // cutAfter is how long a running member must stay unreachable to count as partitioned from this
@@ -28,7 +28,7 @@ func (c *Cuts) Observe(unreachable []uint64, now time.Time) (cut []uint64) {
 			first = now
 		}
 		since[member] = first
-		if now.Sub(first) >= timeouts.Scale(cutAfter, c.Election) {
+		if now.Sub(first) >= timeutil.ScaleTimeout(cutAfter, c.Election) {
 			cut = append(cut, member)
 		}
 	}

@@ -8,7 +8,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/kvd-io/kvd/internal/crossshard"
+	"github.com/kvd-io/kvd/internal/store/crossshard"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard/command"
 	"github.com/kvd-io/kvd/shard/shardstate"

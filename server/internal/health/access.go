@@ -5,8 +5,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/kvd-io/kvd/internal/peertrust"
-	"github.com/kvd-io/kvd/internal/suggest"
+	"github.com/kvd-io/kvd/internal/base/suggest"
+	"github.com/kvd-io/kvd/internal/net/certfile"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/server/safety"
 )
@@ -22,8 +22,8 @@ func (h *Health) accessWarnings(members []*kvdpb.MemberStatus) (warnings []*kvdp
 	}
 	if len(exposed) > 0 {
 		warnings = append(warnings, &kvdpb.Problem{
-			Kind: kvdpb.Problem_PEER_PORT_ACCEPTS_CLIENTS, Advice: peertrust.Advice,
-			What: fmt.Sprintf("on %s, %s", strings.Join(exposed, ", "), peertrust.Risk),
+			Kind: kvdpb.Problem_PEER_PORT_ACCEPTS_CLIENTS, Advice: certfile.Advice,
+			What: fmt.Sprintf("on %s, %s", strings.Join(exposed, ", "), certfile.Risk),
 		})
 	}
 	if h.c.Config.AuthBootstrap && !view.Auth.Enabled() {

@@ -7,12 +7,12 @@ import (
 	"slices"
 	"time"
 
-	"github.com/kvd-io/kvd/internal/suggest"
-	"github.com/kvd-io/kvd/internal/transfer"
+	"github.com/kvd-io/kvd/internal/base/debounce"
+	"github.com/kvd-io/kvd/internal/base/suggest"
+	"github.com/kvd-io/kvd/internal/disk/transfer"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/server/internal/groups"
-	"github.com/kvd-io/kvd/server/internal/lasting"
 	"github.com/kvd-io/kvd/server/safety"
 )
 
@@ -40,7 +40,7 @@ func describeCopies(incoming []transfer.Progress, v *clusterstate.View, tenant *
 		c := &kvdpb.ReplicaCopy{
 			Shard: shard, DoneBytes: p.Done, TotalBytes: p.Total, BytesPerSecond: p.BytesPerSecond,
 			LeftSeconds: int64(math.Ceil(p.Remaining().Seconds())), Attempts: uint32(p.Attempts),
-			IdleSeconds: int64(idle.Seconds()), Stalled: idle >= lasting.StalledAfter, Waiting: p.Waiting,
+			IdleSeconds: int64(idle.Seconds()), Stalled: idle >= debounce.StalledAfter, Waiting: p.Waiting,
 		}
 		sender := p.Sender
 		if tenant != nil {

@@ -5,7 +5,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/kvd-io/kvd/internal/transfer"
+	"github.com/kvd-io/kvd/internal/disk/transfer"
 )
 
 // copyMetrics exports a host's replica copies, including those of its tenants. The metrics have no

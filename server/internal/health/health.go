@@ -10,14 +10,14 @@ import (
 	"golang.org/x/sync/singleflight"
 
 	"github.com/kvd-io/kvd/api/usage"
+	"github.com/kvd-io/kvd/internal/base/debounce"
 	"github.com/kvd-io/kvd/internal/feature"
 	"github.com/kvd-io/kvd/internal/feature/status"
-	"github.com/kvd-io/kvd/internal/peertrust"
+	"github.com/kvd-io/kvd/internal/net/certfile"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/server/condition"
 	"github.com/kvd-io/kvd/server/config"
 	"github.com/kvd-io/kvd/server/internal/cluster"
-	"github.com/kvd-io/kvd/server/internal/lasting"
 	"github.com/kvd-io/kvd/server/internal/storage"
 	"github.com/kvd-io/kvd/server/internal/tenants"
 	"github.com/kvd-io/kvd/server/safety"
@@ -41,7 +41,7 @@ type Health struct {
 	sources   Sources
 	condition *condition.Condition
 	// pending records how long each operation has been at its current step.
-	pending lasting.Set[pendingStep]
+	pending debounce.Set[pendingStep]
 	// shardCheck lets concurrent health checks share one query of all shards.
 	shardCheck singleflight.Group
 }
@@ -115,7 +115,7 @@ func (h *Health) Certificates() []*kvdpb.CertificateLife {
 	}
 	lives := condition.Certificates(files, time.Now())
 	for _, life := range lives {
-		life.AcceptsClients = life.Setting == peertrust.Setting && peertrust.AcceptsClients(&h.c.Config.ClientTLS, &h.c.Config.PeerTLS)
+		life.AcceptsClients = life.Setting == certfile.Setting && certfile.PeerPortAcceptsClients(&h.c.Config.ClientTLS, &h.c.Config.PeerTLS)
 	}
 	return lives
 }

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/kvd-io/kvd/internal/backoff"
+	"github.com/kvd-io/kvd/internal/base/backoff"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/router"
 	"github.com/kvd-io/kvd/shard"

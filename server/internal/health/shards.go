@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/router"
 	"github.com/kvd-io/kvd/shard"
 )
@@ -42,7 +42,7 @@ func (h *Health) awaitShards() error {
 				return h.awaitApplied(ctx, infos)
 			}
 		}
-		if !pause.For(ctx, healthRetry) {
+		if !timeutil.Sleep(ctx, healthRetry) {
 			return verdict
 		}
 	}

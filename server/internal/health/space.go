@@ -6,11 +6,11 @@ import (
 	"sync"
 	"time"
 
-	"github.com/kvd-io/kvd/internal/replication"
-	"github.com/kvd-io/kvd/internal/timeouts"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
+	"github.com/kvd-io/kvd/internal/net/poll"
+	"github.com/kvd-io/kvd/internal/store/replication"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/server/internal/poll"
 )
 
 // spaceTimeout limits the wait for one member's report on its disk.
@@ -44,7 +44,7 @@ func (h *Health) measureSpace(ctx context.Context) *replication.Space {
 	}
 	members := poll.Members[kvdpb.ConditionsClient]{
 		Self: h.c.Identity.Member, Alive: h.c.Alive, Conn: h.c.Conn, Client: kvdpb.NewConditionsClient,
-		Timeout: timeouts.Scale(spaceTimeout, h.c.Config.ElectionTimeout),
+		Timeout: timeutil.ScaleTimeout(spaceTimeout, h.c.Config.ElectionTimeout),
 	}
 	silent, _ := poll.All(ctx, v.Members, func(member uint64) (*kvdpb.MemberReport, error) {
 		return poll.Ask(ctx, members, member, &kvdpb.ReportRequest{}, h.condition.Report, kvdpb.ConditionsClient.Report)

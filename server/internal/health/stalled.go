@@ -7,12 +7,12 @@ import (
 	"slices"
 	"time"
 
-	"github.com/kvd-io/kvd/internal/pause"
-	"github.com/kvd-io/kvd/internal/suggest"
+	"github.com/kvd-io/kvd/internal/base/debounce"
+	"github.com/kvd-io/kvd/internal/base/suggest"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/placement"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/server/internal/lasting"
 	"github.com/kvd-io/kvd/server/safety"
 )
 
@@ -55,7 +55,7 @@ func (h *Health) watchOperations(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 		case <-changed:
-			pause.For(ctx, pendingEvery)
+			timeutil.Sleep(ctx, pendingEvery)
 		}
 	}
 }
@@ -68,7 +68,7 @@ func (h *Health) SampleOperations(v *clusterstate.View) { h.pending.Observe(time
 // a Raft snapshot that has made progress recently.
 func (h *Health) copyingShards() (all []uint64) {
 	for _, shard := range append(slices.Sorted(maps.Keys(h.c.Placement.Map().All())), placement.Shard) {
-		if time.Since(h.c.Host.Raft.SnapshotAdvancedAt(h.c.Groups.ID(shard))) < lasting.StalledAfter {
+		if time.Since(h.c.Host.Raft.SnapshotAdvancedAt(h.c.Groups.ID(shard))) < debounce.StalledAfter {
 			all = append(all, shard)
 		}
 	}
@@ -92,7 +92,7 @@ func (h *Health) stalledOperations(
 	}
 	for _, step := range steps(v) {
 		age := h.pending.Age(now, step)
-		if age < lasting.StalledAfter || tenantCopies[step.member] || step.waitsFor(v.Map.All(), copying) || len(problems) == maxStalled {
+		if age < debounce.StalledAfter || tenantCopies[step.member] || step.waitsFor(v.Map.All(), copying) || len(problems) == maxStalled {
 			continue
 		}
 		problems = append(problems, step.problem(v, suggest.Cluster(status.Tenant), age, h.c.Alive))

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/kvd-io/kvd/internal/remote"
-	"github.com/kvd-io/kvd/internal/suggest"
+	"github.com/kvd-io/kvd/internal/base/suggest"
+	"github.com/kvd-io/kvd/internal/request/remote"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/server/safety"
 )

@@ -1,7 +1,7 @@
 package host
 
 import (
-	"github.com/kvd-io/kvd/internal/transfer"
+	"github.com/kvd-io/kvd/internal/disk/transfer"
 	"github.com/kvd-io/kvd/server/space"
 )
 

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"sync/atomic"
 
-	"github.com/kvd-io/kvd/internal/scarce"
+	"github.com/kvd-io/kvd/internal/disk/retryfs"
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/multiraft/logstore"
 	"github.com/kvd-io/kvd/server/descriptors"
@@ -117,11 +117,11 @@ func (d *Disks) logFS(files *descriptors.Budget) logstore.FS {
 	if d.wal == "" {
 		return d.storeFS(files)
 	}
-	return scarce.Within(d.wal, scarceFS(d.ballasts[1], files), d.storeFS(files))
+	return retryfs.Within(d.wal, scarceFS(d.ballasts[1], files), d.storeFS(files))
 }
 
 func scarceFS(b *space.Ballast, files *descriptors.Budget) logstore.FS {
-	return scarce.New(nil, scarce.Relief{Full: b.Full, Free: b.Free, Crowded: files.Crowded})
+	return retryfs.New(nil, retryfs.Relief{Full: b.Full, Free: b.Free, Crowded: files.Crowded})
 }
 
 // logMemtableBytes returns the size limit for the Raft log's memtable. The limit is lower on a

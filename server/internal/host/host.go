@@ -11,8 +11,8 @@ import (
 	"google.golang.org/grpc/stats"
 
 	"github.com/kvd-io/kvd/backup/datadir"
-	"github.com/kvd-io/kvd/internal/feature/admission"
-	"github.com/kvd-io/kvd/internal/room"
+	"github.com/kvd-io/kvd/internal/admission"
+	"github.com/kvd-io/kvd/internal/admission/memlimit"
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/multiraft/peer"
 	"github.com/kvd-io/kvd/mvcc"
@@ -47,7 +47,7 @@ type Host struct {
 	Raft        *multiraft.Host
 	// Heads caches the newest version of keys. Responses is the memory budget for large responses.
 	Heads     *shard.Heads
-	Responses *room.Room
+	Responses *memlimit.Room
 	// Admission shares the CPUs between the tenants.
 	Admission *admission.Host
 	// Tracing creates the spans of gRPC calls. It is nil if tracing is off.
@@ -165,7 +165,7 @@ func (h *Host) openEngine(context.Context) error {
 		return fmt.Errorf("open storage engine: %w", err)
 	}
 	opened.Store(engine)
-	h.Engine, h.Heads, h.Responses = engine, manager.HeadsFor(engine), room.New(0)
+	h.Engine, h.Heads, h.Responses = engine, manager.HeadsFor(engine), memlimit.New(0)
 	h.OnClose(func() { h.LogError("close storage engine", engine.Close()) })
 	return nil
 }

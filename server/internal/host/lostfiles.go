@@ -10,8 +10,8 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/inventory"
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
+	"github.com/kvd-io/kvd/internal/disk/inventory"
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/server/internal/joining"
 	"github.com/kvd-io/kvd/shard/manager"
@@ -62,7 +62,7 @@ func (h *Host) newFileWatch(cfg multiraft.Config) (_ *fileWatch, err error) {
 }
 
 func (w *fileWatch) run(ctx context.Context) {
-	for running := true; running; running = pause.For(ctx, fileCheckInterval) {
+	for running := true; running; running = timeutil.Sleep(ctx, fileCheckInterval) {
 		if err := w.check(); err != nil {
 			w.host.Fail(err)
 			return

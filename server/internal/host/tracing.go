@@ -14,7 +14,7 @@ import (
 	sdk "go.opentelemetry.io/otel/sdk/trace"
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/tracing"
+	"github.com/kvd-io/kvd/internal/request/tracing"
 )
 
 // spanFlushTimeout limits the export of the last spans at shutdown.

@@ -19,7 +19,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvd-io/kvd/backup/datadir"
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/multiraft/peer"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/server/config"
@@ -94,7 +94,7 @@ func join(ctx context.Context, cfg *config.Config, b *config.Bootstrap) (*runnin
 		if old, ok := errors.AsType[*tooOldError](err); ok {
 			return nil, old
 		}
-		if !pause.For(search, joinRetry) {
+		if !timeutil.Sleep(search, joinRetry) {
 			return nil, fmt.Errorf("cannot fetch cluster info from peer urls: "+
 				"could not retrieve cluster information from the given URLs: %w", explainFailure(ctx, urls, clientTLS, err))
 		}

@@ -15,9 +15,9 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvd-io/kvd/backup/datadir"
-	"github.com/kvd-io/kvd/internal/audit"
-	"github.com/kvd-io/kvd/internal/pause"
-	"github.com/kvd-io/kvd/internal/remote"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
+	"github.com/kvd-io/kvd/internal/request/audit"
+	"github.com/kvd-io/kvd/internal/request/remote"
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/multiraft/peer"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -145,7 +145,7 @@ func requestJoin(ctx context.Context, cfg *config.Config) (*runningCluster, erro
 		case time.Since(respondedAt) > joinTimeout:
 			return nil, fmt.Errorf("cannot join the cluster at %s: %w", cfg.Join, explainFailure(ctx, urls, clientTLS, err))
 		}
-		if !pause.For(ctx, joinRetry) {
+		if !timeutil.Sleep(ctx, joinRetry) {
 			return nil, fmt.Errorf("cannot join the cluster at %s: %w", cfg.Join, err)
 		}
 	}

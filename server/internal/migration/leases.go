@@ -11,8 +11,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvd-io/kvd/internal/alarmid"
-	"github.com/kvd-io/kvd/internal/monotime"
+	"github.com/kvd-io/kvd/internal/base/monotime"
+	"github.com/kvd-io/kvd/internal/store/alarmid"
 	"github.com/kvd-io/kvd/lease"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )

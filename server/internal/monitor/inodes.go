@@ -8,8 +8,8 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/pause"
-	"github.com/kvd-io/kvd/internal/scarce"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
+	"github.com/kvd-io/kvd/internal/disk/retryfs"
 	"github.com/kvd-io/kvd/placement"
 	"github.com/kvd-io/kvd/server/internal/cluster"
 )
@@ -22,9 +22,9 @@ const inodeCheckInterval = time.Second
 // member for quorum.
 func (m *Monitor) watchInodes(ctx context.Context) {
 	disks, log := m.hostCluster.Host.Disks, m.hostCluster.Log
-	for pause.For(ctx, inodeCheckInterval) {
+	for timeutil.Sleep(ctx, inodeCheckInterval) {
 		var dir string
-		if i := slices.IndexFunc(disks.Dirs, scarce.OutOfInodes); i >= 0 {
+		if i := slices.IndexFunc(disks.Dirs, retryfs.OutOfInodes); i >= 0 {
 			dir = disks.Dirs[i]
 		}
 		switch before := disks.Health.OutOfInodes(); {

@@ -6,8 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/kvd-io/kvd/internal/pause"
-	"github.com/kvd-io/kvd/internal/timeouts"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/server/internal/cluster"
 	"github.com/kvd-io/kvd/server/internal/fitness"
@@ -54,7 +53,7 @@ func (m *Monitor) Run(ctx context.Context) {
 	m.wg.Go(func() { m.watchCuts(ctx) })
 	m.wg.Go(func() { m.probeSlowDisk(ctx) })
 	m.wg.Go(func() { m.watchInodes(ctx) })
-	for n := 0; pause.For(ctx, sampleInterval); n++ {
+	for n := 0; timeutil.Sleep(ctx, sampleInterval); n++ {
 		m.sample(ctx, time.Now(), n%calmSamples == 0)
 	}
 	m.wg.Wait()
@@ -104,7 +103,7 @@ func (m *Monitor) sample(ctx context.Context, now time.Time, tenantsDue bool) {
 // disk has recovered.
 func (m *Monitor) probeSlowDisk(ctx context.Context) {
 	h := m.hostCluster.Host
-	for pause.For(ctx, probeInterval) {
+	for timeutil.Sleep(ctx, probeInterval) {
 		if slow, recent := h.Disks.Health.State(); slow && !recent {
 			h.Raft.ProbeLog()
 		}
@@ -127,7 +126,7 @@ func (m *Monitor) linksAreDirect() bool {
 // its health checks for that cluster and closes that cluster's watch streams.
 func (m *Monitor) watchCuts(ctx context.Context) {
 	cuts := fitness.Cuts{Election: m.hostCluster.Config.ElectionTimeout}
-	for pause.For(ctx, cutCheckInterval) {
+	for timeutil.Sleep(ctx, cutCheckInterval) {
 		cut := cuts.Observe(m.reachedByOthersOnly(ctx), time.Now())
 		for c := range m.all {
 			c.API.SetCutOff(cutOff(ctx, c.Cluster, cut))
@@ -177,7 +176,7 @@ func (m *Monitor) askWitness(ctx context.Context, member uint64) (*kvdpb.MemberR
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, timeouts.Scale(cutCheckTimeout, m.hostCluster.Config.ElectionTimeout))
+	ctx, cancel := context.WithTimeout(ctx, timeutil.ScaleTimeout(cutCheckTimeout, m.hostCluster.Config.ElectionTimeout))
 	defer cancel()
 	return kvdpb.NewConditionsClient(conn).Report(ctx, &kvdpb.ReportRequest{})
 }

@@ -12,7 +12,7 @@ import (
 
 	"github.com/kvd-io/kvd/backup"
 	"github.com/kvd-io/kvd/backup/datadir"
-	"github.com/kvd-io/kvd/internal/room"
+	"github.com/kvd-io/kvd/internal/admission/memlimit"
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/placement"
 	"github.com/kvd-io/kvd/placement/clusterstate"
@@ -36,7 +36,7 @@ type Factory struct {
 	Tunnels     *tunnel.Set
 	Monitor     *monitor.Monitor
 	// Memory provides the memory budgets of the host's tenants.
-	Memory *room.Pools
+	Memory *memlimit.Pools
 }
 
 // seat implements tenants.Seat.

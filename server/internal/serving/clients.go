@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/kvd-io/kvd/api"
-	"github.com/kvd-io/kvd/internal/histogram"
+	"github.com/kvd-io/kvd/internal/base/histogram"
 	"github.com/kvd-io/kvd/server/internal/migration"
 	"github.com/kvd-io/kvd/server/metrics"
 )

@@ -3,8 +3,8 @@ package serving
 import (
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/kvd-io/kvd/internal/admission"
 	"github.com/kvd-io/kvd/internal/feature"
-	"github.com/kvd-io/kvd/internal/feature/admission"
 	"github.com/kvd-io/kvd/internal/feature/diagnostics"
 	"github.com/kvd-io/kvd/internal/feature/history"
 	"github.com/kvd-io/kvd/internal/feature/ratelimits"

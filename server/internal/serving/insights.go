@@ -7,8 +7,8 @@ import (
 
 	"github.com/kvd-io/kvd/api/usage"
 	"github.com/kvd-io/kvd/backup/datadir"
-	"github.com/kvd-io/kvd/internal/slowest"
-	"github.com/kvd-io/kvd/internal/tick"
+	"github.com/kvd-io/kvd/internal/base/slowest"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/server/insight"
 	"github.com/kvd-io/kvd/shard"
 )
@@ -43,7 +43,7 @@ const measureEvery = 2 * time.Second
 
 // measureTraffic updates the request rates of the replicas until ctx is canceled.
 func (c *Server) measureTraffic(ctx context.Context) {
-	for range tick.Every(ctx, measureEvery) {
+	for range timeutil.Every(ctx, measureEvery) {
 		now := time.Now()
 		c.Manager.Each(func(r *shard.Replica) bool {
 			r.Measure(now)

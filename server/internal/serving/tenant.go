@@ -7,8 +7,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/kvd-io/kvd/internal/feature/admission"
-	"github.com/kvd-io/kvd/internal/room"
+	"github.com/kvd-io/kvd/internal/admission"
+	"github.com/kvd-io/kvd/internal/admission/memlimit"
 	"github.com/kvd-io/kvd/placement"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/server/internal/cluster"
@@ -27,7 +27,7 @@ type tenant struct {
 	splitting      chan struct{}
 	refusedWatches atomic.Uint64
 	// authMemory is the part of the tenant's memory budget that its users and roles occupy.
-	authMemory *room.Hold
+	authMemory *memlimit.Hold
 
 	applied struct {
 		sync.Mutex

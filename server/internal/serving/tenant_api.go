@@ -10,9 +10,9 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/kvd-io/kvd/api"
+	"github.com/kvd-io/kvd/internal/admission/memlimit"
 	"github.com/kvd-io/kvd/internal/feature/shards"
-	"github.com/kvd-io/kvd/internal/remote"
-	"github.com/kvd-io/kvd/internal/room"
+	"github.com/kvd-io/kvd/internal/request/remote"
 	"github.com/kvd-io/kvd/placement"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -82,7 +82,7 @@ const smallAuthBytes = 64 << 10
 func (s *tenant) admitAuth() error {
 	bytes := s.chargeAuth()
 	if bytes > smallAuthBytes {
-		if err := s.Memory.Sessions.Charge(0, room.ForState); err != nil {
+		if err := s.Memory.Sessions.Charge(0, memlimit.ForState); err != nil {
 			return err
 		}
 	}

@@ -9,8 +9,8 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/backoff"
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/backoff"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 )
 
 // After the first failed attempt, the eraser waits for firstEraseRetry. It doubles the wait after
@@ -81,7 +81,7 @@ func (e *eraser) start(ctx context.Context) error {
 			return err
 		}
 		err, delay := *e.outcome.Load(), delays.Next()
-		if err == nil || errors.Is(err, errUnavailable) || time.Since(began)+delay > retryFor || !pause.For(ctx, delay) {
+		if err == nil || errors.Is(err, errUnavailable) || time.Since(began)+delay > retryFor || !timeutil.Sleep(ctx, delay) {
 			return err
 		}
 	}

@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 )
 
 func TestErasingHistoryContinuesAfterClientDeadline(t *testing.T) {
@@ -19,7 +19,7 @@ func TestErasingHistoryContinuesAfterClientDeadline(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			var attempts atomic.Int64
 			e := newEraser(func(ctx context.Context) error {
-				if !pause.For(ctx, time.Minute) || attempts.Add(1) <= failures {
+				if !timeutil.Sleep(ctx, time.Minute) || attempts.Add(1) <= failures {
 					return errors.New("a member is down")
 				}
 				return nil
@@ -29,7 +29,7 @@ func TestErasingHistoryContinuesAfterClientDeadline(t *testing.T) {
 			defer cancel()
 			require.ErrorIs(t, e.start(ctx), errStillErasing)
 			require.NoError(t, ctx.Err(), "the client must get the response before its deadline")
-			pause.For(t.Context(), 24*time.Hour)
+			timeutil.Sleep(t.Context(), 24*time.Hour)
 			require.Equal(t, want, attempts.Load())
 		})
 	}
@@ -51,7 +51,7 @@ func TestErasingHistoryRetriesBriefFailuresAndReportsLastingOnes(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			var attempts atomic.Int64
 			e := newEraser(func(ctx context.Context) error {
-				if pause.For(ctx, x.took); attempts.Add(1) <= x.failures {
+				if timeutil.Sleep(ctx, x.took); attempts.Add(1) <= x.failures {
 					return x.obstacle
 				}
 				return nil

@@ -11,8 +11,8 @@ import (
 	"go.uber.org/zap"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/kvd-io/kvd/internal/backoff"
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/backoff"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/server/internal/cluster"
@@ -193,7 +193,7 @@ func (e *erasure) awaitApplied(ctx context.Context, member, id, index uint64) er
 		if err != nil || len(resp.Replicas) == 1 && resp.Replicas[0].AppliedIndex >= index {
 			return err
 		}
-		pause.For(ctx, delay)
+		timeutil.Sleep(ctx, delay)
 	}
 	return fmt.Errorf("its replica has not applied index %d", index)
 }

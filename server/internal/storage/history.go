@@ -7,8 +7,8 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/monotime"
-	"github.com/kvd-io/kvd/internal/tick"
+	"github.com/kvd-io/kvd/internal/base/monotime"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 )
 
 const (
@@ -48,7 +48,7 @@ func (s *Storage) limitHistory(ctx context.Context) {
 	if s.hasEngineAlone() {
 		s.history.start.Store(&historyStart{revision: s.Sum().Revision, bytes: s.changedBytes()})
 	}
-	for range tick.After(ctx, checkEvery) {
+	for range timeutil.EveryAfter(ctx, checkEvery) {
 		s.trimHistory(ctx)
 	}
 }

@@ -7,8 +7,8 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/erasuretrailer"
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
+	"github.com/kvd-io/kvd/internal/request/reqctx"
 	"github.com/kvd-io/kvd/mvcc"
 )
 
@@ -34,7 +34,7 @@ func (s *Storage) Defragment(ctx context.Context) error {
 	s.erasure.floorKnown.Store(false)
 	obstacle := s.eraser.start(ctx)
 	if obstacle != nil && ctx.Err() == nil {
-		erasuretrailer.Set(ctx, obstacle)
+		reqctx.SetErasureTrailer(ctx, obstacle)
 		return nil
 	}
 	return obstacle
@@ -66,7 +66,7 @@ func (s *Storage) freeDiscarded(ctx context.Context) error {
 // revision, or until ctx ends.
 func (s *Storage) awaitFloor(ctx context.Context) {
 	for floor := s.c.Placement.View().HistoryFloor(); ctx.Err() == nil && !s.compactedTo(floor); {
-		pause.For(ctx, floorPoll)
+		timeutil.Sleep(ctx, floorPoll)
 	}
 }
 

@@ -15,8 +15,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvd-io/kvd/internal/pause"
-	"github.com/kvd-io/kvd/internal/remote"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
+	"github.com/kvd-io/kvd/internal/request/remote"
 	"github.com/kvd-io/kvd/internal/tenantspec"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -150,7 +150,7 @@ func (a *Admin) respond(ctx context.Context, what string, t *kvdpb.Tenant) (*kvd
 		if time.Until(deadline) < deadlineMargin || some(func(r *kvdpb.SeatReport) bool { return r.GetFailure() != "" }) {
 			return nil, refused("tenant %s was %s but is not serving yet: %s", t.Name, what, d.Trouble)
 		}
-		if !pause.For(ctx, routeRetry) {
+		if !timeutil.Sleep(ctx, routeRetry) {
 			return nil, status.FromContextError(ctx.Err()).Err()
 		}
 	}

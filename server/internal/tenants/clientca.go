@@ -9,9 +9,9 @@ import (
 	"os"
 	"slices"
 
+	"github.com/kvd-io/kvd/internal/net/certfile"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/server/internal/certexpiry"
 )
 
 // parseBundle returns the readable certificates of a PEM bundle.
@@ -34,7 +34,7 @@ func selfIssued(c *x509.Certificate) bool {
 func missingIssuer(text []byte) string {
 	bundle := parseBundle(text)
 	for _, c := range bundle {
-		if !selfIssued(c) && !slices.ContainsFunc(bundle, func(parent *x509.Certificate) bool { return certexpiry.IssuedBy(c, parent) }) {
+		if !selfIssued(c) && !slices.ContainsFunc(bundle, func(parent *x509.Certificate) bool { return certfile.IssuedBy(c, parent) }) {
 			return fmt.Sprintf("%.80q", c.Issuer)
 		}
 	}
@@ -82,9 +82,9 @@ func overlap(own []*x509.Certificate, other trust, identicalOnly bool) string {
 			case identicalOnly:
 			case bytes.Equal(a.RawSubjectPublicKeyInfo, b.RawSubjectPublicKeyInfo):
 				return "has the same key as " + whose()
-			case !selfIssued(a) && certexpiry.IssuedBy(a, b):
+			case !selfIssued(a) && certfile.IssuedBy(a, b):
 				return "was issued by " + whose()
-			case !selfIssued(b) && certexpiry.IssuedBy(b, a):
+			case !selfIssued(b) && certfile.IssuedBy(b, a):
 				return "has issued " + whose()
 			}
 		}

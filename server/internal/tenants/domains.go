@@ -12,7 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/server/config"
@@ -76,7 +76,7 @@ func (t *Tenants) learnOtherHosts() {
 	ctx, cancel := context.WithTimeout(t.supervisor.ctx, hostClusterTimeout)
 	defer cancel()
 	for len(t.survey.facts(ctx)) < min(len(v.Everybody()), 2) && cfg.Ports.missing() && ctx.Err() == nil {
-		pause.For(ctx, stepRetry)
+		timeutil.Sleep(ctx, stepRetry)
 	}
 }
 

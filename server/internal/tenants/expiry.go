@@ -12,8 +12,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/kvd-io/kvd/internal/net/certfile"
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/server/internal/certexpiry"
 )
 
 // expiresSoon is how long before its expiry a certificate causes a warning. For a short-lived
@@ -38,7 +38,7 @@ func expiry(c *x509.Certificate, now time.Time) string {
 
 // expiringCA returns the CA whose expiry is reported for a tenant; nil if the tenant has no CA.
 func expiringCA(t *kvdpb.Tenant) *x509.Certificate {
-	return certexpiry.OfBundle(parseBundle(t.ClientCa))
+	return certfile.BundleExpiry(parseBundle(t.ClientCa))
 }
 
 // expiringInChain returns the certificate of a server's chain that expires first.
@@ -49,7 +49,7 @@ func expiringInChain(own *tls.Certificate) *x509.Certificate {
 			chain = append(chain, c)
 		}
 	}
-	return certexpiry.OfChain(chain)
+	return certfile.ChainExpiry(chain)
 }
 
 func clientCAWarning(t *kvdpb.Tenant, now time.Time) string {

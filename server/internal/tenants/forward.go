@@ -13,10 +13,10 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvd-io/kvd/internal/carry"
-	"github.com/kvd-io/kvd/internal/clientport"
-	"github.com/kvd-io/kvd/internal/pause"
-	"github.com/kvd-io/kvd/internal/remote"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
+	"github.com/kvd-io/kvd/internal/net/clientport"
+	"github.com/kvd-io/kvd/internal/net/streamrelay"
+	"github.com/kvd-io/kvd/internal/request/remote"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
@@ -42,7 +42,7 @@ var errNoSeat = status.Error(codes.Unavailable, "kvd: no member of the tenant is
 func (d *Door) route(ctx context.Context, head *kvdpb.SeatsCarryRequest, conn net.Conn) error {
 	ctx, cancel := context.WithTimeout(ctx, routeTimeout)
 	defer cancel()
-	for began := time.Now(); ctx.Err() == nil; pause.For(ctx, routeRetry) {
+	for began := time.Now(); ctx.Err() == nil; timeutil.Sleep(ctx, routeRetry) {
 		t := d.cfg.HostCluster.View().Tenant(head.Number)
 		if t == nil || t.DoorVersion != head.DoorVersion {
 			break
@@ -157,7 +157,7 @@ func (d *Door) forwardTo(host uint64, head *kvdpb.SeatsCarryRequest, conn net.Co
 	return late.Stop() && err == nil && d.begin(func() {
 		defer cancel()
 		defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
-		carry.Bytes(conn, func(b []byte) error { return stream.Send(&kvdpb.SeatsCarryRequest{Data: b}) }, stream.Recv)
+		streamrelay.Copy(conn, func(b []byte) error { return stream.Send(&kvdpb.SeatsCarryRequest{Data: b}) }, stream.Recv)
 	})
 }
 
@@ -191,6 +191,6 @@ func serveCarried[Q any, M interface {
 	if err := send(nil); err != nil {
 		return err
 	}
-	carry.Bytes(near, send, func() (M, error) { return stream.Recv() })
+	streamrelay.Copy(near, send, func() (M, error) { return stream.Recv() })
 	return nil
 }

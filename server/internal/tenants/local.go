@@ -14,9 +14,9 @@ import (
 	"go.uber.org/zap"
 	"golang.org/x/sync/semaphore"
 
-	"github.com/kvd-io/kvd/internal/durable"
-	"github.com/kvd-io/kvd/internal/notify"
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/notify"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
+	"github.com/kvd-io/kvd/internal/disk/durable"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
@@ -146,7 +146,7 @@ func (l *localSeat) runUntilRetired() (gone bool) {
 			break
 		}
 		l.log().Warn("a tenant member is not running; retrying", zap.Error(err))
-		pause.For(l.ctx, retryInterval)
+		timeutil.Sleep(l.ctx, retryInterval)
 	}
 	<-l.ctx.Done()
 	for l.retired.Load() && l.k.ctx.Err() == nil {
@@ -155,7 +155,7 @@ func (l *localSeat) runUntilRetired() (gone bool) {
 			return true
 		}
 		l.log().Warn("failed to remove the data of a tenant member", zap.Error(err))
-		pause.For(l.k.ctx, retryInterval)
+		timeutil.Sleep(l.k.ctx, retryInterval)
 	}
 	return false
 }
@@ -344,7 +344,7 @@ func (l *localSeat) reconcileMembers(r *run) {
 					refused = id
 				}
 			}
-			pause.For(ctx, wait)
+			timeutil.Sleep(ctx, wait)
 			wait = min(wait*3/2, tickInterval)
 		}
 	})
@@ -373,7 +373,7 @@ func (l *localSeat) requestReplacement(why error) {
 		return stays
 	}
 	for seatCount(t) > 1 && l.ctx.Err() == nil && changeSeat(l.ctx, l.k.cfg.HostCluster, t.Number, l.member, leave) != nil {
-		pause.For(l.ctx, retryInterval)
+		timeutil.Sleep(l.ctx, retryInterval)
 	}
 }
 

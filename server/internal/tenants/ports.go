@@ -7,7 +7,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/clientport"
+	"github.com/kvd-io/kvd/internal/net/clientport"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/server/safety"
 )

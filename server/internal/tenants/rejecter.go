@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvd-io/kvd/internal/clientport"
+	"github.com/kvd-io/kvd/internal/net/clientport"
 )
 
 var (

@@ -7,9 +7,9 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/kvd-io/kvd/internal/base/debounce"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/server/internal/lasting"
 )
 
 // scheduleInterval is the pause between scheduling rounds. After a round with nothing to do, the
@@ -30,7 +30,7 @@ type scheduler struct {
 	cfg    *Config
 	survey *survey
 	// overdue holds the numbers of the tenants whose retention has ended by this host's wall clock.
-	overdue lasting.Set[uint32]
+	overdue debounce.Set[uint32]
 }
 
 func (s *scheduler) run(ctx context.Context) {

@@ -8,9 +8,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/kvd-io/kvd/internal/base/debounce"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/server/internal/lasting"
 )
 
 func TestWrongClockDoesNotPurgeTenants(t *testing.T) {
@@ -49,9 +49,9 @@ func TestStalledTenantMoveOrRestoreIsReportedWithCause(t *testing.T) {
 	stays := &kvdpb.SeatStatus{HostName: "m1", Report: &kvdpb.SeatReport{Leader: 1}}
 	joins := &kvdpb.SeatStatus{HostName: "m4", State: kvdpb.Seat_JOINING}
 	s := &kvdpb.TenantStatus{Tenant: &kvdpb.Tenant{Name: "a", Number: 7}, Seats: []*kvdpb.SeatStatus{stays, joins}}
-	problem := func() *kvdpb.Problem { return stalledProblem(s, lasting.StalledAfter, false) }
-	require.Nil(t, stalledProblem(s, lasting.StalledAfter-1, false))
-	require.Nil(t, stalledProblem(s, 10*lasting.StalledAfter, true), "a long copy that advances is no problem")
+	problem := func() *kvdpb.Problem { return stalledProblem(s, debounce.StalledAfter, false) }
+	require.Nil(t, stalledProblem(s, debounce.StalledAfter-1, false))
+	require.Nil(t, stalledProblem(s, 10*debounce.StalledAfter, true), "a long copy that advances is no problem")
 	require.Contains(t, problem().What, "m4 does not respond")
 	joins.Report = &kvdpb.SeatReport{}
 	require.Contains(t, problem().What, "the new member on m4 has not caught up")
@@ -73,7 +73,7 @@ func TestStalledRestoreUploadIsDetected(t *testing.T) {
 		defer w.Close()
 		go func() { _, _ = io.Copy(io.Discard, u.watch(r)) }()
 		synctest.Wait()
-		<-time.After(lasting.StalledAfter)
+		<-time.After(debounce.StalledAfter)
 		require.True(t, u.stalled())
 		_, err := w.Write([]byte("more"))
 		require.NoError(t, err)

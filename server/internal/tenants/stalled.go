@@ -7,9 +7,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/kvd-io/kvd/internal/suggest"
+	"github.com/kvd-io/kvd/internal/base/debounce"
+	"github.com/kvd-io/kvd/internal/base/suggest"
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/server/internal/lasting"
 )
 
 // pendingStep identifies the current step of a tenant's unfinished member move or restore. Every
@@ -34,7 +34,7 @@ func pendingSteps(tenants []*kvdpb.Tenant) (all []pendingStep) {
 // stalledProblem describes a move or restore that has made no progress for too long; nil if there
 // is none.
 func stalledProblem(s *kvdpb.TenantStatus, age time.Duration, copying bool) *kvdpb.Problem {
-	if age < lasting.StalledAfter || copying {
+	if age < debounce.StalledAfter || copying {
 		return nil
 	}
 	t, p := s.Tenant, &kvdpb.Problem{Kind: kvdpb.Problem_OPERATION_STALLED}
@@ -91,7 +91,7 @@ func (u *upload) watch(file io.Reader) io.Reader { return watchedReader{file, u}
 
 func (u *upload) stalled() bool {
 	since := u.waitingSince.Load()
-	return since != nil && time.Since(*since) >= lasting.StalledAfter
+	return since != nil && time.Since(*since) >= debounce.StalledAfter
 }
 
 type watchedReader struct {

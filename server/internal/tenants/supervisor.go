@@ -13,10 +13,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/debounce"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/server/internal/lasting"
 )
 
 const (
@@ -62,7 +62,7 @@ type supervisor struct {
 	// members maps member IDs to *localSeat.
 	members sync.Map
 	// pending records how long each move and restore has been at its current step.
-	pending lasting.Set[pendingStep]
+	pending debounce.Set[pendingStep]
 	// hosts holds the tenant flags of the other hosts.
 	hosts hostFlags
 
@@ -148,7 +148,7 @@ func (k *supervisor) yieldToHostCluster() {
 		ctx, cancel := context.WithTimeout(k.ctx, hostClusterTimeout)
 		defer cancel()
 		for k.cfg.Read(ctx) != nil && ctx.Err() == nil {
-			pause.For(ctx, stepRetry)
+			timeutil.Sleep(ctx, stepRetry)
 		}
 		for range cap(k.startSlots) {
 			<-k.startSlots

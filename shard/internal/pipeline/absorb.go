@@ -3,7 +3,7 @@ package pipeline
 import (
 	"google.golang.org/protobuf/proto"
 
-	"github.com/kvd-io/kvd/internal/invariants"
+	"github.com/kvd-io/kvd/internal/base/invariants"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 

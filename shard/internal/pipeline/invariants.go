@@ -1,6 +1,6 @@
 package pipeline
 
-import "github.com/kvd-io/kvd/internal/invariants"
+import "github.com/kvd-io/kvd/internal/base/invariants"
 
 // checkTurn asserts that the mutex p.turn is locked. It cannot tell whether the caller is the
 // goroutine that locked it.

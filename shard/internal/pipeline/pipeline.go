@@ -9,8 +9,8 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/backoff"
-	"github.com/kvd-io/kvd/internal/invariants"
+	"github.com/kvd-io/kvd/internal/base/backoff"
+	"github.com/kvd-io/kvd/internal/base/invariants"
 	"github.com/kvd-io/kvd/multiraft"
 )
 

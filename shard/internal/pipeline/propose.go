@@ -6,7 +6,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/invariants"
+	"github.com/kvd-io/kvd/internal/base/invariants"
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/shard/command"
 	"github.com/kvd-io/kvd/shard/ownership"

@@ -9,7 +9,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3lock/v3lockpb"
 
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/tests/internal/probe"
 )
 
@@ -44,7 +44,7 @@ func (c *client) lock(ctx context.Context) error {
 	if n := c.holders[i].Add(1); n != 1 {
 		c.violation = fmt.Errorf("lock %d has %d holders", i, n)
 	}
-	pause.For(uncanceled, 20*time.Millisecond)
+	timeutil.Sleep(uncanceled, 20*time.Millisecond)
 	return nil
 }
 

@@ -10,7 +10,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/tests/cluster"
 )
 
@@ -27,7 +27,7 @@ func Until(ctx context.Context, interval time.Duration, cond func(context.Contex
 		if last == nil || ctx.Err() == nil {
 			last = err
 		}
-		if !pause.For(ctx, interval) {
+		if !timeutil.Sleep(ctx, interval) {
 			return last
 		}
 	}

@@ -30,7 +30,7 @@ var limits = []limit{
 	{"api/codec", "longReply", "int", 256, 8 << 10},
 	{"backup", "chunkBytes", "int", 256, 8 << 10},
 	{"backup", "chunkLeases", "int", 1, 4},
-	{"internal/room", "Step", "int64", 64, 2 << 10},
+	{"internal/admission/memlimit", "Step", "int64", 64, 2 << 10},
 	{"lease", "maxNamedKeys", "int", 1, 4},
 	{"lease", "maxWorkers", "int", 2, 8},
 	{"lease/lessor", "maxLeasePage", "int", 1, 4},

@@ -11,11 +11,11 @@ import (
 
 	"google.golang.org/grpc/codes"
 
-	"github.com/kvd-io/kvd/internal/alarmid"
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/internal/procedure/migrate/fence"
 	"github.com/kvd-io/kvd/internal/procedure/migrate/internal/retry"
 	"github.com/kvd-io/kvd/internal/procedure/migrate/standby"
+	"github.com/kvd-io/kvd/internal/store/alarmid"
 )
 
 // FinishedError means that the etcd has already taken over from kvd.
@@ -95,7 +95,7 @@ var errReleased = errors.New("replication has stopped: the etcd is no longer res
 // watchReservation fails once another command has released the etcd. Otherwise this run would renew
 // the etcd's leases forever, and a crashed client would never lose its locks.
 func (c *replicator) watchReservation(ctx context.Context) error {
-	for pause.For(ctx, reservationInterval) {
+	for timeutil.Sleep(ctx, reservationInterval) {
 		if r, err := fence.ReadReservation(ctx, c.To); err == nil && !r.Active {
 			return errReleased
 		}

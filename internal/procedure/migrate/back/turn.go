@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/kvd-io/kvd/internal/notify"
+	"github.com/kvd-io/kvd/internal/base/notify"
 	"github.com/kvd-io/kvd/internal/procedure/migrate/fence"
 	"github.com/kvd-io/kvd/internal/procedure/migrate/internal/retry"
 )

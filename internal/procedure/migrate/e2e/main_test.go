@@ -14,7 +14,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/tick"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/tests/cluster"
 )
 
@@ -102,7 +102,7 @@ func connect(t testing.TB, endpoints ...string) *clientv3.Client {
 // waitFor waits until a condition holds, and fails the test if ctx ends first.
 func waitFor(ctx context.Context, t testing.TB, what string, holds func() bool) {
 	t.Helper()
-	for range tick.Every(ctx, 20*time.Millisecond) {
+	for range timeutil.Every(ctx, 20*time.Millisecond) {
 		if holds() {
 			return
 		}

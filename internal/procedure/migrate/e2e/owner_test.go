@@ -11,9 +11,9 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvd-io/kvd/internal/alarmid"
 	"github.com/kvd-io/kvd/internal/procedure/migrate/back"
 	"github.com/kvd-io/kvd/internal/procedure/migrate/fence"
+	"github.com/kvd-io/kvd/internal/store/alarmid"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/tests/cluster"
 )

@@ -26,9 +26,9 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvd-io/kvd/internal/loopback"
 	"github.com/kvd-io/kvd/internal/procedure/migrate/proxy"
 	"github.com/kvd-io/kvd/internal/procedure/migrate/source"
+	"github.com/kvd-io/kvd/internal/testutil/loopback"
 	"github.com/kvd-io/kvd/tests/cluster"
 	"github.com/kvd-io/kvd/tests/history"
 )

@@ -7,7 +7,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 )
 
 // Settling is how long Hold waits after fencing a kvd source, so that writes in flight can finish.
@@ -25,7 +25,7 @@ func (o *Owner) Hold(ctx context.Context, client *clientv3.Client) (*Held, error
 	if _, err := o.Acquire(ctx, client); err != nil {
 		return nil, err
 	}
-	if !pause.For(ctx, Settling) {
+	if !timeutil.Sleep(ctx, Settling) {
 		return nil, context.Cause(ctx)
 	}
 	// Test the fence only after the wait. An earlier probe write could reach a member that has not

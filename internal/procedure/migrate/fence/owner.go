@@ -9,7 +9,7 @@ import (
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvd-io/kvd/internal/alarmid"
+	"github.com/kvd-io/kvd/internal/store/alarmid"
 )
 
 // State lists the CORRUPT alarms of a cluster.

@@ -10,8 +10,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc/codes"
 
-	"github.com/kvd-io/kvd/internal/alarmid"
 	"github.com/kvd-io/kvd/internal/procedure/migrate/internal/retry"
+	"github.com/kvd-io/kvd/internal/store/alarmid"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 

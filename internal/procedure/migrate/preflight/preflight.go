@@ -10,10 +10,10 @@ import (
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvd-io/kvd/internal/alarmid"
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/internal/procedure/migrate/fence"
 	"github.com/kvd-io/kvd/internal/procedure/migrate/source"
+	"github.com/kvd-io/kvd/internal/store/alarmid"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -152,7 +152,7 @@ func (s *Source) Read(ctx context.Context, client *clientv3.Client) error {
 			s.Alarms = append(s.Alarms, alarm.Alarm.String())
 		}
 	}
-	if !pause.For(ctx, RateSample-time.Since(began)) {
+	if !timeutil.Sleep(ctx, RateSample-time.Since(began)) {
 		return context.Cause(ctx)
 	}
 	if s.Revision, err = from.Revision(ctx); err != nil {

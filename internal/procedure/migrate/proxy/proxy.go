@@ -20,9 +20,9 @@ import (
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/metadata"
 
-	"github.com/kvd-io/kvd/internal/clientport"
-	"github.com/kvd-io/kvd/internal/ctxerror"
+	"github.com/kvd-io/kvd/internal/net/clientport"
 	"github.com/kvd-io/kvd/internal/procedure/migrate/internal/verbatim"
+	"github.com/kvd-io/kvd/internal/request/reqctx"
 )
 
 // Config configures a Proxy.
@@ -159,7 +159,7 @@ func (p *Proxy) handle(_ any, stream grpc.ServerStream) error {
 	case piped[method]:
 		return p.pipe(ctx, stream, method)
 	}
-	return ctxerror.Hide(ctx, p.unary(ctx, stream, method))
+	return reqctx.HideInternalError(ctx, p.unary(ctx, stream, method))
 }
 
 // hop lists the hop-by-hop headers, which are not forwarded.

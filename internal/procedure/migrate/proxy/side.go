@@ -16,10 +16,10 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
 
-	"github.com/kvd-io/kvd/internal/alarmid"
+	"github.com/kvd-io/kvd/internal/net/relogin"
 	"github.com/kvd-io/kvd/internal/procedure/migrate/fence"
 	"github.com/kvd-io/kvd/internal/procedure/migrate/internal/verbatim"
-	"github.com/kvd-io/kvd/internal/relogin"
+	"github.com/kvd-io/kvd/internal/store/alarmid"
 )
 
 // Side configures the connection to one of the proxy's two clusters: the migration's source or its

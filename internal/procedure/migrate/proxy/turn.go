@@ -8,7 +8,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvd-io/kvd/internal/tick"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 )
 
 const (
@@ -53,7 +53,7 @@ func (p *Proxy) setRouting(old *routing, to *side, paused bool) {
 // turn periodically checks which cluster should receive requests, until ctx ends.
 func (p *Proxy) turn(ctx context.Context) {
 	silent := false
-	for range tick.Every(ctx, checkInterval) {
+	for range timeutil.Every(ctx, checkInterval) {
 		err := p.lookAfter(ctx, time.Now())
 		if err != nil && !silent && ctx.Err() == nil {
 			p.log.Warn("cannot determine whether a cluster is fenced", zap.String("side", p.routing.Load().side.name), zap.Error(err))

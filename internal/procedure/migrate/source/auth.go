@@ -12,8 +12,8 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/kvd-io/kvd/backup/etcdfile"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/internal/procedure/migrate/internal/retry"
-	"github.com/kvd-io/kvd/internal/tick"
 )
 
 // ErrNoAuthRevision means that the source is older than etcd 3.5, and cannot report whether its
@@ -83,7 +83,7 @@ func (s *Source) Auth(ctx context.Context, dir string) (*etcdfile.Auth, error) {
 // calls fn with the users and roles whenever their version changes. The parameter "after" is the
 // version that the caller already has. dir is the temporary directory for Source.Auth.
 func (s *Source) FollowAuth(ctx context.Context, interval time.Duration, after AuthVersion, dir string, fn func(*etcdfile.Auth) error) error {
-	for range tick.Every(ctx, interval) {
+	for range timeutil.Every(ctx, interval) {
 		version, err := s.AuthVersion(ctx)
 		if err != nil {
 			return err

@@ -16,11 +16,10 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 
-	"github.com/kvd-io/kvd/internal/monotime"
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/monotime"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/internal/procedure/migrate/internal/retry"
-	"github.com/kvd-io/kvd/internal/retained"
-	"github.com/kvd-io/kvd/internal/tick"
+	"github.com/kvd-io/kvd/internal/request/reqctx"
 )
 
 // Revision holds the events of one revision of the source, or a part of them.
@@ -140,7 +139,7 @@ func (f *following) watch(ctx context.Context) error {
 		largest, patient = math.MaxInt32, silenceOfFragments
 	}
 	if f.cfg.Retained {
-		ctx = retained.Request(ctx)
+		ctx = reqctx.RequestRetained(ctx)
 	}
 	// Require a leader, so that a member without one ends the stream instead of staying silent.
 	stream, err := etcdserverpb.NewWatchClient(f.cfg.Client.ActiveConnection()).
@@ -231,7 +230,7 @@ func (f *following) keepAsking(
 	ctx context.Context, cancel context.CancelCauseFunc, stream etcdserverpb.Watch_WatchClient, heard *pulse, patient time.Duration,
 ) {
 	ask := &etcdserverpb.WatchRequest{RequestUnion: &etcdserverpb.WatchRequest_ProgressRequest{ProgressRequest: &etcdserverpb.WatchProgressRequest{}}}
-	for range tick.After(ctx, askInterval) {
+	for range timeutil.EveryAfter(ctx, askInterval) {
 		switch silent := heard.silent(); {
 		case silent > patient:
 			// A silent stream may still be healthy: etcd sends no progress notification to a watch
@@ -270,7 +269,7 @@ func (f *following) learnVersions(ctx context.Context) {
 					}
 					return
 				}
-				pause.For(ctx, time.Second)
+				timeutil.Sleep(ctx, time.Second)
 			}
 		})
 	}

@@ -9,7 +9,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvd-io/kvd/internal/backoff"
+	"github.com/kvd-io/kvd/internal/base/backoff"
 	"github.com/kvd-io/kvd/internal/procedure/migrate/fence"
 	"github.com/kvd-io/kvd/internal/procedure/migrate/source"
 	"github.com/kvd-io/kvd/proto/kvdpb"

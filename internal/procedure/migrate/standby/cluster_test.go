@@ -18,9 +18,9 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvd-io/kvd/internal/loopback"
 	"github.com/kvd-io/kvd/internal/procedure/migrate/source"
 	"github.com/kvd-io/kvd/internal/procedure/migrate/standby"
+	"github.com/kvd-io/kvd/internal/testutil/loopback"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/server"
 	"github.com/kvd-io/kvd/server/config"

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"time"
 
-	"github.com/kvd-io/kvd/internal/backoff"
+	"github.com/kvd-io/kvd/internal/base/backoff"
 	"github.com/kvd-io/kvd/internal/procedure/migrate/fence"
 	"github.com/kvd-io/kvd/internal/procedure/migrate/internal/retry"
 	"github.com/kvd-io/kvd/internal/procedure/migrate/source"

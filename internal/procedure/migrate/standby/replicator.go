@@ -17,7 +17,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvd-io/kvd/internal/backoff"
+	"github.com/kvd-io/kvd/internal/base/backoff"
 	"github.com/kvd-io/kvd/internal/procedure/migrate/fence"
 	"github.com/kvd-io/kvd/internal/procedure/migrate/internal/retry"
 	"github.com/kvd-io/kvd/internal/procedure/migrate/source"

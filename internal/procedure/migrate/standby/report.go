@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/kvd-io/kvd/internal/tick"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -39,7 +39,7 @@ func (c *Replicator) startReports(ctx context.Context, tasks *sync.WaitGroup, st
 		}
 	}
 	tasks.Go(func() {
-		for range tick.After(ctx, reportEvery) {
+		for range timeutil.EveryAfter(ctx, reportEvery) {
 			report()
 		}
 	})

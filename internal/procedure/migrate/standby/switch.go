@@ -10,8 +10,8 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/internal/procedure/migrate/fence"
-	"github.com/kvd-io/kvd/internal/tick"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -180,7 +180,7 @@ func (c *Replicator) approach(ctx context.Context) error {
 
 // await polls the standby's status until the function wanted returns true for it, or ctx ends.
 func (c *Replicator) await(ctx context.Context, wanted func(*kvdpb.StandbyStatus) bool) error {
-	for range tick.Every(ctx, pollInterval) {
+	for range timeutil.Every(ctx, pollInterval) {
 		if now, err := c.admin().Status(ctx, &kvdpb.StandbyStatusRequest{}); err == nil && wanted(now) {
 			return nil
 		}

@@ -13,9 +13,9 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/internal/procedure/migrate/internal/retry"
 	"github.com/kvd-io/kvd/internal/procedure/migrate/source"
-	"github.com/kvd-io/kvd/internal/tick"
 )
 
 const (
@@ -140,7 +140,7 @@ func (l *Leases) keep(id int64) error {
 // Follow polls the source's leases until ctx ends. It grants new leases in the destination, and
 // records expired or revoked ones so that Reached can revoke them.
 func (l *Leases) Follow(ctx context.Context) error {
-	for range tick.Every(ctx, pollInterval) {
+	for range timeutil.Every(ctx, pollInterval) {
 		if err := l.lookOnce(ctx); err != nil {
 			return err
 		}

@@ -11,8 +11,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvd-io/kvd/internal/backoff"
-	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/base/backoff"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 )
 
 // Attempt is the timeout for one attempt of a request. The next attempt may go to another member.
@@ -56,7 +56,7 @@ func (p *Retrier) Pause(ctx context.Context, what string, err error, delay time.
 			p.OnTrouble(fmt.Errorf("%s: %w", what, err))
 		}
 	}
-	if !pause.For(ctx, delay) {
+	if !timeutil.Sleep(ctx, delay) {
 		return fmt.Errorf("%s: %w: %w", what, context.Cause(ctx), err)
 	}
 	return nil
@@ -109,7 +109,7 @@ func CodeOf(err error) codes.Code {
 
 // Sleep waits for d. It returns the cause if ctx ends first.
 func Sleep(ctx context.Context, d time.Duration) error {
-	if pause.For(ctx, d) {
+	if timeutil.Sleep(ctx, d) {
 		return nil
 	}
 	return context.Cause(ctx)

@@ -1,0 +1,130 @@
+package memlimit
+
+import (
+	"context"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/kvd-io/kvd/internal/base/timeutil"
+)
+
+// listForever starts clients that request responses of the given size until the test ends. It
+// returns the number of responses so far.
+func listForever(t *testing.T, s *Share, clients int, megas int64) *atomic.Int64 {
+	var lists atomic.Int64
+	for i := range time.Duration(clients) {
+		go func() {
+			for timeutil.Sleep(t.Context(), time.Millisecond) {
+				a, _ := build(t.Context(), s, megas)
+				lists.Add(1)
+				timeutil.Sleep(t.Context(), (20+i)*time.Millisecond)
+				a.Release()
+			}
+		}()
+	}
+	return &lists
+}
+
+func requireBuiltWithin(t *testing.T, timeout time.Duration, s *Share, megas int64) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), timeout)
+	defer cancel()
+	a, err := build(ctx, s, megas)
+	require.NoError(t, err)
+	a.Release()
+}
+
+func TestListThatFitsDoesNotWaitForItsEstimateForever(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := New(192 * mega)
+		r.Share().Reserve(12*mega, nil) // a long stream
+		time.AfterFunc(6*time.Second, stall(t, r.Share(), 80).Release)
+		requireBuiltWithin(t, 7*time.Second, r.Share(), 120)
+	})
+}
+
+func TestBusyNeighborsDoNotStarveALargerList(t *testing.T) {
+	for _, neighbors := range []int{1, 2} {
+		synctest.Test(t, func(t *testing.T) {
+			r := New(192 * mega)
+			s := r.Share()
+			for range neighbors {
+				listForever(t, r.Share(), 16, 10)
+			}
+			time.Sleep(time.Second)
+			requireBuiltWithin(t, 3*time.Second, s, 146)
+		})
+	}
+}
+
+func TestListThatNeverFitsDoesNotBlockOtherTenants(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := New(192 * mega)
+		s := r.Share()
+		s.Reserve(12*mega, nil)
+		ctx, cancel := context.WithCancel(t.Context())
+		go func() { _, _ = build(ctx, r.Share(), 190) }()
+		time.Sleep(time.Second)
+		require.Zero(t, timeToBuild(t, s, 40))
+
+		cancel()
+		time.Sleep(time.Second)
+		stall(t, s, 30)
+		require.Zero(t, timeToBuild(t, s, 30), "the usual share applies again")
+	})
+}
+
+func TestTenantsAlternateIfOnlyOneResponseFits(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := New(192 * mega)
+		a, b := listForever(t, r.Share(), 6, 120), listForever(t, r.Share(), 6, 120)
+		time.Sleep(10 * time.Second)
+		require.InEpsilon(t, a.Load(), b.Load(), 0.1)
+	})
+}
+
+func TestHugeListLeavesItsTenantLimitedMemoryForOtherResponses(t *testing.T) {
+	s, _ := tenantAndNeighbor(192)
+	stall(t, s, 146)
+	admitted := 0
+	for s.Answer().Take(Size{Kept: 4 * mega}) == nil {
+		admitted++
+	}
+	require.Equal(t, 4, admitted, "a sixteenth of the memory, plus the exempt first megabytes")
+}
+
+func tenantAndNeighbor(megas int64) (s, neighbor *Share) {
+	r := New(megas * mega)
+	return r.Share(), r.Share()
+}
+
+func TestWholeQueueStopsWaitingForAnOutdatedEstimate(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, neighbor := tenantAndNeighbor(192)
+		stall(t, s, 150).Release()
+		blocker, _ := neighbor.Reserve(192*mega, nil)
+		for range 100 {
+			go func() { stall(t, s, 4).Release() }()
+		}
+		synctest.Wait()
+		blocker.Resize(60 * mega)
+		time.Sleep(time.Second)
+		require.Zero(t, s.Stats().Waiting)
+	})
+}
+
+func TestStarvingTenantRestrictsItsNeighborsOnlyBriefly(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, neighbor := tenantAndNeighbor(192)
+		s.Reserve(60*mega, nil) // a slow client's list
+		go stall(t, neighbor, 150)
+		for range 30 {
+			time.Sleep(time.Second)
+			requireBuiltWithin(t, 2500*time.Millisecond, s, 15)
+		}
+	})
+}

@@ -1,0 +1,265 @@
+package memlimit
+
+import (
+	"container/list"
+	"errors"
+	"math"
+	"runtime/debug"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+)
+
+const (
+	// exemptBytes is how many bytes of each response are exempt from waiting for memory.
+	exemptBytes = 1 << 20
+	// Each response may use exemptBytes of memory without waiting. These constants cap the total of
+	// such memory. One cluster may use the response memory budget divided by exemptPerShare. All
+	// clusters together may use exemptShares times that amount.
+	exemptPerShare = 16
+	exemptShares   = 4
+	// A response of up to smallBytes has an additional allowance of exempt memory, so that it need
+	// not wait when large responses have taken the regular allowance.
+	smallBytes = 512 << 10
+	// urgentBytes is the largest response that may skip the queue (Answer.Urgent). It covers one
+	// value of the default maximum size, which counts twice: decoded and encoded.
+	urgentBytes = 4 << 20
+	// A reservation of up to 1/minorDivisor of the memory is called minor (see availableLocked).
+	minorDivisor = 16
+	// Responses may use 1/shareOfHeap of the heap limit.
+	shareOfHeap = 2
+	// assumedHeap is used as the heap limit if none is set.
+	assumedHeap = 8 << 30
+)
+
+var (
+	// errFull aborts the building of a response when no memory is free. The request then waits for
+	// memory and is retried.
+	errFull = status.Error(codes.ResourceExhausted, "kvd: no memory is free for the response")
+	// errRequestEnded is returned if a response tries to reserve memory after its request has
+	// ended.
+	errRequestEnded = status.Error(codes.ResourceExhausted, "kvd: the request has ended before its response was complete")
+)
+
+// Room is the memory budget for all responses of one process.
+type Room struct {
+	bytes       int64
+	errTooLarge error
+	mu          struct {
+		sync.Mutex
+		used, exempt int64
+		// shares is the set of clusters that use this memory budget. queued is the set of clusters
+		// that have requests waiting for memory.
+		shares, queued map[*Share]struct{}
+		// sending holds the responses that are being written, and the time at which each began.
+		sending map[*Answer]time.Time
+		// watching is true while a call of evict is scheduled, which aborts the responses of
+		// stalled clients. starved is true if its last call found a starving cluster.
+		watching, starved bool
+		// untidy is the number of bytes released since the Room last forced a garbage collection.
+		untidy int64
+	}
+}
+
+// Share tracks how much of the process's response memory (Room) one cluster uses.
+type Share struct {
+	room *Room
+	// overdraft is the number of bytes reserved beyond the budget, for responses that could not be
+	// rejected.
+	overdraft atomic.Int64
+	// The remaining fields are guarded by s.room.mu.
+	// minor is the part of used that is held in minor reservations.
+	used, minor, exempt int64
+	aborted             uint64
+	// served is when the queue last advanced, or stopped being empty.
+	served time.Time
+	// lastLarge is the size of the last large response. A request that has to wait for memory uses
+	// it as an estimate of its own size. Without the estimate, many requests would each get only
+	// part of the memory that they need, and none could finish.
+	lastLarge int64
+	// waiting is the queue of requests (*Answer) that wait for memory, sorted by their position
+	// number (Answer.rank). arrivals is the highest position number assigned so far.
+	waiting  list.List
+	arrivals uint64
+}
+
+// Flow identifies a source of requests, such as a connection. The queue for memory serves flows
+// round-robin, so a request does not wait behind the whole backlog of another flow.
+type Flow struct{ lastRank uint64 }
+
+// New returns a response memory budget of the given size in bytes. Zero means half of the heap
+// limit.
+func New(bytes int64) *Room {
+	if bytes <= 0 {
+		bytes = heapLimit() / shareOfHeap
+	}
+	r := &Room{bytes: bytes, errTooLarge: status.Errorf(codes.ResourceExhausted,
+		"etcdserver: response is too large: it takes more than the %d MiB of memory that this member has for responses; "+
+			"request fewer keys at a time (limit)", bytes>>20)}
+	r.mu.shares, r.mu.queued, r.mu.sending = map[*Share]struct{}{}, map[*Share]struct{}{}, map[*Answer]time.Time{}
+	return r
+}
+
+func heapLimit() int64 {
+	// With a negative argument, SetMemoryLimit returns the current limit without changing it.
+	if limit := debug.SetMemoryLimit(-1); limit != math.MaxInt64 {
+		return limit
+	}
+	return assumedHeap
+}
+
+// Refused reports whether a response was discarded for lack of memory.
+func Refused(err error) bool { return status.Code(err) == codes.ResourceExhausted }
+
+// Share registers a cluster as a user of the Room's memory, and returns the Share that tracks its
+// use.
+func (r *Room) Share() *Share {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	s := &Share{room: r}
+	r.mu.shares[s] = struct{}{}
+	return s
+}
+
+// Close unregisters the cluster, so that it no longer counts when the response memory is divided
+// among clusters. Responses in progress are not affected.
+func (s *Share) Close() {
+	r := s.room
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	delete(r.mu.shares, s)
+	r.grantLocked()
+}
+
+// Answer returns an empty memory reservation for a new response.
+func (s *Share) Answer() *Answer { return s.Copies(1) }
+
+// Copies returns an empty memory reservation for a new response of which n copies will be in
+// memory.
+func (s *Share) Copies(n int64) *Answer { return &Answer{share: s, copies: n} }
+
+// Reserve reserves a fixed number of bytes. If they are not free, it returns false and an empty
+// Answer, whose method Again waits for them. flow identifies the request's connection, and may be
+// nil.
+func (s *Share) Reserve(bytes int64, flow *Flow) (_ *Answer, ok bool) {
+	a, want := &Answer{share: s, copies: 1, flow: flow}, min(bytes, s.room.bytes)
+	if a.Take(Size{Kept: want}) == nil {
+		return a, true
+	}
+	a.Release()
+	a.wanted, a.expected = want, want
+	return a, false
+}
+
+// Overdrawn reports whether the cluster's responses exceed the memory budget by a large amount. If
+// so, the caller should wait for memory before it runs another request.
+func (s *Share) Overdrawn() bool { return s.overdraft.Load() > s.room.bytes/exemptPerShare }
+
+// Stats describes one cluster's use of the response memory.
+type Stats struct {
+	// Bytes is the memory that the cluster's responses occupy, including the bytes that were exempt
+	// from waiting.
+	Bytes int64
+	// Waiting counts the requests that wait for memory.
+	Waiting int
+	// Aborted counts the responses that were aborted because their clients did not read them.
+	Aborted uint64
+}
+
+// Stats returns the cluster's current use of the response memory.
+func (s *Share) Stats() Stats {
+	s.room.mu.Lock()
+	defer s.room.mu.Unlock()
+	return Stats{Bytes: s.used + s.exempt, Waiting: s.waiting.Len(), Aborted: s.aborted}
+}
+
+// TooLarge reports whether err means that a response is larger than the entire memory budget for
+// responses.
+func (s *Share) TooLarge(err error) bool { return errors.Is(err, s.room.errTooLarge) }
+
+// availableLocked returns how much more memory a response that holds the given bytes may reserve.
+// See "Fair shares" in the package documentation.
+func (s *Share) availableLocked(held int64) int64 {
+	r := s.room
+	free, minor := r.bytes-r.mu.used, r.bytes/minorDivisor
+	always := min(free, minor-max(s.minor, held))
+	switch {
+	case len(r.mu.shares) <= 1 || s.used-held <= minor:
+		return free
+	case r.mu.starved:
+		return always
+	}
+	return max(always, (free-s.used)/2)
+}
+
+// minorPart returns the size of a reservation if it is minor, and otherwise 0.
+func (r *Room) minorPart(bytes int64) int64 {
+	if bytes > r.bytes/minorDivisor {
+		return 0
+	}
+	return bytes
+}
+
+// exemptLeftLocked returns how many more bytes the cluster's responses may use without waiting for
+// memory (see exemptBytes and smallBytes).
+func (s *Share) exemptLeftLocked(small bool) int64 {
+	limit := max(s.room.bytes/exemptPerShare, 4*exemptBytes)
+	left := min(limit-s.exempt, exemptShares*limit-s.room.mu.exempt)
+	if small {
+		left += limit
+	}
+	return left
+}
+
+// first returns the request at the head of the cluster's queue for memory. The queue must not be
+// empty.
+func (s *Share) first() *Answer { return s.waiting.Front().Value.(*Answer) }
+
+func (s *Share) enqueueLocked(w *Answer) *list.Element {
+	if s.waiting.Len() == 0 {
+		s.room.mu.queued[s], s.served = struct{}{}, time.Now()
+	}
+	for e := s.waiting.Back(); e != nil; e = e.Prev() {
+		if e.Value.(*Answer).rank <= w.rank {
+			return s.waiting.InsertAfter(w, e)
+		}
+	}
+	return s.waiting.PushFront(w)
+}
+
+func (s *Share) dequeueLocked(place *list.Element) {
+	if s.waiting.Remove(place); s.waiting.Len() == 0 {
+		delete(s.room.mu.queued, s)
+	}
+}
+
+// grantLocked gives free memory to waiting requests. If some requests must keep waiting, it
+// schedules a check for clients that have stopped reading their responses.
+func (r *Room) grantLocked() {
+	for s := r.nextLocked(); s != nil; s = r.nextLocked() {
+		w := s.first()
+		s.dequeueLocked(s.waiting.Front())
+		s.served = time.Now()
+		w.holdLocked(min(w.expected, s.availableLocked(0)))
+		w.wanted = 0 // this attempt has not failed yet
+		close(w.ready)
+	}
+	if (len(r.mu.queued) > 0 || r.mu.starved) && !r.mu.watching {
+		r.mu.watching = true
+		time.AfterFunc(evictInterval, r.evict)
+	}
+}
+
+// nextLocked returns the cluster to serve next, or nil if no waiting request fits.
+func (r *Room) nextLocked() (next *Share) {
+	for s := range r.mu.queued {
+		ahead := next == nil || s.used < next.used || (s.used == next.used && s.served.Before(next.served))
+		if ahead && s.first().awaited <= s.availableLocked(0) {
+			next = s
+		}
+	}
+	return next
+}

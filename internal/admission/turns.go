@@ -1,0 +1,313 @@
+package admission
+
+import (
+	"cmp"
+	"container/list"
+	"context"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/kvd-io/kvd/internal/base/process"
+)
+
+const (
+	// Large writes and stream messages are limited by their bytes in flight, not by their number.
+	// narrowBytes is the limit for writes per CPU while busy tenants are throttled. wideWriteBytes
+	// is the minimum of the normal limit for writes.
+	narrowBytes    = 1 << 20
+	wideWriteBytes = 8 << 20
+	// requestsPerCPU is how many small requests a tenant may have in flight per CPU before further
+	// ones need a concurrency slot (Turn).
+	requestsPerCPU = 16
+	// turnExpiry is how long a granted concurrency slot (Turn) counts toward the host-wide limit.
+	// streamExpiry is the same for the slot of a stream message. It is shorter, because such a
+	// stream may be doing no work and merely waiting for its client.
+	turnExpiry   = 100 * time.Millisecond
+	streamExpiry = 10 * time.Millisecond
+	// pollInterval is how often the queues are checked again while requests are waiting. Polling is
+	// needed because time alone can unblock a request: another request's concurrency slot can
+	// expire, or the throttling of its tenant can end.
+	pollInterval = 5 * time.Millisecond
+)
+
+// Host hands out concurrency slots (turns) to the requests of all tenants on one host. It has no
+// goroutine, and runs a timer only while requests are waiting.
+type Host struct {
+	origin time.Time
+	// protecting is true while the list h.protected is not empty, that is, while busy tenants may
+	// be throttled in favor of other tenants. It can be read without the lock.
+	protecting atomic.Bool
+
+	// mu guards the following fields, and those of Tenant and Turn that are not atomic.
+	mu sync.Mutex
+	// reducedUntil is the end of the period after a neighbor was delayed, in which queues use their
+	// reduced limit.
+	reducedUntil time.Duration
+	queues       [stageCount]queue
+	// protected lists the tenants in whose favor the other tenants are throttled. Expired entries
+	// are removed lazily, by protectedLocked.
+	protected []*Tenant
+	polling   bool
+	// writers holds the busy writers, which compete for write throughput, and the time at which
+	// each will count as idle or stalled. The queue for turns does not show them, because their
+	// backlog often waits for request memory instead.
+	writers map[*Tenant]time.Duration
+}
+
+// queue limits the total cost of the requests that run concurrently at one stage. A request is
+// admitted whenever the current total is below the limit, so even a request that costs more than
+// the limit can run.
+type queue struct {
+	// wide is the normal limit on the total cost of running requests, or 0 for no limit. narrow is
+	// the lower limit that applies while tenants are throttled in favor of another tenant's small
+	// requests, and to a tenant that yields to a lagging writer.
+	narrow, wide int64
+	// reduced, if not 0, replaces wide while a neighbor was delayed recently. That neighbor's next
+	// request would have to compete with all admitted ones.
+	reduced int64
+	expiry  time.Duration
+	// perTenant makes the limit apply to each tenant separately, as well as to the whole host. A
+	// long-running request stops counting toward the host's total, but still counts toward its
+	// tenant's total.
+	perTenant bool
+
+	// running lists the granted concurrency slots (*Turn) that still count toward the limit, oldest
+	// first. cost is the sum of their costs.
+	running list.List
+	cost    int64
+	// rotation lists the tenants that have waiting requests, in round-robin order.
+	rotation []*Tenant
+}
+
+// NewHost returns a Host whose limits suit the given number of CPUs. Zero means all CPUs.
+func NewHost(cpus int) *Host {
+	h, all := &Host{origin: time.Now(), writers: map[*Tenant]time.Duration{}}, int64(cmp.Or(cpus, process.CPUs()))
+	// Normally, allow two reads per CPU (the field wide), so that the CPUs stay busy while some
+	// reads wait for a disk or a peer. The lower limit for throttled tenants (narrow) leaves some
+	// CPUs free.
+	most := max(all-max(all/4, 1), 1)
+	for _, s := range []Stage{LargeRead, JSONRead, ForwardedRead, ForwardedWrite, Scan} {
+		h.queues[s] = queue{narrow: most, wide: 2 * all, expiry: turnExpiry, perTenant: true}
+	}
+	if process.CanSpareProcs() {
+		// These reads yield their CPUs to small requests, so a small host need not keep one free.
+		// LargeRead gets one more slot, because its requests may wait for a peer.
+		h.queues[ForwardedRead].narrow, h.queues[LargeRead].narrow = all-all/4, all-all/4+1
+	}
+	h.queues[LargeWrite] = queue{narrow: most * narrowBytes, wide: max(wideWriteBytes, 2*all*narrowBytes),
+		reduced: 2 * all * narrowBytes, expiry: turnExpiry, perTenant: true}
+	// A stream message spends most of its turn waiting for the client, so a lower limit would leave
+	// CPUs idle.
+	h.queues[StreamMessage] = queue{narrow: 8 * all * narrowBytes, expiry: streamExpiry}
+	h.queues[StreamRead] = queue{narrow: h.queues[ForwardedRead].narrow, wide: 2 * all, expiry: turnExpiry}
+	h.queues[Concurrency] = queue{narrow: requestsPerCPU * all, expiry: turnExpiry}
+	h.queues[Snapshot] = queue{narrow: 1, wide: 1, perTenant: true} // these turns never count for the host
+	h.queues[AdminSnapshot] = h.queues[Snapshot]
+	return h
+}
+
+func (h *Host) now() time.Duration { return time.Since(h.origin) }
+
+// Tenant holds one tenant's queued requests and admission statistics on a Host. It does not need to
+// be closed.
+type Tenant struct {
+	// Control is the admission control of the tenant's API server. The server sets this field
+	// before it serves requests.
+	Control *Control
+	// Announce, if not nil, makes the tenant's other hosts call ProtectBriefly. It must not block.
+	// Set it before the first request.
+	Announce func()
+
+	host   *Host
+	number uint32
+	counts [stageCount]counters
+	neighbor
+	// waiting holds one queue per stage, with a *Turn for each waiting request, in order of
+	// arrival. queued is the total length of these queues.
+	waiting [stageCount]list.List
+	queued  int
+	// cost is, for each stage, the total cost of the concurrency slots that the tenant currently
+	// holds.
+	cost [stageCount]int64
+	pace writePace
+}
+
+// Tenant returns the admission state for a new tenant on this host. Tenant numbers start at 1.
+func (h *Host) Tenant(number uint32) *Tenant {
+	return &Tenant{host: h, number: number}
+}
+
+// Turn is a concurrency slot: the permission for one request to run at a stage that limits
+// concurrency. A nil Turn means that the request needed no slot.
+type Turn struct {
+	tenant *Tenant
+	stage  Stage
+	cost   int64
+	// ready is closed when the slot is granted to the waiting request.
+	ready chan struct{}
+	// place is this slot's element in the list that currently holds it. That list is Tenant.waiting
+	// while the request is queued, and then queue.running until the slot expires.
+	place             *list.Element
+	expires           time.Duration
+	granted, released bool
+}
+
+// Await waits for a concurrency slot (Turn) at stage s. The caller must release the slot, unless
+// Await fails. cost is the size in bytes for LargeWrite and StreamMessage, and otherwise 1. t may
+// be nil.
+func (t *Tenant) Await(ctx context.Context, s Stage, cost int64) (*Turn, error) {
+	if t == nil || (t.host.queues[s].wide == 0 && !t.host.protecting.Load()) || s.Exempt(ctx, nil) {
+		return nil, nil
+	}
+	turn, granted := t.enqueue(s, cost)
+	if granted {
+		return turn, nil
+	}
+	return turn, t.wait(ctx, s, func(ctx context.Context) error {
+		select {
+		case <-turn.ready:
+			return nil
+		case <-ctx.Done():
+			turn.Release()
+			return ctx.Err()
+		}
+	})
+}
+
+// AwaitStreamRead calls Await for the stage StreamRead. It returns a plain release function, so
+// that callers need not import this package.
+func (t *Tenant) AwaitStreamRead(ctx context.Context) (release func(), err error) {
+	turn, err := t.Await(ctx, StreamRead, 1)
+	return turn.Release, err
+}
+
+// enqueue asks for a concurrency slot (Turn) without waiting, and reports whether the slot was
+// granted at once. The caller must release the Turn in either case.
+func (t *Tenant) enqueue(s Stage, cost int64) (_ *Turn, granted bool) {
+	h, turn := t.host, &Turn{tenant: t, stage: s, cost: cost, ready: make(chan struct{})}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if q := &h.queues[s]; t.waiting[s].Len() == 0 {
+		q.rotation = append(q.rotation, t)
+	}
+	turn.place = t.waiting[s].PushBack(turn)
+	t.queued++
+	h.grantLocked(s)
+	return turn, turn.granted
+}
+
+// Release frees the concurrency slot or, if the slot has not been granted yet, leaves the queue. It
+// may be called more than once.
+func (turn *Turn) Release() { turn.release(true) }
+
+// release implements Release. completed is false if the request's attempt was discarded.
+func (turn *Turn) release(completed bool) {
+	if turn == nil {
+		return
+	}
+	t := turn.tenant
+	t.host.mu.Lock()
+	defer t.host.mu.Unlock()
+	switch {
+	case turn.released:
+		return
+	case turn.granted:
+		if now, began := t.host.now(), turn.expires-turnExpiry; turn.stage == LargeWrite {
+			t.measureLocked(now, turn.cost, 0)
+			t.pace.latency = now - began
+		} else if turn.stage == JSONRead && completed {
+			if t.measureLocked(now, 0, 1); t.host.protecting.Load() {
+				t.pace.delayJSON(began, now, t.host.writersLocked())
+			}
+		}
+		t.cost[turn.stage] -= turn.cost
+		turn.expireLocked()
+	default:
+		turn.dequeueLocked()
+	}
+	turn.released = true
+	t.host.grantLocked(turn.stage)
+}
+
+func (turn *Turn) dequeueLocked() {
+	t, q := turn.tenant, &turn.tenant.host.queues[turn.stage]
+	t.queued--
+	if t.waiting[turn.stage].Remove(turn.place); t.waiting[turn.stage].Len() == 0 {
+		q.rotation = slices.DeleteFunc(q.rotation, func(other *Tenant) bool { return other == t })
+	}
+}
+
+// expireLocked stops counting a granted concurrency slot toward the host-wide limit.
+func (turn *Turn) expireLocked() {
+	if q := &turn.tenant.host.queues[turn.stage]; turn.place != nil {
+		q.running.Remove(turn.place)
+		q.cost, turn.place = q.cost-turn.cost, nil
+	}
+}
+
+// grantLocked admits as many waiting requests of a stage as its limit allows. If some requests must
+// keep waiting, it starts a timer to check again.
+func (h *Host) grantLocked(s Stage) {
+	q, now := &h.queues[s], h.now()
+	for q.running.Len() > 0 && q.running.Front().Value.(*Turn).expires <= now {
+		q.running.Front().Value.(*Turn).expireLocked()
+	}
+	protected, only := h.protectedLocked(now)
+	throttled := func(t *Tenant) bool { return protected && t != only }
+	for i := q.next(s, now, throttled); i >= 0; i = q.next(s, now, throttled) {
+		t := q.rotation[i]
+		q.rotation = append(slices.Delete(q.rotation, i, i+1), t)
+		turn := t.waiting[s].Front().Value.(*Turn)
+		turn.dequeueLocked()
+		if throttled(t) && s != Concurrency && (t.queued > 0 || t.cost[s] > 0) { // not for one request
+			process.WantSpareProcs()
+		}
+		if s == LargeWrite {
+			t.admitWriteLocked(now, turn.cost, throttled(t))
+		}
+		turn.granted, turn.expires, turn.place = true, now+q.expiry, q.running.PushBack(turn)
+		q.cost += turn.cost
+		t.cost[s] += turn.cost
+		close(turn.ready)
+	}
+	if len(q.rotation) > 0 && !h.polling {
+		h.polling = true
+		time.AfterFunc(pollInterval, h.poll)
+	}
+}
+
+// next returns the position in q.rotation of the tenant to serve next, or -1 if all have reached
+// their limits. The tenant that holds the least goes first. With plain round-robin, a tenant with
+// slow requests would hold most of the slots. Queues without a limit per tenant do use round-robin,
+// because a tenant's stalled clients can hold any number of their slots.
+func (q *queue) next(s Stage, now time.Duration, throttled func(*Tenant) bool) int {
+	best := -1
+	for i, t := range q.rotation {
+		limit := q.wide
+		if throttled(t) {
+			if t.pausedLocked(s, now) {
+				continue
+			}
+			limit = q.narrow
+		} else if q.reduced > 0 && now < t.host.reducedUntil {
+			limit = q.reduced
+		}
+		fits := limit == 0 || (q.cost < limit && (!q.perTenant || t.cost[s] < limit))
+		fits = fits && (s != LargeWrite || now >= t.pace.leadsUntil || t.cost[s] < q.narrow)
+		if fits && (best < 0 || (q.perTenant && t.cost[s] < q.rotation[best].cost[s])) {
+			best = i
+		}
+	}
+	return best
+}
+
+func (h *Host) poll() {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.polling = false
+	for s := Concurrency; s < stageCount; s++ {
+		h.grantLocked(s)
+	}
+}

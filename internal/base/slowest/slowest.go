@@ -1,0 +1,95 @@
+package slowest
+
+import (
+	"cmp"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/kvd-io/kvd/internal/base/monotime"
+)
+
+// minDuration is the duration that an item must exceed to be recorded at all.
+const minDuration = time.Millisecond
+
+// List keeps the slowest recent items. Create one with New.
+type List[T any] struct {
+	size int
+	span time.Duration
+
+	// The field enough is the duration that an item must exceed to be among the slowest of the
+	// current time window. The field until is the end of that window, as a timestamp of package
+	// monotime. Both are in nanoseconds.
+	enough, until atomic.Int64
+
+	mu struct {
+		sync.Mutex
+		// present and past hold the items of the current and the previous time window, slowest
+		// first.
+		present, past []Entry[T]
+	}
+}
+
+// Entry is one recorded item.
+type Entry[T any] struct {
+	// At is when the item finished, and Took is its duration.
+	At   time.Time
+	Took time.Duration
+	What T
+}
+
+// New returns a list that keeps the slowest items of the current and the previous time window. The
+// argument size is the number of items per window, and span is the length of a window.
+func New[T any](size int, span time.Duration) *List[T] {
+	return &List[T]{size: size, span: span}
+}
+
+// Wants reports whether an item that finishes now would be kept. It returns false for a nil list.
+func (l *List[T]) Wants(took time.Duration, now time.Time) bool {
+	return l != nil && took > minDuration && (int64(took) > l.enough.Load() || monotime.Of(now) >= l.until.Load())
+}
+
+// Add records an item if it is among the slowest of the current window.
+func (l *List[T]) Add(e Entry[T]) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.turnLocked(e.At)
+	i, _ := slices.BinarySearchFunc(l.mu.present, e.Took, func(o Entry[T], took time.Duration) int { return cmp.Compare(took, o.Took) })
+	if i == l.size {
+		return
+	}
+	l.mu.present = slices.Insert(l.mu.present, i, e)
+	if len(l.mu.present) > l.size {
+		clear(l.mu.present[l.size:])
+		l.mu.present = l.mu.present[:l.size]
+	}
+	if len(l.mu.present) == l.size {
+		l.enough.Store(int64(l.mu.present[l.size-1].Took))
+	}
+}
+
+// turnLocked starts a new window if the current one has ended.
+func (l *List[T]) turnLocked(now time.Time) {
+	until := l.until.Load()
+	if monotime.Of(now) < until {
+		return
+	}
+	l.mu.past = l.mu.present
+	if monotime.Of(now) >= until+int64(l.span) {
+		l.mu.past = nil
+	}
+	l.mu.present = nil
+	l.enough.Store(0)
+	l.until.Store(monotime.Of(now.Add(l.span)))
+}
+
+// Entries returns the items of the current and the previous time window, slowest first.
+func (l *List[T]) Entries(now time.Time) []Entry[T] {
+	l.mu.Lock()
+	l.turnLocked(now)
+	all := slices.Concat(l.mu.present, l.mu.past)
+	l.mu.Unlock()
+	slices.SortStableFunc(all, func(a, b Entry[T]) int { return cmp.Compare(b.Took, a.Took) })
+	return all
+}

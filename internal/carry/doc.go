@@ -1,2 +1,0 @@
-// Package carry relays the bytes of a connection over a stream of messages, in both directions.
-package carry

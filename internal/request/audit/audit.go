@@ -1,0 +1,50 @@
+package audit
+
+import (
+	"context"
+	"fmt"
+
+	"go.uber.org/zap"
+	"google.golang.org/grpc/codes"
+
+	"github.com/kvd-io/kvd/internal/request/remote"
+)
+
+// Entry is one line of the audit log.
+type Entry struct {
+	// Action is a gRPC method, such as Auth/UserAdd. Target names what it acted on.
+	Action, Target string
+	Result         codes.Code
+	Caller         remote.Caller
+	// Permission describes the keys of a permission that was granted or revoked.
+	Permission string
+	// Member is set if a member performed the action itself, without a client's call. It holds that
+	// member's name.
+	Member string
+	// Tenant is the name of the tenant that the entry is about. It is empty for the host cluster.
+	Tenant string
+}
+
+// Log writes an entry. It takes the caller's address from ctx.
+func Log(ctx context.Context, log *zap.Logger, e Entry) {
+	level := zap.InfoLevel
+	if e.Result != codes.OK {
+		level = zap.WarnLevel
+	}
+	member := zap.Skip()
+	if e.Member != "" {
+		member = truncated("member", e.Member)
+	}
+	permission := zap.Skip()
+	if e.Permission != "" {
+		permission = zap.String("permission", e.Permission)
+	}
+	log.Log(level, remote.AuditMessage,
+		zap.String("action", e.Action), truncated("target", e.Target), permission, zap.Stringer("result", e.Result),
+		truncated("user", e.Caller.User), truncated("certificate", e.Caller.Certificate), member,
+		zap.Bool("host-administrator", remote.IsAdministrator(ctx)), truncated("remote-addr", remote.Of(ctx)), truncated("tenant", e.Tenant))
+}
+
+// truncated returns a log field whose value is cut to 256 characters. Use it for values that a
+// client controls.
+func truncated(key, value string) zap.Field { return zap.String(key, fmt.Sprintf("%.256s", value)) }
