@@ -173,7 +173,7 @@ test-long: test-rounds ## Run the tests that make test leaves out, including com
 test-rounds:
 	go test -timeout 1h -tags invariants -run '$(BULK)|ReferenceModel' ./mvcc -args -rapid.checks=15
 	go test -timeout 1h -tags invariants -run 'ReferenceModel|ThroughCrashes|CorruptionNeverLoses' ./multiraft/logstore
-	go test -timeout 1h -run 'ReferenceModel|SimulatedMonth' ./mvcc ./server/archiver
+	go test -timeout 1h -run 'ReferenceModel|SimulatedMonth' ./mvcc ./internal/feature/backup/node
 	go test -timeout 1h -run Seats ./tests/sim -args -tenants=5000
 
 # With -j2, tests/e2e runs next to one other package at a time. It takes as long as all of them together.

@@ -1,5 +1,5 @@
 // Package archive defines the format of the continuous backup, and reads, restores, verifies and
-// merges its files. Package server/archiver writes them.
+// merges its files. Package internal/feature/backup/node writes them.
 //
 // # Layout
 //

@@ -20,9 +20,9 @@ import (
 	"github.com/kvd-io/kvd/backup/archive"
 	backuptarget "github.com/kvd-io/kvd/backup/archive/target"
 	"github.com/kvd-io/kvd/internal/base/suggest"
-	"github.com/kvd-io/kvd/internal/feature/backupadmin/timelines"
+	backupclient "github.com/kvd-io/kvd/internal/feature/backup/client"
+	"github.com/kvd-io/kvd/internal/feature/backup/timelines"
 	"github.com/kvd-io/kvd/internal/procedure/provision"
-	"github.com/kvd-io/kvd/internal/procedure/recovery"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -126,7 +126,7 @@ func (b *backupStatus) writer() (best *backupMember) {
 func askBackup(cmd *cobra.Command, global *command.GlobalFlags) (*backupStatus, error) {
 	b := &backupStatus{Members: []backupMember{}}
 	return b, withClient(cmd, global, func(ctx context.Context, client *clientv3.Client, _ kvdpb.ShardAdminClient) error {
-		s, err := recovery.ReadState(ctx, client.ActiveConnection())
+		s, err := backupclient.ReadState(ctx, client.ActiveConnection())
 		if err != nil {
 			return err
 		}
@@ -146,7 +146,7 @@ func askBackup(cmd *cobra.Command, global *command.GlobalFlags) (*backupStatus, 
 			show(cmd.ErrOrStderr(), "cannot check the backups of the tenants: "+oneLine(err.Error()))
 		}
 		for _, t := range tenants {
-			if problem := recovery.TenantProblem(t); problem != "" {
+			if problem := backupclient.TenantProblem(t); problem != "" {
 				b.TenantProblems[t.Tenant.Name] = problem
 			}
 		}
@@ -198,7 +198,7 @@ func showBackup(cmd *cobra.Command, global *command.GlobalFlags) error {
 
 func (b *backupStatus) show(out io.Writer) error {
 	if b.Target == "" && b.Paused && b.cluster != suggest.Host {
-		_, err := fmt.Fprintf(out, "There is no continuous backup of the tenant's own. Any part in the host cluster's backup is %s.\n", recovery.Paused)
+		_, err := fmt.Fprintf(out, "There is no continuous backup of the tenant's own. Any part in the host cluster's backup is %s.\n", backupclient.Paused)
 		return err
 	}
 	if b.Target == "" {
@@ -217,7 +217,7 @@ func (b *backupStatus) show(out io.Writer) error {
 	case m != nil:
 		m.show(w)
 	case b.Paused:
-		fmt.Fprintf(w, "Written by\tno member: %s\n", recovery.Paused)
+		fmt.Fprintf(w, "Written by\tno member: %s\n", backupclient.Paused)
 	default:
 		fmt.Fprintln(w, "Written by\tno member yet; check again in a few seconds")
 	}

@@ -12,7 +12,7 @@ import (
 	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
 	"go.etcd.io/etcd/pkg/v3/cobrautl"
 
-	"github.com/kvd-io/kvd/internal/procedure/recovery"
+	backupclient "github.com/kvd-io/kvd/internal/feature/backup/client"
 )
 
 func newBackupListCommand(global *command.GlobalFlags) *cobra.Command {
@@ -31,7 +31,7 @@ If a tenant is selected, only that tenant is listed.`,
 			}
 			ctx, stop := untilInterrupted(cmd)
 			defer stop()
-			b, err := from.open(ctx, args[0], recovery.Selection{}, cmd.ErrOrStderr())
+			b, err := from.open(ctx, args[0], backupclient.Selection{}, cmd.ErrOrStderr())
 			if err != nil {
 				return err
 			}
@@ -64,10 +64,10 @@ If a tenant is selected, only that tenant is listed.`,
 	return cmd
 }
 
-func showOverview(out io.Writer, o *recovery.Overview) error {
+func showOverview(out io.Writer, o *backupclient.Overview) error {
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(w, "NAME\tFROM\tTO\tURL")
-	rows := func(name, url string, periods []recovery.Period) {
+	rows := func(name, url string, periods []backupclient.Period) {
 		shown := false
 		for _, p := range periods {
 			// Round the start up and the end down to whole seconds, so that both printed times can

@@ -21,7 +21,7 @@ import (
 	"github.com/kvd-io/kvd/backup/archive"
 	"github.com/kvd-io/kvd/backup/archive/seal"
 	backuptarget "github.com/kvd-io/kvd/backup/archive/target"
-	"github.com/kvd-io/kvd/internal/procedure/recovery"
+	backupclient "github.com/kvd-io/kvd/internal/feature/backup/client"
 )
 
 // backupFlags holds the flags of the commands that read a backup.
@@ -31,7 +31,7 @@ type backupFlags struct {
 	line       string
 	identities []string
 	// lostState decides whether to continue if changes to users, roles, leases or settings cannot
-	// be read. See recovery.Selection.LostState.
+	// be read. See backupclient.Selection.LostState.
 	lostState func(error) error
 	// intoTenant is set by commands that write to the selected tenant. They may read another
 	// cluster's backup, such as the one from before the tenant was renamed.
@@ -68,7 +68,7 @@ func (f *backupFlags) allowLostState(cmd *cobra.Command) {
 }
 
 // printer returns a function that prints lines, and is safe for concurrent use.
-func printer(w io.Writer) recovery.Printer {
+func printer(w io.Writer) backupclient.Printer {
 	var mu sync.Mutex
 	return func(format string, args ...any) {
 		mu.Lock()
@@ -78,7 +78,7 @@ func printer(w io.Writer) recovery.Printer {
 }
 
 // open opens the backup at a URL and selects the timelines of one cluster.
-func (f *backupFlags) open(ctx context.Context, url string, s recovery.Selection, notes io.Writer) (*recovery.Backup, error) {
+func (f *backupFlags) open(ctx context.Context, url string, s backupclient.Selection, notes io.Writer) (*backupclient.Backup, error) {
 	where, err := backuptarget.Parse(url)
 	if err != nil {
 		return nil, &codedError{cobrautl.ExitBadArgs, err}
@@ -87,8 +87,8 @@ func (f *backupFlags) open(ctx context.Context, url string, s recovery.Selection
 		return nil, &codedError{cobrautl.ExitBadArgs, fmt.Errorf("--identity: %w", err)}
 	}
 	s.Line, s.LostState, s.Note = f.line, f.lostState, printer(notes)
-	b, err := recovery.Open(ctx, where, s)
-	if errors.Is(err, recovery.ErrAmbiguous) {
+	b, err := backupclient.Open(ctx, where, s)
+	if errors.Is(err, backupclient.ErrAmbiguous) {
 		return nil, &codedError{cobrautl.ExitBadArgs, err}
 	}
 	return b, err
@@ -97,8 +97,8 @@ func (f *backupFlags) open(ctx context.Context, url string, s recovery.Selection
 // openFor opens the backup of the named tenant, or of the cluster itself if name is empty. The URL
 // may point to the host cluster's backup, which includes its tenants. In that case, openFor selects
 // the tenant that had this name at the given time.
-func (f *backupFlags) openFor(ctx context.Context, url, name string, at time.Time, notes io.Writer) (*recovery.Backup, *recovery.Tenant, error) {
-	b, err := f.open(ctx, url, recovery.Selection{}, notes)
+func (f *backupFlags) openFor(ctx context.Context, url, name string, at time.Time, notes io.Writer) (*backupclient.Backup, *backupclient.Tenant, error) {
+	b, err := f.open(ctx, url, backupclient.Selection{}, notes)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -112,7 +112,7 @@ func (f *backupFlags) openFor(ctx context.Context, url, name string, at time.Tim
 
 // findTenant returns the named tenant's part of the host cluster's backup b. It returns nil if b
 // itself is to be read, because name is empty or b is a tenant's backup.
-func (f *backupFlags) findTenant(ctx context.Context, b *recovery.Backup, name string, at time.Time, notes io.Writer) (*recovery.Tenant, error) {
+func (f *backupFlags) findTenant(ctx context.Context, b *backupclient.Backup, name string, at time.Time, notes io.Writer) (*backupclient.Tenant, error) {
 	if name == "" {
 		return nil, nil
 	}
@@ -122,7 +122,7 @@ func (f *backupFlags) findTenant(ctx context.Context, b *recovery.Backup, name s
 		}
 	}
 	err := b.CheckOwner(ctx, name, at)
-	if errors.Is(err, recovery.ErrOtherOwner) && !f.intoTenant {
+	if errors.Is(err, backupclient.ErrOtherOwner) && !f.intoTenant {
 		return nil, &codedError{cobrautl.ExitBadArgs, fmt.Errorf("%w. To read it anyway, run the command with no tenant selected", err)}
 	}
 	if err != nil {
@@ -133,7 +133,7 @@ func (f *backupFlags) findTenant(ctx context.Context, b *recovery.Backup, name s
 
 // resolve opens a backup like openFor, and finds the revision to restore for the time or revision
 // in p.
-func (f *backupFlags) resolve(ctx context.Context, url, name string, p archive.Point, notes io.Writer) (*recovery.Backup, archive.Wanted, error) {
+func (f *backupFlags) resolve(ctx context.Context, url, name string, p archive.Point, notes io.Writer) (*backupclient.Backup, archive.Wanted, error) {
 	b, t, err := f.openFor(ctx, url, name, p.Time, notes)
 	if err != nil {
 		return nil, archive.Wanted{}, err

@@ -11,8 +11,8 @@ import (
 	"go.etcd.io/etcd/pkg/v3/cobrautl"
 
 	backuptarget "github.com/kvd-io/kvd/backup/archive/target"
+	backupclient "github.com/kvd-io/kvd/internal/feature/backup/client"
 	"github.com/kvd-io/kvd/internal/procedure/provision"
-	"github.com/kvd-io/kvd/internal/procedure/recovery"
 )
 
 const rebuildHelp = `Completes a cluster that was created with "backup restore" and "snapshot restore". It compares the cluster with the backup and
@@ -30,7 +30,7 @@ func newBackupRebuildCommand(global *command.GlobalFlags) *cobra.Command {
 	from := backupFlags{intoTenant: true}
 	var at, to string
 	var keys []string
-	r := &recovery.Rebuild{}
+	r := &backupclient.Rebuild{}
 	cmd := &cobra.Command{
 		Use:   "rebuild <url>",
 		Short: "Restores a backup's settings, rate limits and tenants into a restored cluster",
@@ -47,8 +47,8 @@ func newBackupRebuildCommand(global *command.GlobalFlags) *cobra.Command {
 				defer stop()
 				r.Applied = notePrinter(cmd)
 				r.Fleet, r.Name, r.TempDir, r.Say = f, clusterOf(cmd), tempDir(), printer(cmd.OutOrStdout())
-				r.Open = func(own uint64) (*recovery.Backup, error) {
-					b, err := from.open(ctx, args[0], recovery.Selection{Own: own, PreferOwn: len(r.Only) > 0}, cmd.ErrOrStderr())
+				r.Open = func(own uint64) (*backupclient.Backup, error) {
+					b, err := from.open(ctx, args[0], backupclient.Selection{Own: own, PreferOwn: len(r.Only) > 0}, cmd.ErrOrStderr())
 					if err != nil {
 						return nil, err
 					}
@@ -76,7 +76,7 @@ func newBackupRebuildCommand(global *command.GlobalFlags) *cobra.Command {
 	return cmd
 }
 
-func readRebuildFlags(r *recovery.Rebuild, at, to string, keys []string) (err error) {
+func readRebuildFlags(r *backupclient.Rebuild, at, to string, keys []string) (err error) {
 	switch {
 	case (to != "" || keys != nil) && (r.NoBackup || r.Only != nil):
 		return errors.New("--backup-to and --encrypt-to cannot be combined with --no-backup or --only")

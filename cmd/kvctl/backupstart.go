@@ -16,8 +16,8 @@ import (
 
 	"github.com/kvd-io/kvd/backup/archive/seal"
 	backuptarget "github.com/kvd-io/kvd/backup/archive/target"
+	backupclient "github.com/kvd-io/kvd/internal/feature/backup/client"
 	"github.com/kvd-io/kvd/internal/procedure/provision"
-	"github.com/kvd-io/kvd/internal/procedure/recovery"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -59,7 +59,7 @@ it outside the cluster. "age-keygen -o key.txt" creates a private key and prints
 				req.Tenants = &tenants
 			}
 			return withCluster(cmd, global, func(f provision.Fleet) error {
-				return recovery.Start(cmd.Context(), f, clusterOf(cmd), req, printer(cmd.OutOrStdout()))
+				return backupclient.Start(cmd.Context(), f, clusterOf(cmd), req, printer(cmd.OutOrStdout()))
 			})
 		},
 	}
@@ -79,7 +79,7 @@ func withCluster(cmd *cobra.Command, global *command.GlobalFlags, work func(prov
 }
 
 func stopBackup(cmd *cobra.Command, global *command.GlobalFlags) error {
-	return withCluster(cmd, global, func(f provision.Fleet) error { return recovery.Stop(cmd.Context(), f, printer(cmd.OutOrStdout())) })
+	return withCluster(cmd, global, func(f provision.Fleet) error { return backupclient.Stop(cmd.Context(), f, printer(cmd.OutOrStdout())) })
 }
 
 // snapshotBackup makes the continuous backup store a new base snapshot. It waits without a timeout,

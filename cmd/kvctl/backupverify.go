@@ -9,8 +9,8 @@ import (
 	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
 
 	"github.com/kvd-io/kvd/backup/archive"
+	backupclient "github.com/kvd-io/kvd/internal/feature/backup/client"
 	"github.com/kvd-io/kvd/internal/procedure/provision"
-	"github.com/kvd-io/kvd/internal/procedure/recovery"
 )
 
 func newBackupVerifyCommand(global *command.GlobalFlags) *cobra.Command {
@@ -29,11 +29,11 @@ Without a URL, it checks the cluster's own backup, and also compares the end of 
 			ctx, stop := untilInterrupted(cmd)
 			defer stop()
 			out := cmd.OutOrStdout()
-			v := recovery.Verifier{TempDir: tempDir(), Say: printer(out), Verified: func(v *archive.Verified) { _ = showVerified(out, v) }}
+			v := backupclient.Verifier{TempDir: tempDir(), Say: printer(out), Verified: func(v *archive.Verified) { _ = showVerified(out, v) }}
 			if len(args) == 0 {
 				return withCluster(cmd, global, func(f provision.Fleet) error {
-					return v.Live(ctx, f, func(url string, id uint64) (*recovery.Backup, error) {
-						return from.open(ctx, url, recovery.Selection{Cluster: id}, cmd.ErrOrStderr())
+					return v.Live(ctx, f, func(url string, id uint64) (*backupclient.Backup, error) {
+						return from.open(ctx, url, backupclient.Selection{Cluster: id}, cmd.ErrOrStderr())
 					})
 				})
 			}

@@ -172,7 +172,7 @@ func forwardToTenant(stream kvdpb.TenantAdmin_ConnectServer, address string) err
 
 // hostBackupArgs returns the arguments that read a backup with the tenants "a" and "gone".
 func hostBackupArgs(t *testing.T) string {
-	const source = "../../internal/procedure/recovery/testdata"
+	const source = "../../internal/feature/backup/client/testdata"
 	dir := t.TempDir()
 	require.NoError(t, os.CopyFS(dir, os.DirFS(source)))
 	return fmt.Sprintf("file://%s/level-5 --identity %[1]s/level-5-test.key", dir)

@@ -14,9 +14,9 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvd-io/kvd/internal/base/bytesize"
+	backupclient "github.com/kvd-io/kvd/internal/feature/backup/client"
 	"github.com/kvd-io/kvd/internal/net/certfile"
 	"github.com/kvd-io/kvd/internal/procedure/provision"
-	"github.com/kvd-io/kvd/internal/procedure/recovery"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -146,7 +146,7 @@ with watches to list their keys again.`,
 				}
 				var resp *kvdpb.TenantResponse
 				err := t.withFleet(cmd, func(f provision.Fleet, _ bool) error {
-					return recovery.KeepingConfig(cmd.Context(), f, args[0], printer(cmd.ErrOrStderr()), func() (err error) {
+					return backupclient.KeepingConfig(cmd.Context(), f, args[0], printer(cmd.ErrOrStderr()), func() (err error) {
 						resp, err = file.send(cmd.Context(), admin, &kvdpb.TenantRestoreRequest{Name: args[0], Settings: s, Replace: true})
 						return err
 					})

@@ -20,10 +20,10 @@ var apiExceptions = map[string]string{
 	"server/condition.Config.Copies": "package health supplies the parts of a report only through Config",
 	"version.Level7":                 "each compatibility level is a constant of package version",
 
-	"backup/archive.Catalog.Markers":         "a timeline's files are listed only through Catalog",
-	"server/archiver.Config.Register":        "the server configures the archiver only through Config",
-	"server/archiver.Config.HostIncarnation": "the server configures the archiver only through Config",
-	"server/archiver.Included.Register":      "the server configures the archiver only through Config",
+	"backup/archive.Catalog.Markers":                      "a timeline's files are listed only through Catalog",
+	"internal/feature/backup/node.Config.Register":        "the server configures the archiver only through Config",
+	"internal/feature/backup/node.Config.HostIncarnation": "the server configures the archiver only through Config",
+	"internal/feature/backup/node.Included.Register":      "the server configures the archiver only through Config",
 
 	"api.Config.CaughtUp":                         "the server configures the API only through Config",
 	"api.Config.Progress":                         "the server configures the API only through Config",

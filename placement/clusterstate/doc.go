@@ -34,7 +34,7 @@
 //	KeepHistory        raises the history floor, and           the sequencer's       owners of shards
 //	                   records revision timestamps             member, router,
 //	                                                           server/past
-//	NoteBackup         records continuous backup progress      server/archiver       the sequencer's
+//	NoteBackup         records continuous backup progress      internal/feature/backup/node       the sequencer's
 //	                   (backup.go)                                                   member
 //	ChangeLimit        changes a client limit                  server/operations     server/limits
 //	ChangeTenants      changes tenant records (tenants.go)     server                all members

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
+	backupclient "github.com/kvd-io/kvd/internal/feature/backup/client"
 	"github.com/kvd-io/kvd/internal/procedure/provision"
-	"github.com/kvd-io/kvd/internal/procedure/recovery"
 	"github.com/kvd-io/kvd/tests/internal/whole"
 )
 
@@ -65,7 +65,7 @@ type rebuildRound struct {
 	// from the backup's catalog afterward.
 	lostAt, backupEnd time.Time
 	backupID          uint64
-	restorable        []recovery.Period
+	restorable        []backupclient.Period
 }
 
 // rebuildStep is one random action of a rebuildRound, such as a write or a crash. weight is its

@@ -15,8 +15,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	backupclient "github.com/kvd-io/kvd/internal/feature/backup/client"
 	"github.com/kvd-io/kvd/internal/procedure/provision"
-	"github.com/kvd-io/kvd/internal/procedure/recovery"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/tests/internal/whole"
 )
@@ -320,7 +320,7 @@ func (r *rebuildRound) restoreTenant() {
 	began, resp := time.Now(), &kvdpb.TenantResponse{}
 	r.must("tenant restore", r.invoke(&interruption{}, func(ctx context.Context, v invocation) error {
 		file := v.tempDir + "/tenant.db"
-		return recovery.KeepingConfig(ctx, v.fleet, old.name, v.say, func() (err error) {
+		return backupclient.KeepingConfig(ctx, v.fleet, old.name, v.say, func() (err error) {
 			if err = os.WriteFile(file, r.saved.file, 0o600); err == nil {
 				req := &kvdpb.TenantRestoreRequest{Name: old.name, Replace: true, BumpRevision: provision.RestoreBump}
 				resp, err = provision.Upload(ctx, v.fleet.Admin(), req, file, v.tempDir)

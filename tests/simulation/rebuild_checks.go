@@ -12,8 +12,8 @@ import (
 	"github.com/kvd-io/kvd/backup"
 	"github.com/kvd-io/kvd/backup/archive"
 	"github.com/kvd-io/kvd/backup/etcdfile"
+	backupclient "github.com/kvd-io/kvd/internal/feature/backup/client"
 	"github.com/kvd-io/kvd/internal/procedure/provision"
-	"github.com/kvd-io/kvd/internal/procedure/recovery"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/tests/internal/whole"
 )
@@ -64,7 +64,7 @@ func (r *rebuildRound) rebuildCluster(complete bool) {
 	}
 	claims := r.restoreFiles(at)
 	r.startRestoredCluster()
-	rebuild := rebuildWith(recovery.Rebuild{At: at}, 0)
+	rebuild := rebuildWith(backupclient.Rebuild{At: at}, 0)
 	r.must("backup rebuild", r.persist("backup rebuild", 6+4*len(claims), 15*len(claims), rebuild))
 	r.compareCluster(claims)
 	r.checkResumedBackup(claims[""])
@@ -78,7 +78,7 @@ func (r *rebuildRound) rebuildCluster(complete bool) {
 // readCatalog reads the backup's ID, end time and restorable periods, as "kvctl backup list" does.
 func (r *rebuildRound) readCatalog() {
 	r.must("backup list", r.invoke(&interruption{}, func(ctx context.Context, v invocation) error {
-		b, err := v.open(ctx, recovery.Selection{})
+		b, err := v.open(ctx, backupclient.Selection{})
 		if err != nil {
 			return err
 		}
@@ -86,7 +86,7 @@ func (r *rebuildRound) readCatalog() {
 		if err != nil {
 			return err
 		}
-		for _, part := range append(overview.Parts, recovery.Part{URL: "everything", Periods: overview.Complete}) {
+		for _, part := range append(overview.Parts, backupclient.Part{URL: "everything", Periods: overview.Complete}) {
 			for _, p := range part.Periods {
 				r.Note("restorable from %.3f to %.3f: %s", r.seconds(p.From), r.seconds(p.To), part.URL)
 			}
@@ -107,7 +107,7 @@ func (r *rebuildRound) replaceOneTenant() {
 	if slices.ContainsFunc(r.listTenants(), func(t *kvdpb.TenantStatus) bool { return t.PortNumber == model.port && t.Tenant.Name != name }) {
 		return // the tenant was renamed between the two times, so its port is taken
 	}
-	options := recovery.Rebuild{At: at, Only: []string{name}, Replace: true}
+	options := backupclient.Rebuild{At: at, Only: []string{name}, Replace: true}
 	r.must("backup rebuild --only", r.persist("backup rebuild --only", 8, 15, rebuildWith(options, r.backupID)))
 	record, got := "", r.readState(name)
 	for _, t := range r.listTenants() {
@@ -146,7 +146,7 @@ func (r *rebuildRound) seconds(t time.Time) float64 { return (r.Now() - time.Sin
 // restores the newest state, which must contain every change.
 func (r *rebuildRound) restoreFiles(at time.Time) (claims map[string]*claim) {
 	r.must("backup restore", r.invoke(&interruption{}, func(ctx context.Context, v invocation) error {
-		b, err := v.open(ctx, recovery.Selection{Cluster: r.backupID})
+		b, err := v.open(ctx, backupclient.Selection{Cluster: r.backupID})
 		if err == nil {
 			claims, err = v.restoreEach(ctx, b, at)
 		}
@@ -155,7 +155,7 @@ func (r *rebuildRound) restoreFiles(at time.Time) (claims map[string]*claim) {
 	return claims
 }
 
-func (v invocation) restoreEach(ctx context.Context, b *recovery.Backup, at time.Time) (map[string]*claim, error) {
+func (v invocation) restoreEach(ctx context.Context, b *backupclient.Backup, at time.Time) (map[string]*claim, error) {
 	around := func(t time.Time) period {
 		if t.IsZero() {
 			return period{v.lostAt, v.lostAt}
@@ -176,7 +176,7 @@ func (v invocation) restoreEach(ctx context.Context, b *recovery.Backup, at time
 		return nil, err
 	}
 	for _, record := range config.Tenants {
-		i := slices.IndexFunc(stored, func(t *recovery.Tenant) bool { return t.Name == record.Name && t.ClusterID == record.ClusterId })
+		i := slices.IndexFunc(stored, func(t *backupclient.Tenant) bool { return t.Name == record.Name && t.ClusterID == record.ClusterId })
 		if i < 0 {
 			return nil, fmt.Errorf("the backup has no files of tenant %s", record.Name)
 		}

@@ -10,8 +10,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/kvd-io/kvd/backup/archive"
+	backupclient "github.com/kvd-io/kvd/internal/feature/backup/client"
 	"github.com/kvd-io/kvd/internal/procedure/provision"
-	"github.com/kvd-io/kvd/internal/procedure/recovery"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/tests/internal/whole"
 )
@@ -78,14 +78,14 @@ func (r *rebuildRound) discardClone() {
 	_ = r.clone.cli.Close()
 	r.clone = nil
 	r.expectConflict("backup restore", r.invoke(&interruption{}, func(ctx context.Context, v invocation) error {
-		b, err := v.open(ctx, recovery.Selection{})
+		b, err := v.open(ctx, backupclient.Selection{})
 		if err != nil {
 			return err
 		}
 		return errorOf(b.Resolve(ctx, archive.Point{}))
 	}))
 	r.must("backup prefer", r.persist("backup prefer", 0, len(r.stores()), func(ctx context.Context, v invocation) error {
-		b, err := v.open(ctx, recovery.Selection{Line: r.line})
+		b, err := v.open(ctx, backupclient.Selection{Line: r.line})
 		if err != nil {
 			return err
 		}
@@ -94,7 +94,7 @@ func (r *rebuildRound) discardClone() {
 }
 
 func (r *rebuildRound) expectConflict(what string, err error) {
-	if !errors.Is(err, recovery.ErrConflict) {
+	if !errors.Is(err, backupclient.ErrConflict) {
 		r.Fail("%s does not report the clone's timeline: %v", what, err)
 	}
 }

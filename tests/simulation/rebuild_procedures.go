@@ -17,8 +17,8 @@ import (
 	"github.com/kvd-io/kvd/backup/archive/seal"
 	"github.com/kvd-io/kvd/backup/archive/target"
 	"github.com/kvd-io/kvd/internal/base/suggest"
+	backupclient "github.com/kvd-io/kvd/internal/feature/backup/client"
 	"github.com/kvd-io/kvd/internal/procedure/provision"
-	"github.com/kvd-io/kvd/internal/procedure/recovery"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -36,7 +36,7 @@ func (v invocation) say(format string, args ...any) {
 	v.warned = v.warned || strings.Contains(line, "Warning")
 }
 
-func (v invocation) open(ctx context.Context, s recovery.Selection) (*recovery.Backup, error) {
+func (v invocation) open(ctx context.Context, s backupclient.Selection) (*backupclient.Backup, error) {
 	where, err := target.Parse(backupTarget)
 	if err != nil {
 		return nil, err
@@ -45,7 +45,7 @@ func (v invocation) open(ctx context.Context, s recovery.Selection) (*recovery.B
 		return nil, err
 	}
 	s.Note = v.say
-	b, err := recovery.Open(ctx, where, s)
+	b, err := backupclient.Open(ctx, where, s)
 	if err == nil {
 		b.Store = interruptedStore{b.Store, v.fault}
 	}
@@ -126,15 +126,15 @@ func (r *rebuildRound) newKey() string {
 	return recipients.String()
 }
 
-func (r *rebuildRound) backupState() (s *recovery.State) {
+func (r *rebuildRound) backupState() (s *backupclient.State) {
 	r.until(recoveryTimeout, "reading the backup's state", func(ctx context.Context) (err error) {
-		s, err = recovery.ReadState(ctx, r.fleet().Host)
+		s, err = backupclient.ReadState(ctx, r.fleet().Host)
 		return err
 	})
 	return s
 }
 
-func describeEncryption(s recovery.Settings) string {
+func describeEncryption(s backupclient.Settings) string {
 	return fmt.Sprintf("%d days, tenants %t, keys %q", s.Days, s.Tenants, s.Keys)
 }
 
@@ -142,7 +142,7 @@ func describeEncryption(s recovery.Settings) string {
 // attempt must leave either all the old settings or all the new ones.
 func (r *rebuildRound) start() {
 	r.revive()
-	wanted := recovery.Settings{Target: backupTarget, Days: 1 + r.rng.IntN(100), Tenants: true}
+	wanted := backupclient.Settings{Target: backupTarget, Days: 1 + r.rng.IntN(100), Tenants: true}
 	if r.rng.IntN(4) > 0 {
 		wanted.Keys = r.newKey()
 	}
@@ -152,7 +152,7 @@ func (r *rebuildRound) start() {
 	}
 	req := &kvdpb.BackupChangeRequest{Target: wanted.Target, EncryptTo: &wanted.Keys, KeepDays: new(uint32(wanted.Days)), Tenants: new(true)}
 	err := r.persist("backup start", 6, 0, func(ctx context.Context, v invocation) error {
-		err := recovery.Start(ctx, v.fleet, suggest.Host, req, v.say)
+		err := backupclient.Start(ctx, v.fleet, suggest.Host, req, v.say)
 		if now := r.backupState().Settings; now != wanted && (now != old || err == nil) {
 			r.Fail("backup start has left the settings %+v; they were %+v, and should become %+v", now, old, wanted)
 		}
@@ -176,7 +176,7 @@ func (r *rebuildRound) stopBackup() (complete bool) {
 	r.revive()
 	began := time.Now()
 	r.must("backup stop", r.persist("backup stop", 8+2*len(r.tenants), 0, func(ctx context.Context, v invocation) error {
-		return recovery.Stop(ctx, v.fleet, v.say)
+		return backupclient.Stop(ctx, v.fleet, v.say)
 	}))
 	if s := r.backupState(); s.Target != "" {
 		r.Fail("backup stop has succeeded, but the backup to %s continues", s.Target)
@@ -196,7 +196,7 @@ func (r *rebuildRound) awaitBackup() {
 	r.until(completionTimeout, "the backup works", func(ctx context.Context) error {
 		tenants, _, err := r.fleet().List(ctx)
 		for _, t := range tenants {
-			problem := recovery.TenantProblem(t)
+			problem := backupclient.TenantProblem(t)
 			if expected := r.mayHaveGaps() || r.clone != nil && strings.Contains(problem, conflictText); problem != "" && !expected {
 				return fmt.Errorf("tenant %s: %s", t.Tenant.Name, problem)
 			}
@@ -211,8 +211,8 @@ func (r *rebuildRound) awaitBackup() {
 	})
 }
 
-func (v invocation) verifier() recovery.Verifier {
-	return recovery.Verifier{TempDir: v.tempDir, Say: v.say, Verified: func(*archive.Verified) {}}
+func (v invocation) verifier() backupclient.Verifier {
+	return backupclient.Verifier{TempDir: v.tempDir, Say: v.say, Verified: func(*archive.Verified) {}}
 }
 
 // verifyLive verifies the backup and compares it with the running cluster.
@@ -226,8 +226,8 @@ func (r *rebuildRound) verifyLive() {
 		check = r.expectConflict
 	}
 	check("backup verify", r.persist("backup verify", 4+len(r.tenants), 20, func(ctx context.Context, v invocation) error {
-		return v.verifier().Live(ctx, v.fleet, func(_ string, id uint64) (*recovery.Backup, error) {
-			return v.open(ctx, recovery.Selection{Cluster: id})
+		return v.verifier().Live(ctx, v.fleet, func(_ string, id uint64) (*backupclient.Backup, error) {
+			return v.open(ctx, backupclient.Selection{Cluster: id})
 		})
 	}))
 }
@@ -236,7 +236,7 @@ func (r *rebuildRound) verifyLive() {
 // with a running cluster.
 func (r *rebuildRound) verifyFiles() {
 	r.must("backup verify with a URL", r.persist("backup verify", 0, 20, func(ctx context.Context, v invocation) error {
-		b, err := v.open(ctx, recovery.Selection{})
+		b, err := v.open(ctx, backupclient.Selection{})
 		if err != nil {
 			return err
 		}
@@ -246,12 +246,12 @@ func (r *rebuildRound) verifyFiles() {
 
 // rebuildWith returns a simulated "kvctl backup rebuild" command with the given options. If id is
 // not 0, it selects the backup by its cluster ID.
-func rebuildWith(options recovery.Rebuild, id uint64) procedure {
+func rebuildWith(options backupclient.Rebuild, id uint64) procedure {
 	return func(ctx context.Context, v invocation) error {
 		rebuild := options
 		rebuild.Fleet, rebuild.TempDir, rebuild.Say = v.fleet, v.tempDir, v.say
-		rebuild.Open = func(own uint64) (*recovery.Backup, error) {
-			return v.open(ctx, recovery.Selection{Cluster: id, Own: own})
+		rebuild.Open = func(own uint64) (*backupclient.Backup, error) {
+			return v.open(ctx, backupclient.Selection{Cluster: id, Own: own})
 		}
 		return rebuild.Run(ctx)
 	}

@@ -19,24 +19,24 @@ import (
 	"github.com/kvd-io/kvd/backup/archive/store"
 	"github.com/kvd-io/kvd/backup/archive/target"
 	"github.com/kvd-io/kvd/internal/disk/durable"
+	backupnode "github.com/kvd-io/kvd/internal/feature/backup/node"
 	"github.com/kvd-io/kvd/lease"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/router"
-	"github.com/kvd-io/kvd/server/archiver"
 	"github.com/kvd-io/kvd/version"
 )
 
 func (b *Backups) openArchiver() {
-	var included *archiver.Included
+	var included *backupnode.Included
 	var awaitBase func(context.Context) (func(), error)
 	var hostIncarnation func() uint64
 	if b.c.Tenant != nil {
 		awaitBase = b.c.Host.Snapshots.Acquire
-		included = &archiver.Included{Settings: b.includedSettings, Note: b.noteIncluded, Claim: b.claimIncluded, Register: b.fromLevel7(b.updateIncluded)}
+		included = &backupnode.Included{Settings: b.includedSettings, Note: b.noteIncluded, Claim: b.claimIncluded, Register: b.fromLevel7(b.updateIncluded)}
 		hostIncarnation = func() uint64 { return b.c.HostCluster.View().Incarnation }
 	}
-	b.Archiver = archiver.New(archiver.Config{
+	b.Archiver = backupnode.New(backupnode.Config{
 		Member: b.c.Identity.Member, View: b.c.Placement.View, Changed: b.c.Placement.Changed,
 		Sequencer: b.c.Placement.SequencerMember, Alive: b.c.Alive, Conn: b.c.Conn,
 		Current: func(ctx context.Context) (int64, error) {
@@ -45,7 +45,7 @@ func (b *Backups) openArchiver() {
 		},
 		Oldest: b.oldestKept, Note: b.c.Placement.NoteBackup, Claim: b.claimBackup,
 		Register: b.fromLevel7(b.update), HostIncarnation: hostIncarnation,
-		Watch: archiver.FromHub(b.c.Hub, b.oldestKept), Save: b.saveBase, AwaitBase: awaitBase, Hash: b.stateHash,
+		Watch: backupnode.FromHub(b.c.Hub, b.oldestKept), Save: b.saveBase, AwaitBase: awaitBase, Hash: b.stateHash,
 		Moments: b.momentsOf, Newest: b.newestMoment,
 		Leases: func(ctx context.Context) ([]lease.Info, error) {
 			all, _, err := b.c.Leases.List(ctx)
@@ -59,7 +59,7 @@ func (b *Backups) openArchiver() {
 }
 
 // claimBackup records the backup's ID and its number of timelines in the cluster state. It
-// implements archiver.Config.Claim.
+// implements backupnode.Config.Claim.
 func (b *Backups) claimBackup(ctx context.Context, id uint64, lines uint32) (*kvdpb.NoteBackup, error) {
 	if b.c.Placement.View().Level() < version.Level5 {
 		return nil, nil
@@ -76,7 +76,7 @@ func (b *Backups) update(ctx context.Context, progress *kvdpb.NoteBackup) (*kvdp
 	return cmp.Or(res.GetBackup(), &kvdpb.NoteBackup{}), err
 }
 
-// fromLevel7 turns a recorder into an archiver.Config.Register.
+// fromLevel7 turns a recorder into an backupnode.Config.Register.
 func (b *Backups) fromLevel7(record recorder) recorder {
 	return func(ctx context.Context, progress *kvdpb.NoteBackup) (*kvdpb.NoteBackup, error) {
 		if err := b.c.Placement.Barrier(ctx); err != nil || b.c.Placement.View().Incarnation == 0 {
@@ -121,12 +121,12 @@ func momentOf(m clusterstate.Moment) archive.Moment {
 	return archive.Moment{Revision: m.Revision, Time: time.UnixMilli(m.UnixMillis)}
 }
 
-func (b *Backups) saveBase(ctx context.Context) (*archiver.Snapshot, error) {
+func (b *Backups) saveBase(ctx context.Context) (*backupnode.Snapshot, error) {
 	f, err := b.Saver.Save(ctx)
 	if err != nil {
 		return nil, err
 	}
-	return &archiver.Snapshot{
+	return &backupnode.Snapshot{
 		Revision: f.Revision, Size: f.Size, Alone: f.Alone, Close: f.Close,
 		WriteTo: func(ctx context.Context, w io.Writer) error { return f.WriteTo(ctx, w) },
 	}, nil

@@ -11,10 +11,10 @@ import (
 	"github.com/kvd-io/kvd/api"
 	"github.com/kvd-io/kvd/backup"
 	"github.com/kvd-io/kvd/internal/feature"
-	"github.com/kvd-io/kvd/internal/feature/backupadmin"
+	backupnode "github.com/kvd-io/kvd/internal/feature/backup/node"
+	backupservice "github.com/kvd-io/kvd/internal/feature/backup/service"
 	"github.com/kvd-io/kvd/internal/store/crossshard"
 	"github.com/kvd-io/kvd/placement"
-	"github.com/kvd-io/kvd/server/archiver"
 	"github.com/kvd-io/kvd/server/internal/cluster"
 	"github.com/kvd-io/kvd/shard"
 	"github.com/kvd-io/kvd/version"
@@ -23,7 +23,7 @@ import (
 // Backups saves snapshots and writes the continuous backup.
 type Backups struct {
 	Saver      *backup.Saver
-	Archiver   *archiver.Archiver
+	Archiver   *backupnode.Archiver
 	c          *cluster.Cluster
 	quorumLost atomic.Bool
 }
@@ -54,7 +54,7 @@ func (b *Backups) alone() bool { return b.quorumLost.Load() && b.c.Placement.Seq
 
 // Feature returns the API and the background work of the continuous backup.
 func (b *Backups) Feature() feature.Feature {
-	f := backupadmin.New(admin{Backups: b})
+	f := backupservice.New(admin{Backups: b})
 	f.Periodic, f.OnQuorum = []feature.Loop{b.Archiver.Run}, b.quorumLost.Store
 	return f
 }

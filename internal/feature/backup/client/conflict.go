@@ -1,0 +1,197 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/kvd-io/kvd/backup/archive"
+	"github.com/kvd-io/kvd/backup/archive/store"
+	"github.com/kvd-io/kvd/internal/feature/backup/timelines"
+)
+
+// ErrConflict means that a cluster and its copy have both written to a backup, so the operator must
+// choose a timeline.
+var ErrConflict = errors.New("several timelines ran at the same time")
+
+// newestFirst returns the timelines that hold data, in reverse order.
+func newestFirst(lines []*archive.Catalog) []*archive.Catalog {
+	lines = slices.DeleteFunc(slices.Clone(lines), timelines.Empty)
+	slices.Reverse(lines)
+	return lines
+}
+
+// selectLines makes b read the named one of a cluster's timelines, or the default ones if name is
+// empty.
+func (b *Backup) selectLines(all []*archive.Catalog, name string) {
+	if b.tree, b.chosen = timelines.New(all), name != ""; b.chosen {
+		b.Lines = slices.DeleteFunc(newestFirst(all), func(c *archive.Catalog) bool { return c.Line.String() != name })
+	} else {
+		b.Lines, b.conflict = newestFirst(b.tree.Default()), b.tree.Conflict()
+	}
+}
+
+// followHost selects the tenant's timelines that belong to the host cluster's selected ones.
+func (t *Tenant) followHost(all []*archive.Catalog) {
+	host := t.host
+	t.selectLines(all, "")
+	if t.inheritTwins(host.tree); t.twinned || !host.chosen && host.tree.Preferred() == nil {
+		return
+	}
+	history := append(host.tree.Lineage(host.Lines[0]), host.Lines...)
+	kept := slices.DeleteFunc(slices.Clone(all), host.tree.ForeignHost(history))
+	current := slices.DeleteFunc(slices.Clone(kept), host.tree.ForeignHost(host.Lines[:1]))
+	// A copy that kept its incarnation ID leaves an overlap. The tenant's preference decides.
+	if len(t.tree.Overlapping(current)) == 0 {
+		t.Lines, t.conflict = newestFirst(kept), nil
+	}
+}
+
+// inheritConflict applies a conflict in the host cluster's backup to the tenant's backup b. An idle
+// tenant's own files show the conflict up to a minute later.
+func (b *Backup) inheritConflict(ctx context.Context, host store.Store) {
+	lines, err := archive.LinesOf(ctx, host, b.ID())
+	if err != nil {
+		return
+	}
+	tree := timelines.New(lines)
+	if b.inheritTwins(tree); len(tree.Conflict()) > 0 {
+		b.requireChoice()
+	}
+}
+
+// inheritTwins requires a choice for the tenant's backup b if its newest timeline began while the
+// host cluster had a twin. Choosing the host cluster's timeline does not identify the tenant's.
+func (b *Backup) inheritTwins(host *timelines.Tree) {
+	lines := newestFirst(b.tree.All())
+	if b.twinned = len(lines) > 1 && len(lines[0].Bases) > 0 && host.TwinsRan(lines[0].Bases[0].Time, idleGrace); b.twinned {
+		b.requireChoice()
+	}
+}
+
+// requireChoice puts all timelines in conflict, unless the operator has chosen one.
+func (b *Backup) requireChoice() {
+	if len(b.Lines) > 1 && len(b.conflict) == 0 && b.tree.Preferred() == nil {
+		b.conflict = b.tree.All()
+	}
+}
+
+// mayBeOfTwin reports whether a twin of the host cluster's selected timeline may have written the
+// end of the tenant's backup. Only the host cluster's records then show whose tenant it is.
+func (t *Tenant) mayBeOfTwin() bool {
+	return t.End().Add(-idleGrace).UnixMilli() <= timelines.EndMs(t.host.tree.Twins(t.host.Lines[0]))
+}
+
+// unambiguous returns ErrConflict, with the choices, if the operator has to choose a timeline.
+func (b *Backup) unambiguous() error {
+	if len(b.conflict) == 0 {
+		return nil
+	}
+	var choices strings.Builder
+	for _, c := range slices.Backward(b.Lines) {
+		choices.WriteString(archive.DescribeLines([]*archive.Catalog{c}))
+		w := timelines.WriterOf(c)
+		if w.Incarnation != 0 {
+			fmt.Fprintf(&choices, ", incarnation %016x", w.Incarnation)
+		}
+		if w.Parent != 0 {
+			fmt.Fprintf(&choices, ", branched from %04d", w.Parent-1)
+		}
+	}
+	if slices.ContainsFunc(b.conflict, func(c *archive.Catalog) bool { return b.twinned || len(b.tree.Twins(c)) > 0 }) {
+		choices.WriteString("\nThe copy may have taken over the older timeline. If in doubt, restore both and compare the data.")
+	}
+	return fmt.Errorf("%w in %s (%s), because a copy of the cluster wrote to its backup. Choose one:%s\n"+
+		"To record the choice, stop the copy's backup and run `kvctl backup prefer` with that URL and --line",
+		ErrConflict, b.Where, timelines.Names(b.conflict), choices.String())
+}
+
+// undisputed reports whether all conflicting timelines descend from c, so that c is not a copy's.
+func (b *Backup) undisputed(c *archive.Catalog) bool {
+	return c == b.Lines[len(b.Lines)-1] ||
+		!slices.ContainsFunc(b.conflict, func(other *archive.Catalog) bool { return !slices.Contains(b.tree.Lineage(other), c) })
+}
+
+// checkBranches rejects a point in timeline c that another cluster may have written after the real
+// cluster had left c. That applies if the operator has chosen a branch of c, or if a copy may have
+// taken over c.
+func (b *Backup) checkBranches(c *archive.Catalog, p archive.Point) error {
+	for _, newer := range b.Lines[:slices.Index(b.Lines, c)] {
+		left := len(b.conflict) == 0 || timelines.SameIncarnation(c, newer)
+		if left && b.tree.Concurrent(c, newer) && b.tree.AfterBranch(c, newer, p) {
+			return fmt.Errorf("%w, and only %s has that point, so it may hold a copy's data. "+
+				"Choose another point, or name the timeline:%s", ErrConflict, c.Line, archive.DescribeLines(b.Lines))
+		}
+	}
+	return nil
+}
+
+// SuccessorNote returns a note if c follows another timeline and the operator has not chosen it.
+// A copy that started after the original's backup had ended looks like such a successor.
+func (b *Backup) SuccessorNote(c *archive.Catalog) string {
+	earlier := b.Lines[slices.Index(b.Lines, c)+1:]
+	if len(earlier) == 0 || b.tree.Preferred() == c {
+		return ""
+	}
+	return fmt.Sprintf("Reading timeline %s. If a copy of the cluster wrote it, for example for staging, use %s with --line %s instead; "+
+		"that timeline ends at %s.", c.Line, b.Where, earlier[0].Line, earlier[0].Latest().Local().Format(timeFormat))
+}
+
+// withSuccessors returns the selected timelines and the later ones of the same cluster, newest
+// first. It leaves out the timelines of copies.
+func (b *Backup) withSuccessors() ([]*archive.Catalog, error) {
+	lines := b.tree.Default()
+	if len(b.tree.Overlapping(b.tree.All())) > 0 {
+		later := b.tree.Succession(b.Lines[0])
+		if slices.Contains(lines, b.Lines[0]) {
+			later = slices.DeleteFunc(later, func(c *archive.Catalog) bool { return !slices.Contains(lines, c) })
+		}
+		if found := b.tree.Overlapping(later); len(found) > 0 {
+			return nil, fmt.Errorf("%w after the chosen one (%s)", ErrConflict, timelines.Names(found))
+		}
+		lines = append(b.tree.Lineage(b.Lines[0]), later[1:]...)
+	}
+	return newestFirst(lines), b.unlisted
+}
+
+// Prefer records in the storage that the timeline that b was opened with is the cluster's own, and
+// does the same for the tenants. It removes nothing, and can be repeated with another timeline.
+func (b *Backup) Prefer(ctx context.Context, say Printer) error {
+	if _, err := b.withSuccessors(); err != nil {
+		return fmt.Errorf("nothing was changed: %w", err)
+	}
+	host, _, isTenant := b.AsTenant()
+	overlap := len(b.tree.Overlapping(b.tree.All())) > 0
+	switch later := newestFirst(b.tree.Succession(b.Lines[0])[1:]); {
+	case b.twinned: // an idle tenant's timelines need not overlap
+	case !overlap && isTenant:
+		return fmt.Errorf("nothing was changed: the tenant's own timelines do not overlap. Choose the host cluster's timeline in %s", host)
+	case len(later) > 0:
+		return fmt.Errorf("nothing was changed: timeline %s has ended, and was continued in %s. Name the cluster's last timeline. "+
+			"If a copy continued it, add --line to each restore instead", b.Lines[0].Line, timelines.Names(later))
+	case !overlap && slices.Index(newestFirst(b.tree.Default()), b.Lines[0]) == 0:
+		say("No timelines ran at the same time in %s, so nothing was changed.", b.Where)
+		return nil
+	}
+	tenants, err := b.Tenants(ctx, "")
+	if err != nil {
+		return err
+	}
+	markers, undecided := []string{b.tree.Preference(b.Lines[0])}, []error(nil)
+	for _, t := range tenants {
+		if err := t.unambiguous(); err != nil {
+			undecided = append(undecided, fmt.Errorf("tenant %s needs a choice of its own: %w", t.Name, err))
+		} else if files, ok := t.Store.(view); ok && len(t.tree.All()) > 1 {
+			markers = append(markers, files.dir+t.tree.Preference(t.Lines[0]))
+		}
+	}
+	for _, name := range slices.Backward(markers) { // the host cluster's warning ends last
+		if err := b.Put(ctx, name, strings.NewReader(""), 0); err != nil {
+			return fmt.Errorf("cannot record the choice: %w. Run this command again with write access to the backup", err)
+		}
+	}
+	say("Restores now use timeline %s, unless another cluster writes to the backup again. The other timelines are kept.", b.Lines[0].Line)
+	return errors.Join(undecided...)
+}

@@ -1,0 +1,143 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/kvd-io/kvd/internal/base/suggest"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
+	"github.com/kvd-io/kvd/internal/procedure/provision"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+const (
+	// startTimeout is how long Start waits for the first snapshot.
+	startTimeout = 30 * time.Second
+	// startFailures is how many status polls must report a backup error before Start fails.
+	startFailures = 4
+)
+
+// Start starts or reconfigures the continuous backup, and waits until the members write it. If they
+// cannot write to a new target, Start switches back to the previous backup, if there was one. name
+// identifies the cluster in the commands that messages suggest.
+func Start(ctx context.Context, f provision.Fleet, name suggest.Cluster, req *kvdpb.BackupChangeRequest, say Printer) error {
+	old, err := stateOf(ctx, f, "")
+	if err != nil {
+		return err
+	}
+	if err := changeBackup(ctx, f, "", req, say); err != nil {
+		if old.Target != "" && status.Code(err) == codes.FailedPrecondition {
+			return fmt.Errorf("%w\nThe previous backup to %s continues", err, old.Target)
+		}
+		return err
+	}
+	switch err = awaitBackup(ctx, f, name, req.Target, say); {
+	case err == nil && req.GetTenants():
+		say("The backups of the tenants are starting.")
+		return nil
+	case err == nil:
+		return nil
+	case old.Target == "" || old.Target == req.Target || !errors.As(err, &notWorking{}):
+		return fmt.Errorf("%w\nAll settings were applied. The cluster keeps retrying until it succeeds, or until you run `%s`",
+			err, name.Command("backup stop"))
+	}
+	back := &kvdpb.BackupChangeRequest{Target: old.Target, EncryptTo: &old.Keys, KeepDays: new(uint32(old.Days)), SkipCheck: true}
+	if req.Tenants != nil {
+		back.Tenants = &old.Tenants
+	}
+	if failure := changeBackup(ctx, f, "", back, say); failure != nil {
+		return fmt.Errorf("%w\nThe previous backup to %s may be stopped, and could not be restarted: %w", err, old.Target, failure)
+	}
+	return fmt.Errorf("%w\nThe previous backup to %s continues", err, old.Target)
+}
+
+// changeBackup changes the backup settings of a tenant, or of the host cluster if tenant is empty.
+func changeBackup(ctx context.Context, f provision.Fleet, tenant string, req *kvdpb.BackupChangeRequest, say Printer) error {
+	return f.In(ctx, tenant, func(ctx context.Context, conn provision.Conn) error {
+		resp, err := kvdpb.NewBackupAdminClient(conn).Change(ctx, req)
+		for _, warning := range resp.GetWarnings() {
+			say("Warning: %s", warning)
+		}
+		if status.Code(err) != codes.Unimplemented {
+			return err
+		}
+		now, err := ReadState(ctx, conn)
+		if err != nil {
+			return err
+		}
+		for _, change := range now.changesTo(req) {
+			if _, err := kvdpb.NewShardAdminClient(conn).ChangeSetting(ctx, change); err != nil {
+				return fmt.Errorf("cannot set %s; check the backup, which may be stopped: %s", change.Name, status.Convert(err).Message())
+			}
+		}
+		return nil
+	})
+}
+
+// changesTo converts req to single-setting changes, for a member of an older release that cannot
+// change all backup settings at once. The changes are ordered so that no backup target is ever
+// written with the encryption keys or the retention period of another target.
+func (s Settings) changesTo(req *kvdpb.BackupChangeRequest) (changes []*kvdpb.ChangeSettingRequest) {
+	if req.Tenants != nil && *req.Tenants != s.Tenants {
+		changes = append(changes, &kvdpb.ChangeSettingRequest{Name: tenantsSetting, Value: strconv.FormatBool(*req.Tenants)})
+	}
+	days := cmp.Or(int(req.GetKeepDays()), s.Days)
+	if s.Target != "" && s.Target != req.Target && (req.EncryptTo != nil && *req.EncryptTo != s.Keys || days != s.Days) {
+		changes = append(changes, &kvdpb.ChangeSettingRequest{Name: targetSetting, Reset_: true})
+	}
+	if days != s.Days {
+		changes = append(changes, &kvdpb.ChangeSettingRequest{Name: keepSetting, Value: strconv.Itoa(days)})
+	}
+	if req.EncryptTo != nil {
+		changes = append(changes, &kvdpb.ChangeSettingRequest{Name: keysSetting, Value: *req.EncryptTo})
+	}
+	return append(changes, &kvdpb.ChangeSettingRequest{Name: targetSetting, Value: req.Target})
+}
+
+// notWorking wraps an error that means that the members cannot write to the backup target.
+type notWorking struct{ error }
+
+// awaitBackup waits until the backup has stored its first snapshot, or reports why it cannot.
+func awaitBackup(ctx context.Context, f provision.Fleet, name suggest.Cluster, where string, say Printer) error {
+	until := time.Now().Add(startTimeout)
+	for failures := 0; ; {
+		s, err := stateOf(ctx, f, "")
+		if err != nil {
+			return err
+		}
+		w := s.writer(false)
+		// The backup works once its writer reports the time of its last stored file (StoredMs).
+		// Older releases report neither that time nor a timeline name (Line), so do not require the
+		// time if the name is empty.
+		stores := w.GetTarget() == where && w.Error == "" && w.Revision > 0 && (w.StoredMs > 0 || w.Line == "")
+		switch late := time.Now().After(until); {
+		case stores && w.BaseRevision > 0:
+			from := w.BaseRevision
+			if n := len(w.Windows); n > 0 {
+				from = w.Windows[n-1].FromRevision
+			}
+			say("%s writes the continuous backup to %s.", w.member, where)
+			say("Everything from revision %d on can be restored.", from)
+			return nil
+		case stores && late:
+			say("The continuous backup has started. Nothing can be restored until its first snapshot is stored; check with: %s", name.Command("backup status"))
+			return nil
+		case w.GetTarget() == where && w.Error != "":
+			if failures++; failures >= startFailures || late {
+				return notWorking{fmt.Errorf("%s cannot write the backup: %s", w.member, w.Error)}
+			}
+		case late:
+			return notWorking{fmt.Errorf("no member has stored a file at %s within %s", where, startTimeout)}
+		}
+		if !timeutil.Sleep(ctx, time.Second) {
+			return ctx.Err()
+		}
+	}
+}

@@ -1,0 +1,142 @@
+package client
+
+import (
+	"context"
+	"strconv"
+
+	"github.com/kvd-io/kvd/internal/procedure/provision"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+// The names of the cluster settings that configure the continuous backup.
+const (
+	targetSetting  = "backup-target"
+	keepSetting    = "backup-keep-days"
+	keysSetting    = "backup-encrypt-to"
+	tenantsSetting = "backup-tenants"
+)
+
+// Settings are the cluster settings of the continuous backup.
+type Settings struct {
+	Target, Keys string
+	Days         int
+	Tenants      bool
+}
+
+// State holds the backup settings and the backup status that a running cluster reports.
+type State struct {
+	Settings
+	// Members holds each member's status, which includes the report of its backup writer
+	// (archiver).
+	Members []*kvdpb.MemberStatus
+	// Standby is set while the cluster is the destination of a migration.
+	Standby bool
+}
+
+// Paused describes the backup of a standby.
+const Paused = "paused until the cutover, because the cluster is the standby of a migration"
+
+// ReadState reads the backup settings and the members' status from a cluster or a tenant.
+func ReadState(ctx context.Context, conn provision.Conn) (*State, error) {
+	admin := kvdpb.NewShardAdminClient(conn)
+	settings, err := admin.Settings(ctx, &kvdpb.SettingsRequest{})
+	if err != nil {
+		return nil, err
+	}
+	s := &State{}
+	for _, one := range settings.Settings {
+		switch one.Name {
+		case targetSetting:
+			s.Target = one.Value
+		case keysSetting:
+			s.Keys = one.Value
+		case tenantsSetting:
+			s.Tenants = one.Value == "on"
+		case keepSetting:
+			s.Days, _ = strconv.Atoi(one.Value)
+		}
+	}
+	status, err := admin.Status(ctx, &kvdpb.StatusRequest{})
+	s.Members, s.Standby = status.GetMembers(), status.GetStandbyFor() != ""
+	return s, err
+}
+
+func stateOf(ctx context.Context, f provision.Fleet, tenant string) (s *State, err error) {
+	err = f.In(ctx, tenant, func(ctx context.Context, conn provision.Conn) error {
+		s, err = ReadState(ctx, conn)
+		return err
+	})
+	return s, err
+}
+
+// writer identifies the member that is writing a backup, with that member's report. The report is
+// nil if no member is writing the backup.
+type writer struct {
+	*kvdpb.ArchiverReport
+	member string
+}
+
+// unlisted reports whether the member has yet to list the storage, so that its report says nothing
+// about the stored files. Older releases report a revision but no timeline.
+func (w *writer) unlisted() bool { return w.GetLine() == "" && w.GetRevision() == 0 }
+
+// consider sets w to the given member if that member is writing the backup and lags less than w's
+// current member. The parameter "included" selects the backup: true means a tenant's backup within
+// its host cluster's backup, and false means the cluster's own backup.
+func (w *writer) consider(member string, r *kvdpb.ArchiverReport, included bool) {
+	for ; r != nil; r = r.AlsoIncluded {
+		if r.Writing && r.Included == included && (w.ArchiverReport == nil || r.BehindSeconds < w.BehindSeconds) {
+			*w = writer{r, member}
+		}
+	}
+}
+
+// writer returns the member that is writing the cluster's own backup. A tenant can also be backed
+// up as part of its host cluster's backup. If included is true, writer returns the member that is
+// writing that part instead.
+func (s *State) writer(included bool) (w writer) {
+	for _, m := range s.Members {
+		w.consider(m.Name, m.Report.GetArchiver(), included)
+	}
+	return w
+}
+
+// includedTarget returns the URL at which this tenant is backed up as part of its host cluster's
+// backup, or "" if it is not.
+func (s *State) includedTarget() string {
+	for _, m := range s.Members {
+		for r := m.Report.GetArchiver(); r != nil; r = r.AlsoIncluded {
+			if r.Included {
+				return r.Target
+			}
+		}
+	}
+	return ""
+}
+
+// BackupID returns the id of the backup that the cluster writes, or 0 if that is unknown.
+func (s *State) BackupID() uint64 { return IDOf(s.writer(false).GetLine()) }
+
+func includedWriter(t *kvdpb.TenantStatus) (w writer) {
+	for _, seat := range t.GetSeats() {
+		w.consider(seat.HostName, seat.Report.GetBackup(), true)
+	}
+	return w
+}
+
+// TenantProblem describes what is wrong with a tenant's part of its host cluster's backup, or
+// returns "".
+func TenantProblem(t *kvdpb.TenantStatus) string {
+	switch w := includedWriter(t); {
+	case w.ArchiverReport == nil:
+		return "no member writes its backup"
+	case w.Error != "":
+		return w.Error
+	case w.unlisted():
+		return "its stored files have not been checked yet"
+	case w.BaseRevision == 0:
+		return "its first snapshot is not stored yet"
+	default:
+		return w.Problem
+	}
+}

@@ -1,0 +1,167 @@
+package node
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/kvd-io/kvd/backup/archive"
+	"github.com/kvd-io/kvd/internal/base/backoff"
+)
+
+// baseEvery is the interval between base snapshots, which are full copies of the store.
+const baseEvery = 24 * time.Hour
+
+var errAlone = errors.New("the cluster has no quorum, so the snapshot could be incomplete")
+
+// makeBases stores a base snapshot once a day, and whenever the newest logged revision cannot be
+// restored from the existing files.
+func (w *writer) makeBases(ctx context.Context) error {
+	for retry := backoff.New(2*retryFirst, maxBaseRetry); ; {
+		var err error
+		if w.baseDue() {
+			err = w.makeBase(ctx)
+		}
+		if ctx.Err() != nil {
+			return ctx.Err()
+		}
+		delay := w.a.intervals.survey
+		if err == nil {
+			retry.Reset()
+			if bases := w.job.usable().Bases; len(bases) > 0 {
+				delay = min(delay, max(baseEvery-time.Since(bases[len(bases)-1].Time), retryFirst))
+			}
+		} else {
+			w.a.log.Warn("cannot store a snapshot in the continuous backup; will retry", zap.Error(err))
+			err = fmt.Errorf("cannot store a snapshot: %w", err)
+			delay = retry.Next()
+		}
+		w.a.based(err)
+		select {
+		case <-time.After(delay):
+		case <-w.job.baseNews:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
+
+// maxBaseRetry is the longest pause between attempts to store a base snapshot. Each attempt reads
+// the whole store.
+const maxBaseRetry = 2 * time.Minute
+
+func (w *writer) baseDue() bool {
+	c := w.job.usable()
+	if w.a.baseWanted() > 0 || len(c.Bases) == 0 || c.Newest() < max(w.job.catalog().Last(), w.began) {
+		return true
+	}
+	w.job.mu.Lock()
+	defer w.job.mu.Unlock()
+	// Use the absolute age, so that a wall clock that was set back does not postpone the next base
+	// snapshot.
+	return !w.job.broken.IsZero() || time.Since(c.Bases[len(c.Bases)-1].Time).Abs() >= baseEvery
+}
+
+// makeBase takes a base snapshot and stores it. The backup log was started earlier, so it has all
+// changes after the snapshot.
+//
+// A snapshot does not contain the cluster's configuration, but a restore from the snapshot needs
+// it. makeBase therefore first writes the configuration to a log file, and writes it again if it
+// changes while the snapshot is taken. It cannot rely on a copy in an earlier log file, because the
+// snapshot may be taken precisely because that file is corrupt.
+func (w *writer) makeBase(ctx context.Context) error {
+	config := w.a.configs.observe(w.a.cfg.Configuration)
+	if !w.job.storeLog(ctx, flushRequest{config: true}) {
+		return ctx.Err()
+	}
+	if w.a.cfg.AwaitBase != nil {
+		done, err := w.a.cfg.AwaitBase(ctx)
+		if err != nil {
+			return err
+		}
+		defer done()
+	}
+	began, requests := time.Now(), w.a.baseWanted()
+	f, err := w.a.cfg.Save(ctx)
+	if err != nil {
+		return err
+	}
+	defer func() {
+		if err := f.Close(); err != nil {
+			w.a.log.Warn("could not remove a temporary snapshot", zap.Error(err))
+		}
+	}()
+	if f.Alone {
+		return errAlone
+	}
+	if w.a.configs.observe(w.a.cfg.Configuration) != config && !w.job.storeLog(ctx, flushRequest{}) {
+		return ctx.Err()
+	}
+	if err := w.checkHistory(); err != nil {
+		return err
+	}
+	b := archive.Base{Revision: f.Revision, Time: nameTime(began), Run: w.token, Size: f.Size + sha256.Size, Sealed: w.to != nil}
+	if b.Sealed {
+		if b.Size, err = w.to.Size(b.Size); err != nil {
+			return err
+		}
+	}
+	if _, err := w.a.cfg.Note(ctx, 0, b.Revision); err != nil {
+		return fmt.Errorf("note the snapshot: %w", err)
+	}
+	if err := w.storeBase(ctx, b, f); err != nil {
+		return err
+	}
+	w.job.leases.restart()
+	w.record(func(v *inventory) {
+		v.files = v.files.With(nil, []archive.Base{b})
+		if !v.broken.After(began) {
+			v.broken = time.Time{}
+		}
+	})
+	w.a.update(func(p *progress) { p.baseRequests -= requests })
+	w.a.log.Info("the continuous backup stored a new base snapshot", zap.Int64("revision", b.Revision), zap.Int64("bytes", b.Size))
+	return nil
+}
+
+func (w *writer) storeBase(ctx context.Context, b archive.Base, f *Snapshot) error {
+	r, out := io.Pipe()
+	sent := make(chan struct{})
+	go func() {
+		defer close(sent)
+		out.CloseWithError(w.writeBase(ctx, f, out))
+	}()
+	err := w.store.Put(ctx, w.line.Prefix()+b.Name(), r, b.Size)
+	// Unblock the goroutine that writes to the pipe, in case Put returned without reading
+	// everything.
+	r.CloseWithError(errors.Join(err, io.ErrClosedPipe))
+	<-sent
+	return err
+}
+
+// writeBase writes a snapshot followed by its checksum. It encrypts both if encryption keys are
+// configured.
+func (w *writer) writeBase(ctx context.Context, f *Snapshot, out io.Writer) error {
+	if w.to != nil {
+		sealed, err := w.to.Writer(out)
+		if err != nil {
+			return err
+		}
+		return errors.Join(writePlain(ctx, f, sealed), sealed.Close())
+	}
+	return writePlain(ctx, f, out)
+}
+
+func writePlain(ctx context.Context, f *Snapshot, out io.Writer) error {
+	sum := sha256.New()
+	err := f.WriteTo(ctx, io.MultiWriter(out, sum))
+	if err == nil {
+		_, err = out.Write(sum.Sum(nil))
+	}
+	return err
+}

@@ -1,0 +1,160 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/kvd-io/kvd/backup/archive"
+	"github.com/kvd-io/kvd/backup/archive/store"
+	"github.com/kvd-io/kvd/internal/base/notify"
+	"github.com/kvd-io/kvd/internal/feature/backup/timelines"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+// A copy of a member's disk has the cluster's backup settings, backup ID and timeline. To keep the
+// two apart, each writer records its start time in the cluster state, and then stores a marker with
+// that time and the cluster's incarnation ID in the timeline. A cluster leaves a timeline that has
+// the marker of another incarnation, or of a writer that the cluster never started. The second rule
+// covers copies that run without --force-new-cluster.
+
+// markersTimeout limits how long the check for copies delays a log file.
+const markersTimeout = 2 * time.Second
+
+// register calls Config.Register. It returns nil, nil if Config.Register is not set.
+func (a *Archiver) register(ctx context.Context, n *kvdpb.NoteBackup) (*kvdpb.NoteBackup, error) {
+	if a.cfg.Register == nil {
+		return nil, nil
+	}
+	return a.cfg.Register(ctx, n)
+}
+
+// foreign reports whether another cluster has stored one of the markers. startedMs is the start of
+// this cluster's newest writer.
+func (a *Archiver) foreign(markers []string, startedMs int64) bool {
+	return slices.ContainsFunc(timelines.Writers(markers), func(m timelines.Writer) bool {
+		return m.Incarnation != a.cfg.View().Incarnation || m.StartedMs > startedMs
+	})
+}
+
+func (w *writer) listMarkers(ctx context.Context, line archive.Line) (names []string, err error) {
+	err = w.store.List(ctx, line.Prefix()+timelines.MarkerPrefix, func(f store.File) error {
+		names = append(names, strings.TrimPrefix(f.Name, line.Prefix()))
+		return nil
+	})
+	return names, err
+}
+
+// mark stores this writer's marker, and removes the earlier ones. It does nothing below level 7.
+func (w *writer) mark(ctx context.Context, earlier []timelines.Writer) error {
+	noted, err := w.a.register(ctx, &kvdpb.NoteBackup{})
+	if err != nil || noted == nil {
+		return err
+	}
+	m := &w.marker
+	m.Incarnation, m.StartedMs = w.a.cfg.View().Incarnation, max(time.Now().UnixMilli(), noted.StartedMs+1)
+	if w.a.cfg.HostIncarnation != nil {
+		m.Host = w.a.cfg.HostIncarnation()
+	}
+	if previous := int(noted.MarkedLines); previous <= w.line.Number {
+		m.Parent = cmp.Or(m.Parent, previous)
+	}
+	if _, err := w.a.register(ctx, &kvdpb.NoteBackup{StartedMs: m.StartedMs}); err != nil {
+		return fmt.Errorf("note the writer's start: %w", err)
+	}
+	w.startedMs = m.StartedMs
+	if err := w.store.Put(ctx, w.line.Prefix()+m.Name(), strings.NewReader(""), 0); err != nil {
+		return fmt.Errorf("store the timeline's marker: %w", err)
+	}
+	// Two copies may have chosen the same new timeline. At least one sees the other's marker.
+	names, err := w.listMarkers(ctx, w.line)
+	if err != nil {
+		return fmt.Errorf("list the timeline's markers: %w", err)
+	}
+	if slices.ContainsFunc(timelines.Writers(names), func(other timelines.Writer) bool { return other.Incarnation != m.Incarnation }) {
+		w.unmark(ctx, *m)
+		return errForeign
+	}
+	if _, err := w.a.register(ctx, &kvdpb.NoteBackup{MarkedLines: uint32(w.line.Number + 1)}); err != nil {
+		return fmt.Errorf("note the backup's timeline: %w", err)
+	}
+	w.unmark(ctx, earlier...)
+	return nil
+}
+
+func (w *writer) unmark(ctx context.Context, markers ...timelines.Writer) {
+	for _, m := range markers {
+		if err := w.store.Remove(ctx, w.line.Prefix()+m.Name()); err != nil {
+			w.a.log.Info("cannot remove a marker of the continuous backup", zap.Error(err))
+			return
+		}
+	}
+}
+
+// copiesDue reports whether an idle writer should call checkCopies. A tenant in its host cluster's
+// backup saves these requests, because the host cluster's writer notices the same copies.
+func (w *writer) copiesDue() bool {
+	unmarked := w.startedMs == 0 && w.a.cfg.View().Incarnation != 0
+	return w.file == nil && (unmarked || !w.a.turn.included) && time.Since(w.checkedCopies) >= w.a.intervals.copies
+}
+
+// checkCopies returns errForeign if a copy of the cluster has taken over the timeline. It marks a
+// timeline that has no marker, as after the rise to level 7. It requests a survey if another
+// timeline has begun or the markers have changed.
+func (w *writer) checkCopies(ctx context.Context) error {
+	if w.checkedCopies = time.Now(); w.a.cfg.Register == nil {
+		return nil
+	}
+	short, cancel := context.WithTimeout(ctx, markersTimeout)
+	defer cancel()
+	own, err := w.listMarkers(short, w.line)
+	if err != nil {
+		return ctx.Err() // keep storing changes; the survey reports a storage that cannot be listed
+	}
+	// If this listing fails, the next survey finds the new timeline.
+	next, _ := w.listMarkers(short, archive.Line{Cluster: w.line.Cluster, Number: int(w.nextLine.Load())})
+	others := slices.DeleteFunc(slices.Concat(own, next), func(name string) bool { return name == w.marker.Name() })
+	if slices.Sort(others); !slices.Equal(others, w.otherMarkers) {
+		w.otherMarkers = others
+		notify.Wake(w.surveyNews)
+	}
+	if w.a.foreign(own, w.startedMs) {
+		noted, err := w.a.register(ctx, &kvdpb.NoteBackup{}) // another member may have started a writer
+		if err != nil {
+			return fmt.Errorf("get the backup's progress from the cluster: %w", err)
+		}
+		if w.startedMs = noted.GetStartedMs(); w.a.foreign(own, w.startedMs) || int(noted.GetLines()) != w.line.Number+1 {
+			return errForeign
+		}
+	}
+	if len(timelines.Writers(own)) == 0 && w.a.cfg.View().Incarnation != 0 {
+		return w.mark(ctx, nil)
+	}
+	return nil
+}
+
+// compareLines updates the report of timelines that ran at the same time. It returns true if a
+// newer timeline looks like this one's successor, because this writer has stored nothing since.
+func (w *writer) compareLines(lines []*archive.Catalog) (overtaken bool) {
+	tree, own, conflict, newest := timelines.New(lines), catalogOf(lines, w.line), "", w.line.Number
+	for _, c := range lines {
+		newest = max(newest, c.Line.Number)
+		overtaken = overtaken || c.Line.Number > w.line.Number && !timelines.Empty(c) && !tree.Concurrent(own, c)
+	}
+	w.nextLine.Store(int64(newest + 1))
+	if found := tree.Conflict(); len(found) > 0 {
+		conflict = fmt.Sprintf("the timelines %s ran at the same time, so a restore needs --line; this cluster writes %s. "+
+			"Stop the backup of the cluster that is a copy, then see `kvctl backup prefer --help`", timelines.Names(found), w.line)
+	}
+	changed := false
+	w.a.update(func(p *progress) { changed, p.conflict = p.conflict != conflict, conflict })
+	if changed && conflict != "" {
+		w.a.log.Warn("a cluster and its copy have written to the same continuous backup", zap.String("problem", conflict))
+	}
+	return overtaken
+}

@@ -1,0 +1,114 @@
+package node
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/kvd-io/kvd/backup/archive"
+	"github.com/kvd-io/kvd/backup/archive/store/storetest"
+	"github.com/kvd-io/kvd/internal/feature/backup/timelines"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+// diskCopy returns a stopped copy of the cluster that keeps its backup for one day.
+func (m *month) diskCopy(incarnation uint64) *month {
+	c := &month{t: m.t, rng: m.rng, root: m.root, storage: m.storage, world: newWorld(m.t.TempDir(), m.root, 1)}
+	c.states, c.events, c.moments = slices.Clone(m.states), slices.Clone(m.events), slices.Clone(m.moments)
+	c.note(&c.noted, m.note(&m.noted, &kvdpb.NoteBackup{}))
+	c.incarnation.Store(incarnation)
+	return c
+}
+
+func (m *month) stopMembers() {
+	m.crash(2)
+	m.crash(1)
+}
+
+func TestCopiesWriteSeparateTimelines(t *testing.T) {
+	for name, incarnations := range map[string][]uint64{"forced": {2}, "not forced": {1}, "two at once": {2, 3}} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				all := []*month{newMonth(t, 0)}
+				for _, id := range incarnations {
+					c := all[0].diskCopy(id)
+					all = append(all, c)
+					c.start(1)
+					defer c.crash(1)
+				}
+				time.Sleep(settled)
+				for i, m := range all {
+					m.change(func(s *state) { m.write(s, "owner", strings.Repeat("x", i+1), 0) })
+				}
+				time.Sleep(2 * time.Hour)
+				for _, m := range all {
+					require.Contains(t, m.report().Problem, "ran at the same time")
+					lines, err := archive.LinesNamed(t.Context(), m.storage, m.report().Line)
+					require.NoError(t, err)
+					m.requireRestores(lines, archive.Point{}, m.now())
+				}
+			})
+		})
+	}
+}
+
+func TestCopyAndOriginalKeepEachOthersFiles(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := newMonth(t, 0)
+		staging := m.diskCopy(2)
+		staging.startMembers()
+		time.Sleep(time.Hour)
+		m.stopMembers()
+		files := catalogs(t, m.storage)[0].Files()
+		time.Sleep(3 * day)
+		staging.stopMembers()
+		lines := catalogs(t, m.storage)
+		require.Equal(t, files, lines[0].Files())
+
+		require.NoError(t, m.storage.Put(t.Context(), timelines.New(lines).Preference(lines[0]), strings.NewReader(""), 0))
+		m.settings = staging.settings
+		m.startMembers()
+		time.Sleep(3 * day)
+		require.Empty(t, m.report().Problem)
+		require.Equal(t, lines[1].Files(), catalogs(t, m.storage)[1].Files())
+	})
+}
+
+func TestClusterThatIsForcedAtEveryStartKeepsItsBackup(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := newMonth(t, 0)
+		for i := range uint64(8) {
+			m.stopMembers()
+			m = m.diskCopy(2 + i)
+			m.startMembers()
+			time.Sleep(day / 2)
+			require.Empty(t, m.report().Problem)
+			require.Positive(t, m.report().BaseRevision)
+		}
+		lines := catalogs(t, m.storage)
+		require.Len(t, lines, 4, "timelines expire one day after the retention period")
+		require.Same(t, lines[2], timelines.New(lines).Resumed(lines[3]))
+	})
+}
+
+func TestRiseToLevel7KeepsTheTimeline(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t.TempDir(), &storetest.Memory{}, 5)
+		for range 2 {
+			w.start(1)
+			time.Sleep(settled)
+			w.incarnation.Store(9)
+			time.Sleep(time.Hour)
+			report, lines := w.report(), catalogs(t, w.storage)
+			w.crash(1)
+			require.Empty(t, report.Problem+report.Error)
+			require.Len(t, lines, 1)
+			require.Len(t, lines[0].Markers, 1)
+			require.EqualValues(t, 9, timelines.WriterOf(lines[0]).Incarnation)
+		}
+	})
+}

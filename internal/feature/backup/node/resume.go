@@ -1,0 +1,238 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/kvd-io/kvd/backup/archive"
+	"github.com/kvd-io/kvd/backup/archive/store"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
+	"github.com/kvd-io/kvd/internal/feature/backup/timelines"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+// resume returns a writer that continues the cluster's timeline after the last file that any member
+// has stored. It reads only file names, because members cannot decrypt an encrypted backup.
+func (a *Archiver) resume(ctx context.Context, j *job, s store.Store) (*writer, error) {
+	id, err := a.backupID(ctx)
+	if err != nil {
+		return nil, fmt.Errorf("get the cluster's backup id: %w", err)
+	}
+	lines, err := archive.LinesOf(ctx, s, id)
+	if err != nil {
+		return nil, err
+	}
+	if j.where.undecided && !a.turn.included && followsEncrypted(ctx, s, lines) {
+		return nil, errPlainText
+	}
+	// List the files first, and only then read the backup's progress from the cluster state.
+	// Another member may still be writing files. In the opposite order, its newest file could
+	// appear to have revisions that the cluster never recorded.
+	most, err := a.cfg.Note(ctx, 0, 0)
+	if err != nil {
+		return nil, fmt.Errorf("get the backup's progress from the cluster: %w", err)
+	}
+	c, err := a.chooseLine(ctx, id, lines, most)
+	if err != nil {
+		return nil, fmt.Errorf("note the backup's timeline: %w", err)
+	}
+	current, err := a.cfg.Current(ctx)
+	if err != nil {
+		return nil, fmt.Errorf("get the current revision: %w", err)
+	}
+	if last := c.Last(); last > 0 && last < current {
+		a.awaitDated(ctx, current)
+	}
+	w := &writer{a: a, job: j, store: s, line: c.Line, token: 1 + rand.Uint32N(archive.MergedRun-1), from: current + 1}
+	w.resumeAfter(c, a.cfg.Oldest())
+	if w.resumedAt = c.Latest(); w.resumedAt.IsZero() {
+		w.resumedAt = time.Now()
+	}
+	w.claimed = a.turn.included || a.cfg.View().BackupID() != 0
+	w.inspect(j.catalog(), c)
+	if err := w.loadMarkers(ctx); err != nil {
+		a.log.Info("cannot list the files of the continuous backup that are known to be corrupt", zap.Error(err))
+	}
+	w.compareLines(lines)
+	if w.surveyNews = make(chan struct{}, 1); slices.ContainsFunc(lines, func(other *archive.Catalog) bool { return other != c }) {
+		w.surveyNews <- struct{}{}
+	}
+	if w.marker = timelines.WriterOf(c); timelines.Empty(c) {
+		w.marker.AfterMs = cmp.Or(w.marker.AfterMs, timelines.EndMs(lines))
+		if len(c.Markers) == 0 {
+			w.marker.Inherited = most
+		}
+	}
+	return w, nil
+}
+
+// claimLate records the backup ID and the timeline in the cluster state, unless that is already
+// done. A writer that starts below compatibility level 5 cannot record them at its start, so it
+// does so here once the level has been raised. The tenants' backups need the ID.
+func (w *writer) claimLate(ctx context.Context) error {
+	if w.claimed {
+		return nil
+	}
+	noted, err := w.a.claim(ctx, w.line.Cluster, uint32(w.line.Number+1))
+	if w.claimed = err == nil && noted != nil; w.claimed && noted.Id != w.line.Cluster {
+		return errors.New("another member has chosen the backup id")
+	}
+	return err
+}
+
+var errPlainText = errors.New("the target holds an encrypted backup, and this one would not be encrypted: " +
+	"start the backup with --encrypt-to KEY, or with --encrypt-to none to store plain text")
+
+// followsEncrypted reports whether the storage s holds another cluster's encrypted backup, but no
+// base snapshot of this cluster yet. In that situation, this cluster may have been restored from
+// the encrypted backup. It would then have lost its encryption settings, because snapshots do not
+// contain the keys.
+func followsEncrypted(ctx context.Context, s store.Store, own []*archive.Catalog) bool {
+	if slices.ContainsFunc(own, func(c *archive.Catalog) bool { return len(c.Bases) > 0 }) {
+		return false
+	}
+	others, _ := archive.Lines(ctx, s) // another cluster's unreadable files must not stop this backup
+	return slices.ContainsFunc(others, func(c *archive.Catalog) bool { return len(c.Bases) > 0 && c.Bases[len(c.Bases)-1].Sealed })
+}
+
+// datingTimeout limits the wait in awaitDated. The cluster normally records a revision's timestamp
+// within a second.
+const datingTimeout = 3 * time.Second
+
+// awaitDated waits until the cluster has recorded a timestamp for revision. A log file's time says
+// until when its last revision was current, and defaults to now if no later revision has a
+// timestamp. Without this wait, the first log file after a crash would therefore get the wrong
+// time.
+func (a *Archiver) awaitDated(ctx context.Context, revision int64) {
+	ctx, cancel := context.WithTimeout(ctx, datingTimeout)
+	defer cancel()
+	for a.cfg.Newest().Revision < revision {
+		if !timeutil.Sleep(ctx, requestPause) {
+			return
+		}
+	}
+}
+
+// awaitQuorum blocks while the cluster has no sequencer, so that no log file is written during such
+// an outage. The last revisions before the outage may not have timestamps yet. A log file that was
+// written now could therefore state wrongly which revision was current at its time.
+func (a *Archiver) awaitQuorum(ctx context.Context) error {
+	if a.cfg.Sequencer() != 0 {
+		return nil
+	}
+	current, err := a.cfg.Current(ctx)
+	if err != nil {
+		return fmt.Errorf("get the current revision: %w", err)
+	}
+	a.awaitDated(ctx, current)
+	return nil
+}
+
+// claim calls Config.Claim. It returns nil, nil if Config.Claim is not set.
+func (a *Archiver) claim(ctx context.Context, id uint64, lines uint32) (*kvdpb.NoteBackup, error) {
+	if a.cfg.Claim == nil {
+		return nil, nil
+	}
+	return a.cfg.Claim(ctx, id, lines)
+}
+
+// backupID returns the ID that names this cluster's directories in the backup storage. A backup
+// that began below compatibility level 5 keeps using the cluster ID.
+func (a *Archiver) backupID(ctx context.Context) (uint64, error) {
+	noted, err := a.claim(ctx, 0, 0)
+	id := a.cfg.View().ClusterID
+	if err != nil || noted == nil {
+		return id, err
+	}
+	if noted.Id == 0 {
+		if noted.Storing == 0 {
+			id = 1 + rand.Uint64N(math.MaxUint64)
+		}
+		noted, err = a.claim(ctx, id, 0)
+	}
+	return noted.GetId(), err
+}
+
+// chooseLine returns the backup timeline to write to. That is the timeline that the cluster state
+// names, or else the newest timeline in the storage.
+//
+// The parameter most is the highest revision that the cluster has recorded for its backup. If the
+// chosen timeline has higher revisions, this cluster never wrote them, so chooseLine starts a new
+// timeline instead. It does the same if another cluster has marked the timeline.
+func (a *Archiver) chooseLine(ctx context.Context, id uint64, lines []*archive.Catalog, most int64) (*archive.Catalog, error) {
+	noted, err := a.register(ctx, &kvdpb.NoteBackup{})
+	if err == nil && noted == nil {
+		noted, err = a.claim(ctx, 0, 0)
+	}
+	if err != nil {
+		return nil, err
+	}
+	newest := 0
+	if n := len(lines); n > 0 {
+		newest = lines[n-1].Line.Number
+	}
+	number := newest
+	if noted.GetLines() > 0 {
+		number = int(noted.Lines) - 1
+	}
+	c := catalogOf(lines, archive.Line{Cluster: id, Number: number})
+	if last := c.Last(); last > most || a.foreign(c.Markers, noted.GetStartedMs()) {
+		c = &archive.Catalog{Line: archive.Line{Cluster: id, Number: max(newest, number) + 1}}
+		a.log.Warn("the backup has files that this cluster never wrote, as after a restart from an older disk image "+
+			"or with --force-new-cluster; starting a new timeline",
+			zap.Stringer("line", c.Line), zap.Int64("stored", last), zap.Int64("known", most))
+	}
+	if noted != nil && int(noted.Lines) != c.Line.Number+1 {
+		_, err = a.claim(ctx, 0, uint32(c.Line.Number+1))
+	}
+	return c, err
+}
+
+func catalogOf(lines []*archive.Catalog, line archive.Line) *archive.Catalog {
+	for _, c := range lines {
+		if c.Line == line {
+			return c
+		}
+	}
+	return &archive.Catalog{Line: line}
+}
+
+// resumeAfter makes the writer continue after the last revision stored in c, provided that the
+// cluster still has all later history. oldest is the oldest revision that the cluster has.
+func (w *writer) resumeAfter(c *archive.Catalog, oldest int64) {
+	stored := int64(0)
+	for _, l := range c.Logs {
+		stored = max(stored, l.To)
+	}
+	// If there is no log to continue, start the log at a base snapshot. Choose the oldest snapshot
+	// whose later changes the cluster still has. Starting at a newer snapshot would leave the time
+	// between the snapshots unrestorable.
+	for _, b := range c.Bases {
+		if stored == 0 || stored+1 < oldest {
+			stored = max(stored, b.Revision)
+		}
+	}
+	switch {
+	case stored == 0: // nothing is stored yet
+	case stored+1 < oldest:
+		w.a.log.Warn("history was discarded before it was stored, so the continuous backup has a gap",
+			zap.Int64("from", stored+1), zap.Int64("to", w.from-1))
+	default:
+		w.from = stored + 1
+	}
+	// Readers sort files that end at the same revision by time. Remember the latest such file, so
+	// that new files get a later time.
+	for _, l := range c.Logs {
+		if l.To == w.from-1 && l.Time.After(w.last.Time) {
+			w.last = l
+		}
+	}
+}

@@ -1,0 +1,3 @@
+// Package service is the feature through which an operator configures the continuous backup,
+// flushes it, and adds a snapshot to it.
+package service

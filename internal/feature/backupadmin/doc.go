@@ -1,3 +1,0 @@
-// Package backupadmin is the feature through which an operator configures the continuous backup,
-// flushes it, and adds a snapshot to it.
-package backupadmin
