@@ -135,7 +135,7 @@ test-etcd-further: build
 CLUSTER_ENV := KVD_TEST_BIN=$(CURDIR)/bin/kvd KVD_TEST_KVCTL=$(CURDIR)/bin/kvctl
 
 # Packages whose tests need no cluster of processes.
-UNITS ?= $$(go list ./... | grep -vE '^$(MODULE)/(tests/chaos|tests/console|tests/damage|tests/e2e|internal/procedure/migrate/e2e|tests/firstday|tests/powerloss|tests/promised|tests/upgrade|internal/lint|packaging)')
+UNITS ?= $$(go list ./... | grep -vE '^$(MODULE)/(tests/chaos|tests/console|tests/damage|tests/e2e|internal/feature/migrate/client/e2e|tests/firstday|tests/powerloss|tests/promised|tests/upgrade|internal/lint|packaging)')
 # The tests of tests/e2e that make test runs. make test-long runs the others.
 CHOICE := ^TestSurface$$/^ManyShards$$
 
@@ -186,7 +186,7 @@ test-e2e-main: build
 	$(CLUSTER_ENV) go test -count=1 -timeout 25m ./tests/e2e -skip '$(CHOICE)'
 
 test-e2e-features: build
-	$(CLUSTER_ENV) go test -count=1 -p 1 -timeout 25m $$(go list ./tests/e2e/... | grep -v '/e2e$$') ./internal/procedure/migrate/e2e
+	$(CLUSTER_ENV) go test -count=1 -p 1 -timeout 25m $$(go list ./tests/e2e/... | grep -v '/e2e$$') ./internal/feature/migrate/client/e2e
 
 test-faults: build
 	$(CLUSTER_ENV) go test -count=1 -timeout 12m ./tests/chaos
@@ -246,7 +246,7 @@ stress: build-race ## Run competing clients against members with the race detect
 .PHONY: test-race
 test-race: build-race ## Run the end-to-end tests against members built with the race detector (slow).
 	KVD_TEST_BIN=$(CURDIR)/.tools/race/kvd KVD_TEST_KVCTL=$(CURDIR)/.tools/race/kvctl \
-	  CGO_ENABLED=1 go test -race -count=1 -timeout 40m ./tests/e2e/... ./internal/procedure/migrate/e2e
+	  CGO_ENABLED=1 go test -race -count=1 -timeout 40m ./tests/e2e/... ./internal/feature/migrate/client/e2e
 
 # Builds of released commits, made from the repository's history. make test-rolls RELEASES='COMMIT...' tests only some.
 ALL_RELEASES := $(shell cat tests/upgrade/released.txt)

@@ -272,7 +272,7 @@ type Config struct {
 	Undoer Undoer
 	// Deprecated: kvd sets Features instead (package internal/feature/ratelimits).
 	Limits Limits
-	// Deprecated: kvd sets Features instead (package internal/feature/standbyadmin).
+	// Deprecated: kvd sets Features instead (package internal/feature/migrate/service).
 	Standby kvdpb.StandbyAdminServer
 	// Deprecated: kvd sets Features instead (package internal/feature/webconsole).
 	Console bool

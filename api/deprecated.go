@@ -10,9 +10,9 @@ import (
 	"github.com/kvd-io/kvd/internal/feature/debug"
 	"github.com/kvd-io/kvd/internal/feature/diagnostics"
 	"github.com/kvd-io/kvd/internal/feature/history"
+	migrateservice "github.com/kvd-io/kvd/internal/feature/migrate/service"
 	"github.com/kvd-io/kvd/internal/feature/ratelimits"
 	"github.com/kvd-io/kvd/internal/feature/shards"
-	"github.com/kvd-io/kvd/internal/feature/standbyadmin"
 	statusfeature "github.com/kvd-io/kvd/internal/feature/status"
 	"github.com/kvd-io/kvd/internal/feature/tenantadmin"
 	"github.com/kvd-io/kvd/internal/feature/undo"
@@ -54,7 +54,7 @@ func (c Config) deprecatedFeatures() []feature.Feature {
 		all = append(all, undo.New(c.Undoer, c.Leases, admit))
 	}
 	if c.Standby != nil {
-		all = append(all, standbyadmin.New(c.Standby))
+		all = append(all, migrateservice.New(c.Standby))
 	}
 	if c.Tenancy.Admin != nil {
 		all = append(all, tenantadmin.New(c.Tenancy.Admin))

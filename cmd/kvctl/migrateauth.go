@@ -12,7 +12,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvd-io/kvd/internal/base/suggest"
-	"github.com/kvd-io/kvd/internal/procedure/migrate/preflight"
+	"github.com/kvd-io/kvd/internal/feature/migrate/client/preflight"
 	"github.com/kvd-io/kvd/version"
 )
 

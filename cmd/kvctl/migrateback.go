@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/cobra"
 	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
 
-	"github.com/kvd-io/kvd/internal/procedure/migrate/back"
+	"github.com/kvd-io/kvd/internal/feature/migrate/client/back"
 )
 
 const backHelp = `Replicates the kvd cluster at --endpoints to an etcd cluster, so that you can roll back a migration.

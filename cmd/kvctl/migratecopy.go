@@ -12,7 +12,7 @@ import (
 	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
 	"go.etcd.io/etcd/pkg/v3/cobrautl"
 
-	"github.com/kvd-io/kvd/internal/procedure/migrate/prefix"
+	"github.com/kvd-io/kvd/internal/feature/migrate/client/prefix"
 )
 
 const copyHelp = `Copies all keys with a prefix, and their leases, from another live etcd or kvd cluster to the

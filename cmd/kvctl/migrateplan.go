@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"github.com/kvd-io/kvd/internal/base/suggest"
-	"github.com/kvd-io/kvd/internal/procedure/migrate/fence"
+	"github.com/kvd-io/kvd/internal/feature/migrate/client/fence"
 	"github.com/kvd-io/kvd/version"
 )
 

@@ -17,8 +17,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvd-io/kvd/internal/base/suggest"
-	"github.com/kvd-io/kvd/internal/procedure/migrate/fence"
-	"github.com/kvd-io/kvd/internal/procedure/migrate/standby"
+	"github.com/kvd-io/kvd/internal/feature/migrate/client/fence"
+	"github.com/kvd-io/kvd/internal/feature/migrate/client/standby"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 

@@ -10,9 +10,9 @@ import (
 	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
 	"go.etcd.io/etcd/pkg/v3/cobrautl"
 
-	"github.com/kvd-io/kvd/internal/procedure/migrate/fence"
-	"github.com/kvd-io/kvd/internal/procedure/migrate/preflight"
-	"github.com/kvd-io/kvd/internal/procedure/migrate/standby"
+	"github.com/kvd-io/kvd/internal/feature/migrate/client/fence"
+	"github.com/kvd-io/kvd/internal/feature/migrate/client/preflight"
+	"github.com/kvd-io/kvd/internal/feature/migrate/client/standby"
 )
 
 const switchHelp = `Cuts over from the source cluster to the standby:

@@ -10,7 +10,7 @@ import (
 	"go.etcd.io/etcd/pkg/v3/cobrautl"
 
 	"github.com/kvd-io/kvd/internal/base/timeutil"
-	"github.com/kvd-io/kvd/internal/procedure/migrate/standby"
+	"github.com/kvd-io/kvd/internal/feature/migrate/client/standby"
 )
 
 const verifyHelp = `Compares the standby with its source: first all keys, range by range at a revision that both

@@ -15,7 +15,7 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/procedure/migrate/proxy"
+	"github.com/kvd-io/kvd/internal/feature/migrate/client/proxy"
 	"github.com/kvd-io/kvd/server/config"
 )
 

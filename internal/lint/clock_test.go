@@ -10,9 +10,9 @@ import (
 var wallClockFiles = []string{
 	"api/heat/journal.go",
 	"api/heat/recorder.go",
-	"internal/procedure/migrate/proxy/clients.go",
-	"internal/procedure/migrate/proxy/proxy.go",
-	"internal/procedure/migrate/proxy/turn.go",
+	"internal/feature/migrate/client/proxy/clients.go",
+	"internal/feature/migrate/client/proxy/proxy.go",
+	"internal/feature/migrate/client/proxy/turn.go",
 	"mvcc/stats.go",
 }
 

@@ -9,7 +9,7 @@ import (
 // layers orders the packages. A package may import the packages of its own entry and those of a
 // higher-numbered layer. Two entries of the same layer must not import each other.
 var layers = map[string]int{
-	"internal/procedure/migrate/e2e": -3, // tests, which Go's rule for internal packages keeps out of tests/
+	"internal/feature/migrate/client/e2e": -3, // tests, which Go's rule for internal packages keeps out of tests/
 
 	"packaging":           -2,
 	"tests":               -2,

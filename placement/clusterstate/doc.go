@@ -49,7 +49,7 @@
 //	SetClusterSettings replaces the settings                   server/operations     their readers
 //	RaiseLevel         raises the cluster's level              the sequencer's       all members
 //	                                                           member
-//	Standby            changes standby state (standby.go)      server/standby        the sequencer,
+//	Standby            changes standby state (standby.go)      internal/feature/migrate/node        the sequencer,
 //	                                                                                 package auth
 //
 //	AddMember          adds a member                           a client              the sequencer's

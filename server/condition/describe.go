@@ -6,10 +6,10 @@ import (
 	"time"
 
 	"github.com/kvd-io/kvd/internal/base/suggest"
+	migratenode "github.com/kvd-io/kvd/internal/feature/migrate/node"
 	"github.com/kvd-io/kvd/internal/net/poll"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/server/internal/migration"
 	"github.com/kvd-io/kvd/server/safety"
 	"github.com/kvd-io/kvd/version"
 )
@@ -85,7 +85,7 @@ func (c *Condition) describe(g *gathered, busiest int) *kvdpb.StatusResponse {
 	out.BusiestShards = busiestShards(g.shards, busiest, n.of)
 	out.BusiestPrefixes, out.BusiestClients = busiestOf(g.reports, busiest)
 	out.Problems = append(findProblems(out, k, n.of), g.safety.Impairments()...)
-	standby := migration.HealthOf(v, time.Now())
+	standby := migratenode.HealthOf(v, time.Now())
 	if p := standby.Problem(suggest.Cluster(out.Tenant)); p != nil {
 		out.Problems = append(out.Problems, p)
 	}

@@ -213,7 +213,7 @@ func topologyGuides(t *testing.T, programs string) {
 }
 
 // migrationGuides runs the migration guides with kvd as both source and target. The tests in
-// internal/procedure/migrate/e2e cover stock etcd as the source.
+// internal/feature/migrate/client/e2e cover stock etcd as the source.
 func migrationGuides(t *testing.T, programs string) {
 	source, old := migrationSource(t, programs)
 	p := securedCluster(t, programs, "m1")

@@ -13,8 +13,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/kvd-io/kvd/internal/procedure/migrate/fence"
-	"github.com/kvd-io/kvd/internal/procedure/migrate/standby"
+	"github.com/kvd-io/kvd/internal/feature/migrate/client/fence"
+	"github.com/kvd-io/kvd/internal/feature/migrate/client/standby"
 )
 
 const (

@@ -8,9 +8,9 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvd-io/kvd/internal/procedure/migrate/back"
-	"github.com/kvd-io/kvd/internal/procedure/migrate/fence"
-	"github.com/kvd-io/kvd/internal/procedure/migrate/standby"
+	"github.com/kvd-io/kvd/internal/feature/migrate/client/back"
+	"github.com/kvd-io/kvd/internal/feature/migrate/client/fence"
+	"github.com/kvd-io/kvd/internal/feature/migrate/client/standby"
 	"github.com/kvd-io/kvd/tests/traffic"
 )
 

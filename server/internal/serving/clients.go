@@ -7,7 +7,7 @@ import (
 
 	"github.com/kvd-io/kvd/api"
 	"github.com/kvd-io/kvd/internal/base/histogram"
-	"github.com/kvd-io/kvd/server/internal/migration"
+	migratenode "github.com/kvd-io/kvd/internal/feature/migrate/node"
 	"github.com/kvd-io/kvd/server/metrics"
 )
 
@@ -20,8 +20,8 @@ func (c *Server) openAPI(r role) (err error) {
 		Member: c.Identity.Member, Router: c.Router, Watcher: c.Hub, Auth: c.Auth, Level: c.Level, Features: features,
 		Cluster: r.cluster, Membership: r.membership, CertificateNames: r.certificateNames, Tenancy: r.tenancy, Ports: r.ports, TLS: r.tls,
 		Storage: c.storage.Report, Progress: c.Progress, CaughtUp: c.AwaitReady, Defragment: c.storage.Defragment, Guard: c.Space,
-		Leases:    &migration.Leases{Manager: c.Leases, Placement: c.Placement},
-		Snapshots: migration.Snapshots{Saver: c.backups.Saver, View: c.Placement.View},
+		Leases:    &migratenode.Leases{Manager: c.Leases, Placement: c.Placement},
+		Snapshots: migratenode.Snapshots{Saver: c.backups.Saver, View: c.Placement.View},
 
 		Limiter: c.limits.Limiter(), Usage: c.usage, ShardsServed: c.CheckShards, HoldsKey: c.storage.HoldsKey,
 		Sequenced: func(ctx context.Context) error { _, err := c.Placement.Current(ctx); return err },

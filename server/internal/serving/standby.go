@@ -8,11 +8,10 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/kvd-io/kvd/internal/feature"
-	"github.com/kvd-io/kvd/internal/feature/standbyadmin"
+	migratenode "github.com/kvd-io/kvd/internal/feature/migrate/node"
+	migrateservice "github.com/kvd-io/kvd/internal/feature/migrate/service"
 	"github.com/kvd-io/kvd/placement/authstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/server/internal/migration"
-	"github.com/kvd-io/kvd/server/standby"
 	"github.com/kvd-io/kvd/version"
 )
 
@@ -26,7 +25,7 @@ func (c *Server) standby(r role) feature.Feature {
 	if c.Config.RaiseTo < version.Level2 {
 		return feature.Feature{}
 	}
-	service := standby.New(standby.Config{
+	service := migratenode.New(migratenode.Config{
 		Placement: c.Placement, Router: c.Router, Take: c.Leases.Take, Room: c.Space.Grow, CaughtUp: c.allCaughtUp,
 		Secret: func() ([]byte, error) {
 			secret := make([]byte, authstate.SecretBytes)
@@ -35,15 +34,15 @@ func (c *Server) standby(r role) feature.Feature {
 		},
 		CheckAuthDisable: r.tenancy.CheckAuthDisable, Logger: c.Log.Named("standby"),
 	})
-	f := standbyadmin.New(standbyService{service, c})
-	f.Metrics = append(f.Metrics, migration.Metrics{View: c.Placement.View})
+	f := migrateservice.New(standbyService{service, c})
+	f.Metrics = append(f.Metrics, migratenode.Metrics{View: c.Placement.View})
 	return f
 }
 
-// standbyService wraps standby.Service. Its Status method also reports this member's capabilities
+// standbyService wraps migratenode.Service. Its Status method also reports this member's capabilities
 // for a migration, such as the maximum request size and a tenant's limits.
 type standbyService struct {
-	*standby.Service
+	*migratenode.Service
 	server *Server
 }
 

@@ -9,10 +9,10 @@ import (
 
 	"github.com/kvd-io/kvd/internal/admission"
 	"github.com/kvd-io/kvd/internal/admission/memlimit"
+	migratenode "github.com/kvd-io/kvd/internal/feature/migrate/node"
 	"github.com/kvd-io/kvd/placement"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/server/internal/cluster"
-	"github.com/kvd-io/kvd/server/internal/migration"
 )
 
 // imposedLimit is the name under which a tenant sees the rate limit that the host cluster sets for
@@ -79,7 +79,7 @@ func (c *Server) Report(r *kvdpb.SeatReport, brief bool) {
 		r.NoSpace, r.Corrupt = r.NoSpace || a.Type == kvdpb.Alarm_NO_SPACE, r.Corrupt || a.Type == kvdpb.Alarm_CORRUPT
 	}
 	r.AuthEnabled = c.Placement.Auth().Enabled()
-	migration.Report(r, c.Placement.View())
+	migratenode.Report(r, c.Placement.View())
 	c.backups.Report(r, brief)
 	r.MemoryShareUsed = c.Memory.Sessions.Used()
 	if brief {

@@ -1,0 +1,100 @@
+package back
+
+import (
+	"context"
+	"fmt"
+
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
+	"golang.org/x/sync/errgroup"
+	"google.golang.org/grpc"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/kvd-io/kvd/internal/feature/migrate/client/internal/replay"
+	"github.com/kvd-io/kvd/internal/feature/migrate/client/internal/verbatim"
+)
+
+// send writes the queued revisions to the etcd, until ctx ends or an error occurs.
+func (c *replicator) send(ctx context.Context) error {
+	steps := max(1, min(maxSteps, c.MaxTxnOps/4))
+	for {
+		some, err := c.queue.take(ctx, steps, c.MaxTxnOps)
+		if err != nil {
+			return err
+		}
+		for rest := some; len(rest) > 0; {
+			b := newBundle(rest)
+			if err := c.commit(ctx, b); err != nil {
+				return err
+			}
+			rest = rest[len(b.steps):]
+		}
+		c.queue.done(some)
+		if c.OnProgress != nil {
+			c.OnProgress(Progress{Reached: c.reached, Current: max(c.current.Load(), c.reached), Skipped: c.skipped})
+		}
+		if err := c.leases.Reached(ctx, c.reached); err != nil {
+			return err
+		}
+	}
+}
+
+// commit applies a group of kvd revisions (a bundle) to etcd. It sends one copy of the bundle's
+// transaction per revision, all concurrently. Each copy applies the next kvd revision as one etcd
+// revision.
+func (c *replicator) commit(ctx context.Context, b *bundle) error {
+	ops := make([][]*etcdserverpb.RequestOp, len(b.steps))
+	for i, s := range b.steps {
+		all, err := c.ops(ctx, s.events)
+		if err == nil {
+			all, err = replay.Nest(all, c.MaxTxnOps, c.MaxTxnOps)
+		}
+		if err != nil {
+			return fmt.Errorf("revision %d: %w", s.number, err)
+		}
+		ops[i] = all
+	}
+	// All of the concurrent requests carry the same transaction, so marshal it only once.
+	message, err := proto.Marshal(b.request(ops))
+	if err != nil {
+		return fmt.Errorf("revision %d: %w", b.steps[0].number, err)
+	}
+	request := &verbatim.Frame{Bytes: message}
+	requests, requestsCtx := errgroup.WithContext(ctx)
+	for range b.steps {
+		requests.Go(func() error { return c.request(requestsCtx, b, request) })
+	}
+	if err := requests.Wait(); err != nil {
+		return err
+	}
+	for _, s := range b.steps {
+		c.reached = s.number
+		if s.skipped {
+			c.skipped++
+		}
+	}
+	return nil
+}
+
+// request sends one copy of a bundle's transaction to the etcd, and retries if that fails. It then
+// checks that the etcd's resulting revision is the expected one.
+func (c *replicator) request(ctx context.Context, b *bundle, request *verbatim.Frame) error {
+	resp := new(etcdserverpb.TxnResponse)
+	first, last := b.steps[0].number, b.steps[len(b.steps)-1].number
+	err := c.retrier.Do(ctx, "writing revisions", func(ctx context.Context) error {
+		return c.To.ActiveConnection().Invoke(ctx, etcdserverpb.KV_Txn_FullMethodName, request, resp, grpc.ForceCodecV2(verbatim.Frames{}))
+	})
+	if err != nil {
+		return fmt.Errorf("revisions %d to %d: %w", first, last, err)
+	}
+	had, got := b.had(resp), resp.Header.Revision
+	switch {
+	case had == len(b.steps) && got == last:
+		return nil // requests whose responses were lost have completed the bundle
+	case had == len(b.steps) && got > last:
+		return errAhead
+	case had < len(b.steps) && got == b.steps[had].number:
+		return nil
+	}
+	return &DivergedError{b.steps[min(had, len(b.steps)-1)].number, fmt.Sprintf(
+		"the write got revision %d, so another client is writing to the etcd, or the etcd has expired a lease", got)}
+}

@@ -1,0 +1,149 @@
+package fence
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc/codes"
+
+	"github.com/kvd-io/kvd/internal/feature/migrate/client/internal/retry"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+// Notice is the minimum time between blocking the source's writes (Raise) and allowing writes on
+// the new cluster. It gives proxies time to notice the fence. Until they do, they may keep sending
+// reads to the source.
+const Notice = time.Second
+
+// Held describes a source cluster whose writes are blocked by the fence.
+type Held struct {
+	// Revision is the source's last revision.
+	Revision int64
+	// ClusterID is the source's cluster ID.
+	ClusterID uint64
+}
+
+// ErrKvd means that the source is a kvd cluster. To block its writes, call Hold
+// instead of Raise.
+var ErrKvd = errors.New("the source is kvd, whose alarms do not block every write: stop its writes with kvd's own mechanism")
+
+// CorruptError means that members of the source already have a real CORRUPT alarm, as opposed to
+// the alarm that a migration raises to block writes.
+type CorruptError struct{ Members []uint64 }
+
+func (e *CorruptError) Error() string {
+	return fmt.Sprintf("the source already has the alarm CORRUPT for member %x: fix the cause, then disarm the alarm", e.Members[0])
+}
+
+// Raise blocks all writes and returns the last revision. It is idempotent. After an error the fence
+// may or may not be active, so the caller must call Lift.
+//
+// If authentication is enabled, the client's user needs the root role.
+func (o *Owner) Raise(ctx context.Context, client *clientv3.Client) (*Held, error) {
+	f := fence{client: client}
+	if err := f.refuseKvd(ctx); err != nil {
+		return nil, err
+	}
+	if _, err := o.Acquire(ctx, client); err != nil {
+		return nil, err
+	}
+	if err := f.prove(ctx); err != nil {
+		return nil, err
+	}
+	return f.last(ctx)
+}
+
+// last reads the last revision of a source whose writes are stopped.
+func (f *fence) last(ctx context.Context) (held *Held, err error) {
+	err = f.retrier().Do(ctx, "reading the last revision", func(ctx context.Context) error {
+		resp, err := etcdserverpb.NewKVClient(f.client.ActiveConnection()).
+			Range(ctx, &etcdserverpb.RangeRequest{Key: scratch, CountOnly: true})
+		if err == nil {
+			held = &Held{Revision: resp.Header.Revision, ClusterID: resp.Header.ClusterId}
+		}
+		return err
+	})
+	return held, err
+}
+
+type fence struct{ client *clientv3.Client }
+
+func (f *fence) retrier() *retry.Retrier { return &retry.Retrier{Server: "the source"} }
+
+func (f *fence) maintenance() etcdserverpb.MaintenanceClient {
+	return etcdserverpb.NewMaintenanceClient(f.client.ActiveConnection())
+}
+
+func (f *fence) refuseKvd(ctx context.Context) error {
+	return f.retrier().Do(ctx, "detecting whether the source is etcd or kvd", func(ctx context.Context) error {
+		_, err := kvdpb.NewShardAdminClient(f.client.ActiveConnection()).List(ctx, &kvdpb.ShardListRequest{})
+		if retry.CodeOf(err) == codes.Unimplemented {
+			return nil
+		}
+		if err == nil || retry.Permanent(err) {
+			return retry.Final(ErrKvd)
+		}
+		return err
+	})
+}
+
+func (f *fence) alarms(ctx context.Context) (alarms []*etcdserverpb.AlarmMember, err error) {
+	err = f.retrier().Do(ctx, "reading alarms", func(ctx context.Context) error {
+		resp, err := f.maintenance().Alarm(ctx, &etcdserverpb.AlarmRequest{Action: etcdserverpb.AlarmRequest_GET})
+		if err == nil {
+			alarms = resp.Alarms
+		}
+		return err
+	})
+	return alarms, err
+}
+
+// change activates or deactivates CORRUPT alarms, in the given order.
+func (f *fence) change(ctx context.Context, action etcdserverpb.AlarmRequest_AlarmAction, members ...uint64) error {
+	for _, member := range members {
+		err := f.retrier().Do(ctx, "changing the fence alarm", func(ctx context.Context) error {
+			_, err := f.maintenance().Alarm(ctx, &etcdserverpb.AlarmRequest{Action: action, MemberID: member, Alarm: etcdserverpb.AlarmType_CORRUPT})
+			return err
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// scratch is the key that probe requests use. It is never actually written.
+var scratch = []byte("\x00kvd/fence")
+
+// prove sends a probe write and checks that the source rejects it. This detects a server that
+// ignores the fence alarm.
+func (f *fence) prove(ctx context.Context) error {
+	return f.retrier().Do(ctx, "testing the fence", func(ctx context.Context) error {
+		_, err := Writable(ctx, f.client)
+		switch {
+		case retry.Is(err, rpctypes.ErrGRPCCorrupt):
+			return nil
+		case err == nil:
+			return retry.Final(errors.New("the source accepts writes although the alarm CORRUPT is active"))
+		}
+		return err
+	})
+}
+
+// Writable returns a cluster's revision if it accepts writes, and an error otherwise. It does not
+// retry. It sends a transaction with a put whose condition is never true, so nothing is written.
+func Writable(ctx context.Context, client *clientv3.Client) (revision int64, err error) {
+	never := &etcdserverpb.Compare{
+		Key: scratch, Target: etcdserverpb.Compare_VERSION, Result: etcdserverpb.Compare_LESS,
+		TargetUnion: &etcdserverpb.Compare_Version{Version: 0},
+	}
+	put := &etcdserverpb.RequestOp{Request: &etcdserverpb.RequestOp_RequestPut{RequestPut: &etcdserverpb.PutRequest{Key: scratch}}}
+	resp, err := etcdserverpb.NewKVClient(client.ActiveConnection()).
+		Txn(ctx, &etcdserverpb.TxnRequest{Compare: []*etcdserverpb.Compare{never}, Success: []*etcdserverpb.RequestOp{put}})
+	return resp.GetHeader().GetRevision(), err
+}

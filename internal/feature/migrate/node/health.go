@@ -1,0 +1,97 @@
+package node
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/kvd-io/kvd/internal/base/suggest"
+	"github.com/kvd-io/kvd/internal/store/alarmid"
+	"github.com/kvd-io/kvd/placement/clusterstate"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+// maxLag is the replication lag at which a standby becomes unhealthy. The lag is computed from the
+// wall clocks of different members, so clock skew can look like lag. maxLag therefore equals the
+// clock skew at which the cluster's status warns about the clocks.
+const maxLag = time.Minute
+
+// Health is the state of a standby, according to the last reports of the migration tools.
+type Health struct {
+	standby *kvdpb.Standby
+	// copying is set during the initial copy, until the standby follows the source's live changes.
+	copying bool
+	// silence is the time since the migration tool last reported its progress. lag is the time
+	// since the standby was last known to be up to date with its source. Both are 0 before the
+	// first report.
+	silence, lag time.Duration
+}
+
+// HealthOf returns the health of a standby, or nil if the cluster is not a standby.
+func HealthOf(v *clusterstate.View, now time.Time) *Health {
+	if v.Standby() == nil {
+		return nil
+	}
+	return newHealth(v.Standby(), v.Auth.Standby().Copying, now)
+}
+
+func newHealth(b *kvdpb.Standby, unreadable bool, now time.Time) *Health {
+	h, p := &Health{standby: b}, b.Progress
+	h.copying = unreadable || p == nil || p.Phase == "saving" || p.Phase == "copying"
+	if p != nil {
+		h.silence = max(now.Sub(time.UnixMilli(p.AtMs)), 0)
+		if h.lag = h.silence; p.Phase == "lagging" {
+			h.lag += time.Duration(p.ElapsedMs) * time.Millisecond
+		}
+	}
+	return h
+}
+
+func (h *Health) diverged() bool {
+	return h.standby.Incomplete || h.standby.Comparison.GetDifference() != ""
+}
+
+// Problem returns what makes a standby unhealthy, or nil. h may be nil.
+func (h *Health) Problem(cluster suggest.Cluster) *kvdpb.Problem {
+	if h == nil {
+		return nil
+	}
+	p := &kvdpb.Problem{Kind: kvdpb.Problem_STANDBY_BEHIND, Command: cluster.Command("migrate status")}
+	switch {
+	case h.diverged():
+		p.Kind, p.Advice = kvdpb.Problem_STANDBY_DIVERGED, "do not cut over to this cluster; for the next step, run"
+		if p.What = "the standby has diverged from its source: " + h.standby.Comparison.GetDifference(); h.standby.Incomplete {
+			p.What = "the standby may be missing data, because it was recovered with --force-new-cluster"
+		}
+	case h.silence >= maxLag:
+		p.What = fmt.Sprintf("replication to the standby has stalled: no progress was reported for %v", h.silence.Round(time.Second))
+		p.Advice, p.Command = "check that the source is reachable, and resume replication with", cluster.Command("migrate start")
+	case h.lag >= maxLag:
+		p.What = fmt.Sprintf("the standby is at least %v behind its source", h.lag.Round(time.Second))
+		p.Advice = "check the source and the output of the replicating command; for details, run"
+	default:
+		return nil
+	}
+	return p
+}
+
+// Warning returns a warning if the standby's initial copy of its source has not finished, and
+// otherwise nil. h may be nil.
+func (h *Health) Warning(cluster suggest.Cluster) *kvdpb.Problem {
+	if h == nil || !h.copying || h.standby.Incomplete {
+		return nil
+	}
+	return &kvdpb.Problem{
+		Kind: kvdpb.Problem_STANDBY_BEHIND, What: "the standby's copy of its source is incomplete",
+		Advice: "keep the source running; to follow the copy, run", Command: cluster.Command("migrate status"),
+	}
+}
+
+// Report fills in the migration fields of a tenant member's report to the host cluster: any problem
+// with its standby, and whether it is fenced.
+func Report(r *kvdpb.SeatReport, v *clusterstate.View) {
+	r.StandbyProblem = HealthOf(v, time.Now()).Problem(suggest.Host).GetWhat()
+	r.Fenced = r.Corrupt && !slices.ContainsFunc(v.Alarms, func(a *kvdpb.Alarm) bool {
+		return a.Type == kvdpb.Alarm_CORRUPT && !alarmid.OfMigration(a.Member)
+	})
+}

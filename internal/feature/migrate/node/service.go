@@ -1,0 +1,318 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.uber.org/zap"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/kvd-io/kvd/auth"
+	"github.com/kvd-io/kvd/internal/base/protocheck"
+	"github.com/kvd-io/kvd/placement"
+	"github.com/kvd-io/kvd/placement/clusterstate"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/router"
+	"github.com/kvd-io/kvd/version"
+)
+
+// Placement is the part of the placement node that Service needs.
+type Placement interface {
+	Update(ctx context.Context, cmd *kvdpb.PlacementCommand) (*kvdpb.PlacementResult, error)
+	Barrier(ctx context.Context) error
+	View() *clusterstate.View
+}
+
+// Router is the part of the router that Service needs.
+type Router interface {
+	WriteHistory(ctx context.Context, h *router.History) (newest int64, err error)
+	Range(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error)
+}
+
+// Config configures a Service.
+type Config struct {
+	Placement Placement
+	Router    Router
+	// Take makes a local lease match the source cluster's lease; see lease.Manager.
+	Take func(ctx context.Context, id, ttl int64, auth uint64) error
+	// Room returns an error if there is no disk space or quota for the given bytes.
+	Room func(ctx context.Context, bytes int) error
+	// CaughtUp waits until all reachable members have applied the committed cluster state.
+	CaughtUp func(ctx context.Context)
+	// Secret generates a secret for signing simple tokens.
+	Secret func() ([]byte, error)
+	// CheckAuthDisable, if set, returns an error if the cluster must keep authentication enabled.
+	CheckAuthDisable func() error
+	Logger           *zap.Logger
+}
+
+// Service implements kvdpb.StandbyAdminServer.
+type Service struct {
+	kvdpb.UnimplementedStandbyAdminServer
+	cfg Config
+}
+
+// New returns a service.
+func New(cfg Config) *Service {
+	cfg.Logger = cmp.Or(cfg.Logger, zap.NewNop())
+	return &Service{cfg: cfg}
+}
+
+const (
+	// updateTimeout limits one update of the placement group. roundTimeout limits one attempt to
+	// write a batch of the source's history.
+	updateTimeout = 10 * time.Second
+	roundTimeout  = 10 * time.Second
+	// maxKeysPerPage is the maximum number of keys in one response of Keys.
+	maxKeysPerPage = 10000
+	// maxText is the maximum length, in bytes, of a text that the migration tool stores in the
+	// standby's record, such as the source's name.
+	maxText = 4096
+)
+
+// change applies a standby command in the placement group, and returns the resulting status.
+func (s *Service) change(ctx context.Context, cmd *kvdpb.StandbyCommand) (*kvdpb.StandbyStatus, error) {
+	// Standby commands need compatibility level 2. Below that level, a member may run an older
+	// release, which would exit when it applied the unknown command.
+	if level := s.cfg.Placement.View().Level(); level < version.Level2 {
+		return nil, status.Errorf(codes.FailedPrecondition, "kvd: the cluster is at level %d, and a standby needs level %d: "+
+			"upgrade all members, and see `kvctl cluster versions`", level, version.Level2)
+	}
+	// The command contains parts of the request, and an unknown field would stop every member.
+	if protocheck.Check(cmd) != nil {
+		return nil, status.Error(codes.InvalidArgument, "kvd: the request has a field that this release does not know: upgrade the members")
+	}
+	ctx, cancel := context.WithTimeout(ctx, updateTimeout)
+	defer cancel()
+	result, err := s.cfg.Placement.Update(ctx, clusterstate.Command(cmd))
+	if err == nil {
+		err = s.cfg.Placement.Barrier(ctx)
+	}
+	if err != nil {
+		return nil, refusal(err)
+	}
+	now := s.now()
+	if cmd.GetFollow() != nil {
+		now.Standby = result.GetStandby() // return the session that this call started, even if another has begun since
+	}
+	return now, nil
+}
+
+// refusal converts the error of a change to a client error.
+func refusal(err error) error {
+	var rejected *placement.RejectedError
+	switch {
+	case err == nil:
+		return nil
+	case !errors.As(err, &rejected):
+		return status.Errorf(codes.Unavailable, "kvd: change the standby: %v", err)
+	case rejected.Rejection == kvdpb.PlacementResult_STALE:
+		return status.Error(codes.Aborted, "kvd: "+rejected.Reason)
+	}
+	return status.Error(codes.FailedPrecondition, "kvd: "+rejected.Reason)
+}
+
+// now returns the standby's status from this member's local view.
+func (s *Service) now() *kvdpb.StandbyStatus {
+	v := s.cfg.Placement.View()
+	b := v.Standby()
+	now := &kvdpb.StandbyStatus{Standby: b, Origin: v.Origin(), NowMs: time.Now().UnixMilli(), Incarnation: v.Incarnation}
+	if b != nil {
+		now.Reached, now.Copying = v.WindowEnd-1, v.Auth.Standby().Copying
+	}
+	return now
+}
+
+// Follow implements kvdpb.StandbyAdminServer.
+func (s *Service) Follow(ctx context.Context, req *kvdpb.StandbyFollow) (*kvdpb.StandbyStatus, error) {
+	if len(req.Name) > maxText {
+		return nil, status.Errorf(codes.InvalidArgument, "kvd: the source's name is longer than %d bytes", maxText)
+	}
+	// Below level 7, a member may run an older release, which would exit at a newer field.
+	if old := (&kvdpb.StandbyFollow{Source: req.Source, Name: req.Name, Feeder: req.Feeder, Again: req.Again}); !proto.Equal(req, old) {
+		if _, err := s.Status(ctx, nil); err != nil { // the view must have the current level
+			return nil, err
+		}
+		if s.cfg.Placement.View().Level() < version.Level7 {
+			req = old
+		}
+	}
+	return s.change(ctx, &kvdpb.StandbyCommand{Step: &kvdpb.StandbyCommand_Follow{Follow: req}})
+}
+
+// Copy implements kvdpb.StandbyAdminServer.
+func (s *Service) Copy(ctx context.Context, req *kvdpb.StandbyCopyRequest) (*kvdpb.StandbyStatus, error) {
+	// First wait for the writes of earlier replication sessions, so that none of them is applied
+	// after the copy has begun.
+	if _, err := s.drainSessions(ctx, req.Session); err != nil {
+		return nil, err
+	}
+	return s.change(ctx, &kvdpb.StandbyCommand{Session: req.Session, Step: &kvdpb.StandbyCommand_Copy{Copy: &kvdpb.StandbyCopy{Exact: req.Exact}}})
+}
+
+// Users implements kvdpb.StandbyAdminServer.
+func (s *Service) Users(ctx context.Context, req *kvdpb.StandbyUsersRequest) (*kvdpb.StandbyStatus, error) {
+	users := req.GetUsers()
+	if users == nil {
+		return nil, status.Error(codes.InvalidArgument, "kvd: the request contains no users")
+	}
+	if users.Enabled {
+		secret, err := s.cfg.Secret()
+		if err != nil {
+			return nil, status.Errorf(codes.Internal, "kvd: generate the token secret: %v", err)
+		}
+		users.Secret = secret
+	} else if keep, err := s.keepsUsers(ctx, req); err != nil {
+		return nil, err
+	} else if keep {
+		return s.change(ctx, &kvdpb.StandbyCommand{Session: req.Session, Step: &kvdpb.StandbyCommand_KeepUsers{KeepUsers: true}})
+	}
+	return s.change(ctx, &kvdpb.StandbyCommand{Session: req.Session, Step: &kvdpb.StandbyCommand_Users{Users: users}})
+}
+
+// keepsUsers reports whether the standby keeps its users instead of copying those of a source
+// without authentication. It fails if the standby must keep them but the caller cannot handle that.
+func (s *Service) keepsUsers(ctx context.Context, req *kvdpb.StandbyUsersRequest) (bool, error) {
+	if _, err := s.Status(ctx, nil); err != nil { // the view must include the latest tenants
+		return false, err
+	}
+	v := s.cfg.Placement.View()
+	if v.Standby() == nil || !v.Auth.Enabled() {
+		return false, nil
+	}
+	var denied error
+	if v.Standby().OwnUsers {
+		denied = status.Error(codes.FailedPrecondition,
+			"kvd: cannot copy the source's users: that would disable authentication on a standby with its own users. Upgrade kvctl")
+	} else if s.cfg.CheckAuthDisable != nil {
+		denied = s.cfg.CheckAuthDisable()
+	}
+	if req.KeepAuth && v.Level() >= version.Level7 {
+		return denied != nil || !v.Standby().BeganWithoutAuth, nil
+	}
+	return false, denied
+}
+
+// Tell implements kvdpb.StandbyAdminServer.
+func (s *Service) Tell(ctx context.Context, req *kvdpb.StandbyTellRequest) (*kvdpb.StandbyStatus, error) {
+	cmd := &kvdpb.StandbyCommand{Session: req.Session}
+	var text string
+	switch p, c := req.Progress, req.Comparison; {
+	case p != nil && c == nil:
+		p.AtMs, text = time.Now().UnixMilli(), p.Feeder+p.Phase
+		cmd.Step = &kvdpb.StandbyCommand_Progress{Progress: p}
+	case c != nil && p == nil:
+		c.AtMs, text = time.Now().UnixMilli(), c.Difference
+		cmd.Step = &kvdpb.StandbyCommand_Comparison{Comparison: c}
+	default:
+		return nil, status.Error(codes.InvalidArgument, "kvd: the request must contain either progress or a comparison")
+	}
+	if len(text) > maxText {
+		return nil, status.Errorf(codes.InvalidArgument, "kvd: a text is longer than %d bytes", maxText)
+	}
+	return s.change(ctx, cmd)
+}
+
+// Status implements kvdpb.StandbyAdminServer.
+func (s *Service) Status(ctx context.Context, _ *kvdpb.StandbyStatusRequest) (*kvdpb.StandbyStatus, error) {
+	ctx, cancel := context.WithTimeout(ctx, updateTimeout)
+	defer cancel()
+	if err := s.cfg.Placement.Barrier(ctx); err != nil {
+		return nil, status.Errorf(codes.Unavailable, "kvd: %v", err)
+	}
+	return s.now(), nil
+}
+
+// Keys implements kvdpb.StandbyAdminServer. It also works during a copy, so that the migration tool
+// can compare the keys with the source's.
+func (s *Service) Keys(ctx context.Context, req *kvdpb.StandbyKeysRequest) (*kvdpb.StandbyKeysResponse, error) {
+	if err := s.checkSession(ctx, req.Session); err != nil {
+		return nil, err
+	}
+	from := []byte{0}
+	if len(req.After) > 0 {
+		from = append(append(from[:0], req.After...), 0)
+	}
+	found, err := s.cfg.Router.Range(auth.Exempt(ctx), &pb.RangeRequest{Key: from, RangeEnd: []byte{0}, KeysOnly: true, Limit: maxKeysPerPage})
+	if err != nil {
+		return nil, err
+	}
+	resp := &kvdpb.StandbyKeysResponse{More: found.More}
+	for _, kv := range found.Kvs {
+		resp.Keys = append(resp.Keys, kv.Key)
+	}
+	return resp, nil
+}
+
+// checkSession returns an error unless session is the standby's current replication session. If
+// this member does not know the session yet, it catches up first, because the session may have just
+// begun through another member.
+func (s *Service) checkSession(ctx context.Context, session uint64) error {
+	if session > s.cfg.Placement.View().Standby().GetSession() {
+		if _, err := s.Status(ctx, nil); err != nil {
+			return err
+		}
+	}
+	switch b := s.cfg.Placement.View().Standby(); {
+	case b == nil:
+		return status.Error(codes.FailedPrecondition, "kvd: the cluster is not a standby")
+	case b.Session != session:
+		return status.Errorf(codes.Aborted, "kvd: session %d is replicating to the standby, not session %d", b.Session, session)
+	}
+	return nil
+}
+
+// drainSessions waits until no write of an earlier session is in flight, and returns the highest
+// revision of any shard.
+func (s *Service) drainSessions(ctx context.Context, session uint64) (newest int64, err error) {
+	err = s.retry(ctx, session, func(ctx context.Context, v *clusterstate.View) error {
+		newest, err = s.cfg.Router.WriteHistory(ctx, &router.History{Auth: v.Auth.Version(), Exact: v.Standby().Exact})
+		return err
+	})
+	return newest, err
+}
+
+// Open implements kvdpb.StandbyAdminServer.
+func (s *Service) Open(ctx context.Context, req *kvdpb.StandbyOpenRequest) (*kvdpb.StandbyStatus, error) {
+	if err := s.checkSession(ctx, req.Session); err != nil {
+		return nil, err
+	}
+	b := s.cfg.Placement.View().Standby()
+	// Start a new replication session, so that the standby rejects any further writes from the
+	// caller's session. The Again flag makes this conditional: the current session must still
+	// belong to the same client. If another client has begun a session in the meantime, perhaps to
+	// abort the migration, its session stays active.
+	fenced, err := s.Follow(ctx, &kvdpb.StandbyFollow{Source: b.GetSource(), Name: b.GetName(), Feeder: b.GetFeeder(), Again: true})
+	if err != nil {
+		return nil, err
+	}
+	// The new replication session's number must be the caller's session number plus one. Otherwise
+	// another session has begun in between. That happens if the caller gave up on this cutover and
+	// reopened the source cluster. A caller that has not given up retries after this error.
+	session := fenced.GetStandby().GetSession()
+	if session != req.Session+1 {
+		return nil, status.Errorf(codes.Unavailable, "kvd: cannot open the standby: another session has begun since session %d", req.Session)
+	}
+	newest, err := s.drainSessions(ctx, session)
+	if err != nil {
+		return nil, err
+	}
+	if newest > req.Revision {
+		return nil, status.Errorf(codes.FailedPrecondition,
+			"kvd: the standby has only part of revision %d: replicate the rest first", newest)
+	}
+	opened, err := s.change(ctx, &kvdpb.StandbyCommand{Session: session, Step: &kvdpb.StandbyCommand_Open{
+		Open: &kvdpb.StandbyOpen{Revision: req.Revision, AtMs: time.Now().UnixMilli()}}})
+	if err != nil {
+		return nil, err
+	}
+	s.cfg.Logger.Info("cutover complete: the standby is now a regular cluster",
+		zap.Int64("revision", req.Revision), zap.String("source", b.GetName()))
+	s.cfg.CaughtUp(ctx)
+	return opened, nil
+}

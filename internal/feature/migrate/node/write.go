@@ -1,0 +1,274 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"io"
+	"slices"
+	"time"
+
+	"go.uber.org/zap"
+	"golang.org/x/sync/errgroup"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/kvd-io/kvd/auth"
+	"github.com/kvd-io/kvd/internal/base/backoff"
+	"github.com/kvd-io/kvd/placement/clusterstate"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/router"
+)
+
+const (
+	// Incoming messages are collected into batches, called rounds. roundBytes is the size at which
+	// a round is written even if more messages are waiting; a large revision may exceed it.
+	// waitingParts limits the messages that are buffered for the next round.
+	roundBytes   = 1 << 20
+	waitingParts = 64
+	// maxHeldBytes limits the buffered events of revisions that have not been received completely.
+	// Only a deletion of many keys can make a revision that large.
+	maxHeldBytes = 1 << 30
+	// maxConcurrentLeases limits how many leases are written concurrently.
+	maxConcurrentLeases = 64
+
+	retryFirst = 5 * time.Millisecond
+	retryMax   = 500 * time.Millisecond
+)
+
+// Write implements kvdpb.StandbyAdminServer. It writes the source's history to the standby in
+// batches (rounds), and receives the messages of the next batch while it writes the current one.
+func (s *Service) Write(stream grpc.BidiStreamingServer[kvdpb.StandbyWrite, kvdpb.StandbyStatus]) error {
+	ctx, cancel := context.WithCancel(stream.Context())
+	defer cancel()
+	parts, ended := make(chan *kvdpb.StandbyWrite, waitingParts), make(chan error, 1)
+	go func() {
+		defer close(parts)
+		for {
+			m, err := stream.Recv()
+			if err != nil {
+				ended <- err
+				return
+			}
+			select {
+			case parts <- m:
+			case <-ctx.Done():
+				ended <- ctx.Err()
+				return
+			}
+		}
+	}()
+	var r *feed
+	for m := range parts {
+		if r == nil {
+			var err error
+			if r, err = s.begin(ctx, m); err != nil {
+				return err
+			}
+		}
+		if err := r.take(m); err != nil {
+			return err
+		}
+		r.compact(ctx, m.Compacted)
+		if r.size < roundBytes && len(parts) > 0 {
+			continue
+		}
+		if r.upto <= r.reached && len(r.granted)+len(r.gone) == 0 {
+			continue
+		}
+		if err := r.round(ctx); err != nil {
+			return err
+		}
+		if err := stream.Send(&kvdpb.StandbyStatus{Standby: s.cfg.Placement.View().Standby(), Reached: r.reached}); err != nil {
+			return err
+		}
+	}
+	if err := <-ended; !errors.Is(err, io.EOF) {
+		return err
+	}
+	return nil
+}
+
+// feed holds the state of one Write stream.
+type feed struct {
+	s       *Service
+	session uint64
+	// reached is the standby's revision. upto is the last revision that has been received
+	// completely.
+	reached, upto int64
+	// events holds, in order, the received events that are newer than the standby's revision (the
+	// field reached). size is their total size in bytes.
+	events []*kvdpb.HistoryEvent
+	size   int
+	// granted and gone hold the leases to grant and to revoke with the next batch.
+	granted, gone []*kvdpb.StandbyLease
+}
+
+// begin checks the first message of a stream against the standby's session and revision, and
+// returns the stream's state.
+func (s *Service) begin(ctx context.Context, m *kvdpb.StandbyWrite) (*feed, error) {
+	now, err := s.Status(ctx, nil)
+	if err != nil {
+		return nil, err
+	}
+	if err := s.checkSession(ctx, m.Session); err != nil {
+		return nil, err
+	}
+	if m.After > now.Reached {
+		return nil, status.Errorf(codes.OutOfRange, "kvd: the standby has reached revision %d, and the events begin after %d", now.Reached, m.After)
+	}
+	return &feed{s: s, session: m.Session, reached: now.Reached, upto: m.After}, nil
+}
+
+// take validates a message and adds its events and leases to the next batch.
+func (r *feed) take(m *kvdpb.StandbyWrite) error {
+	if m.Session != r.session {
+		return status.Error(codes.InvalidArgument, "kvd: one call belongs to one session")
+	}
+	for _, e := range m.Events {
+		if e.GetRevision() <= r.upto {
+			return status.Errorf(codes.InvalidArgument, "kvd: revision %d comes after all up to %d was sent", e.GetRevision(), r.upto)
+		}
+		if e.Revision > r.reached {
+			r.events = append(r.events, e)
+			r.size += proto.Size(e)
+		}
+	}
+	if m.Upto != 0 {
+		if m.Upto < r.upto {
+			return status.Errorf(codes.InvalidArgument, "kvd: from revision %d back to %d", r.upto, m.Upto)
+		}
+		r.upto = m.Upto
+	}
+	for _, l := range m.Leases {
+		if l.GetTtl() > 0 {
+			r.granted = append(r.granted, l)
+		} else {
+			r.gone = append(r.gone, l)
+		}
+	}
+	if r.size > maxHeldBytes {
+		return status.Errorf(codes.ResourceExhausted, "kvd: more than %d bytes without a whole revision", maxHeldBytes)
+	}
+	return nil
+}
+
+// compact applies the source cluster's compaction to the standby. The migration tool sends the
+// source's compaction revision periodically, so a skipped or failed compaction is retried later.
+func (r *feed) compact(ctx context.Context, revision int64) {
+	if revision == 0 || revision > r.reached {
+		return
+	}
+	v := r.s.cfg.Placement.View()
+	if revision <= max(v.CompactRevision, v.Standby().GetExact()) || r.s.checkSession(ctx, r.session) != nil {
+		return
+	}
+	if _, err := r.s.cfg.Placement.Update(ctx, clusterstate.Command(&kvdpb.CompactHistory{Revision: revision})); err != nil {
+		r.s.cfg.Logger.Info("cannot compact the standby; will retry", zap.Int64("revision", revision), zap.Error(err))
+	}
+}
+
+// round writes the revisions that have been received completely, and advances the standby's
+// revision.
+func (r *feed) round(ctx context.Context) error {
+	if err := r.leases(ctx, r.granted); err != nil {
+		return err
+	}
+	r.granted = nil
+	whole, _ := slices.BinarySearchFunc(r.events, r.upto+1, func(e *kvdpb.HistoryEvent, revision int64) int {
+		return int(min(max(e.Revision-revision, -1), 1))
+	})
+	if whole > 0 {
+		if err := r.s.cfg.Room(ctx, r.size); err != nil {
+			return err
+		}
+		events := r.events[:whole]
+		err := r.s.retry(ctx, r.session, func(ctx context.Context, v *clusterstate.View) error {
+			_, err := r.s.cfg.Router.WriteHistory(ctx, &router.History{Auth: v.Auth.Version(), Exact: v.Standby().Exact, Events: events})
+			return err
+		})
+		if err != nil {
+			return err
+		}
+		r.events = slices.Clone(r.events[whole:])
+		r.size = 0
+		for _, e := range r.events {
+			r.size += proto.Size(e)
+		}
+	}
+	if r.upto > r.reached {
+		err := r.s.retry(ctx, r.session, func(ctx context.Context, _ *clusterstate.View) error {
+			return r.s.advance(ctx, r.session, r.reached, r.upto)
+		})
+		if err != nil {
+			return err
+		}
+		r.reached = r.upto
+	}
+	gone := r.gone
+	r.gone = nil
+	return r.leases(ctx, gone)
+}
+
+// advance records the standby's new revision in the placement group. Unlike Service.change, it does
+// not read the status afterward, which would delay every batch.
+func (s *Service) advance(ctx context.Context, session uint64, from, to int64) error {
+	_, err := s.cfg.Placement.Update(ctx, clusterstate.Command(&kvdpb.StandbyCommand{Session: session,
+		Step: &kvdpb.StandbyCommand_Advance{Advance: &kvdpb.StandbyAdvance{From: from, To: to}}}))
+	return refusal(err)
+}
+
+// leases applies the source's lease changes concurrently.
+func (r *feed) leases(ctx context.Context, some []*kvdpb.StandbyLease) error {
+	group, ctx := errgroup.WithContext(ctx)
+	group.SetLimit(maxConcurrentLeases)
+	for _, l := range some {
+		group.Go(func() error {
+			return r.s.retry(ctx, r.session, func(ctx context.Context, v *clusterstate.View) error {
+				return r.s.cfg.Take(ctx, l.Id, l.Ttl, v.Auth.Version())
+			})
+		})
+	}
+	return group.Wait()
+}
+
+// retry retries an idempotent step of a session until it succeeds or fails permanently.
+func (s *Service) retry(ctx context.Context, session uint64, do func(ctx context.Context, v *clusterstate.View) error) error {
+	delay := backoff.New(retryFirst, retryMax)
+	for {
+		if err := s.checkSession(ctx, session); err != nil {
+			return err
+		}
+		try, cancel := context.WithTimeout(ctx, roundTimeout)
+		err := do(try, s.cfg.Placement.View())
+		old := auth.IsOld(err)
+		if old {
+			// The write was based on an outdated copy of the cluster state: this replication
+			// session or a newer one has changed the standby since. Catch up and retry.
+			err = s.cfg.Placement.Barrier(try)
+		}
+		cancel()
+		switch {
+		case err == nil && !old:
+			return nil
+		case ctx.Err() != nil:
+			return status.FromContextError(ctx.Err()).Err()
+		case err != nil && !isTemporary(err):
+			return err
+		}
+		delay.Wait(ctx)
+	}
+}
+
+// isTemporary reports whether an error is temporary.
+func isTemporary(err error) bool {
+	if errors.Is(err, context.DeadlineExceeded) {
+		return true
+	}
+	switch status.Code(err) {
+	case codes.Unavailable, codes.DeadlineExceeded, codes.ResourceExhausted:
+		return true
+	}
+	return false
+}
