@@ -22,7 +22,7 @@ import (
 	"github.com/kvd-io/kvd/auth"
 	"github.com/kvd-io/kvd/internal/admission"
 	"github.com/kvd-io/kvd/internal/feature"
-	"github.com/kvd-io/kvd/internal/feature/tenantadmin"
+	tenantservice "github.com/kvd-io/kvd/internal/feature/tenant/service"
 	"github.com/kvd-io/kvd/internal/request/remote"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
@@ -149,7 +149,7 @@ func TestStatusAndDeletesSucceedWhenTrafficLimitIsExhausted(t *testing.T) {
 
 func TestAuditLogRecordsAdminCallsAndFailedLogins(t *testing.T) {
 	core, logs := observer.New(zap.InfoLevel)
-	features, err := combine([]feature.Feature{tenantadmin.New(kvdpb.UnimplementedTenantAdminServer{})})
+	features, err := combine([]feature.Feature{tenantservice.New(kvdpb.UnimplementedTenantAdminServer{})})
 	require.NoError(t, err)
 	a := &auditor{admit: &admission.Control{}, policies: features.policies, log: zap.New(core)}
 	call := func(method string, req any, result error) []observer.LoggedEntry {

@@ -14,7 +14,7 @@ import (
 	"github.com/kvd-io/kvd/internal/feature/ratelimits"
 	"github.com/kvd-io/kvd/internal/feature/shards"
 	statusfeature "github.com/kvd-io/kvd/internal/feature/status"
-	"github.com/kvd-io/kvd/internal/feature/tenantadmin"
+	tenantservice "github.com/kvd-io/kvd/internal/feature/tenant/service"
 	"github.com/kvd-io/kvd/internal/feature/undo"
 	"github.com/kvd-io/kvd/internal/feature/webconsole"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -57,7 +57,7 @@ func (c Config) deprecatedFeatures() []feature.Feature {
 		all = append(all, migrateservice.New(c.Standby))
 	}
 	if c.Tenancy.Admin != nil {
-		all = append(all, tenantadmin.New(c.Tenancy.Admin))
+		all = append(all, tenantservice.New(c.Tenancy.Admin))
 	}
 	return all
 }

@@ -24,7 +24,7 @@ import (
 // Tenancy configures a server for multi-tenancy, either as the host cluster or as a tenant. The
 // zero value is a cluster without tenants.
 type Tenancy struct {
-	// Deprecated: kvd sets Config.Features instead (package internal/feature/tenantadmin). Admin
+	// Deprecated: kvd sets Config.Features instead (package internal/feature/tenant/service). Admin
 	// applies only if Config.Features is nil.
 	Admin kvdpb.TenantAdminServer
 	// Divert routes connections that arrive at the host cluster's port. It returns the tenant that

@@ -7,13 +7,13 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/kvd-io/kvd/internal/admission/memlimit"
+	tenantnode "github.com/kvd-io/kvd/internal/feature/tenant/node"
 	"github.com/kvd-io/kvd/server/config"
 	"github.com/kvd-io/kvd/server/internal/cluster"
 	"github.com/kvd-io/kvd/server/internal/host"
 	"github.com/kvd-io/kvd/server/internal/monitor"
 	"github.com/kvd-io/kvd/server/internal/seat"
 	"github.com/kvd-io/kvd/server/internal/serving"
-	"github.com/kvd-io/kvd/server/internal/tenants"
 	"github.com/kvd-io/kvd/server/internal/tunnel"
 	"github.com/kvd-io/kvd/server/pods"
 )
@@ -24,7 +24,7 @@ type Member struct {
 	host    *host.Host
 	cluster *cluster.Cluster
 	server  *serving.Server
-	tenants *tenants.Tenants
+	tenants *tenantnode.Tenants
 	// pods is nil unless a Kubernetes StatefulSet runs this member.
 	pods      *pods.Keeper
 	closeOnce sync.Once
@@ -74,7 +74,7 @@ func (m *Member) open(ctx context.Context, cfg *config.Config, abort context.Can
 		HostCluster: m.cluster, Tunnels: tunnel.NewSet(m.host.Mesh, m.tenants.Missed), Monitor: watcher,
 		Memory: memlimit.NewPools(0),
 	}
-	m.tenants.Register(m.host.Mesh.Registrar(), tenants.Runtime{Open: seats.Open, CheckSpace: spaceCheck(m.server.Space)})
+	m.tenants.Register(m.host.Mesh.Registrar(), tenantnode.Runtime{Open: seats.Open, CheckSpace: spaceCheck(m.server.Space)})
 	if err := m.host.Listen(m.cluster.Receiver(), seats.Tunnels); err != nil {
 		return err
 	}

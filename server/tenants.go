@@ -10,11 +10,11 @@ import (
 
 	"github.com/kvd-io/kvd/auth"
 	"github.com/kvd-io/kvd/backup/datadir"
+	tenantnode "github.com/kvd-io/kvd/internal/feature/tenant/node"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/server/internal/cluster"
 	"github.com/kvd-io/kvd/server/internal/groups"
 	"github.com/kvd-io/kvd/server/internal/serving"
-	"github.com/kvd-io/kvd/server/internal/tenants"
 	"github.com/kvd-io/kvd/server/space"
 )
 
@@ -25,16 +25,16 @@ func newTenants(c *cluster.Cluster) (serving.Hosted, error) {
 	if err != nil {
 		return serving.Hosted{}, fmt.Errorf("TLS of the client port: %w", err)
 	}
-	ports, err := tenants.OpenPortLedger(h.Config.DataDir, &h.Config.Tenants)
+	ports, err := tenantnode.OpenPortLedger(h.Config.DataDir, &h.Config.Tenants)
 	if err != nil {
 		return serving.Hosted{}, err
 	}
-	former, err := tenants.RecordDomain(h.Config.DataDir, h.Config.Tenants.Domain)
+	former, err := tenantnode.RecordDomain(h.Config.DataDir, h.Config.Tenants.Domain)
 	if err != nil { // a full disk must not keep the member from starting
 		h.Log.Warn("this member may not recognize the tenants' names if --tenant-domain changes", zap.Error(err))
 	}
-	clientTLS = tenants.RejectTenantCAs(clientTLS, func() []*kvdpb.Tenant { return c.Placement.View().Tenants() })
-	return serving.Hosted{TLS: clientTLS, Tenants: tenants.New(tenants.Config{
+	clientTLS = tenantnode.RejectTenantCAs(clientTLS, func() []*kvdpb.Tenant { return c.Placement.View().Tenants() })
+	return serving.Hosted{TLS: clientTLS, Tenants: tenantnode.New(tenantnode.Config{
 		Host: h.Identity.Member, HostCluster: c.Placement, Dir: h.Dir.Join(datadir.TenantsName), Flags: h.Config, TLS: clientTLS,
 		Alive: c.Alive, Overloaded: h.Raft.Strained, Conn: c.Conn, LimitListener: h.Descriptors.Clients, Ports: ports, FormerDomains: former,
 		Read: func(ctx context.Context) error {

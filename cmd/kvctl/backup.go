@@ -22,7 +22,7 @@ import (
 	"github.com/kvd-io/kvd/internal/base/suggest"
 	backupclient "github.com/kvd-io/kvd/internal/feature/backup/client"
 	"github.com/kvd-io/kvd/internal/feature/backup/timelines"
-	"github.com/kvd-io/kvd/internal/procedure/provision"
+	tenantclient "github.com/kvd-io/kvd/internal/feature/tenant/client"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -141,7 +141,7 @@ func askBackup(cmd *cobra.Command, global *command.GlobalFlags) (*backupStatus, 
 			return nil
 		}
 		b.TenantProblems = map[string]string{}
-		tenants, _, err := provision.New(client.ActiveConnection(), global.CommandTimeOut).List(cmd.Context())
+		tenants, _, err := tenantclient.New(client.ActiveConnection(), global.CommandTimeOut).List(cmd.Context())
 		if err != nil {
 			show(cmd.ErrOrStderr(), "cannot check the backups of the tenants: "+oneLine(err.Error()))
 		}

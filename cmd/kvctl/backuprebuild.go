@@ -12,7 +12,7 @@ import (
 
 	backuptarget "github.com/kvd-io/kvd/backup/archive/target"
 	backupclient "github.com/kvd-io/kvd/internal/feature/backup/client"
-	"github.com/kvd-io/kvd/internal/procedure/provision"
+	tenantclient "github.com/kvd-io/kvd/internal/feature/tenant/client"
 )
 
 const rebuildHelp = `Completes a cluster that was created with "backup restore" and "snapshot restore". It compares the cluster with the backup and
@@ -42,7 +42,7 @@ func newBackupRebuildCommand(global *command.GlobalFlags) *cobra.Command {
 			if err := readRebuildFlags(r, at, to, keys); err != nil {
 				return &codedError{cobrautl.ExitBadArgs, err}
 			}
-			return withCluster(cmd, global, func(f provision.Fleet) error {
+			return withCluster(cmd, global, func(f tenantclient.Fleet) error {
 				ctx, stop := untilInterrupted(cmd)
 				defer stop()
 				r.Applied = notePrinter(cmd)

@@ -17,7 +17,7 @@ import (
 	"github.com/kvd-io/kvd/backup/archive/seal"
 	backuptarget "github.com/kvd-io/kvd/backup/archive/target"
 	backupclient "github.com/kvd-io/kvd/internal/feature/backup/client"
-	"github.com/kvd-io/kvd/internal/procedure/provision"
+	tenantclient "github.com/kvd-io/kvd/internal/feature/tenant/client"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -58,7 +58,7 @@ it outside the cluster. "age-keygen -o key.txt" creates a private key and prints
 			if cmd.Flags().Changed("tenants") {
 				req.Tenants = &tenants
 			}
-			return withCluster(cmd, global, func(f provision.Fleet) error {
+			return withCluster(cmd, global, func(f tenantclient.Fleet) error {
 				return backupclient.Start(cmd.Context(), f, clusterOf(cmd), req, printer(cmd.OutOrStdout()))
 			})
 		},
@@ -72,20 +72,22 @@ it outside the cluster. "age-keygen -o key.txt" creates a private key and prints
 
 // withCluster connects to the cluster and calls work, which sets its own timeouts instead of being
 // limited as a whole by --command-timeout.
-func withCluster(cmd *cobra.Command, global *command.GlobalFlags, work func(provision.Fleet) error) error {
+func withCluster(cmd *cobra.Command, global *command.GlobalFlags, work func(tenantclient.Fleet) error) error {
 	return withClient(cmd, global, func(_ context.Context, client *clientv3.Client, _ kvdpb.ShardAdminClient) error {
 		return work(fleetOf(client, global))
 	})
 }
 
 func stopBackup(cmd *cobra.Command, global *command.GlobalFlags) error {
-	return withCluster(cmd, global, func(f provision.Fleet) error { return backupclient.Stop(cmd.Context(), f, printer(cmd.OutOrStdout())) })
+	return withCluster(cmd, global, func(f tenantclient.Fleet) error {
+		return backupclient.Stop(cmd.Context(), f, printer(cmd.OutOrStdout()))
+	})
 }
 
 // snapshotBackup makes the continuous backup store a new base snapshot. It waits without a timeout,
 // because the snapshot may be large.
 func snapshotBackup(cmd *cobra.Command, global *command.GlobalFlags) error {
-	return withCluster(cmd, global, func(f provision.Fleet) error {
+	return withCluster(cmd, global, func(f tenantclient.Fleet) error {
 		resp, err := kvdpb.NewBackupAdminClient(f.Host).Snapshot(cmd.Context(), &kvdpb.BackupSnapshotRequest{})
 		if err == nil {
 			_, err = fmt.Fprintf(cmd.OutOrStdout(), "Stored a base snapshot of revision %d.\n", resp.Revision)

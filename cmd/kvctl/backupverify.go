@@ -10,7 +10,7 @@ import (
 
 	"github.com/kvd-io/kvd/backup/archive"
 	backupclient "github.com/kvd-io/kvd/internal/feature/backup/client"
-	"github.com/kvd-io/kvd/internal/procedure/provision"
+	tenantclient "github.com/kvd-io/kvd/internal/feature/tenant/client"
 )
 
 func newBackupVerifyCommand(global *command.GlobalFlags) *cobra.Command {
@@ -31,7 +31,7 @@ Without a URL, it checks the cluster's own backup, and also compares the end of 
 			out := cmd.OutOrStdout()
 			v := backupclient.Verifier{TempDir: tempDir(), Say: printer(out), Verified: func(v *archive.Verified) { _ = showVerified(out, v) }}
 			if len(args) == 0 {
-				return withCluster(cmd, global, func(f provision.Fleet) error {
+				return withCluster(cmd, global, func(f tenantclient.Fleet) error {
 					return v.Live(ctx, f, func(url string, id uint64) (*backupclient.Backup, error) {
 						return from.open(ctx, url, backupclient.Selection{Cluster: id}, cmd.ErrOrStderr())
 					})

@@ -15,8 +15,8 @@ import (
 
 	"github.com/kvd-io/kvd/internal/base/bytesize"
 	backupclient "github.com/kvd-io/kvd/internal/feature/backup/client"
+	tenantclient "github.com/kvd-io/kvd/internal/feature/tenant/client"
 	"github.com/kvd-io/kvd/internal/net/certfile"
-	"github.com/kvd-io/kvd/internal/procedure/provision"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -63,7 +63,7 @@ func (t tenantCommands) change(cmd *cobra.Command, call func(context.Context,
 	return t.ask(cmd, func(ctx context.Context, admin kvdpb.TenantAdminClient, asJSON bool) error {
 		resp, err := call(ctx, admin)
 		if flag := cmd.Flags().Lookup("port"); err == nil && flag != nil {
-			err = provision.CheckPort(flag.Value.(*portValue).number, resp.Tenant)
+			err = tenantclient.CheckPort(flag.Value.(*portValue).number, resp.Tenant)
 		}
 		switch {
 		case err != nil:
@@ -145,7 +145,7 @@ with watches to list their keys again.`,
 					}
 				}
 				var resp *kvdpb.TenantResponse
-				err := t.withFleet(cmd, func(f provision.Fleet, _ bool) error {
+				err := t.withFleet(cmd, func(f tenantclient.Fleet, _ bool) error {
 					return backupclient.KeepingConfig(cmd.Context(), f, args[0], printer(cmd.ErrOrStderr()), func() (err error) {
 						resp, err = file.send(cmd.Context(), admin, &kvdpb.TenantRestoreRequest{Name: args[0], Settings: s, Replace: true})
 						return err

@@ -14,8 +14,8 @@ import (
 	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
 	"go.etcd.io/etcd/pkg/v3/cobrautl"
 
-	"github.com/kvd-io/kvd/internal/procedure/provision"
-	"github.com/kvd-io/kvd/internal/tenantspec"
+	tenantclient "github.com/kvd-io/kvd/internal/feature/tenant/client"
+	"github.com/kvd-io/kvd/internal/feature/tenant/tenantspec"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
@@ -31,11 +31,11 @@ const (
 	smallQuota = 64 << 10
 )
 
-func fleetOf(client *clientv3.Client, global *command.GlobalFlags) provision.Fleet {
-	return provision.New(client.ActiveConnection(), max(global.CommandTimeOut, minTenantTimeout))
+func fleetOf(client *clientv3.Client, global *command.GlobalFlags) tenantclient.Fleet {
+	return tenantclient.New(client.ActiveConnection(), max(global.CommandTimeOut, minTenantTimeout))
 }
 
-func (t tenantCommands) withFleet(cmd *cobra.Command, work func(f provision.Fleet, asJSON bool) error) error {
+func (t tenantCommands) withFleet(cmd *cobra.Command, work func(f tenantclient.Fleet, asJSON bool) error) error {
 	return withFormat(cmd, t.global, func(_ context.Context, client *clientv3.Client, asJSON bool) error {
 		return explainTenants(work(fleetOf(client, t.global), asJSON))
 	})
@@ -51,7 +51,7 @@ leaves them out and exits with code 1.`,
 		Example: "  kvctl tenant export > tenants.yaml",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return t.withFleet(cmd, func(f provision.Fleet, _ bool) error {
+			return t.withFleet(cmd, func(f tenantclient.Fleet, _ bool) error {
 				current, err := f.Read(cmd.Context(), func(string) bool { return true })
 				if err != nil {
 					return err
@@ -88,15 +88,15 @@ default value. If one tenant fails, apply continues with the others, deletes not
 			for _, one := range wanted {
 				warnIfUnitIsMissing(cmd, " of tenant "+one.Name, one.Limits.GetBytes(), one.Limits.GetTraffic())
 			}
-			return t.withFleet(cmd, func(f provision.Fleet, asJSON bool) error {
+			return t.withFleet(cmd, func(f tenantclient.Fleet, asJSON bool) error {
 				current, err := f.Read(cmd.Context(), func(name string) bool {
-					one := provision.Find(wanted, name)
+					one := tenantclient.Find(wanted, name)
 					return one != nil && one.Settings != nil
 				})
 				if err != nil {
 					return err
 				}
-				steps, err := provision.Plan(current, wanted, prune)
+				steps, err := tenantclient.Plan(current, wanted, prune)
 				if err != nil {
 					return fmt.Errorf("nothing was changed:\n%w", err)
 				}
@@ -151,7 +151,7 @@ func parseSetting(name, text string) (string, error) {
 	return shown.Value, err
 }
 
-func applySteps(cmd *cobra.Command, f provision.Fleet, current provision.Current, steps []*provision.Step, dryRun bool) error {
+func applySteps(cmd *cobra.Command, f tenantclient.Fleet, current tenantclient.Current, steps []*tenantclient.Step, dryRun bool) error {
 	failed := 0
 	if dryRun {
 		for _, step := range steps {
@@ -169,17 +169,17 @@ func applySteps(cmd *cobra.Command, f provision.Fleet, current provision.Current
 }
 
 // notePrinter returns a function that prints the cluster's warnings about a step.
-func notePrinter(cmd *cobra.Command) func(*provision.Step) {
-	return func(step *provision.Step) {
+func notePrinter(cmd *cobra.Command) func(*tenantclient.Step) {
+	return func(step *tenantclient.Step) {
 		for _, note := range step.Notes {
 			show(cmd.ErrOrStderr(), oneLine("tenant "+step.Name+": "+note))
 		}
 	}
 }
 
-func showTenantSteps(w io.Writer, steps []*provision.Step, dryRun bool) {
+func showTenantSteps(w io.Writer, steps []*tenantclient.Step, dryRun bool) {
 	for _, step := range steps {
-		mark := map[string]string{provision.Create: "+", provision.Change: "~", provision.Delete: "-"}[step.Action]
+		mark := map[string]string{tenantclient.Create: "+", tenantclient.Change: "~", tenantclient.Delete: "-"}[step.Action]
 		fmt.Fprintf(w, "%s %s tenant %s\n", mark, step.Action, oneLine(step.Name))
 		for _, d := range step.Differences {
 			if d.From != "" {

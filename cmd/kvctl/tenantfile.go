@@ -8,7 +8,7 @@ import (
 	"go.etcd.io/etcd/pkg/v3/cobrautl"
 
 	"github.com/kvd-io/kvd/backup/etcdfile"
-	"github.com/kvd-io/kvd/internal/procedure/provision"
+	tenantclient "github.com/kvd-io/kvd/internal/feature/tenant/client"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -21,7 +21,7 @@ type snapshotFlags struct {
 
 // bumpAbove returns the number to add to the snapshot's revision during a restore. It takes the
 // higher of the snapshot's revision and the tenant's current revision. The restored revision will
-// exceed that by provision.RestoreBump.
+// exceed that by tenantclient.RestoreBump.
 func (f *snapshotFlags) bumpAbove(ctx context.Context, current int64) (uint64, error) {
 	snapshot, err := etcdfile.Open(f.path)
 	if err != nil {
@@ -39,7 +39,7 @@ func (f *snapshotFlags) bumpAbove(ctx context.Context, current int64) (uint64, e
 	}); err != nil {
 		return 0, fmt.Errorf("nothing was restored: %s: %w", f.path, err)
 	}
-	return uint64(max(current-saved, 0)) + provision.RestoreBump, nil
+	return uint64(max(current-saved, 0)) + tenantclient.RestoreBump, nil
 }
 
 func (f *snapshotFlags) add(cmd *cobra.Command, bumpUsage string) {
@@ -57,5 +57,5 @@ func (f *snapshotFlags) send(ctx context.Context, admin kvdpb.TenantAdminClient,
 	}
 	_ = snapshot.Close() // the file was only read
 	m.BumpRevision, m.SkipHashCheck = f.bump, f.skipHashCheck
-	return provision.Upload(ctx, admin, m, f.path, tempDir())
+	return tenantclient.Upload(ctx, admin, m, f.path, tempDir())
 }

@@ -18,7 +18,7 @@ var serverLayers = []string{
 	"server/internal/cluster",
 	"server/internal/host",
 	"server/internal/forcenew",
-	"server/internal/tenants",
+	"internal/feature/tenant/node",
 	"server/internal/joining",
 	"server/internal/groups",
 	"server/internal/lifecycle",

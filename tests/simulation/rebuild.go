@@ -6,7 +6,7 @@ import (
 	"time"
 
 	backupclient "github.com/kvd-io/kvd/internal/feature/backup/client"
-	"github.com/kvd-io/kvd/internal/procedure/provision"
+	tenantclient "github.com/kvd-io/kvd/internal/feature/tenant/client"
 	"github.com/kvd-io/kvd/tests/internal/whole"
 )
 
@@ -131,12 +131,12 @@ func (r *rebuildRound) must(what string, err error) {
 
 // fleet returns a client for the host cluster and its tenants, connected through a random running
 // member.
-func (r *rebuildRound) fleet() provision.Fleet {
+func (r *rebuildRound) fleet() tenantclient.Fleet {
 	via := r.members[0]
 	if running := slices.DeleteFunc(slices.Clone(r.members), func(m *member) bool { return !m.Running() }); len(running) > 0 {
 		via = pick(r.rng, running)
 	}
-	return provision.New(via.cli.ActiveConnection(), recoveryTimeout)
+	return tenantclient.New(via.cli.ActiveConnection(), recoveryTimeout)
 }
 
 func (r *rebuildRound) stores() []*storeModel { return append([]*storeModel{r.host}, r.tenants...) }

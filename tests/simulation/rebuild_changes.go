@@ -16,7 +16,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	backupclient "github.com/kvd-io/kvd/internal/feature/backup/client"
-	"github.com/kvd-io/kvd/internal/procedure/provision"
+	tenantclient "github.com/kvd-io/kvd/internal/feature/tenant/client"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/tests/internal/whole"
 )
@@ -43,11 +43,11 @@ func (r *rebuildRound) next() int {
 
 // apply repeats a request until it is acknowledged, and then records its effect in s, the test's
 // model of the expected state.
-func (r *rebuildRound) apply(s *storeModel, effect state, request func(context.Context, provision.Conn) error) {
+func (r *rebuildRound) apply(s *storeModel, effect state, request func(context.Context, tenantclient.Conn) error) {
 	r.Note("OPERATION in %s: %q", s, effect)
 	began, repeated := time.Now(), false
 	r.until(recoveryTimeout, "changing "+s.String(), func(ctx context.Context) error {
-		err := r.fleet().In(ctx, s.name, func(ctx context.Context, conn provision.Conn) error {
+		err := r.fleet().In(ctx, s.name, func(ctx context.Context, conn tenantclient.Conn) error {
 			err := request(ctx, conn)
 			if repeated && (slices.Contains(alreadyDone, rpctypes.Error(err)) || status.Code(err) == codes.NotFound) {
 				return nil
@@ -76,7 +76,7 @@ func (r *rebuildRound) writeKeys() {
 		txn.Success = append(txn.Success, &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: put}})
 		keys = editList(keys, "", describeKey(key, string(put.Value), put.Lease))
 	}
-	r.apply(s, state{keysEntry: keys}, func(ctx context.Context, conn provision.Conn) error {
+	r.apply(s, state{keysEntry: keys}, func(ctx context.Context, conn tenantclient.Conn) error {
 		return errorOf(pb.NewKVClient(conn).Txn(ctx, txn))
 	})
 }
@@ -91,13 +91,13 @@ func (r *rebuildRound) changeLeases() {
 	if leases := now.named(leasePrefix); len(leases) > 0 && r.rng.IntN(2) == 0 {
 		id, _ := strconv.ParseInt(pick(r.rng, leases), 10, 64)
 		effect := state{fmt.Sprint(leasePrefix, id): "", keysEntry: editList(now[keysEntry], describeLease(id))}
-		r.apply(s, effect, func(ctx context.Context, conn provision.Conn) error {
+		r.apply(s, effect, func(ctx context.Context, conn tenantclient.Conn) error {
 			return errorOf(pb.NewLeaseClient(conn).LeaseRevoke(ctx, &pb.LeaseRevokeRequest{ID: id}))
 		})
 		return
 	}
 	req := &pb.LeaseGrantRequest{ID: int64(r.next()), TTL: 10000 + r.rng.Int64N(1000)}
-	r.apply(s, state{fmt.Sprint(leasePrefix, req.ID): fmt.Sprint(req.TTL)}, func(ctx context.Context, conn provision.Conn) error {
+	r.apply(s, state{fmt.Sprint(leasePrefix, req.ID): fmt.Sprint(req.TTL)}, func(ctx context.Context, conn tenantclient.Conn) error {
 		return errorOf(pb.NewLeaseClient(conn).LeaseGrant(ctx, req))
 	})
 }
@@ -108,7 +108,7 @@ func (r *rebuildRound) changeUsers() {
 	s, name := pick(r.rng, r.stores()), pick(r.rng, []string{"root", "alice", "bob"})
 	edit := func(remove string, add []string, request func(context.Context, pb.AuthClient) error) {
 		effect := state{usersEntry: editList(s.current()[usersEntry], remove, add...)}
-		r.apply(s, effect, func(ctx context.Context, conn provision.Conn) error { return request(ctx, pb.NewAuthClient(conn)) })
+		r.apply(s, effect, func(ctx context.Context, conn tenantclient.Conn) error { return request(ctx, pb.NewAuthClient(conn)) })
 	}
 	add := func(item string, request func(context.Context, pb.AuthClient) error) {
 		if !slices.Contains(strings.Split(s.current()[usersEntry], ","), item) {
@@ -143,7 +143,7 @@ func (r *rebuildRound) changeConfig() {
 	if r.rng.IntN(2) == 0 {
 		req := &kvdpb.LimitSetRequest{Name: pick(r.rng, []string{"x", "y"}), Writes: new(uint64(r.next()))}
 		req.Prefix = []byte("limited/" + req.Name)
-		r.apply(s, state{limitPrefix + req.Name: fmt.Sprint(*req.Writes)}, func(ctx context.Context, conn provision.Conn) error {
+		r.apply(s, state{limitPrefix + req.Name: fmt.Sprint(*req.Writes)}, func(ctx context.Context, conn tenantclient.Conn) error {
 			return errorOf(kvdpb.NewShardAdminClient(conn).SetLimit(ctx, req))
 		})
 		return
@@ -156,7 +156,7 @@ func (r *rebuildRound) changeConfig() {
 	if s != r.host && r.rng.IntN(3) == 0 {
 		req = &kvdpb.ChangeSettingRequest{Name: "backup-target", Value: ownTarget}
 	}
-	r.apply(s, state{settingPrefix + req.Name: req.Value}, func(ctx context.Context, conn provision.Conn) error {
+	r.apply(s, state{settingPrefix + req.Name: req.Value}, func(ctx context.Context, conn tenantclient.Conn) error {
 		return errorOf(kvdpb.NewShardAdminClient(conn).ChangeSetting(ctx, req))
 	})
 }
@@ -165,7 +165,7 @@ func (r *rebuildRound) changeConfig() {
 // compaction is rejected until the backup has stored the history that it would discard.
 func (r *rebuildRound) compactStore() {
 	s, physical := pick(r.rng, r.stores()), r.rng.IntN(2) == 0
-	err := r.fleet().In(context.Background(), s.name, func(ctx context.Context, conn provision.Conn) error {
+	err := r.fleet().In(context.Background(), s.name, func(ctx context.Context, conn tenantclient.Conn) error {
 		now, err := pb.NewKVClient(conn).Txn(ctx, &pb.TxnRequest{})
 		if err != nil {
 			return err
@@ -177,13 +177,13 @@ func (r *rebuildRound) compactStore() {
 }
 
 func tenantsServe(ctx context.Context, via *member) error {
-	fleet := provision.New(via.cli.ActiveConnection(), callTimeout)
+	fleet := tenantclient.New(via.cli.ActiveConnection(), callTimeout)
 	tenants, _, err := fleet.List(ctx)
 	for _, t := range tenants {
 		if slices.ContainsFunc(t.Seats, func(s *kvdpb.SeatStatus) bool { return !s.Report.GetServing() }) {
 			return fmt.Errorf("tenant %s: %s", t.Tenant.Name, t.Trouble)
 		}
-		err = errors.Join(err, fleet.In(ctx, t.Tenant.Name, func(ctx context.Context, conn provision.Conn) error {
+		err = errors.Join(err, fleet.In(ctx, t.Tenant.Name, func(ctx context.Context, conn tenantclient.Conn) error {
 			return errorOf(pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: []byte("a")}))
 		}))
 	}
@@ -298,7 +298,7 @@ type tenantSnapshot struct {
 
 func (r *rebuildRound) saveTenant(t *storeModel) {
 	r.saved = &tenantSnapshot{data: t.current()}
-	r.must("saving "+t.String(), r.fleet().In(context.Background(), t.name, func(ctx context.Context, conn provision.Conn) error {
+	r.must("saving "+t.String(), r.fleet().In(context.Background(), t.name, func(ctx context.Context, conn tenantclient.Conn) error {
 		stream, err := pb.NewMaintenanceClient(conn).Snapshot(ctx, &pb.SnapshotRequest{})
 		if err != nil {
 			return err
@@ -322,8 +322,8 @@ func (r *rebuildRound) restoreTenant() {
 		file := v.tempDir + "/tenant.db"
 		return backupclient.KeepingConfig(ctx, v.fleet, old.name, v.say, func() (err error) {
 			if err = os.WriteFile(file, r.saved.file, 0o600); err == nil {
-				req := &kvdpb.TenantRestoreRequest{Name: old.name, Replace: true, BumpRevision: provision.RestoreBump}
-				resp, err = provision.Upload(ctx, v.fleet.Admin(), req, file, v.tempDir)
+				req := &kvdpb.TenantRestoreRequest{Name: old.name, Replace: true, BumpRevision: tenantclient.RestoreBump}
+				resp, err = tenantclient.Upload(ctx, v.fleet.Admin(), req, file, v.tempDir)
 			}
 			return err
 		})

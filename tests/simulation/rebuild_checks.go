@@ -13,7 +13,7 @@ import (
 	"github.com/kvd-io/kvd/backup/archive"
 	"github.com/kvd-io/kvd/backup/etcdfile"
 	backupclient "github.com/kvd-io/kvd/internal/feature/backup/client"
-	"github.com/kvd-io/kvd/internal/procedure/provision"
+	tenantclient "github.com/kvd-io/kvd/internal/feature/tenant/client"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/tests/internal/whole"
 )
@@ -241,7 +241,7 @@ func (r *rebuildRound) startRestoredCluster() {
 func (r *rebuildRound) readState(name string) (s state) {
 	r.until(recoveryTimeout, fmt.Sprintf("reading %q in the second cluster", name), func(ctx context.Context) error {
 		s = state{}
-		return r.fleet().In(ctx, name, func(ctx context.Context, conn provision.Conn) error {
+		return r.fleet().In(ctx, name, func(ctx context.Context, conn tenantclient.Conn) error {
 			return errors.Join(s.readData(ctx, conn), s.readUsers(ctx, conn), s.readConfig(ctx, conn))
 		})
 	})

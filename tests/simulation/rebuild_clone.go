@@ -11,7 +11,7 @@ import (
 
 	"github.com/kvd-io/kvd/backup/archive"
 	backupclient "github.com/kvd-io/kvd/internal/feature/backup/client"
-	"github.com/kvd-io/kvd/internal/procedure/provision"
+	tenantclient "github.com/kvd-io/kvd/internal/feature/tenant/client"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/tests/internal/whole"
 )
@@ -55,10 +55,10 @@ func (r *rebuildRound) startClone() {
 
 // writeInClone changes the clone's copies of the stores, and waits until they are backed up.
 func (r *rebuildRound) writeInClone(stores []*storeModel) {
-	fleet := provision.New(r.clone.cli.ActiveConnection(), recoveryTimeout)
+	fleet := tenantclient.New(r.clone.cli.ActiveConnection(), recoveryTimeout)
 	for _, s := range stores {
 		r.until(completionTimeout, "the clone backs up "+s.String(), func(ctx context.Context) error {
-			return fleet.In(ctx, s.name, func(ctx context.Context, conn provision.Conn) error {
+			return fleet.In(ctx, s.name, func(ctx context.Context, conn tenantclient.Conn) error {
 				if _, err := pb.NewKVClient(conn).Put(ctx, &pb.PutRequest{Key: []byte("clone")}); err != nil {
 					return err
 				}

@@ -13,7 +13,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvd-io/kvd/backup/archive/store"
-	"github.com/kvd-io/kvd/internal/procedure/provision"
+	tenantclient "github.com/kvd-io/kvd/internal/feature/tenant/client"
 )
 
 // timing says whether an RPC is interrupted before, during or after its execution.
@@ -43,13 +43,13 @@ type interruption struct {
 	strike func(what string)
 }
 
-// fleet wraps a provision.Fleet so that its RPCs to the host cluster and to tenants can be
+// fleet wraps a tenantclient.Fleet so that its RPCs to the host cluster and to tenants can be
 // interrupted.
-func (i *interruption) fleet(f provision.Fleet) provision.Fleet {
+func (i *interruption) fleet(f tenantclient.Fleet) tenantclient.Fleet {
 	enter := f.Enter
 	f.Host = interruptedConn{f.Host, i}
-	f.Enter = func(ctx context.Context, name string, work func(provision.Conn) error) error {
-		return enter(ctx, name, func(conn provision.Conn) error { return work(interruptedConn{conn, i}) })
+	f.Enter = func(ctx context.Context, name string, work func(tenantclient.Conn) error) error {
+		return enter(ctx, name, func(conn tenantclient.Conn) error { return work(interruptedConn{conn, i}) })
 	}
 	return f
 }
@@ -75,7 +75,7 @@ func (i *interruption) interrupt(method string, cancel func(), call func()) erro
 }
 
 type interruptedConn struct {
-	provision.Conn
+	tenantclient.Conn
 	*interruption
 }
 

@@ -10,7 +10,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/kvd-io/kvd/internal/procedure/provision"
+	tenantclient "github.com/kvd-io/kvd/internal/feature/tenant/client"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -136,7 +136,7 @@ func describeKey(key, value string, lease int64) string {
 func describeLease(id int64) string { return fmt.Sprintf(" (lease %d)", id) }
 
 // readData reads the keys and leases of a running cluster or tenant into s.
-func (s state) readData(ctx context.Context, conn provision.Conn) error {
+func (s state) readData(ctx context.Context, conn tenantclient.Conn) error {
 	keys, err := pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}})
 	if err != nil {
 		return err
@@ -156,7 +156,7 @@ func (s state) readData(ctx context.Context, conn provision.Conn) error {
 }
 
 // readUsers reads the users, the roles and whether authentication is enabled into s.
-func (s state) readUsers(ctx context.Context, conn provision.Conn) error {
+func (s state) readUsers(ctx context.Context, conn tenantclient.Conn) error {
 	auth := pb.NewAuthClient(conn)
 	add := func(item string) { s[usersEntry] = editList(s[usersEntry], "", item) }
 	status, err := auth.AuthStatus(ctx, &pb.AuthStatusRequest{})
@@ -192,7 +192,7 @@ func (s state) readUsers(ctx context.Context, conn provision.Conn) error {
 
 // readConfig reads the rate limits and the settings into s. It omits the settings of the host
 // cluster's backup.
-func (s state) readConfig(ctx context.Context, conn provision.Conn) error {
+func (s state) readConfig(ctx context.Context, conn tenantclient.Conn) error {
 	admin := kvdpb.NewShardAdminClient(conn)
 	settings, err := admin.Settings(ctx, &kvdpb.SettingsRequest{})
 	if err != nil {

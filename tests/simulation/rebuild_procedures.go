@@ -18,7 +18,7 @@ import (
 	"github.com/kvd-io/kvd/backup/archive/target"
 	"github.com/kvd-io/kvd/internal/base/suggest"
 	backupclient "github.com/kvd-io/kvd/internal/feature/backup/client"
-	"github.com/kvd-io/kvd/internal/procedure/provision"
+	tenantclient "github.com/kvd-io/kvd/internal/feature/tenant/client"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -26,7 +26,7 @@ import (
 type invocation struct {
 	*rebuildRound
 	fault   *interruption
-	fleet   provision.Fleet
+	fleet   tenantclient.Fleet
 	tempDir string
 }
 
@@ -202,7 +202,7 @@ func (r *rebuildRound) awaitBackup() {
 			}
 		}
 		for _, s := range r.stores() {
-			err = errors.Join(err, r.fleet().In(ctx, s.name, func(ctx context.Context, conn provision.Conn) error {
+			err = errors.Join(err, r.fleet().In(ctx, s.name, func(ctx context.Context, conn tenantclient.Conn) error {
 				_, err := kvdpb.NewBackupAdminClient(conn).Flush(ctx, &kvdpb.BackupFlushRequest{Included: s != r.host})
 				return err
 			}))

@@ -11,7 +11,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/kvd-io/kvd/internal/procedure/provision"
+	tenantclient "github.com/kvd-io/kvd/internal/feature/tenant/client"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/tests/history"
 )
@@ -175,14 +175,14 @@ func (r *round) requestRebuild(m *member, shard uint64) {
 		host, tenant = r.connect(r.members[0].ClientURL(), ""), tenantName
 		defer func() { _ = host.Close() }()
 	}
-	fleet := provision.New(host.ActiveConnection(), completionTimeout)
+	fleet := tenantclient.New(host.ActiveConnection(), completionTimeout)
 	shards, _ := r.members[0].shards(callTimeout)
 	for _, s := range shards {
 		for _, replica := range s.Replicas {
 			if s.Id == shard && replica.MemberName == m.Name {
 				// Only log the result. The request fails if the member has just begun the rebuild
 				// itself.
-				r.Note("OPERATION rebuild returned %v", fleet.In(context.Background(), tenant, func(ctx context.Context, conn provision.Conn) error {
+				r.Note("OPERATION rebuild returned %v", fleet.In(context.Background(), tenant, func(ctx context.Context, conn tenantclient.Conn) error {
 					_, err := kvdpb.NewShardAdminClient(conn).Rebuild(ctx, &kvdpb.ShardRebuildRequest{Id: shard, MemberId: replica.MemberId})
 					return err
 				}))

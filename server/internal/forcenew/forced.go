@@ -12,6 +12,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/kvd-io/kvd/backup/datadir"
+	tenantnode "github.com/kvd-io/kvd/internal/feature/tenant/node"
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/placement"
@@ -20,7 +21,6 @@ import (
 	"github.com/kvd-io/kvd/server/config"
 	"github.com/kvd-io/kvd/server/internal/groups"
 	"github.com/kvd-io/kvd/server/internal/joining"
-	"github.com/kvd-io/kvd/server/internal/tenants"
 	"github.com/kvd-io/kvd/server/operations"
 	"github.com/kvd-io/kvd/shard/manager"
 	"github.com/kvd-io/kvd/shard/shardstate"
@@ -91,7 +91,7 @@ func (f *plan) tenants() (plans []*plan) {
 		member, seat := clusterstate.SeatOn(t, f.member)
 		one := &plan{
 			cfg: f.cfg, cluster: t.Number, tenant: t.Name, member: member, replica: seat.GetReplica(),
-			dir: filepath.Join(f.cfg.Dir, datadir.TenantsName, tenants.DirName(t.Number, member)),
+			dir: filepath.Join(f.cfg.Dir, datadir.TenantsName, tenantnode.DirName(t.Number, member)),
 		}
 		err := errors.New("it has no member on this host: restore a snapshot")
 		if one.replica != 0 {

@@ -13,13 +13,13 @@ import (
 	"github.com/kvd-io/kvd/internal/base/debounce"
 	"github.com/kvd-io/kvd/internal/feature"
 	"github.com/kvd-io/kvd/internal/feature/status"
+	tenantnode "github.com/kvd-io/kvd/internal/feature/tenant/node"
 	"github.com/kvd-io/kvd/internal/net/certfile"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/server/condition"
 	"github.com/kvd-io/kvd/server/config"
 	"github.com/kvd-io/kvd/server/internal/cluster"
 	"github.com/kvd-io/kvd/server/internal/storage"
-	"github.com/kvd-io/kvd/server/internal/tenants"
 	"github.com/kvd-io/kvd/server/safety"
 )
 
@@ -30,7 +30,7 @@ type Sources struct {
 	Backup  func() *kvdpb.ArchiverReport
 	// Tenants is set only for the host cluster. HostAlarms is set only for a tenant, and returns
 	// the host cluster's alarms that also apply to the tenant.
-	Tenants    *tenants.Tenants
+	Tenants    *tenantnode.Tenants
 	HostAlarms func() []*kvdpb.Alarm
 }
 

@@ -13,6 +13,7 @@ import (
 	"github.com/kvd-io/kvd/backup"
 	"github.com/kvd-io/kvd/backup/datadir"
 	"github.com/kvd-io/kvd/internal/admission/memlimit"
+	tenantnode "github.com/kvd-io/kvd/internal/feature/tenant/node"
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/placement"
 	"github.com/kvd-io/kvd/placement/clusterstate"
@@ -21,7 +22,6 @@ import (
 	"github.com/kvd-io/kvd/server/internal/joining"
 	"github.com/kvd-io/kvd/server/internal/monitor"
 	"github.com/kvd-io/kvd/server/internal/serving"
-	"github.com/kvd-io/kvd/server/internal/tenants"
 	"github.com/kvd-io/kvd/server/internal/tunnel"
 	"github.com/kvd-io/kvd/server/safety"
 	"github.com/kvd-io/kvd/version"
@@ -39,7 +39,7 @@ type Factory struct {
 	Memory *memlimit.Pools
 }
 
-// seat implements tenants.Seat.
+// seat implements tenantnode.Seat.
 type seat struct {
 	*serving.Server
 	background background
@@ -48,8 +48,8 @@ type seat struct {
 	startAPI, stopAPI func()
 }
 
-// Open implements tenants.Runtime.Open.
-func (f *Factory) Open(place tenants.Place) (tenants.Seat, error) {
+// Open implements tenantnode.Runtime.Open.
+func (f *Factory) Open(place tenantnode.Place) (tenantnode.Seat, error) {
 	s, err := f.open(place)
 	if err != nil {
 		return nil, markPermanent(err)
@@ -57,7 +57,7 @@ func (f *Factory) Open(place tenants.Place) (tenants.Seat, error) {
 	return s, nil
 }
 
-func (f *Factory) open(place tenants.Place) (*seat, error) {
+func (f *Factory) open(place tenantnode.Place) (*seat, error) {
 	h, t := f.HostCluster.Host, place.Record()
 	raft := groups.Set{Raft: h.Raft, Cluster: t.Number, Record: place.Record, Unattended: place.Unattended}
 	id, err := identify(place, raft)
@@ -107,7 +107,7 @@ func (f *Factory) open(place tenants.Place) (*seat, error) {
 
 // identify derives a tenant member's identity from the tenant's record and, for a restored tenant,
 // from the restored data.
-func identify(place tenants.Place, raft groups.Set) (id *joining.Identity, err error) {
+func identify(place tenantnode.Place, raft groups.Set) (id *joining.Identity, err error) {
 	t := place.Record()
 	replica := clusterstate.SeatOf(t, place.Member).Replica
 	id = &joining.Identity{Cluster: t.ClusterId, Member: place.Member, Fresh: !raft.HasReplica(placement.Shard, replica)}
@@ -129,14 +129,14 @@ func identify(place tenants.Place, raft groups.Set) (id *joining.Identity, err e
 	return id, err
 }
 
-// markPermanent wraps err with tenants.Permanent if it means that the tenant member can never run
+// markPermanent wraps err with tenantnode.Permanent if it means that the tenant member can never run
 // again: its state is corrupt, or it was removed.
 func markPermanent(err error) error {
 	if corrupt, ok := errors.AsType[*cluster.CorruptStateError](err); ok {
-		return tenants.Permanent(fmt.Errorf("its state in %s is corrupt: %w", corrupt.Dir, corrupt.Err))
+		return tenantnode.Permanent(fmt.Errorf("its state in %s is corrupt: %w", corrupt.Dir, corrupt.Err))
 	}
 	if errors.Is(err, joining.ErrRemoved) || errors.Is(err, multiraft.ErrRemoved) {
-		return tenants.Permanent(errors.New("it was removed from the tenant"))
+		return tenantnode.Permanent(errors.New("it was removed from the tenant"))
 	}
 	return err
 }
@@ -153,7 +153,7 @@ func (m hostLevel) Raise(level version.Level) error {
 	return nil
 }
 
-// Join implements tenants.Seat.
+// Join implements tenantnode.Seat.
 func (s *seat) Join(ctx context.Context) error {
 	if err := s.Cluster.Join(ctx); err != nil {
 		return err
@@ -166,10 +166,10 @@ func (s *seat) Join(ctx context.Context) error {
 	return s.Follow(ctx)
 }
 
-// CaughtUp implements tenants.Seat.
+// CaughtUp implements tenantnode.Seat.
 func (s *seat) CaughtUp() <-chan struct{} { return s.caughtUp }
 
-// Follow implements tenants.Seat.
+// Follow implements tenantnode.Seat.
 func (s *seat) Follow(ctx context.Context) error {
 	s.ApplyLimits()
 	me, urls := s.Placement().View().Member(s.Identity.Member), s.ClientURLs()
@@ -182,13 +182,13 @@ func (s *seat) Follow(ctx context.Context) error {
 	return err
 }
 
-// Take implements tenants.Seat.
+// Take implements tenantnode.Seat.
 func (s *seat) Take(conn net.Conn, grpc bool) {
 	s.startAPI()
 	s.API.Take(conn, grpc)
 }
 
-// Tick implements tenants.Seat.
+// Tick implements tenantnode.Seat.
 func (s *seat) Tick() {
 	if s.Placement().View().Departs(s.Identity.Member) {
 		go s.stopAPI() // move clients to other tenant members while this one can still respond
@@ -196,23 +196,23 @@ func (s *seat) Tick() {
 	s.background.update(s.Applied(), s.TenantTick(), s.TenantLoops)
 }
 
-// Groups implements tenants.Seat.
+// Groups implements tenantnode.Seat.
 func (s *seat) Groups(ctx context.Context) []safety.Group { return s.Safety.Look(ctx).Groups }
 
-// Placement implements tenants.Seat.
+// Placement implements tenantnode.Seat.
 func (s *seat) Placement() *placement.Node { return s.Cluster.Placement }
 
-// Votes implements tenants.Seat.
+// Votes implements tenantnode.Seat.
 func (s *seat) Votes(replica uint64) bool {
 	voters, _ := s.Cluster.Groups.KnownVoters(placement.Shard) // on error, the list is empty
 	_, votes := voters[replica]
 	return votes
 }
 
-// HandOver implements tenants.Seat.
+// HandOver implements tenantnode.Seat.
 func (s *seat) HandOver() { s.Server.HandOver(func() {}) }
 
-// Close implements tenants.Seat.
+// Close implements tenantnode.Seat.
 func (s *seat) Close() {
 	s.stopAPI() // a removed tenant member skips HandOver and may still have clients
 	s.Cluster.Close()

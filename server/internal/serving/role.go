@@ -12,7 +12,7 @@ import (
 	"github.com/kvd-io/kvd/internal/feature"
 	"github.com/kvd-io/kvd/internal/feature/debug"
 	"github.com/kvd-io/kvd/internal/feature/shards"
-	"github.com/kvd-io/kvd/internal/feature/tenantadmin"
+	tenantservice "github.com/kvd-io/kvd/internal/feature/tenant/service"
 	"github.com/kvd-io/kvd/placement"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/server/config"
@@ -67,7 +67,7 @@ func hostRole(c *cluster.Cluster, hosted Hosted) (r role, err error) {
 		},
 		tenancy: api.Tenancy{Room: c.Host.Responses, CheckAuthDisable: tenants.CheckAuthDisable},
 		features: []feature.Feature{
-			tenantadmin.New(tenants.Admin),
+			tenantservice.New(tenants.Admin),
 			{Metrics: []prometheus.Collector{tenants}},
 			debug.New(debug.Config{
 				Pprof: c.Config.EnablePprof, Traces: c.Log.Core().Enabled(zapcore.DebugLevel), Level: c.Config.LogLevelNow,

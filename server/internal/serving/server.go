@@ -9,6 +9,7 @@ import (
 	"github.com/kvd-io/kvd/api"
 	"github.com/kvd-io/kvd/api/usage"
 	"github.com/kvd-io/kvd/internal/feature"
+	tenantnode "github.com/kvd-io/kvd/internal/feature/tenant/node"
 	"github.com/kvd-io/kvd/server/compactor"
 	"github.com/kvd-io/kvd/server/insight"
 	"github.com/kvd-io/kvd/server/integrity"
@@ -16,7 +17,6 @@ import (
 	"github.com/kvd-io/kvd/server/internal/cluster"
 	"github.com/kvd-io/kvd/server/internal/health"
 	"github.com/kvd-io/kvd/server/internal/storage"
-	"github.com/kvd-io/kvd/server/internal/tenants"
 	"github.com/kvd-io/kvd/server/limits"
 	"github.com/kvd-io/kvd/server/space"
 )
@@ -26,7 +26,7 @@ const ClientGrace = time.Second
 
 // Hosted holds the components that only the host cluster has. It is zero for a tenant.
 type Hosted struct {
-	Tenants *tenants.Tenants
+	Tenants *tenantnode.Tenants
 	// TLS configures the client port. It may be nil.
 	TLS *tls.Config
 }

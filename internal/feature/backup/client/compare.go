@@ -12,7 +12,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/kvd-io/kvd/backup/archive"
-	"github.com/kvd-io/kvd/internal/procedure/provision"
+	tenantclient "github.com/kvd-io/kvd/internal/feature/tenant/client"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/router"
 )
@@ -31,7 +31,7 @@ type tenantState struct {
 	// state, or 0 if it shows no sign of such a restore.
 	//
 	// The value is inferred from the tenant's compaction revision, which a rebuild sets to the
-	// backup's revision plus a multiple of provision.RestoreBump. A match does not prove that the
+	// backup's revision plus a multiple of tenantclient.RestoreBump. A match does not prove that the
 	// tenant has the backup's data, for two reasons:
 	//   - `kvctl tenant restore` can produce the same revision from other data, because it adds
 	//     RestoreBump to the revision of the tenant that it replaces.
@@ -74,7 +74,7 @@ func (r *Rebuild) compareTenant(ctx context.Context, p *tenantPlan) (*kvdpb.Arch
 		// Bump the restored revision above the tenant's current one, so that clients that have seen
 		// later revisions are forced to list their keys again.
 		ahead := max(s.revision-p.wanted.Revision, 0)
-		p.bump = uint64((ahead+provision.RestoreBump/2)/provision.RestoreBump+1) * provision.RestoreBump
+		p.bump = uint64((ahead+tenantclient.RestoreBump/2)/tenantclient.RestoreBump+1) * tenantclient.RestoreBump
 		p.changed, err = "", nil
 	}
 	if errors.Is(err, errOtherData) {
@@ -114,7 +114,7 @@ func (r *Rebuild) findChange(ctx context.Context, p *tenantPlan, s tenantState) 
 	}
 	var have summary
 	revision, what := cmp.Or(s.restoredAt, s.revision), ""
-	err := r.Fleet.In(ctx, p.record.Name, func(ctx context.Context, conn provision.Conn) error { return have.query(ctx, conn, revision) })
+	err := r.Fleet.In(ctx, p.record.Name, func(ctx context.Context, conn tenantclient.Conn) error { return have.query(ctx, conn, revision) })
 	switch {
 	case err != nil:
 		return "", err
@@ -136,7 +136,7 @@ func (r *Rebuild) findChange(ctx context.Context, p *tenantPlan, s tenantState) 
 }
 
 func (r *Rebuild) queryTenant(ctx context.Context, p *tenantPlan) (s tenantState, err error) {
-	err = r.Fleet.In(ctx, p.record.Name, func(ctx context.Context, conn provision.Conn) (err error) {
+	err = r.Fleet.In(ctx, p.record.Name, func(ctx context.Context, conn tenantclient.Conn) (err error) {
 		read := func(revision int64) (current int64, compacted bool, err error) {
 			resp, err := etcdserverpb.NewKVClient(conn).Range(ctx, &etcdserverpb.RangeRequest{Key: []byte{0}, Revision: revision, CountOnly: true})
 			if errors.Is(rpctypes.Error(err), rpctypes.ErrCompacted) {
@@ -151,17 +151,17 @@ func (r *Rebuild) queryTenant(ctx context.Context, p *tenantPlan) (s tenantState
 			s.unused = have.authRevision <= 1 && len(have.leases) == 0
 		}
 		ahead := s.revision - p.wanted.Revision
-		if err != nil || !p.existing.Tenant.Restored || ahead < provision.RestoreBump {
+		if err != nil || !p.existing.Tenant.Restored || ahead < tenantclient.RestoreBump {
 			return err
 		}
-		start := s.revision - ahead%provision.RestoreBump
+		start := s.revision - ahead%tenantclient.RestoreBump
 		_, gone, err := read(start)
 		_, goneBefore, errBefore := read(start - 1)
 		switch err = cmp.Or(err, errBefore); {
 		case err != nil:
 		case !gone && goneBefore:
 			s.restoredAt = start
-		case gone && !p.named && p.wanted.Revision >= p.wanted.Catalog.Last() && s.revision-start < provision.RestoreBump/2:
+		case gone && !p.named && p.wanted.Revision >= p.wanted.Catalog.Last() && s.revision-start < tenantclient.RestoreBump/2:
 			// A restore would have raised the revision directly from the backup's revision to the
 			// value of "start". Check that no key was modified at a revision in that skipped range.
 			// Such a key would show that the tenant was not restored from the requested state.

@@ -7,8 +7,8 @@ import (
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/kvd-io/kvd/internal/procedure/provision"
-	"github.com/kvd-io/kvd/internal/tenantspec"
+	tenantclient "github.com/kvd-io/kvd/internal/feature/tenant/client"
+	"github.com/kvd-io/kvd/internal/feature/tenant/tenantspec"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -25,7 +25,7 @@ func TestRebuildKeepsExistingTenantThatHasUsersOrLeasesButNoKeys(t *testing.T) {
 
 func TestRebuildFailsIfExistingTenantIsNewerThanRequestedTime(t *testing.T) {
 	f, w, c := newFiles(t), newWorld(t), newCluster("idle")
-	c.record.Restored, c.revision, c.compacted, w.clusters["idle"] = true, 3+provision.RestoreBump, 3+provision.RestoreBump, c
+	c.record.Restored, c.revision, c.compacted, w.clusters["idle"] = true, 3+tenantclient.RestoreBump, 3+tenantclient.RestoreBump, c
 	require.Error(t, w.rebuild(f, Rebuild{At: at(0)}))
 	require.Contains(t, strings.Join(w.said, "\n"), "Tenant idle: FAILED: it exists, and has other data")
 }
@@ -45,7 +45,7 @@ func TestRebuildDoesNotReapplySettingsThatAnEarlierRestoreUndid(t *testing.T) {
 		&kvdpb.ArchiveConfig{AtMs: at(50).UnixMilli(), Limits: []*kvdpb.Limit{{Name: "mistake"}}})
 	f.add("kvd-tenants/a-0000000000000002/", 200, 300, []string{"a"}, &kvdpb.ArchiveConfig{AtMs: at(200).UnixMilli()})
 	c.record.Restored, c.record.ClusterId, w.clusters["a"] = true, 2, c
-	c.revision, c.compacted = 3+provision.RestoreBump, 3+provision.RestoreBump
+	c.revision, c.compacted = 3+tenantclient.RestoreBump, 3+tenantclient.RestoreBump
 	require.Error(t, w.rebuild(f, Rebuild{Only: []string{"a"}, Replace: true}))
 	require.Empty(t, w.clusters["a"].limits)
 	require.Contains(t, w.said[0], "To get them, add --at 2026-12-01T00:01:40Z")

@@ -11,7 +11,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/kvd-io/kvd/internal/procedure/provision"
+	tenantclient "github.com/kvd-io/kvd/internal/feature/tenant/client"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -21,9 +21,9 @@ const hostLimit = "tenant"
 
 // readConfig reads the settings and rate limits of a tenant, or of the host cluster if tenant is
 // empty.
-func readConfig(ctx context.Context, f provision.Fleet, tenant string) (*kvdpb.ArchiveConfig, error) {
+func readConfig(ctx context.Context, f tenantclient.Fleet, tenant string) (*kvdpb.ArchiveConfig, error) {
 	config := &kvdpb.ArchiveConfig{Settings: map[string]string{}}
-	return config, f.In(ctx, tenant, func(ctx context.Context, conn provision.Conn) error {
+	return config, f.In(ctx, tenant, func(ctx context.Context, conn tenantclient.Conn) error {
 		admin := kvdpb.NewShardAdminClient(conn)
 		settings, err := admin.Settings(ctx, &kvdpb.SettingsRequest{})
 		if err != nil {
@@ -74,16 +74,16 @@ func describeConfig(config *kvdpb.ArchiveConfig) (changes []string) {
 
 // applyConfig sets the settings and rate limits of a tenant, or of the host cluster if tenant is
 // empty.
-func applyConfig(ctx context.Context, f provision.Fleet, tenant string, config *kvdpb.ArchiveConfig) error {
+func applyConfig(ctx context.Context, f tenantclient.Fleet, tenant string, config *kvdpb.ArchiveConfig) error {
 	if len(describeConfig(config)) == 0 {
 		return nil
 	}
-	return f.In(ctx, tenant, func(ctx context.Context, conn provision.Conn) error {
+	return f.In(ctx, tenant, func(ctx context.Context, conn tenantclient.Conn) error {
 		admin := kvdpb.NewShardAdminClient(conn)
 		var errs []error
 		for _, name := range slices.Sorted(maps.Keys(config.Settings)) {
 			if _, err := admin.ChangeSetting(ctx, &kvdpb.ChangeSettingRequest{Name: name, Value: config.Settings[name]}); err != nil {
-				errs = append(errs, fmt.Errorf("cannot set %s to %s: %w", name, config.Settings[name], provision.Plain(err)))
+				errs = append(errs, fmt.Errorf("cannot set %s to %s: %w", name, config.Settings[name], tenantclient.Plain(err)))
 			}
 		}
 		for _, l := range config.Limits {
@@ -91,7 +91,7 @@ func applyConfig(ctx context.Context, f provision.Fleet, tenant string, config *
 				Name: l.Name, Prefix: append([]byte{}, l.Prefix...), User: &l.User, Requests: &l.Requests, Writes: &l.Writes, Bytes: &l.Bytes,
 			}
 			if _, err := admin.SetLimit(ctx, req); err != nil {
-				errs = append(errs, fmt.Errorf("cannot set the rate limit %q: %w", l.Name, provision.Plain(err)))
+				errs = append(errs, fmt.Errorf("cannot set the rate limit %q: %w", l.Name, tenantclient.Plain(err)))
 			}
 		}
 		return errors.Join(errs...)
@@ -117,7 +117,7 @@ func backupOf(config *kvdpb.ArchiveConfig) *kvdpb.BackupChangeRequest {
 // KeepingConfig calls restore, which replaces the named tenant from a snapshot. It then gives the
 // new tenant the settings, rate limits and continuous backup of the old tenant, because snapshots
 // contain none of these.
-func KeepingConfig(ctx context.Context, f provision.Fleet, name string, note Printer, restore func() error) error {
+func KeepingConfig(ctx context.Context, f tenantclient.Fleet, name string, note Printer, restore func() error) error {
 	config, unread := readConfig(ctx, f, name)
 	if err := restore(); err != nil {
 		return err

@@ -10,7 +10,7 @@ import (
 
 	"github.com/kvd-io/kvd/backup/archive"
 	"github.com/kvd-io/kvd/internal/feature/backup/timelines"
-	"github.com/kvd-io/kvd/internal/tenantspec"
+	"github.com/kvd-io/kvd/internal/feature/tenant/tenantspec"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 

@@ -28,8 +28,8 @@ import (
 	"github.com/kvd-io/kvd/backup/archive/store/storetest"
 	"github.com/kvd-io/kvd/backup/archive/target"
 	"github.com/kvd-io/kvd/backup/etcdfile"
-	"github.com/kvd-io/kvd/internal/procedure/provision"
-	"github.com/kvd-io/kvd/internal/tenantspec"
+	tenantclient "github.com/kvd-io/kvd/internal/feature/tenant/client"
+	"github.com/kvd-io/kvd/internal/feature/tenant/tenantspec"
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -84,7 +84,7 @@ type world struct {
 
 func newWorld(t *testing.T) *world {
 	host := newCluster("")
-	host.revision = provision.RestoreBump
+	host.revision = tenantclient.RestoreBump
 	return &world{dir: t.TempDir(), level: 5, clusters: map[string]*fakeCluster{"": host}}
 }
 
@@ -94,8 +94,8 @@ func (w *world) say(format string, args ...any) {
 	w.said = append(w.said, fmt.Sprintf(format, args...))
 }
 
-func (w *world) fleet() provision.Fleet {
-	return provision.Fleet{Host: fakeConn{w, ""}, Timeout: time.Minute, Enter: func(_ context.Context, name string, work func(provision.Conn) error) error {
+func (w *world) fleet() tenantclient.Fleet {
+	return tenantclient.Fleet{Host: fakeConn{w, ""}, Timeout: time.Minute, Enter: func(_ context.Context, name string, work func(tenantclient.Conn) error) error {
 		return work(fakeConn{w, name})
 	}}
 }

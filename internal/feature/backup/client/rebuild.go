@@ -16,14 +16,14 @@ import (
 	"github.com/kvd-io/kvd/backup/archive"
 	"github.com/kvd-io/kvd/internal/base/suggest"
 	"github.com/kvd-io/kvd/internal/base/timeutil"
-	"github.com/kvd-io/kvd/internal/procedure/provision"
+	tenantclient "github.com/kvd-io/kvd/internal/feature/tenant/client"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/version"
 )
 
 // Rebuild restores a cluster's settings, rate limits and tenants from a continuous backup.
 type Rebuild struct {
-	Fleet provision.Fleet
+	Fleet tenantclient.Fleet
 	// Name identifies the cluster in the commands that messages suggest.
 	Name suggest.Cluster
 	// Open opens the backup to restore from. own is the ID of the backup that the cluster is
@@ -44,7 +44,7 @@ type Rebuild struct {
 	TempDir  string
 	Say      Printer
 	// Applied, if not nil, is called after each tenant's step, which holds the cluster's warnings.
-	Applied func(*provision.Step)
+	Applied func(*tenantclient.Step)
 
 	from *Backup
 }
@@ -176,7 +176,7 @@ func (r *Rebuild) plan(ctx context.Context) (*plan, error) {
 // that its keys were not restored. A rebuild does not restore those keys itself. This is not an
 // error, because some operators want only the tenants back.
 func (r *Rebuild) checkHostKeys(ctx context.Context, wanted int64) error {
-	return r.Fleet.In(ctx, "", func(ctx context.Context, conn provision.Conn) error {
+	return r.Fleet.In(ctx, "", func(ctx context.Context, conn tenantclient.Conn) error {
 		resp, err := etcdserverpb.NewKVClient(conn).Range(ctx, &etcdserverpb.RangeRequest{Key: []byte{0}, CountOnly: true})
 		if have := resp.GetHeader().GetRevision(); err == nil && have < wanted {
 			r.Say("Warning: the host cluster is at revision %d, but the backup has revision %d. Its own keys, users and leases are not "+
@@ -295,7 +295,7 @@ const levelTimeout = 20 * time.Second
 func (r *Rebuild) awaitLevel(ctx context.Context) error {
 	for began := time.Now(); ; {
 		var now *kvdpb.StatusResponse
-		err := r.Fleet.In(ctx, "", func(ctx context.Context, conn provision.Conn) (err error) {
+		err := r.Fleet.In(ctx, "", func(ctx context.Context, conn tenantclient.Conn) (err error) {
 			now, err = kvdpb.NewShardAdminClient(conn).Status(ctx, &kvdpb.StatusRequest{})
 			return err
 		})
@@ -316,7 +316,7 @@ func (r *Rebuild) retire(ctx context.Context, positions []uint32) error {
 	if len(positions) == 0 || r.DryRun {
 		return nil
 	}
-	err := r.Fleet.In(ctx, "", func(ctx context.Context, _ provision.Conn) error {
+	err := r.Fleet.In(ctx, "", func(ctx context.Context, _ tenantclient.Conn) error {
 		_, err := r.Fleet.Admin().RetirePorts(ctx, &kvdpb.TenantRetirePortsRequest{Positions: positions})
 		return err
 	})

@@ -15,8 +15,8 @@ import (
 	"github.com/kvd-io/kvd/backup/archive"
 	"github.com/kvd-io/kvd/backup/archive/damage"
 	"github.com/kvd-io/kvd/backup/archive/store"
-	"github.com/kvd-io/kvd/internal/procedure/provision"
-	"github.com/kvd-io/kvd/internal/tenantspec"
+	tenantclient "github.com/kvd-io/kvd/internal/feature/tenant/client"
+	"github.com/kvd-io/kvd/internal/feature/tenant/tenantspec"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -40,7 +40,7 @@ type tenantPlan struct {
 	// empty.
 	changed string
 
-	step   *provision.Step
+	step   *tenantclient.Step
 	wanted archive.Wanted
 	// bump is the amount by which the restore raises the tenant's revision, or 0 if the tenant's
 	// data is not to be restored.
@@ -78,7 +78,7 @@ func (r *Rebuild) planTenants(ctx context.Context, all []*tenantPlan) error {
 	if err != nil {
 		return err
 	}
-	var current provision.Current
+	var current tenantclient.Current
 	existing, plans := map[string]*kvdpb.TenantStatus{}, map[string]*tenantPlan{}
 	// Tenant definitions use port numbers, but only a port's position in the port range is the same
 	// on all members. Find the first port of this member's range, to convert positions to numbers.
@@ -97,16 +97,16 @@ func (r *Rebuild) planTenants(ctx context.Context, all []*tenantPlan) error {
 		if t.PortPosition != 0 && firstPort != 0 {
 			s.PortNumber = firstPort + t.PortPosition - 1
 		}
-		p.existing, p.step = existing[t.Name], &provision.Step{Action: provision.Change, Name: t.Name}
+		p.existing, p.step = existing[t.Name], &tenantclient.Step{Action: tenantclient.Change, Name: t.Name}
 		plans[t.Name], names, wanted = p, append(names, t.Name), append(wanted, tenantspec.FromStatus(s))
 	}
-	steps, _ := provision.Plan(current, wanted, false) // each failed step carries its own error
+	steps, _ := tenantclient.Plan(current, wanted, false) // each failed step carries its own error
 	for _, step := range steps {
 		if plans[step.Name].step = step; step.Change.Record.GetPort() {
 			step.Change.Record.PortNumber, step.Change.Record.PortPosition = nil, plans[step.Name].record.PortPosition
 		}
 	}
-	for name, err := range provision.Each(names, func(name string) error { return r.planTenant(ctx, plans[name]) }) {
+	for name, err := range tenantclient.Each(names, func(name string) error { return r.planTenant(ctx, plans[name]) }) {
 		plans[name].step.Error = err.Error()
 	}
 	return ctx.Err()
@@ -134,7 +134,7 @@ func (r *Rebuild) planTenant(ctx context.Context, p *tenantPlan) error {
 	}
 	var current *kvdpb.ArchiveConfig
 	if p.existing == nil {
-		p.bump = provision.RestoreBump
+		p.bump = tenantclient.RestoreBump
 	} else if current, err = r.compareTenant(ctx, p); err != nil {
 		return err
 	}
@@ -278,23 +278,23 @@ func (r *Rebuild) upload(ctx context.Context, p *tenantPlan, s *kvdpb.TenantSett
 		s.Bytes = new(uint64(done.Bytes))
 	}
 	req := &kvdpb.TenantRestoreRequest{Name: p.record.Name, Settings: s, Replace: p.existing != nil, BumpRevision: p.bump}
-	resp, err := provision.Upload(ctx, r.Fleet.Admin(), req, file, filepath.Dir(file))
+	resp, err := tenantclient.Upload(ctx, r.Fleet.Admin(), req, file, filepath.Dir(file))
 	if p.urls = resp.GetTenant().GetClientUrls(); err != nil || !lifted {
 		return resp, err
 	}
-	return resp, r.Fleet.In(ctx, "", func(ctx context.Context, _ provision.Conn) error {
+	return resp, r.Fleet.In(ctx, "", func(ctx context.Context, _ tenantclient.Conn) error {
 		_, err := r.Fleet.Admin().Change(ctx, &kvdpb.TenantChangeRequest{Name: p.record.Name, Settings: &kvdpb.TenantSettings{Bytes: &quota}})
 		return err
 	})
 }
 
 func (r *Rebuild) applyTenants(ctx context.Context, all []*tenantPlan) error {
-	var steps []*provision.Step
-	plans, failed := map[*provision.Step]*tenantPlan{}, 0
+	var steps []*tenantclient.Step
+	plans, failed := map[*tenantclient.Step]*tenantPlan{}, 0
 	for _, p := range all {
 		steps, plans[p.step] = append(steps, p.step), p
 	}
-	report := func(step *provision.Step) {
+	report := func(step *tenantclient.Step) {
 		if p := plans[step]; step.Error == "" && p.named && p.changed != "" {
 			step.Error = r.describeChanged(p)
 		}

@@ -10,8 +10,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/kvd-io/kvd/backup/archive"
-	"github.com/kvd-io/kvd/internal/procedure/provision"
-	"github.com/kvd-io/kvd/internal/tenantspec"
+	tenantclient "github.com/kvd-io/kvd/internal/feature/tenant/client"
+	"github.com/kvd-io/kvd/internal/feature/tenant/tenantspec"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -19,7 +19,7 @@ func TestRebuildWithReplaceUndoesMistakenTenantRestore(t *testing.T) {
 	f, w, c := newFiles(t), newWorld(t), newCluster("idle")
 	// Simulate a mistaken `kvctl tenant restore`, which replaced the tenant with other data at
 	// revision 3, the last revision in the backup.
-	c.record.Restored, c.revision, c.compacted, w.clusters["idle"] = true, 3+provision.RestoreBump, 3+provision.RestoreBump, c
+	c.record.Restored, c.revision, c.compacted, w.clusters["idle"] = true, 3+tenantclient.RestoreBump, 3+tenantclient.RestoreBump, c
 	require.Error(t, w.rebuild(f, Rebuild{Only: []string{"idle"}}))
 	require.Contains(t, strings.Join(w.said, "\n"), "has other data than the backup")
 	require.NoError(t, w.rebuild(f, Rebuild{Only: []string{"idle"}, Replace: true}))
@@ -146,13 +146,13 @@ func TestRepeatedRebuildRestoresRateLimitsAndKeepsClientChanges(t *testing.T) {
 }
 
 func TestRebuildLeavesExistingTenantAloneIfItsDataDiffersFromBackup(t *testing.T) {
-	const start = 3 + provision.RestoreBump // the revision of a tenant that a rebuild has just restored
+	const start = 3 + tenantclient.RestoreBump // the revision of a tenant that a rebuild has just restored
 	f := newFiles(t)
 	for name, c := range map[string]fakeCluster{
 		"same revision":               {revision: 3, sum: 1},
 		"other keys":                  {revision: start, compacted: start, sum: 1},
 		"an earlier state":            {revision: start + 5, compacted: start - 1},
-		"an earlier state, replacing": {revision: start + provision.RestoreBump - 1, compacted: start + provision.RestoreBump - 1},
+		"an earlier state, replacing": {revision: start + tenantclient.RestoreBump - 1, compacted: start + tenantclient.RestoreBump - 1},
 		"a later state":               {revision: start + 5, compacted: start + 5, modified: 8},
 	} {
 		for _, only := range [][]string{{"idle"}, nil} {
@@ -204,7 +204,7 @@ func TestInterruptedTenantRebuildResumesWithPreviousSettings(t *testing.T) {
 		// Simulate a restored tenant that already writes its backup, but has no settings.
 		c := newCluster("a")
 		c.record.Restored, c.record.ClusterId, w.clusters["a"] = true, 2, c
-		c.revision, c.compacted = 3+provision.RestoreBump, 3+provision.RestoreBump
+		c.revision, c.compacted = 3+tenantclient.RestoreBump, 3+tenantclient.RestoreBump
 		recorded := []*kvdpb.ArchiveConfig{{AtMs: at(250).UnixMilli()}}
 		if finished { // the tenant had the settings, and the operator removed them later
 			recorded = slices.Insert(recorded, 0, config(200))
@@ -227,14 +227,14 @@ func TestRebuildReplacesUnreachableTenantOnlyWithReplaceFlag(t *testing.T) {
 	dir := "kvd-tenants/idle-0000000000000008/"
 	f.add(dir, 260, 300, []string{"later"},
 		&kvdpb.ArchiveConfig{AtMs: at(260).UnixMilli(), Settings: map[string]string{targetSetting: "file:///present", keysSetting: "present"}})
-	f.put(dir+line.Prefix()+archive.Base{Revision: 2 * provision.RestoreBump, Time: at(300)}.Name(), nil)
+	f.put(dir+line.Prefix()+archive.Base{Revision: 2 * tenantclient.RestoreBump, Time: at(300)}.Name(), nil)
 	w.clusters["idle"], w.down = newCluster("idle"), "idle"
 	w.clusters["idle"].record.ClusterId = 8
 	require.Error(t, w.rebuild(f, Rebuild{Only: []string{"idle"}, At: at(100)}))
 	require.NoError(t, w.rebuild(f, Rebuild{Only: []string{"idle"}, At: at(100), Replace: true}), w.said)
 	w.requireTenant(t, "idle", 2)
 	require.Contains(t, w.said[1], "Warning: the existing tenant did not respond")
-	require.Greater(t, w.clusters["idle"].revision, int64(2*provision.RestoreBump+provision.RestoreBump/2))
+	require.Greater(t, w.clusters["idle"].revision, int64(2*tenantclient.RestoreBump+tenantclient.RestoreBump/2))
 	require.Subset(t, w.clusters["idle"].settings, map[string]string{targetSetting: "file:///present", keysSetting: "present"})
 }
 

@@ -11,8 +11,8 @@ import (
 
 	"github.com/kvd-io/kvd/backup/archive"
 	"github.com/kvd-io/kvd/internal/base/suggest"
-	"github.com/kvd-io/kvd/internal/procedure/provision"
-	"github.com/kvd-io/kvd/internal/tenantspec"
+	tenantclient "github.com/kvd-io/kvd/internal/feature/tenant/client"
+	"github.com/kvd-io/kvd/internal/feature/tenant/tenantspec"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -87,7 +87,7 @@ func TestRebuildFailsUnlessAllTenantsMatchTheBackup(t *testing.T) {
 	require.Empty(t, w.clusters[""].settings)
 
 	w.clusters["a"] = newCluster("a")
-	w.clusters["a"].revision = 3 * provision.RestoreBump
+	w.clusters["a"].revision = 3 * tenantclient.RestoreBump
 	require.ErrorContains(t, w.rebuild(f, Rebuild{At: at(210)}), "2 of 3 tenants failed")
 	require.Regexp(t, `(?s)a: FAILED: .*--replace.*young: FAILED`, strings.Join(w.said, "\n"))
 	require.Empty(t, w.clusters[""].settings[targetSetting])
@@ -96,7 +96,7 @@ func TestRebuildFailsUnlessAllTenantsMatchTheBackup(t *testing.T) {
 	require.NoError(t, w.rebuild(f, Rebuild{At: at(210), Replace: true, Except: []string{"young"}, Target: "file:///other"}))
 	w.requireTenant(t, "a", 1)
 	w.requireTenant(t, "idle", 2)
-	require.Greater(t, w.clusters["a"].revision, int64(3*provision.RestoreBump))
+	require.Greater(t, w.clusters["a"].revision, int64(3*tenantclient.RestoreBump))
 	require.Equal(t, "file:///other", w.clusters[""].settings[targetSetting])
 	require.ErrorContains(t, w.rebuild(f, Rebuild{}), "not a newly restored one")
 }
@@ -193,9 +193,9 @@ func TestApplyingTenantDefinitionsContinuesIfOneTenantIsDown(t *testing.T) {
 	require.NoError(t, tenantspec.Write(&exported, current.Tenants))
 	require.Equal(t, 1, strings.Count(exported.String(), "settings:"), "unknown settings must not be exported as empty")
 	settings := map[string]string{"merge-small": "on"}
-	steps, err := provision.Plan(current, []*tenantspec.Tenant{{Name: "a", Settings: settings}, {Name: "b", Settings: settings}}, false)
+	steps, err := tenantclient.Plan(current, []*tenantspec.Tenant{{Name: "a", Settings: settings}, {Name: "b", Settings: settings}}, false)
 	require.NoError(t, err)
-	require.Equal(t, 1, w.fleet().Apply(t.Context(), steps, func(*provision.Step) {}))
+	require.Equal(t, 1, w.fleet().Apply(t.Context(), steps, func(*tenantclient.Step) {}))
 	require.Contains(t, steps[0].Error, "cannot read the settings of tenant a")
 	require.Equal(t, settings, w.clusters["b"].settings)
 }

@@ -13,7 +13,7 @@ import (
 
 	"github.com/kvd-io/kvd/internal/base/suggest"
 	"github.com/kvd-io/kvd/internal/base/timeutil"
-	"github.com/kvd-io/kvd/internal/procedure/provision"
+	tenantclient "github.com/kvd-io/kvd/internal/feature/tenant/client"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -27,7 +27,7 @@ const (
 // Start starts or reconfigures the continuous backup, and waits until the members write it. If they
 // cannot write to a new target, Start switches back to the previous backup, if there was one. name
 // identifies the cluster in the commands that messages suggest.
-func Start(ctx context.Context, f provision.Fleet, name suggest.Cluster, req *kvdpb.BackupChangeRequest, say Printer) error {
+func Start(ctx context.Context, f tenantclient.Fleet, name suggest.Cluster, req *kvdpb.BackupChangeRequest, say Printer) error {
 	old, err := stateOf(ctx, f, "")
 	if err != nil {
 		return err
@@ -59,8 +59,8 @@ func Start(ctx context.Context, f provision.Fleet, name suggest.Cluster, req *kv
 }
 
 // changeBackup changes the backup settings of a tenant, or of the host cluster if tenant is empty.
-func changeBackup(ctx context.Context, f provision.Fleet, tenant string, req *kvdpb.BackupChangeRequest, say Printer) error {
-	return f.In(ctx, tenant, func(ctx context.Context, conn provision.Conn) error {
+func changeBackup(ctx context.Context, f tenantclient.Fleet, tenant string, req *kvdpb.BackupChangeRequest, say Printer) error {
+	return f.In(ctx, tenant, func(ctx context.Context, conn tenantclient.Conn) error {
 		resp, err := kvdpb.NewBackupAdminClient(conn).Change(ctx, req)
 		for _, warning := range resp.GetWarnings() {
 			say("Warning: %s", warning)
@@ -105,7 +105,7 @@ func (s Settings) changesTo(req *kvdpb.BackupChangeRequest) (changes []*kvdpb.Ch
 type notWorking struct{ error }
 
 // awaitBackup waits until the backup has stored its first snapshot, or reports why it cannot.
-func awaitBackup(ctx context.Context, f provision.Fleet, name suggest.Cluster, where string, say Printer) error {
+func awaitBackup(ctx context.Context, f tenantclient.Fleet, name suggest.Cluster, where string, say Printer) error {
 	until := time.Now().Add(startTimeout)
 	for failures := 0; ; {
 		s, err := stateOf(ctx, f, "")

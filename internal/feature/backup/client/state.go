@@ -4,7 +4,7 @@ import (
 	"context"
 	"strconv"
 
-	"github.com/kvd-io/kvd/internal/procedure/provision"
+	tenantclient "github.com/kvd-io/kvd/internal/feature/tenant/client"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -37,7 +37,7 @@ type State struct {
 const Paused = "paused until the cutover, because the cluster is the standby of a migration"
 
 // ReadState reads the backup settings and the members' status from a cluster or a tenant.
-func ReadState(ctx context.Context, conn provision.Conn) (*State, error) {
+func ReadState(ctx context.Context, conn tenantclient.Conn) (*State, error) {
 	admin := kvdpb.NewShardAdminClient(conn)
 	settings, err := admin.Settings(ctx, &kvdpb.SettingsRequest{})
 	if err != nil {
@@ -61,8 +61,8 @@ func ReadState(ctx context.Context, conn provision.Conn) (*State, error) {
 	return s, err
 }
 
-func stateOf(ctx context.Context, f provision.Fleet, tenant string) (s *State, err error) {
-	err = f.In(ctx, tenant, func(ctx context.Context, conn provision.Conn) error {
+func stateOf(ctx context.Context, f tenantclient.Fleet, tenant string) (s *State, err error) {
+	err = f.In(ctx, tenant, func(ctx context.Context, conn tenantclient.Conn) error {
 		s, err = ReadState(ctx, conn)
 		return err
 	})

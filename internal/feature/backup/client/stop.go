@@ -12,7 +12,7 @@ import (
 
 	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/internal/feature/backup/timelines"
-	"github.com/kvd-io/kvd/internal/procedure/provision"
+	tenantclient "github.com/kvd-io/kvd/internal/feature/tenant/client"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -22,7 +22,7 @@ const stopTimeout = 15 * time.Second
 
 // Stop waits until the backup has stored all changes of the cluster and its tenants, and then ends
 // the continuous backup. It prints a warning for any changes that could not be stored.
-func Stop(ctx context.Context, f provision.Fleet, say Printer) error {
+func Stop(ctx context.Context, f tenantclient.Fleet, say Printer) error {
 	s, err := stateOf(ctx, f, "")
 	if err != nil {
 		return err
@@ -44,7 +44,7 @@ func Stop(ctx context.Context, f provision.Fleet, say Printer) error {
 			say("Warning: %v.", warning)
 		}
 	}()
-	if err := f.In(ctx, "", func(ctx context.Context, conn provision.Conn) error {
+	if err := f.In(ctx, "", func(ctx context.Context, conn tenantclient.Conn) error {
 		_, err := kvdpb.NewShardAdminClient(conn).ChangeSetting(ctx, &kvdpb.ChangeSettingRequest{Name: targetSetting, Reset_: true})
 		return err
 	}); err != nil {
@@ -61,7 +61,7 @@ func Stop(ctx context.Context, f provision.Fleet, say Printer) error {
 // its tenants. summary is a message for the operator, and is empty unless the cluster's own changes
 // were stored. missing has one error for the cluster and for each tenant whose changes were not
 // stored.
-func flushAll(ctx context.Context, f provision.Fleet, withTenants bool) (summary string, missing []error, _ error) {
+func flushAll(ctx context.Context, f tenantclient.Fleet, withTenants bool) (summary string, missing []error, _ error) {
 	var names []string
 	if withTenants {
 		tenants, _, err := f.List(ctx)
@@ -72,7 +72,7 @@ func flushAll(ctx context.Context, f provision.Fleet, withTenants bool) (summary
 			names = append(names, t.Tenant.Name)
 		}
 	}
-	failures := provision.Each(names, func(name string) error {
+	failures := tenantclient.Each(names, func(name string) error {
 		_, err := flush(ctx, f, name)
 		return err
 	})
@@ -91,10 +91,10 @@ func flushAll(ctx context.Context, f provision.Fleet, withTenants bool) (summary
 
 // flush makes the backup store the latest changes of a tenant, or of the host cluster if tenant is
 // empty. It returns the last stored revision.
-func flush(ctx context.Context, f provision.Fleet, tenant string) (revision int64, _ error) {
+func flush(ctx context.Context, f tenantclient.Fleet, tenant string) (revision int64, _ error) {
 	f.Timeout += stopTimeout
 	var missing error
-	err := f.In(ctx, tenant, func(ctx context.Context, conn provision.Conn) error {
+	err := f.In(ctx, tenant, func(ctx context.Context, conn tenantclient.Conn) error {
 		now, err := etcdserverpb.NewKVClient(conn).Txn(ctx, &etcdserverpb.TxnRequest{})
 		if err != nil {
 			return err

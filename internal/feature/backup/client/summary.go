@@ -8,7 +8,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/kvd-io/kvd/backup/etcdfile"
-	"github.com/kvd-io/kvd/internal/procedure/provision"
+	tenantclient "github.com/kvd-io/kvd/internal/feature/tenant/client"
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
@@ -24,7 +24,7 @@ type summary struct {
 }
 
 // query summarizes a tenant's keys at a revision, and its present users and leases.
-func (s *summary) query(ctx context.Context, conn provision.Conn, revision int64) error {
+func (s *summary) query(ctx context.Context, conn tenantclient.Conn, revision int64) error {
 	hash, err := etcdserverpb.NewMaintenanceClient(conn).HashKV(ctx, &etcdserverpb.HashKVRequest{Revision: revision})
 	if err != nil {
 		return err

@@ -15,7 +15,7 @@ import (
 
 	"github.com/kvd-io/kvd/backup/archive"
 	"github.com/kvd-io/kvd/internal/feature/backup/timelines"
-	"github.com/kvd-io/kvd/internal/procedure/provision"
+	tenantclient "github.com/kvd-io/kvd/internal/feature/tenant/client"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/router"
 )
@@ -31,7 +31,7 @@ type Verifier struct {
 // live holds the backup status that the running cluster and its tenants reported before the
 // backup's files were listed. It is empty if no running cluster is compared.
 type live struct {
-	fleet   provision.Fleet
+	fleet   tenantclient.Fleet
 	host    writer
 	tenants []*kvdpb.TenantStatus
 	// paused is set if the cluster is a standby, whose data is not that of its backup.
@@ -44,7 +44,7 @@ func (v Verifier) Backup(ctx context.Context, b *Backup) error { return v.all(ct
 // Live verifies the backup that a running cluster is writing. It also compares the backup's last
 // revision with the live data of the cluster and of each tenant. The function open must open the
 // backup with the given ID at the given URL.
-func (v Verifier) Live(ctx context.Context, f provision.Fleet, open func(url string, id uint64) (*Backup, error)) error {
+func (v Verifier) Live(ctx context.Context, f tenantclient.Fleet, open func(url string, id uint64) (*Backup, error)) error {
 	s, err := stateOf(ctx, f, "")
 	if err != nil {
 		return err
@@ -117,7 +117,7 @@ func (v Verifier) all(ctx context.Context, b *Backup, now *live) error {
 
 // present verifies the backup of a tenant that still exists. t is nil if the backup has no files
 // for the tenant.
-func (v Verifier) present(ctx context.Context, host *Backup, record *kvdpb.ArchiveTenant, t *Tenant, f provision.Fleet, w writer) error {
+func (v Verifier) present(ctx context.Context, host *Backup, record *kvdpb.ArchiveTenant, t *Tenant, f tenantclient.Fleet, w writer) error {
 	if (t == nil || len(t.Windows()) == 0) && w.GetBaseRevision() == 0 && host.newlyIncluded(ctx, record) {
 		v.Say("Warning: its backup is just starting, and cannot be restored yet.")
 		return nil
@@ -184,13 +184,13 @@ func (v Verifier) lines(ctx context.Context, b *Backup, current string) (end *ar
 // compare checks that the verified backup reaches the last revision that its writer reports as
 // stored. It then compares the backup's hash with that of the live cluster or tenant at the
 // backup's last revision.
-func (v Verifier) compare(ctx context.Context, f provision.Fleet, tenant string, w writer, end *archive.Verified) error {
+func (v Verifier) compare(ctx context.Context, f tenantclient.Fleet, tenant string, w writer, end *archive.Verified) error {
 	if end.To < w.GetRevision() {
 		return fmt.Errorf("revisions %d to %d are missing in the backup, although %s has stored them", end.To+1, w.Revision, w.member)
 	}
 	var sum uint32
 	compacted := false
-	err := f.In(ctx, tenant, func(ctx context.Context, conn provision.Conn) error {
+	err := f.In(ctx, tenant, func(ctx context.Context, conn tenantclient.Conn) error {
 		resp, err := etcdserverpb.NewMaintenanceClient(conn).HashKV(ctx, &etcdserverpb.HashKVRequest{Revision: end.To})
 		if sum, compacted = resp.GetHash(), errors.Is(rpctypes.Error(err), rpctypes.ErrCompacted); compacted {
 			return nil

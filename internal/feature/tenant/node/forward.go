@@ -1,0 +1,196 @@
+package node
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"math/rand/v2"
+	"net"
+	"net/netip"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/kvd-io/kvd/internal/base/timeutil"
+	"github.com/kvd-io/kvd/internal/net/clientport"
+	"github.com/kvd-io/kvd/internal/net/streamrelay"
+	"github.com/kvd-io/kvd/internal/request/remote"
+	"github.com/kvd-io/kvd/placement/clusterstate"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+const (
+	// routeTimeout limits how long a client connection waits for a serving member of its tenant,
+	// and routeRetry is the pause between attempts. forwardTimeout limits the wait for one host to
+	// accept a forwarded connection.
+	routeTimeout   = 10 * time.Second
+	routeRetry     = 100 * time.Millisecond
+	forwardTimeout = time.Second
+	// localStartTimeout is how long a connection waits for a starting tenant member on this host
+	// before it is forwarded to another host. Waiting is better, because a forwarded connection
+	// stays forwarded and breaks when either host stops.
+	localStartTimeout = time.Second
+)
+
+var errNoSeat = status.Error(codes.Unavailable, "kvd: no member of the tenant is available")
+
+// route passes an authenticated connection to the tenant's member on this host if that member is
+// serving, and otherwise forwards it to a member on another host. After an error, the caller must
+// close the connection.
+func (d *Door) route(ctx context.Context, head *kvdpb.SeatsCarryRequest, conn net.Conn) error {
+	ctx, cancel := context.WithTimeout(ctx, routeTimeout)
+	defer cancel()
+	for began := time.Now(); ctx.Err() == nil; timeutil.Sleep(ctx, routeRetry) {
+		t := d.cfg.HostCluster.View().Tenant(head.Number)
+		if t == nil || t.DoorVersion != head.DoorVersion {
+			break
+		}
+		waits := time.Since(began) < localStartTimeout && d.localSeatStarting(t)
+		if d.serveLocally(head, conn) {
+			return nil
+		}
+		if waits {
+			continue
+		}
+		var hosts []uint64
+		for _, seat := range clusterstate.Seats(t) {
+			if seat.Host != d.cfg.Host && d.cfg.Alive(seat.Host) {
+				hosts = append(hosts, seat.Host)
+			}
+		}
+		for _, i := range rand.Perm(len(hosts)) {
+			if d.forwardTo(hosts[i], head, conn) {
+				return nil
+			}
+		}
+	}
+	return errNoSeat
+}
+
+// routeToHost is like route, but uses only the tenant member on the given host, and tries only
+// once.
+func (d *Door) routeToHost(host uint64, head *kvdpb.SeatsCarryRequest, conn net.Conn) error {
+	if host == d.cfg.Host && d.serveLocally(head, conn) || host != d.cfg.Host && d.cfg.Alive(host) && d.forwardTo(host, head, conn) {
+		return nil
+	}
+	return status.Error(codes.Unavailable, "kvd: this member of the tenant is not available")
+}
+
+// localSeatStarting reports whether tenant t has a member on this host that is still starting and
+// is neither joining nor leaving.
+func (d *Door) localSeatStarting(t *kvdpb.Tenant) bool {
+	l := d.supervisor.seat(t.Number)
+	if l == nil {
+		return false
+	}
+	r, _, failure := l.state()
+	_, seat := clusterstate.SeatOn(t, d.cfg.Host)
+	return r == nil && failure == nil && seat != nil && seat.State == kvdpb.Seat_SEATED
+}
+
+// serveLocally passes a connection to the tenant's member on this host. It returns false if that
+// member cannot take the connection now. The caller then remains responsible for the connection.
+func (d *Door) serveLocally(head *kvdpb.SeatsCarryRequest, conn net.Conn) bool {
+	l := d.supervisor.seat(head.Number)
+	if l == nil {
+		return false
+	}
+	r := l.serving()
+	if r == nil || r.Placement().View().Member(l.member) == nil || r.Placement().Learner() { // it is starting, leaving or joining
+		l.prioritize()
+		return false
+	}
+	limit := l.record.Load().Limits.GetConnections()
+	if head.Administrator {
+		limit = 0
+	}
+	counted, outcome := l.clientConns.admit(conn, head.DoorVersion, limit)
+	switch outcome {
+	case admitted:
+		r.Take(withClientIdentity(counted, head), head.Grpc)
+	case overLimit:
+		d.overLimit.take(conn, head.Grpc)
+	}
+	return outcome != outdated
+}
+
+// withClientIdentity wraps a connection with the client identity that the accepting host has
+// verified.
+func withClientIdentity(conn net.Conn, head *kvdpb.SeatsCarryRequest) net.Conn {
+	c := &clientport.Vouched{Conn: conn, Administrator: head.Administrator, From: &net.UnixAddr{Net: "unix"}}
+	c.Caller = remote.Caller{User: head.AdministratorUser, Certificate: head.AdministratorCertificate}
+	if from, err := netip.ParseAddrPort(head.Address); err == nil {
+		c.From = net.TCPAddrFromAddrPort(from)
+	}
+	if head.Secure {
+		c.TLS = &tls.ConnectionState{HandshakeComplete: true}
+		if own, err := x509.ParseCertificate(head.Certificate); err == nil {
+			c.TLS.VerifiedChains = [][]*x509.Certificate{{own}}
+		}
+	}
+	return c
+}
+
+// forwardTo forwards a connection to the tenant's member on another host, and reports whether that
+// member accepted it.
+func (d *Door) forwardTo(host uint64, head *kvdpb.SeatsCarryRequest, conn net.Conn) (taken bool) {
+	ctx, cancel := context.WithCancel(d.ctx)
+	defer func() {
+		if !taken {
+			cancel()
+		}
+	}()
+	peer, err := d.cfg.Conn(host)
+	if err != nil {
+		return false
+	}
+	late := time.AfterFunc(forwardTimeout, cancel)
+	stream, err := kvdpb.NewSeatsClient(peer).Carry(ctx)
+	if err == nil {
+		err = stream.Send(head)
+	}
+	if err == nil {
+		_, err = stream.Recv()
+	}
+	return late.Stop() && err == nil && d.begin(func() {
+		defer cancel()
+		defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
+		streamrelay.Copy(conn, func(b []byte) error { return stream.Send(&kvdpb.SeatsCarryRequest{Data: b}) }, stream.Recv)
+	})
+}
+
+// Carry implements kvdpb.SeatsServer.
+func (s *seatsServer) Carry(stream grpc.BidiStreamingServer[kvdpb.SeatsCarryRequest, kvdpb.CarriedBytes]) error {
+	head, err := stream.Recv()
+	if err != nil {
+		return err
+	}
+	return serveCarried(stream, func(conn net.Conn) error {
+		if !s.door.serveLocally(head, conn) {
+			return errNoSeat
+		}
+		return nil
+	})
+}
+
+// serveCarried serves a client connection that is forwarded over a gRPC stream. It creates a
+// net.Conn for the stream and passes it to the function take. It then copies bytes between the
+// stream and the net.Conn until one side closes.
+func serveCarried[Q any, M interface {
+	*Q
+	GetData() []byte
+}](stream grpc.BidiStreamingServer[Q, kvdpb.CarriedBytes], take func(net.Conn) error) error {
+	near, far := net.Pipe()
+	defer near.Close()
+	if err := take(far); err != nil {
+		return err
+	}
+	send := func(b []byte) error { return stream.Send(&kvdpb.CarriedBytes{Data: b}) }
+	if err := send(nil); err != nil {
+		return err
+	}
+	streamrelay.Copy(near, send, func() (M, error) { return stream.Recv() })
+	return nil
+}

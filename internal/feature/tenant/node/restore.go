@@ -1,0 +1,216 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"time"
+
+	"github.com/dustin/go-humanize"
+	"go.uber.org/zap"
+	"golang.org/x/sync/errgroup"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/kvd-io/kvd/placement/clusterstate"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/server/safety"
+)
+
+// restoreExpiry is the time after which an unfinished restore is purged, in case the host that ran
+// it has failed.
+const restoreExpiry = 24 * time.Hour
+
+// Restore implements kvdpb.TenantAdminServer. It creates the new tenant's record first, so that any
+// files left by a failed restore belong to a tenant and can be purged. The tenant goes into service
+// under its name only in the last step.
+func (a *Admin) Restore(stream grpc.ClientStreamingServer[kvdpb.TenantRestoreRequest, kvdpb.TenantResponse]) error {
+	ctx := stream.Context()
+	req, err := stream.Recv()
+	if err != nil {
+		return err
+	}
+	if req.FileBytes == 0 || req.FileBytes > maxLimit {
+		return invalid("invalid snapshot size: %d bytes", req.FileBytes)
+	}
+	var quota uint64
+	t, err := a.create(ctx, req.Name, func(v *clusterstate.View, t *kvdpb.Tenant) error {
+		// Build the tenant's final record now, as a dry run. If that record would be rejected at
+		// the end of the restore, the restore fails before the snapshot is uploaded.
+		final, _, err := a.servingRecord(ctx, v, t, req, 0)
+		quota = final.GetLimits().GetBytes()
+		t.State, t.Restored, t.PurgeUnix = kvdpb.Tenant_RESTORING, true, time.Now().Add(restoreExpiry).Unix()
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	defer a.abandon(ctx, t.Number)
+	size, err := a.seedAll(ctx, t, req, &received[*kvdpb.TenantRestoreRequest]{next: stream.Recv})
+	if err != nil {
+		return err
+	}
+	if quota != 0 && uint64(size) > quota {
+		return refused("the snapshot contains %s, but the tenant's quota is %s: raise the quota with --bytes",
+			humanize.IBytes(uint64(size)), humanize.IBytes(quota))
+	}
+	var replaced *kvdpb.Tenant
+	purgeUnix := a.retentionEnd(ctx)
+	err = change(ctx, a.cfg.HostCluster, func(v *clusterstate.View) (*kvdpb.ChangeTenants, error) {
+		now := v.Tenant(t.Number)
+		switch {
+		case now == nil:
+			return nil, refused("the restore was canceled because the tenant was purged or one of its hosts was removed: run it again")
+		case now.State != kvdpb.Tenant_RESTORING: // an earlier attempt was applied
+			return nil, nil
+		}
+		next, old, err := a.servingRecord(ctx, v, clusterstate.NextVersion(now), req, purgeUnix)
+		if err != nil {
+			return nil, err
+		}
+		if t, replaced = next, old; old != nil {
+			return put(old, next), nil
+		}
+		return put(next), nil
+	})
+	if err != nil {
+		return err
+	}
+	resp, err := a.respond(ctx, "restored", t)
+	if err != nil {
+		return err
+	}
+	resp.Replaced = replaced
+	if s := req.Settings; !req.Replace && t.Port != 0 && s.GetPortNumber() == 0 && s.GetPortPosition() == 0 {
+		resp.Notes = append(resp.Notes, "the port was chosen automatically: if existing clients expect another port, "+
+			"set it with --port=NUMBER")
+	}
+	return stream.SendAndClose(resp)
+}
+
+// servingRecord returns the record that puts a restored tenant in service, and the record of the
+// tenant that it replaces.
+func (a *Admin) servingRecord(
+	ctx context.Context, v *clusterstate.View, t *kvdpb.Tenant, req *kvdpb.TenantRestoreRequest, purgeUnix int64,
+) (next, replaced *kvdpb.Tenant, err error) {
+	next = proto.CloneOf(t)
+	next.State, next.PurgeUnix = kvdpb.Tenant_SERVING, 0
+	next.DoorVersion++
+	if !req.Replace {
+		if err = checkNameFree(v, req.Name); err == nil {
+			err = a.applyNewSettings(v, next, req.Settings)
+		}
+	} else if replaced, err = serving(req.Name)(v); err == nil {
+		replaced = clusterstate.NextVersion(replaced)
+		next.ClientCa, next.ReservedCaKeys = replaced.ClientCa, replaced.ReservedCaKeys
+		next.Limits, next.Port = proto.CloneOf(replaced.Limits), replaced.Port
+		replaced.State, replaced.PurgeUnix, replaced.Port = kvdpb.Tenant_DELETED, purgeUnix, 0
+		replaced.DoorVersion++
+		err = a.cfg.applySettings(v, next, req.Settings)
+	}
+	if err == nil {
+		err = a.cfg.checkAccess(ctx, v, next, replaced.GetNumber(), req.Settings)
+	}
+	return next, replaced, err
+}
+
+// abandon cleans up after a failed restore: it purges the tenant if that is still in the RESTORING
+// state.
+func (a *Admin) abandon(ctx context.Context, number uint32) {
+	// The timeout is short because the host's shutdown waits for this.
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), hostTimeout)
+	defer cancel()
+	err := change(ctx, a.cfg.HostCluster, func(v *clusterstate.View) (*kvdpb.ChangeTenants, error) {
+		if t := v.Tenant(number); t.GetState() == kvdpb.Tenant_RESTORING {
+			return drop(t), nil
+		}
+		return nil, nil
+	})
+	if err != nil {
+		a.cfg.Logger.Warn("failed to clean up after a restore; its files stay for about a day, or until `kvctl tenant purge`",
+			zap.Uint32("number", number), zap.Error(err))
+	}
+}
+
+// seedAll sends a snapshot to all initial members concurrently, and returns the approximate size of
+// the tenant.
+func (a *Admin) seedAll(ctx context.Context, t *kvdpb.Tenant, req *kvdpb.TenantRestoreRequest, file io.Reader) (size int64, err error) {
+	head := &kvdpb.SeatsSeedRequest{
+		Number: t.Number, BumpRevision: req.BumpRevision, SkipHashCheck: req.SkipHashCheck, FileBytes: req.FileBytes,
+	}
+	group, ctx := errgroup.WithContext(ctx)
+	sizes := make([]int64, len(t.Seats))
+	var pipes []io.Writer
+	for i, seat := range t.Seats {
+		r, w := io.Pipe()
+		pipes = append(pipes, w)
+		defer context.AfterFunc(ctx, func() { _ = r.Close() })()
+		group.Go(func() (err error) {
+			defer r.Close()
+			if sizes[i], err = a.seedAt(ctx, seat.Host, head, r); err != nil {
+				s := status.Convert(err)
+				return refused("nothing was restored: on %s: %s", safety.Name(a.cfg.HostCluster.View(), seat.Host), s.Message())
+			}
+			return nil
+		})
+	}
+	go func() { // copy in a goroutine, because reading from the client may block until the call ends
+		_, err := io.Copy(io.MultiWriter(pipes...), file)
+		if errors.Is(err, io.ErrClosedPipe) {
+			return // a host has failed, and its goroutine above returns the reason
+		}
+		for _, w := range pipes {
+			_ = w.(*io.PipeWriter).CloseWithError(err)
+		}
+	}()
+	err = group.Wait()
+	return sizes[0], err
+}
+
+func (a *Admin) seedAt(ctx context.Context, host uint64, head *kvdpb.SeatsSeedRequest, file io.Reader) (size int64, err error) {
+	other, err := a.cfg.client(host)
+	if err != nil {
+		return 0, err
+	}
+	if other == nil {
+		return a.supervisor.seed(ctx, head, file)
+	}
+	stream, err := other.Seed(ctx)
+	if err != nil {
+		return 0, err
+	}
+	// If Send fails, CloseAndRecv returns the reason.
+	for m, chunk := head, make([]byte, seedChunk); stream.Send(m) == nil; {
+		n, err := file.Read(chunk)
+		if errors.Is(err, io.EOF) {
+			break
+		}
+		if err != nil {
+			return 0, fmt.Errorf("read the snapshot: %w", err)
+		}
+		m = &kvdpb.SeatsSeedRequest{Data: chunk[:n]}
+	}
+	resp, err := stream.CloseAndRecv()
+	return resp.GetBytes(), err
+}
+
+// received is an io.Reader over the data of a message stream.
+type received[M interface{ GetData() []byte }] struct {
+	next func() (M, error)
+	rest []byte
+}
+
+func (r *received[M]) Read(b []byte) (int, error) {
+	for len(r.rest) == 0 {
+		m, err := r.next()
+		if err != nil {
+			return 0, err
+		}
+		r.rest = m.GetData()
+	}
+	n := copy(b, r.rest)
+	r.rest = r.rest[n:]
+	return n, nil
+}

@@ -1,0 +1,196 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/kvd-io/kvd/internal/base/suggest"
+	"github.com/kvd-io/kvd/placement/clusterstate"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/server/safety"
+)
+
+// severity ranks the problems of a tenant.
+type severity uint8
+
+const (
+	healthy severity = iota
+	// degraded means that one of the tenant's members is unavailable. The host cluster's status
+	// already reports a problem for that member's host.
+	degraded
+	failing
+	stopped
+)
+
+// described is a tenant's status and the severity of its problem.
+type described struct {
+	*kvdpb.TenantStatus
+	severity severity
+}
+
+// describe builds a tenant's status from the reports of its members.
+func (c *Config) describe(v *clusterstate.View, t *kvdpb.Tenant, reports answers) described {
+	d := described{TenantStatus: &kvdpb.TenantStatus{Tenant: t, PortNumber: uint32(c.Flags.Tenants.Port(t.Port))}}
+	for member, seat := range clusterstate.Seats(t) {
+		r := reports.seats[member]
+		d.Seats = append(d.Seats, &kvdpb.SeatStatus{
+			MemberId: member, Host: seat.Host, HostName: safety.Name(v, seat.Host), State: seat.State, Report: r,
+		})
+		d.Bytes, d.Revision = max(d.Bytes, r.GetBytes()), max(d.Revision, r.GetRevision())
+		d.RequestsPerSecond += r.GetRequestsPerSecond()
+		d.Connections += r.GetConnections()
+		d.Watches += r.GetWatches()
+		d.MemoryBytes = max(d.MemoryBytes, r.GetMemoryBytes())
+		if t.State == kvdpb.Tenant_SERVING && seat.State == kvdpb.Seat_SEATED {
+			d.ClientUrls = append(d.ClientUrls, r.GetClientUrls()...)
+		}
+	}
+	slices.Sort(d.ClientUrls)
+	d.ClientUrls = slices.Compact(d.ClientUrls)
+	if t.State == kvdpb.Tenant_SERVING {
+		d.severity, d.Trouble, d.Advice = diagnose(t, d.Seats)
+		if warning := cmp.Or(reports.warnings[t.Number], clientCAWarning(t, time.Now())); warning != "" && d.severity < failing {
+			d.severity, d.Advice = failing, showCommand(t)
+			d.Trouble = strings.TrimSuffix(warning+"; "+d.Trouble, "; ")
+		}
+	}
+	return d
+}
+
+func showCommand(t *kvdpb.Tenant) string { return suggest.Host.Command("tenant show %s", t.Name) }
+
+// diagnose returns the severity and description of a serving tenant's worst problem. advice is the
+// kvctl command to run next.
+func diagnose(t *kvdpb.Tenant, seats []*kvdpb.SeatStatus) (g severity, trouble, advice string) {
+	inside := suggest.Cluster(t.Name).Command("status")
+	var weak []string
+	led, noSpace, corrupt, fenced, standby := false, false, false, false, ""
+	for _, s := range seats {
+		r := s.Report
+		led, noSpace, corrupt = led || r.GetLeader() != 0, noSpace || r.GetNoSpace(), corrupt || r.GetCorrupt()
+		fenced, standby = fenced || r.GetFenced(), cmp.Or(standby, r.GetStandbyProblem())
+		switch {
+		case s.State == kvdpb.Seat_LEAVING && r.GetFailure() == "", s.State == kvdpb.Seat_JOINING && r != nil && r.Failure == "":
+		case r == nil:
+			weak = append(weak, s.HostName+" does not respond")
+		case r.Failure != "":
+			weak, g = append(weak, fmt.Sprintf("on %s: %s", s.HostName, r.Failure)), failing
+		case r.Lacks != "":
+			weak = append(weak, fmt.Sprintf("on %s: %s", s.HostName, r.Lacks))
+		}
+	}
+	switch {
+	case !led:
+		return stopped, strings.Join(append([]string{"it has no leader and cannot accept writes"}, weak...), "; "), showCommand(t)
+	case fenced:
+		return stopped, "it is fenced by a migration and rejects writes: delete it once its clients use the destination", inside
+	case corrupt:
+		return stopped, "alarm CORRUPT: writes are rejected", inside
+	case noSpace:
+		return stopped, "alarm NOSPACE: writes are rejected", inside
+	case backupProblem(seats) != "":
+		trouble = strings.Join(append([]string{"its continuous backup is failing: " + backupProblem(seats)}, weak...), "; ")
+		return failing, trouble, suggest.Cluster(t.Name).Command("backup status")
+	case standby != "":
+		return failing, strings.Join(append([]string{standby}, weak...), "; "), suggest.Cluster(t.Name).Command("migrate status")
+	case len(weak) > 0:
+		return max(g, degraded), strings.Join(weak, "; "), showCommand(t)
+	}
+	return healthy, "", ""
+}
+
+// list returns the status of the tenants for which wanted returns true, unhealthy tenants first.
+func (s *survey) list(ctx context.Context, wanted func(*kvdpb.Tenant) bool, brief bool) (all []described, reports answers) {
+	v := s.cfg.HostCluster.View()
+	tenants := slices.DeleteFunc(slices.Clone(v.Tenants()), func(t *kvdpb.Tenant) bool { return !wanted(t) })
+	if len(tenants) == 0 {
+		return nil, reports
+	}
+	req := &kvdpb.SeatsReportRequest{Brief: brief, CheckCertificates: true}
+	for _, t := range tenants {
+		req.Numbers = append(req.Numbers, t.Number)
+	}
+	reports = s.ask(ctx, req)
+	for _, t := range tenants {
+		all = append(all, s.cfg.describe(v, t, reports))
+	}
+	slices.SortStableFunc(all, func(a, b described) int {
+		return cmp.Or(cmp.Compare(b.severity, a.severity), cmp.Compare(a.Tenant.State, b.Tenant.State),
+			cmp.Compare(a.Tenant.Name, b.Tenant.Name))
+	})
+	return all, reports
+}
+
+// maxProblems is how many tenants the host cluster's status names for each kind of problem.
+const maxProblems = 5
+
+// Problems returns the tenants' problems that the host cluster's own status does not cover. copies
+// holds the hosts of the tenants whose data is being copied to a new tenant member.
+func (t *Tenants) Problems(ctx context.Context) (problems, warnings []*kvdpb.Problem, copies map[uint64]bool) {
+	cfg := t.survey.cfg
+	all, reports := t.survey.list(ctx, func(*kvdpb.Tenant) bool { return true }, true)
+	var unhealthy, stalled []*kvdpb.Problem
+	copies = map[uint64]bool{}
+	for _, d := range all {
+		copying := reports.copying[d.Tenant.Number]
+		if copying {
+			for _, s := range d.Seats {
+				copies[s.Host] = true
+			}
+		}
+		if d.severity >= failing {
+			unhealthy = append(unhealthy, &kvdpb.Problem{
+				Kind: kvdpb.Problem_TENANT_IN_TROUBLE, What: fmt.Sprintf("tenant %s: %s", d.Tenant.Name, d.Trouble),
+				Advice: "for details, run", Command: d.Advice,
+			})
+		}
+		if p := stalledProblem(d.TenantStatus, t.supervisor.pending.Age(time.Now(), pendingStepOf(d.Tenant)), copying); p != nil {
+			stalled = append(stalled, p)
+		}
+	}
+	full, warnings := memoryProblems(all)
+	return slices.Concat(
+		firstProblems(unhealthy, "have problems"), firstProblems(stalled, "have stalled operations"),
+		flagProblems(cfg.HostCluster.View(), reports.hosts), full,
+	), slices.Concat(warnings, otherCAWarnings(all, time.Now()), cfg.lostAddressWarnings(all)), copies
+}
+
+// Warnings reports configurations in which one tenant's credentials also give access to another
+// cluster.
+func (t *Tenants) Warnings() []*kvdpb.Problem {
+	cfg := t.survey.cfg
+	v := cfg.HostCluster.View()
+	if len(v.Tenants()) == 0 {
+		return nil
+	}
+	return append(cfg.hostAccessProblems(v), firstProblems(cfg.overlappingCAProblems(v), "have a client CA that is not isolated")...)
+}
+
+// firstProblems replaces all but the first few problems with a count.
+func firstProblems(all []*kvdpb.Problem, what string) []*kvdpb.Problem {
+	if len(all) <= maxProblems {
+		return all
+	}
+	return append(all[:maxProblems], &kvdpb.Problem{
+		Kind: all[0].Kind, What: fmt.Sprintf("%d more tenants %s", len(all)-maxProblems, what),
+		Advice: "list all tenants with", Command: suggest.Host.Command("tenant list"),
+	})
+}
+
+// backupProblem returns the problem of a tenant's backup. It is empty if any member writes the
+// backup without a problem.
+func backupProblem(seats []*kvdpb.SeatStatus) (problem string) {
+	for _, s := range seats {
+		if !s.Report.GetBackupWriting() {
+			continue
+		}
+		if problem = s.Report.BackupProblem; problem == "" {
+			break
+		}
+	}
+	return problem
+}

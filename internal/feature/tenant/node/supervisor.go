@@ -1,0 +1,280 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"runtime"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/kvd-io/kvd/internal/base/debounce"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
+	"github.com/kvd-io/kvd/placement/clusterstate"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+const (
+	// tickInterval is the period of the one timer that all tenant members on this host share.
+	tickInterval = time.Second
+	// startsPerCore limits how many tenant members start concurrently, per CPU core. A starting
+	// member mostly waits for an election, and counts toward the limit for at most
+	// startSlotTimeout. A member that a client or a peer is waiting for may skip the queue;
+	// opensPerCore limits these additional starts, per CPU core.
+	startsPerCore    = 12
+	startSlotTimeout = 10 * time.Second
+	opensPerCore     = 2
+	// overloadFactor slows down the starts of tenant members while Raft is overloaded, so that the
+	// members that have already started can catch up. A starting member then counts toward the
+	// limit on concurrent starts for up to overloadFactor times startSlotTimeout.
+	overloadFactor = 6
+	// maxStops limits how many tenant members stop concurrently. It is high because stopping mostly
+	// consists of waiting.
+	maxStops = 256
+	// maxSeeds limits the snapshots that are loaded at once. Further restores wait.
+	maxSeeds = 4
+	// hostClusterTimeout limits how long tenant members delay their start while they wait for the
+	// host cluster to serve.
+	hostClusterTimeout = 10 * time.Second
+)
+
+// supervisor starts and stops the tenant members (seats) that the tenant records assign to this
+// host.
+type supervisor struct {
+	cfg *Config
+	// runtime and ports are set after the supervisor is constructed, because they depend on it.
+	// They must be set before the supervisor starts.
+	runtime Runtime
+	ports   *ports
+
+	ctx    context.Context
+	cancel context.CancelFunc
+	tasks  sync.WaitGroup
+	// graceful makes the tenant members hand their work over to other members when ctx ends.
+	graceful atomic.Bool
+
+	startSlots, urgentSlots, stopSlots, seedSlots chan struct{}
+	// members maps member IDs to *localSeat.
+	members sync.Map
+	// pending records how long each move and restore has been at its current step.
+	pending debounce.Set[pendingStep]
+	// hosts holds the tenant flags of the other hosts.
+	hosts hostFlags
+
+	mu struct {
+		sync.Mutex
+		started bool
+		// seats holds this host's tenant members by tenant number, including those whose data is
+		// being deleted.
+		seats map[uint32]*localSeat
+		// followed holds the tenant records that the method supervisor.follow processed most
+		// recently. named maps the names of the serving tenants to their records.
+		followed []*kvdpb.Tenant
+		named    map[string]*kvdpb.Tenant
+	}
+}
+
+func newSupervisor(cfg *Config) *supervisor {
+	cores := runtime.GOMAXPROCS(0)
+	k := &supervisor{
+		cfg: cfg, startSlots: make(chan struct{}, startsPerCore*cores), urgentSlots: make(chan struct{}, opensPerCore*cores),
+		stopSlots: make(chan struct{}, maxStops), seedSlots: make(chan struct{}, maxSeeds),
+	}
+	k.ctx, k.cancel = context.WithCancel(context.Background())
+	k.mu.seats = map[uint32]*localSeat{}
+	return k
+}
+
+// dirName is the format of a tenant member's directory name: tenant number and member ID. Member
+// IDs are never reused, even by a restore.
+const dirName = "%d-%016x"
+
+// Stored returns the IDs of the tenant members that have a directory in dir, by tenant number.
+func Stored(dir string) (members map[uint32]uint64, err error) {
+	entries, err := os.ReadDir(dir)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, fmt.Errorf("list the tenant directories: %w", err)
+	}
+	members = map[uint32]uint64{}
+	for _, e := range entries {
+		var number uint32
+		var member uint64
+		if _, err := fmt.Sscanf(e.Name(), dirName, &number, &member); err == nil && number != 0 && DirName(number, member) == e.Name() {
+			members[number] = member
+		}
+	}
+	return members, nil
+}
+
+// DirName returns the name of a tenant member's directory.
+func DirName(number uint32, member uint64) string { return fmt.Sprintf(dirName, number, member) }
+
+func (k *supervisor) start() error {
+	stored, err := Stored(k.cfg.Dir)
+	if err != nil {
+		return err
+	}
+	if len(stored) > 0 {
+		k.yieldToHostCluster()
+	}
+	k.mu.Lock()
+	v := k.cfg.HostCluster.View()
+	for number, member := range stored {
+		if here, _ := clusterstate.SeatOn(v.Tenant(number), k.cfg.Host); here != member && number <= v.LastTenant() {
+			k.addLocked(&kvdpb.Tenant{Number: number}, member).retire()
+		}
+	}
+	k.mu.started = true
+	k.mu.Unlock()
+	k.follow(true)
+	k.tasks.Go(k.run)
+	return nil
+}
+
+// yieldToHostCluster keeps tenant members from starting until the host cluster serves, so that the
+// host cluster's elections do not compete with thousands of tenant elections. It fills the
+// semaphore k.startSlots, which limits concurrent starts. A tenant member that a client or peer is
+// waiting for can still start.
+func (k *supervisor) yieldToHostCluster() {
+	for range cap(k.startSlots) {
+		k.startSlots <- struct{}{}
+	}
+	k.tasks.Go(func() {
+		ctx, cancel := context.WithTimeout(k.ctx, hostClusterTimeout)
+		defer cancel()
+		for k.cfg.Read(ctx) != nil && ctx.Err() == nil {
+			timeutil.Sleep(ctx, stepRetry)
+		}
+		for range cap(k.startSlots) {
+			<-k.startSlots
+		}
+	})
+}
+
+func (k *supervisor) run() {
+	tick := time.NewTicker(tickInterval)
+	defer tick.Stop()
+	for {
+		changed, ticks := k.cfg.HostCluster.Changed(), tick.C
+		k.follow(false)
+		if len(k.cfg.HostCluster.View().Tenants()) == 0 {
+			ticks = nil
+		}
+		select {
+		case <-k.ctx.Done():
+			return
+		case <-changed:
+		case <-ticks:
+			k.tick()
+		}
+	}
+}
+
+func (k *supervisor) tick() {
+	all := k.all()
+	for _, l := range all {
+		l.tick()
+	}
+	k.ports.retry()
+	k.spreadLeaders(all)
+}
+
+// follow starts and removes this host's tenant members to match the newest tenant records. Unless
+// again is set, it does nothing if the records have not changed.
+func (k *supervisor) follow(again bool) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	v := k.cfg.HostCluster.View()
+	if !k.mu.started || k.ctx.Err() != nil || (!again && slices.Equal(v.Tenants(), k.mu.followed)) {
+		return
+	}
+	k.mu.followed, k.mu.named = v.Tenants(), make(map[string]*kvdpb.Tenant, len(v.Tenants()))
+	for number, l := range k.mu.seats {
+		t := v.Tenant(number)
+		if member, _ := clusterstate.SeatOn(t, k.cfg.Host); member == l.member {
+			l.follow(t)
+		} else {
+			l.retire()
+		}
+	}
+	for _, t := range v.Tenants() {
+		if t.State == kvdpb.Tenant_SERVING {
+			k.mu.named[t.Name] = t
+		}
+		if member, seat := clusterstate.SeatOn(t, k.cfg.Host); seat != nil && k.mu.seats[t.Number] == nil {
+			k.addLocked(t, member)
+		}
+	}
+	k.ports.follow(v.Tenants())
+	k.pending.Observe(time.Now(), pendingSteps(v.Tenants()))
+}
+
+// catchUp waits until this host has applied, and acted on, all changes of tenant records that were
+// committed before the call.
+func (k *supervisor) catchUp(ctx context.Context) error {
+	err := k.cfg.HostCluster.Barrier(ctx)
+	k.follow(false)
+	return err
+}
+
+func (k *supervisor) addLocked(t *kvdpb.Tenant, member uint64) *localSeat {
+	l := newLocalSeat(k, t, member)
+	k.mu.seats[t.Number] = l
+	k.members.Store(member, l)
+	k.tasks.Go(func() {
+		if !l.runUntilRetired() {
+			return
+		}
+		k.members.Delete(member)
+		k.mu.Lock()
+		delete(k.mu.seats, t.Number)
+		k.mu.Unlock()
+		k.follow(true) // the tenant may have been given a new member on this host by now
+	})
+	return l
+}
+
+// seat returns this host's member of the given tenant, or nil.
+func (k *supervisor) seat(number uint32) *localSeat {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if l := k.mu.seats[number]; l != nil && !l.retired.Load() {
+		return l
+	}
+	return nil
+}
+
+// all returns this host's tenant members in no particular order.
+func (k *supervisor) all() []*localSeat {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return slices.DeleteFunc(slices.Collect(maps.Values(k.mu.seats)), func(l *localSeat) bool { return l.retired.Load() })
+}
+
+// named returns the serving tenant with the given name, or nil.
+func (k *supervisor) named(name string) *kvdpb.Tenant {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.mu.named[name]
+}
+
+func (k *supervisor) missed(member uint64) {
+	if l, ok := k.members.Load(member); ok {
+		l.(*localSeat).prioritize()
+	}
+}
+
+func (k *supervisor) stop(handOver bool) {
+	k.mu.Lock()
+	if k.ctx.Err() == nil {
+		k.graceful.Store(handOver)
+		k.cancel()
+	}
+	k.mu.Unlock()
+	k.tasks.Wait()
+}

@@ -1,3 +1,0 @@
-// Package tenantadmin is the feature that creates, changes, deletes and connects to tenants. Only
-// the host cluster serves it, so its methods are charged to no tenant.
-package tenantadmin
