@@ -21,9 +21,8 @@ import (
 	"github.com/kvd-io/kvd/backup"
 	"github.com/kvd-io/kvd/internal/admission"
 	"github.com/kvd-io/kvd/internal/feature"
-	"github.com/kvd-io/kvd/internal/feature/history"
+	historyservice "github.com/kvd-io/kvd/internal/feature/history/service"
 	"github.com/kvd-io/kvd/internal/feature/shards"
-	"github.com/kvd-io/kvd/internal/feature/undo"
 	"github.com/kvd-io/kvd/lease"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/placement"
@@ -113,9 +112,9 @@ type (
 	// Operations changes the placement of shards and the cluster settings.
 	Operations = shards.Operations
 	// Past reads the history of the cluster.
-	Past = history.Store
+	Past = historyservice.Store
 	// Undoer reads history and writes keys for an undo. *router.Router implements it.
-	Undoer = undo.Router
+	Undoer = historyservice.Router
 	// Limits changes and lists the rate limits of the cluster.
 	Limits interface {
 		SetLimit(ctx context.Context, req *kvdpb.LimitSetRequest) (*kvdpb.Limit, error)
@@ -266,9 +265,9 @@ type Config struct {
 	Requests func(context.Context, *kvdpb.RequestsRequest) (*kvdpb.RequestsResponse, error)
 	// Deprecated: kvd sets Features instead (package internal/feature/diagnostics).
 	Watches func(context.Context, *kvdpb.WatchesRequest) (*kvdpb.WatchesResponse, error)
-	// Deprecated: kvd sets Features instead (package internal/feature/history).
+	// Deprecated: kvd sets Features instead (package internal/feature/history/service).
 	Past Past
-	// Deprecated: kvd sets Features instead (package internal/feature/undo).
+	// Deprecated: kvd sets Features instead (package internal/feature/history/service).
 	Undoer Undoer
 	// Deprecated: kvd sets Features instead (package internal/feature/ratelimits).
 	Limits Limits

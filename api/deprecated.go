@@ -9,13 +9,12 @@ import (
 	"github.com/kvd-io/kvd/internal/feature"
 	"github.com/kvd-io/kvd/internal/feature/debug"
 	"github.com/kvd-io/kvd/internal/feature/diagnostics"
-	"github.com/kvd-io/kvd/internal/feature/history"
+	historyservice "github.com/kvd-io/kvd/internal/feature/history/service"
 	migrateservice "github.com/kvd-io/kvd/internal/feature/migrate/service"
 	"github.com/kvd-io/kvd/internal/feature/ratelimits"
 	"github.com/kvd-io/kvd/internal/feature/shards"
 	statusfeature "github.com/kvd-io/kvd/internal/feature/status"
 	tenantservice "github.com/kvd-io/kvd/internal/feature/tenant/service"
-	"github.com/kvd-io/kvd/internal/feature/undo"
 	"github.com/kvd-io/kvd/internal/feature/webconsole"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
@@ -48,10 +47,10 @@ func (c Config) deprecatedFeatures() []feature.Feature {
 		{Metrics: c.Collectors, Liveness: map[string]feature.Check{"serializable_read": c.ReadsHere, "progress": c.Progresses}},
 	}
 	if c.Past != nil {
-		all = append(all, history.New(c.Past, admit))
+		all = append(all, historyservice.New(c.Past, admit))
 	}
 	if c.Undoer != nil {
-		all = append(all, undo.New(c.Undoer, c.Leases, admit))
+		all = append(all, historyservice.NewUndo(c.Undoer, c.Leases, admit))
 	}
 	if c.Standby != nil {
 		all = append(all, migrateservice.New(c.Standby))

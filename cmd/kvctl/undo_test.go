@@ -23,9 +23,9 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/grpc/test/bufconn"
 
+	historynode "github.com/kvd-io/kvd/internal/feature/history/node"
+	"github.com/kvd-io/kvd/internal/feature/history/undotest"
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/router/undo"
-	"github.com/kvd-io/kvd/router/undo/undotest"
 )
 
 // undoServer implements the Undo service on an in-memory store.
@@ -34,23 +34,23 @@ type undoServer struct {
 	store *undotest.Store
 }
 
-func undoRequest(r *kvdpb.UndoRequest) undo.Request {
-	return undo.Request{Prefix: r.Prefix, To: r.To, Until: r.Until, DeletedOnly: r.DeletedOnly,
+func undoRequest(r *kvdpb.UndoRequest) historynode.Request {
+	return historynode.Request{Prefix: r.Prefix, To: r.To, Until: r.Until, DeletedOnly: r.DeletedOnly,
 		WithoutLease: r.WithoutLease, Namespace: r.Namespace, WrittenByUndo: r.WrittenByUndo}
 }
 
 func (s *undoServer) Plan(ctx context.Context, r *kvdpb.UndoRequest) (*kvdpb.UndoPlan, error) {
-	return undo.Look(ctx, s.store, undoRequest(r))
+	return historynode.Look(ctx, s.store, undoRequest(r))
 }
 
 func (s *undoServer) Differences(r *kvdpb.UndoRequest, stream grpc.ServerStreamingServer[kvdpb.UndoDifferences]) error {
-	return undo.Differences(stream.Context(), s.store, undoRequest(r), func(d *undo.Difference) error {
+	return historynode.Differences(stream.Context(), s.store, undoRequest(r), func(d *historynode.Difference) error {
 		return stream.Send(&kvdpb.UndoDifferences{Keys: []*kvdpb.UndoDifference{d.Message(0)}})
 	})
 }
 
 func (s *undoServer) Write(r *kvdpb.UndoRequest, stream grpc.ServerStreamingServer[kvdpb.UndoProgress]) error {
-	return undo.Write(stream.Context(), s.store, undoRequest(r), stream.Send)
+	return historynode.Write(stream.Context(), s.store, undoRequest(r), stream.Send)
 }
 
 // firstMinute is the time of revision 0. Each further revision is one minute later.

@@ -1,3 +1,3 @@
-// Package history is the feature that reads keys as they were at an earlier revision or time. It
-// applies the same permissions and rate limits as a range request.
+// Package history groups the code that reads earlier versions of keys and undoes changes. Package
+// feature describes the subpackages.
 package history

@@ -1,4 +1,3 @@
-// Package undotest is a test store that keeps every state it has ever had. It is the simple
-// reference for what each revision contained, and supports only the transaction features that undo
-// uses. Only tests may use it.
+// Package undotest keeps released names compiling for external programs. The code is in
+// internal/feature/history/undotest. Do not add anything to this package.
 package undotest

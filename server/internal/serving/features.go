@@ -6,10 +6,9 @@ import (
 	"github.com/kvd-io/kvd/internal/admission"
 	"github.com/kvd-io/kvd/internal/feature"
 	"github.com/kvd-io/kvd/internal/feature/diagnostics"
-	"github.com/kvd-io/kvd/internal/feature/history"
+	historyservice "github.com/kvd-io/kvd/internal/feature/history/service"
 	"github.com/kvd-io/kvd/internal/feature/ratelimits"
 	"github.com/kvd-io/kvd/internal/feature/shards"
-	"github.com/kvd-io/kvd/internal/feature/undo"
 	"github.com/kvd-io/kvd/internal/feature/webconsole"
 )
 
@@ -23,8 +22,8 @@ func (c *Server) features(r role) []feature.Feature {
 		shards.New(r.shards, c.Operations.Balancer().Run, c.measureTraffic),
 		diagnostics.New(c.insight, c.Leases, c.Router.Tree, admit),
 		ratelimits.New(c.Operations, c.listLimits, c.limits.Run),
-		history.New(history.Reader{Router: c.Router, View: c.Placement.View}, admit),
-		undo.New(c.Router, c.Leases, admit),
+		historyservice.New(historyservice.Reader{Router: c.Router, View: c.Placement.View}, admit),
+		historyservice.NewUndo(c.Router, c.Leases, admit),
 		c.standby(r),
 		webconsole.New(c.Config.EnableConsole, c.Config.EnableGRPCGateway),
 		feature.Feature{Metrics: []prometheus.Collector{r.newCollector(c.metricSources())}},

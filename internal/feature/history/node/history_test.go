@@ -1,4 +1,4 @@
-package undo
+package node
 
 import (
 	"context"
@@ -9,8 +9,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
+	"github.com/kvd-io/kvd/internal/feature/history/undotest"
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/router/undo/undotest"
 )
 
 // losingStore is a store that loses the response to the first write. After that write is applied,

@@ -1,4 +1,4 @@
-package undo
+package service
 
 import (
 	"context"
@@ -13,10 +13,10 @@ import (
 
 	"github.com/kvd-io/kvd/internal/admission"
 	"github.com/kvd-io/kvd/internal/feature"
+	historynode "github.com/kvd-io/kvd/internal/feature/history/node"
 	"github.com/kvd-io/kvd/lease"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/router"
-	"github.com/kvd-io/kvd/router/undo"
 )
 
 const (
@@ -39,7 +39,7 @@ type Leases interface {
 	List(ctx context.Context) (all []lease.Info, revision int64, err error)
 }
 
-type server struct {
+type undoServer struct {
 	kvdpb.UnimplementedUndoServer
 	router Router
 	leases Leases
@@ -47,7 +47,7 @@ type server struct {
 	slots  chan struct{}
 }
 
-var policies = feature.Policies{
+var undoPolicies = feature.Policies{
 	"Plan":        {Permission: feature.Unchecked, Cost: feature.ByHandler, Memory: feature.HoldsList},
 	"Differences": {Permission: feature.Unchecked, Cost: feature.ByHandler, Memory: feature.HoldsChunks},
 	"Write FromBackup": {
@@ -64,32 +64,32 @@ func describe(req any, line *feature.AuditLine) {
 	}
 }
 
-// New returns the feature that serves the Undo gRPC service.
-func New(r Router, leases Leases, admit *admission.Control) feature.Feature {
-	s := &server{router: r, leases: leases, admit: admit, slots: make(chan struct{}, maxCalls)}
-	return feature.Feature{Methods: feature.Service(&kvdpb.Undo_ServiceDesc, s, policies)}
+// NewUndo returns the feature that serves the Undo gRPC service.
+func NewUndo(r Router, leases Leases, admit *admission.Control) feature.Feature {
+	s := &undoServer{router: r, leases: leases, admit: admit, slots: make(chan struct{}, maxCalls)}
+	return feature.Feature{Methods: feature.Service(&kvdpb.Undo_ServiceDesc, s, undoPolicies)}
 }
 
 // Plan implements kvdpb.UndoServer.
-func (s *server) Plan(ctx context.Context, req *kvdpb.UndoRequest) (plan *kvdpb.UndoPlan, err error) {
-	err = s.serve(ctx, req, func(store undo.Store, request undo.Request) error {
-		plan, err = undo.Look(ctx, store, request)
+func (s *undoServer) Plan(ctx context.Context, req *kvdpb.UndoRequest) (plan *kvdpb.UndoPlan, err error) {
+	err = s.serve(ctx, req, func(store historynode.Store, request historynode.Request) error {
+		plan, err = historynode.Look(ctx, store, request)
 		return err
 	})
 	return plan, err
 }
 
 // Differences implements kvdpb.UndoServer.
-func (s *server) Differences(req *kvdpb.UndoRequest, stream grpc.ServerStreamingServer[kvdpb.UndoDifferences]) error {
-	return s.serve(stream.Context(), req, func(store undo.Store, request undo.Request) error {
+func (s *undoServer) Differences(req *kvdpb.UndoRequest, stream grpc.ServerStreamingServer[kvdpb.UndoDifferences]) error {
+	return s.serve(stream.Context(), req, func(store historynode.Store, request historynode.Request) error {
 		return sendDifferences(stream.Context(), store, request, stream.Send)
 	})
 }
 
 // sendDifferences sends every key that an undo would change, in batches.
-func sendDifferences(ctx context.Context, store undo.Store, request undo.Request, send func(*kvdpb.UndoDifferences) error) error {
+func sendDifferences(ctx context.Context, store historynode.Store, request historynode.Request, send func(*kvdpb.UndoDifferences) error) error {
 	some := &kvdpb.UndoDifferences{}
-	err := undo.Differences(ctx, store, request, func(d *undo.Difference) error {
+	err := historynode.Differences(ctx, store, request, func(d *historynode.Difference) error {
 		if some.Keys = append(some.Keys, d.Message(0)); len(some.Keys) < keysPerMessage {
 			return nil
 		}
@@ -104,15 +104,15 @@ func sendDifferences(ctx context.Context, store undo.Store, request undo.Request
 }
 
 // Write implements kvdpb.UndoServer.
-func (s *server) Write(req *kvdpb.UndoRequest, stream grpc.ServerStreamingServer[kvdpb.UndoProgress]) error {
-	return s.serve(stream.Context(), req, func(store undo.Store, request undo.Request) error {
-		return undo.Write(stream.Context(), store, request, stream.Send)
+func (s *undoServer) Write(req *kvdpb.UndoRequest, stream grpc.ServerStreamingServer[kvdpb.UndoProgress]) error {
+	return s.serve(stream.Context(), req, func(store historynode.Store, request historynode.Request) error {
+		return historynode.Write(stream.Context(), store, request, stream.Send)
 	})
 }
 
 // serve waits until fewer than maxCalls undo calls are running. It then calls do with a store that
 // has the permissions of the caller.
-func (s *server) serve(ctx context.Context, req *kvdpb.UndoRequest, do func(undo.Store, undo.Request) error) error {
+func (s *undoServer) serve(ctx context.Context, req *kvdpb.UndoRequest, do func(historynode.Store, historynode.Request) error) error {
 	select {
 	case s.slots <- struct{}{}:
 		defer func() { <-s.slots }()
@@ -120,14 +120,14 @@ func (s *server) serve(ctx context.Context, req *kvdpb.UndoRequest, do func(undo
 		return status.FromContextError(ctx.Err()).Err()
 	}
 	key, end := prefixRange(req.Prefix)
-	err := do(&callerStore{server: s, key: key, end: end}, undo.Request{
+	err := do(&callerStore{undoServer: s, key: key, end: end}, historynode.Request{
 		Prefix: req.Prefix, To: req.To, Until: req.Until,
 		DeletedOnly: req.DeletedOnly, WithoutLease: req.WithoutLease, Namespace: req.Namespace, WrittenByUndo: req.WrittenByUndo,
 	})
 	switch {
-	case errors.Is(err, undo.ErrRevisions):
+	case errors.Is(err, historynode.ErrRevisions):
 		return status.Errorf(codes.InvalidArgument, "kvd: undo from revision %d to %d: %v", req.Until, req.To, err)
-	case errors.Is(err, undo.ErrTooManyObjects):
+	case errors.Is(err, historynode.ErrTooManyObjects):
 		return status.Errorf(codes.ResourceExhausted, "kvd: %v", err)
 	}
 	return err

@@ -1,4 +1,4 @@
-package undo
+package service
 
 import (
 	"bytes"
@@ -14,15 +14,15 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	historynode "github.com/kvd-io/kvd/internal/feature/history/node"
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/router/undo"
 )
 
 // pageTimeout is how long the client may take to send a page of keys.
 const pageTimeout = time.Minute
 
 // FromBackup implements kvdpb.UndoServer.
-func (s *server) FromBackup(stream grpc.BidiStreamingServer[kvdpb.UndoFromBackupRequest, kvdpb.UndoFromBackupResponse]) error {
+func (s *undoServer) FromBackup(stream grpc.BidiStreamingServer[kvdpb.UndoFromBackupRequest, kvdpb.UndoFromBackupResponse]) error {
 	c := &backupCall{stream: stream}
 	request, err := c.receive()
 	if err != nil {
@@ -32,11 +32,11 @@ func (s *server) FromBackup(stream grpc.BidiStreamingServer[kvdpb.UndoFromBackup
 		return status.Error(codes.InvalidArgument, "kvd: the first message has no request")
 	}
 	c.prefix = request.Request.Prefix
-	return s.serve(stream.Context(), request.Request, func(store undo.Store, req undo.Request) error {
+	return s.serve(stream.Context(), request.Request, func(store historynode.Store, req historynode.Request) error {
 		req.Past = c.keys
 		switch request.Step {
 		case kvdpb.UndoFromBackupRequest_PLAN:
-			plan, err := undo.Look(stream.Context(), store, req)
+			plan, err := historynode.Look(stream.Context(), store, req)
 			if err != nil {
 				return err
 			}
@@ -46,7 +46,7 @@ func (s *server) FromBackup(stream grpc.BidiStreamingServer[kvdpb.UndoFromBackup
 				return c.send(&kvdpb.UndoFromBackupResponse{Answer: &kvdpb.UndoFromBackupResponse_Differences{Differences: some}})
 			})
 		case kvdpb.UndoFromBackupRequest_WRITE:
-			return undo.Write(stream.Context(), store, req, func(p *kvdpb.UndoProgress) error {
+			return historynode.Write(stream.Context(), store, req, func(p *kvdpb.UndoProgress) error {
 				return c.send(&kvdpb.UndoFromBackupResponse{Answer: &kvdpb.UndoFromBackupResponse_Progress{Progress: p}})
 			})
 		}
@@ -71,7 +71,7 @@ func (c *backupCall) send(m *kvdpb.UndoFromBackupResponse) error {
 }
 
 // keys iterates over the keys of the backup, which it requests from the client page by page. It
-// implements undo.Request.Past.
+// implements historynode.Request.Past.
 func (c *backupCall) keys(context.Context) iter.Seq2[*mvccpb.KeyValue, error] {
 	return func(yield func(*mvccpb.KeyValue, error) bool) {
 		var last []byte

@@ -1,4 +1,4 @@
-package undo
+package service
 
 import (
 	"context"
@@ -19,7 +19,7 @@ import (
 // callerStore accesses the cluster with the permissions of the caller. They are checked at every
 // step, so revoking a permission ends the undo.
 type callerStore struct {
-	*server
+	*undoServer
 	// key and end are the range of the keys that the undo may change.
 	key, end []byte
 }

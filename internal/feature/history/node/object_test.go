@@ -1,4 +1,4 @@
-package undo
+package node
 
 import (
 	"encoding/json"
@@ -10,7 +10,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/encoding/protowire"
 
-	"github.com/kvd-io/kvd/router/undo/undotest"
+	"github.com/kvd-io/kvd/internal/feature/history/undotest"
 )
 
 // field appends a length-delimited protobuf field.

@@ -1,4 +1,4 @@
-package undo
+package node
 
 import (
 	"context"
@@ -15,8 +15,8 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
+	"github.com/kvd-io/kvd/internal/feature/history/undotest"
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/router/undo/undotest"
 )
 
 // planAndWrite plans and writes an undo. It returns the plan and the final progress report, which
