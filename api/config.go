@@ -241,13 +241,13 @@ type Config struct {
 	// Deprecated: kvd sets Features instead (package internal/feature/shards). By default, all
 	// members count as connected.
 	Alive func(member uint64) bool
-	// Deprecated: kvd sets Features instead (package internal/feature/status).
+	// Deprecated: kvd sets Features instead (package internal/feature/health/service).
 	Status func(context.Context, *kvdpb.StatusRequest) (*kvdpb.StatusResponse, error)
-	// Deprecated: kvd sets Features instead (package internal/feature/status).
+	// Deprecated: kvd sets Features instead (package internal/feature/health/service).
 	SafeToStop func(context.Context, *kvdpb.SafeToStopRequest) (*kvdpb.SafeToStopResponse, error)
-	// Deprecated: kvd sets Features instead (package internal/feature/status).
+	// Deprecated: kvd sets Features instead (package internal/feature/health/service).
 	Versions func(ctx context.Context) placement.Levels
-	// Deprecated: kvd sets Features instead (package internal/feature/status). Ready is the
+	// Deprecated: kvd sets Features instead (package internal/feature/health/service). Ready is the
 	// "caught_up" check of /readyz.
 	Ready func() error
 	// Deprecated: each entry of Features adds its own health checks. These two fields are the

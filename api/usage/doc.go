@@ -1,6 +1,6 @@
 // Package usage records what the clients of one member do: the busiest clients, hot keys, request
 // latency and slow requests. Package api records the data. Packages server/insight and
-// server/condition read it and aggregate it across members.
+// internal/feature/health/node read it and aggregate it across members.
 //
 // It must never store a value or make a request wait.
 package usage

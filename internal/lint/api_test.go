@@ -16,9 +16,9 @@ var publicPackages = []string{"embed", "direct", "proto/kvdpb", "backup/etcdfile
 // reason. A key is "directory.Name" or "directory.Type.Member". From the next release on, these
 // names are covered by the compatibility guarantee.
 var apiExceptions = map[string]string{
-	"multiraft.Host.Copies":          "the server reads the progress of replica copies from its Raft host",
-	"server/condition.Config.Copies": "package health supplies the parts of a report only through Config",
-	"version.Level7":                 "each compatibility level is a constant of package version",
+	"multiraft.Host.Copies":                      "the server reads the progress of replica copies from its Raft host",
+	"internal/feature/health/node.Config.Copies": "package health supplies the parts of a report only through Config",
+	"version.Level7":                             "each compatibility level is a constant of package version",
 
 	"backup/archive.Catalog.Markers":                      "a timeline's files are listed only through Catalog",
 	"internal/feature/backup/node.Config.Register":        "the server configures the archiver only through Config",

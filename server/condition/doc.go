@@ -1,12 +1,3 @@
-// Package condition reports cluster health: which members are running, which shards are served,
-// what is wrong, and how to fix it.
-//
-// Each member reports its own state. The member that receives a status request collects these
-// reports in parallel, with a timeout of one second each, adds its own view of the cluster, and
-// derives the list of problems. The response therefore arrives in time no matter which members are
-// down, even without a leader or a quorum. Information that no member reported is marked as
-// missing. Members of older releases do not report, so they are described by what the other members
-// know about them.
-//
-// The package must never change any state and must never wait for the sequencer.
+// Package condition keeps released names compiling for external programs. The code is in
+// internal/feature/health/node. Do not add anything to this package.
 package condition

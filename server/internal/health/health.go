@@ -12,11 +12,11 @@ import (
 	"github.com/kvd-io/kvd/api/usage"
 	"github.com/kvd-io/kvd/internal/base/debounce"
 	"github.com/kvd-io/kvd/internal/feature"
-	"github.com/kvd-io/kvd/internal/feature/status"
+	healthnode "github.com/kvd-io/kvd/internal/feature/health/node"
+	healthservice "github.com/kvd-io/kvd/internal/feature/health/service"
 	tenantnode "github.com/kvd-io/kvd/internal/feature/tenant/node"
 	"github.com/kvd-io/kvd/internal/net/certfile"
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/server/condition"
 	"github.com/kvd-io/kvd/server/config"
 	"github.com/kvd-io/kvd/server/internal/cluster"
 	"github.com/kvd-io/kvd/server/internal/storage"
@@ -39,7 +39,7 @@ type Health struct {
 	Safety    *safety.Safety
 	c         *cluster.Cluster
 	sources   Sources
-	condition *condition.Condition
+	condition *healthnode.Condition
 	// pending records how long each operation has been at its current step.
 	pending debounce.Set[pendingStep]
 	// shardCheck lets concurrent health checks share one query of all shards.
@@ -50,7 +50,7 @@ type Health struct {
 func Open(c *cluster.Cluster, s Sources) *Health {
 	h := &Health{c: c, sources: s}
 	h.openSafety()
-	h.condition = condition.New(condition.Config{
+	h.condition = healthnode.New(healthnode.Config{
 		Member: c.Identity.Member, Placement: c.Placement, Alive: c.Alive, Conn: c.Conn, Peers: c.Mesh.Peers, Tenant: h.tenantName,
 		Space: s.Storage.Guard, Dirs: c.Host.Disks.Dirs, Size: s.Storage.LiveBytes, HistoryShare: s.Storage.HistoryShare,
 		Shards: h.settledShards, Safety: h.Safety.LookAt, Ready: h.Safety.Ready, Copying: h.copyingShards, Copies: h.incomingCopies,
@@ -69,11 +69,11 @@ func (h *Health) Feature() feature.Feature {
 	if h.c.Tenant != nil {
 		// A tenant gets fewer checks and no background loops. It must not see details of the host
 		// process, and package seat already runs its readiness check.
-		f := status.New(status.Sources{Status: h.tenantStatus, Versions: h.c.Placement.Levels, Ready: h.Safety.Ready})
+		f := healthservice.New(healthservice.Sources{Status: h.tenantStatus, Versions: h.c.Placement.Levels, Ready: h.Safety.Ready})
 		f.Liveness = map[string]feature.Check{"serializable_read": live.checkRead, "progress": func(context.Context) error { return nil }}
 		return f
 	}
-	f := status.New(status.Sources{Status: h.hostStatus, Versions: h.c.Placement.Levels, Ready: h.Safety.Ready, SafeToStop: h.Safety.SafeToStop})
+	f := healthservice.New(healthservice.Sources{Status: h.hostStatus, Versions: h.c.Placement.Levels, Ready: h.Safety.Ready, SafeToStop: h.Safety.SafeToStop})
 	f.Liveness = map[string]feature.Check{"serializable_read": live.checkRead, "progress": live.checkProgress}
 	f.Metrics = copyMetrics(h.c.Host.Raft.Copies())
 	f.Periodic = []feature.Loop{h.Safety.Watch, h.watchOperations}
@@ -91,29 +91,29 @@ func (h *Health) tenantName() string {
 // Certificates returns the remaining validity of the certificates on the ports that use TLS.
 func (h *Health) Certificates() []*kvdpb.CertificateLife {
 	if h.c.Tenant != nil { // a tenant has no TLS ports of its own
-		return condition.Certificates(nil, time.Now())
+		return healthnode.Certificates(nil, time.Now())
 	}
 	generated := filepath.Join(h.c.Config.DataDir, "fixtures") + string(filepath.Separator)
-	named := func(setting, auto, path string) condition.CertificateFile {
+	named := func(setting, auto, path string) healthnode.CertificateFile {
 		if strings.HasPrefix(path, generated) {
 			setting = auto
 		}
-		return condition.CertificateFile{Setting: setting, Path: path}
+		return healthnode.CertificateFile{Setting: setting, Path: path}
 	}
-	var files []condition.CertificateFile
+	var files []healthnode.CertificateFile
 	if config.Secure(slices.Concat(h.c.Config.ListenClientURLs, h.c.Config.ListenClientHTTPURLs, h.c.Config.ListenMetricsURLs)) {
 		port := &h.c.Config.ClientTLS
 		files = append(files, named("cert-file", "auto-tls", port.CertFile),
-			condition.CertificateFile{Setting: "client-cert-file", Path: port.ClientCertFile},
-			condition.CertificateFile{Setting: "trusted-ca-file", Path: port.TrustedCAFile, Authorities: true})
+			healthnode.CertificateFile{Setting: "client-cert-file", Path: port.ClientCertFile},
+			healthnode.CertificateFile{Setting: "trusted-ca-file", Path: port.TrustedCAFile, Authorities: true})
 	}
 	if config.Secure(h.c.Config.ListenPeerURLs) {
 		port := &h.c.Config.PeerTLS
 		files = append(files, named("peer-cert-file", "peer-auto-tls", port.CertFile),
-			condition.CertificateFile{Setting: "peer-client-cert-file", Path: port.ClientCertFile},
-			condition.CertificateFile{Setting: "peer-trusted-ca-file", Path: port.TrustedCAFile, Authorities: true})
+			healthnode.CertificateFile{Setting: "peer-client-cert-file", Path: port.ClientCertFile},
+			healthnode.CertificateFile{Setting: "peer-trusted-ca-file", Path: port.TrustedCAFile, Authorities: true})
 	}
-	lives := condition.Certificates(files, time.Now())
+	lives := healthnode.Certificates(files, time.Now())
 	for _, life := range lives {
 		life.AcceptsClients = life.Setting == certfile.Setting && certfile.PeerPortAcceptsClients(&h.c.Config.ClientTLS, &h.c.Config.PeerTLS)
 	}

@@ -1,0 +1,12 @@
+// Package node reports cluster health: which members are running, which shards are served,
+// what is wrong, and how to fix it.
+//
+// Each member reports its own state. The member that receives a status request collects these
+// reports in parallel, with a timeout of one second each, adds its own view of the cluster, and
+// derives the list of problems. The response therefore arrives in time no matter which members are
+// down, even without a leader or a quorum. Information that no member reported is marked as
+// missing. Members of older releases do not report, so they are described by what the other members
+// know about them.
+//
+// The package must never change any state and must never wait for the sequencer.
+package node
