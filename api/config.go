@@ -253,17 +253,17 @@ type Config struct {
 	// Deprecated: each entry of Features adds its own health checks. These two fields are the
 	// "serializable_read" and "progress" checks of /livez.
 	ReadsHere, Progresses func(context.Context) error
-	// Deprecated: kvd sets Features instead (package internal/feature/diagnostics).
+	// Deprecated: kvd sets Features instead (package internal/feature/diagnostics/service).
 	Tree func(ctx context.Context, req *kvdpb.TreeRequest, allowed []keyspace.Span) (*kvdpb.TreeResponse, error)
-	// Deprecated: kvd sets Features instead (package internal/feature/diagnostics).
+	// Deprecated: kvd sets Features instead (package internal/feature/diagnostics/service).
 	Space func(context.Context, *kvdpb.SpaceRequest) (*kvdpb.SpaceResponse, error)
-	// Deprecated: kvd sets Features instead (package internal/feature/diagnostics).
+	// Deprecated: kvd sets Features instead (package internal/feature/diagnostics/service).
 	Heat func(context.Context, *kvdpb.HeatRequest) (*kvdpb.HeatResponse, error)
-	// Deprecated: kvd sets Features instead (package internal/feature/diagnostics).
+	// Deprecated: kvd sets Features instead (package internal/feature/diagnostics/service).
 	Pace func(context.Context, *kvdpb.PaceRequest) (*kvdpb.PaceResponse, error)
-	// Deprecated: kvd sets Features instead (package internal/feature/diagnostics).
+	// Deprecated: kvd sets Features instead (package internal/feature/diagnostics/service).
 	Requests func(context.Context, *kvdpb.RequestsRequest) (*kvdpb.RequestsResponse, error)
-	// Deprecated: kvd sets Features instead (package internal/feature/diagnostics).
+	// Deprecated: kvd sets Features instead (package internal/feature/diagnostics/service).
 	Watches func(context.Context, *kvdpb.WatchesRequest) (*kvdpb.WatchesResponse, error)
 	// Deprecated: kvd sets Features instead (package internal/feature/history/service).
 	Past Past
@@ -275,10 +275,10 @@ type Config struct {
 	Standby kvdpb.StandbyAdminServer
 	// Deprecated: kvd sets Features instead (package internal/feature/webconsole).
 	Console bool
-	// Deprecated: kvd sets Features instead (package internal/feature/debug). EnablePprof enables
+	// Deprecated: kvd sets Features instead (package internal/feature/diagnostics/service). EnablePprof enables
 	// profiles, and Debug enables request traces.
 	EnablePprof, Debug bool
-	// Deprecated: kvd sets Features instead (package internal/feature/debug). LogLevel enables the
+	// Deprecated: kvd sets Features instead (package internal/feature/diagnostics/service). LogLevel enables the
 	// endpoint /config/local/log.
 	LogLevel *zap.AtomicLevel
 	// Deprecated: each entry of Features adds its own metrics.

@@ -7,8 +7,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvd-io/kvd/internal/feature"
-	"github.com/kvd-io/kvd/internal/feature/debug"
-	"github.com/kvd-io/kvd/internal/feature/diagnostics"
+	diagnosticsservice "github.com/kvd-io/kvd/internal/feature/diagnostics/service"
 	statusfeature "github.com/kvd-io/kvd/internal/feature/health/service"
 	historyservice "github.com/kvd-io/kvd/internal/feature/history/service"
 	migrateservice "github.com/kvd-io/kvd/internal/feature/migrate/service"
@@ -40,10 +39,10 @@ func (c Config) deprecatedFeatures() []feature.Feature {
 			Remove: c.Membership.RemoveMember, ForceRemove: c.ForceRemove, Alive: c.Alive,
 		}),
 		statusfeature.New(statusfeature.Sources{Status: c.Status, SafeToStop: c.SafeToStop, Versions: c.Versions, Ready: c.Ready}),
-		diagnostics.New(reportFields{&c}, c.Leases, c.Tree, admit),
+		diagnosticsservice.New(reportFields{&c}, c.Leases, c.Tree, admit),
 		ratelimits.New(c.Limits, c.Limits.Limits),
 		webconsole.New(c.Console, c.Gateway),
-		debug.New(debug.Config{Pprof: c.EnablePprof, Traces: c.Debug, Level: c.LogLevel, Auth: c.Auth, Logger: c.Logger}),
+		diagnosticsservice.NewDebug(diagnosticsservice.DebugConfig{Pprof: c.EnablePprof, Traces: c.Debug, Level: c.LogLevel, Auth: c.Auth, Logger: c.Logger}),
 		{Metrics: c.Collectors, Liveness: map[string]feature.Check{"serializable_read": c.ReadsHere, "progress": c.Progresses}},
 	}
 	if c.Past != nil {
@@ -61,7 +60,7 @@ func (c Config) deprecatedFeatures() []feature.Feature {
 	return all
 }
 
-// reportFields implements diagnostics.Reports.
+// reportFields implements diagnosticsservice.Reports.
 type reportFields struct{ c *Config }
 
 func (r reportFields) Space(ctx context.Context, req *kvdpb.SpaceRequest) (*kvdpb.SpaceResponse, error) {

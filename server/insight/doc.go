@@ -1,13 +1,3 @@
-// Package insight reports how a cluster is used: space usage, hot keys, slow requests, the busiest
-// clients, and watch lag.
-//
-// Any member can serve these reports. It inspects its own replicas, queries the other members for
-// data that only they have, and aggregates the results. Members that do not respond in time, or
-// that run an older release, are listed in the response, which then covers the remaining members.
-//
-// # What it must never do
-//
-//   - Store anything in replicated state.
-//   - Request more at once than a member can handle alongside its normal work.
-//   - Fail because another member fails.
+// Package insight keeps released names compiling for external programs. The code is in
+// internal/feature/diagnostics/node. Do not add anything to this package.
 package insight

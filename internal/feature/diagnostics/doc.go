@@ -1,3 +1,3 @@
-// Package diagnostics is the feature that shows how a cluster is used: the key tree, space usage,
-// hot keys, request rates, slow requests, watches and leases. It limits the size of every response.
+// Package diagnostics groups the code that shows how a cluster is used: its key tree, space, hot
+// keys, slow requests, profiles and the support bundle. Package feature describes the subpackages.
 package diagnostics

@@ -5,7 +5,7 @@ import (
 
 	"github.com/kvd-io/kvd/internal/admission"
 	"github.com/kvd-io/kvd/internal/feature"
-	"github.com/kvd-io/kvd/internal/feature/diagnostics"
+	diagnosticsservice "github.com/kvd-io/kvd/internal/feature/diagnostics/service"
 	historyservice "github.com/kvd-io/kvd/internal/feature/history/service"
 	"github.com/kvd-io/kvd/internal/feature/ratelimits"
 	"github.com/kvd-io/kvd/internal/feature/shards"
@@ -20,7 +20,7 @@ func (c *Server) features(r role) []feature.Feature {
 		c.storage.Feature(),
 		c.backups.Feature(),
 		shards.New(r.shards, c.Operations.Balancer().Run, c.measureTraffic),
-		diagnostics.New(c.insight, c.Leases, c.Router.Tree, admit),
+		diagnosticsservice.New(c.insight, c.Leases, c.Router.Tree, admit),
 		ratelimits.New(c.Operations, c.listLimits, c.limits.Run),
 		historyservice.New(historyservice.Reader{Router: c.Router, View: c.Placement.View}, admit),
 		historyservice.NewUndo(c.Router, c.Leases, admit),

@@ -9,7 +9,7 @@ import (
 	"github.com/kvd-io/kvd/backup/datadir"
 	"github.com/kvd-io/kvd/internal/base/slowest"
 	"github.com/kvd-io/kvd/internal/base/timeutil"
-	"github.com/kvd-io/kvd/server/insight"
+	diagnosticsnode "github.com/kvd-io/kvd/internal/feature/diagnostics/node"
 	"github.com/kvd-io/kvd/shard"
 )
 
@@ -20,7 +20,7 @@ func (c *Server) openInsight() {
 		cfg.HeatFile, cfg.SlowFile = filepath.Join(c.Dir, datadir.HeatName), filepath.Join(c.Dir, datadir.SlowName)
 	}
 	c.usage = usage.New(cfg)
-	c.insight = insight.New(insight.Config{
+	c.insight = diagnosticsnode.New(diagnosticsnode.Config{
 		Member: c.Identity.Member, View: c.Placement.View, Alive: c.Alive, Conn: c.Conn,
 		Store: c.Manager.Store, Fenced: c.Fenced,
 		Watches: c.Hub.States, Slowest: c.slowest,

@@ -10,7 +10,7 @@ import (
 
 	"github.com/kvd-io/kvd/api"
 	"github.com/kvd-io/kvd/internal/feature"
-	"github.com/kvd-io/kvd/internal/feature/debug"
+	diagnosticsservice "github.com/kvd-io/kvd/internal/feature/diagnostics/service"
 	"github.com/kvd-io/kvd/internal/feature/shards"
 	tenantservice "github.com/kvd-io/kvd/internal/feature/tenant/service"
 	"github.com/kvd-io/kvd/placement"
@@ -69,7 +69,7 @@ func hostRole(c *cluster.Cluster, hosted Hosted) (r role, err error) {
 		features: []feature.Feature{
 			tenantservice.New(tenants.Admin),
 			{Metrics: []prometheus.Collector{tenants}},
-			debug.New(debug.Config{
+			diagnosticsservice.NewDebug(diagnosticsservice.DebugConfig{
 				Pprof: c.Config.EnablePprof, Traces: c.Log.Core().Enabled(zapcore.DebugLevel), Level: c.Config.LogLevelNow,
 				Auth: c.Auth, Logger: c.Log.Named("api"),
 			}),

@@ -9,9 +9,9 @@ import (
 	"github.com/kvd-io/kvd/api"
 	"github.com/kvd-io/kvd/api/usage"
 	"github.com/kvd-io/kvd/internal/feature"
+	diagnosticsnode "github.com/kvd-io/kvd/internal/feature/diagnostics/node"
 	tenantnode "github.com/kvd-io/kvd/internal/feature/tenant/node"
 	"github.com/kvd-io/kvd/server/compactor"
-	"github.com/kvd-io/kvd/server/insight"
 	"github.com/kvd-io/kvd/server/integrity"
 	"github.com/kvd-io/kvd/server/internal/backups"
 	"github.com/kvd-io/kvd/server/internal/cluster"
@@ -45,7 +45,7 @@ type Server struct {
 	compactor *compactor.Compactor
 	integrity *integrity.Checker
 	usage     *usage.Recorder
-	insight   *insight.Insight
+	insight   *diagnosticsnode.Insight
 	limits    *limits.Limits
 	// periodic are the periodic loops of all features.
 	periodic []feature.Loop

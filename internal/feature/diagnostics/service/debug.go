@@ -1,4 +1,4 @@
-package debug
+package service
 
 import (
 	"net/http"
@@ -11,8 +11,8 @@ import (
 	"github.com/kvd-io/kvd/internal/feature"
 )
 
-// Config selects which debug HTTP endpoints are served.
-type Config struct {
+// DebugConfig selects which debug HTTP endpoints are served.
+type DebugConfig struct {
 	Pprof, Traces bool
 	// Level is nil if the log level cannot be changed. Auth is nil without authentication.
 	Level  *zap.AtomicLevel
@@ -20,8 +20,8 @@ type Config struct {
 	Logger *zap.Logger
 }
 
-// New returns the feature that serves the HTTP endpoints for profiles, traces and the log level.
-func New(cfg Config) (f feature.Feature) {
+// NewDebug returns the feature that serves the HTTP endpoints for profiles, traces and the log level.
+func NewDebug(cfg DebugConfig) (f feature.Feature) {
 	add := func(pattern string, h http.HandlerFunc) {
 		f.Routes = append(f.Routes, feature.Route{Pattern: pattern, Cost: feature.Free, Handler: h})
 	}

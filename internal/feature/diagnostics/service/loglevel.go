@@ -1,4 +1,4 @@
-package debug
+package service
 
 import (
 	"bytes"
@@ -32,7 +32,7 @@ const (
 
 // serveLogLevel returns the log level as {"level":"info"}, and changes it on PUT, as older versions
 // of etcd did. A change requires the root role, because the level fatal silences the audit log.
-func (c Config) serveLogLevel(w http.ResponseWriter, r *http.Request) {
+func (c DebugConfig) serveLogLevel(w http.ResponseWriter, r *http.Request) {
 	switch r.Method {
 	case http.MethodGet, http.MethodPut:
 	default:
@@ -92,7 +92,7 @@ func callContext(r *http.Request) context.Context {
 	return ctx
 }
 
-func (c Config) caller(ctx context.Context) remote.Caller {
+func (c DebugConfig) caller(ctx context.Context) remote.Caller {
 	caller := remote.Caller{Certificate: remote.Certificate(ctx)}
 	if c.Auth != nil {
 		caller.User, _ = c.Auth.CallerName(ctx, c.Auth.Rules()) // empty for an invalid token
@@ -103,7 +103,7 @@ func (c Config) caller(ctx context.Context) remote.Caller {
 // requireRoot checks that the caller's token or certificate has the root role. If the sequencer
 // does not respond, it uses this member's local copy of the users, because logs matter most during
 // such an outage.
-func (c Config) requireRoot(ctx context.Context) error {
+func (c DebugConfig) requireRoot(ctx context.Context) error {
 	if c.Auth == nil {
 		return nil
 	}
