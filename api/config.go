@@ -275,11 +275,11 @@ type Config struct {
 	Standby kvdpb.StandbyAdminServer
 	// Deprecated: kvd sets Features instead (package internal/feature/webconsole).
 	Console bool
-	// Deprecated: kvd sets Features instead (package internal/feature/diagnostics/service). EnablePprof enables
-	// profiles, and Debug enables request traces.
+	// Deprecated: kvd sets Features instead (package internal/feature/diagnostics/service).
+	// EnablePprof enables profiles, and Debug enables request traces.
 	EnablePprof, Debug bool
-	// Deprecated: kvd sets Features instead (package internal/feature/diagnostics/service). LogLevel enables the
-	// endpoint /config/local/log.
+	// Deprecated: kvd sets Features instead (package internal/feature/diagnostics/service).
+	// LogLevel enables the endpoint /config/local/log.
 	LogLevel *zap.AtomicLevel
 	// Deprecated: each entry of Features adds its own metrics.
 	Collectors []prometheus.Collector

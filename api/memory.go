@@ -219,8 +219,8 @@ func (c *unaryCall) decode(req any) error {
 
 // respond counts a response against the tenant's memory budget until the response is written. It
 // skips large KV responses, which are already counted. Small responses are counted in batches. Each
-// connection sums their sizes, and once the sum reaches memlimit.Step bytes, the current response is
-// charged for the whole sum.
+// connection sums their sizes, and once the sum reaches memlimit.Step bytes, the current response
+// is charged for the whole sum.
 func (c *unaryCall) respond(resp any) any {
 	reply, _ := resp.(*codec.Reply)
 	if reply != nil && reply.Sent != nil {

@@ -7,9 +7,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/kvd-io/kvd/backup/archive/damage"
 	"github.com/kvd-io/kvd/backup/archive/seal"
 	"github.com/kvd-io/kvd/backup/etcdfile"
+	"github.com/kvd-io/kvd/internal/store/damage"
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"

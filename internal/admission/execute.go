@@ -175,7 +175,8 @@ func (r *Request) prepareRetry(ctx context.Context, cause error) (err error) {
 }
 
 // reading tracks how much data one attempt of a tenant's request has read, and implements
-// memlimit.Taker. It acquires a concurrency slot (Turn) as soon as the request turns out to be large.
+// memlimit.Taker. It acquires a concurrency slot (Turn) as soon as the request turns out to be
+// large.
 type reading struct {
 	flight *flight
 	// memory is the memory reservation of the response. It may be nil, as for a forwarded request.

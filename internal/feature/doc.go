@@ -1,6 +1,16 @@
-// Package feature defines how an operator feature plugs into a member. A feature is one package
-// with a constructor that takes its dependencies and returns a [Feature]. All features are in the
-// packages below this one. Package admission is not a feature; features use it.
+// Package feature defines how an operator feature plugs into a member. A feature has a constructor
+// that takes its dependencies and returns a [Feature]. All features are in the folders below this
+// one.
+//
+// # Layout
+//
+// A small feature is one package. A larger one has those of the following subpackages that it
+// needs. Other packages import them under the feature's name, for example as backupnode.
+//
+//	service  declares the gRPC methods and HTTP routes, with their policies
+//	node     runs on the members
+//	client   multi-step procedures that use only the client API, so the simulator can run them
+//	cli      the commands of kvctl, which parse flags and print
 //
 // # Adding a feature
 //
@@ -37,7 +47,6 @@
 // c.Mesh.Registrar() as a dependency and register a service.
 // api/features_test.go has a complete example.
 //
-// A feature cannot import packages api and server, because both import features. If a handler needs
-// the member's internals, implement it in a package under server/internal and pass it to the
-// constructor, as server/internal/backups does for backupadmin.
+// A feature cannot import packages api and server, because both import features. Its node package
+// names what it needs from the member in a Config, which the server fills in.
 package feature

@@ -1,11 +1,10 @@
 // Package lint enforces the repository rules that no general linter covers. The rules are tests,
 // which `make lint` runs:
 //
-//   - Packages import each other only in layer order: cmd, server, api, router, watch, lease, then
-//     auth, placement and shard side by side, then mvcc and multiraft, then the helpers in
-//     internal, which import only each other and proto.
+//   - Packages import each other only in layer order: commands, server, api, features, the store
+//     (from router down to mvcc and multiraft), and the helpers in internal.
 //   - Only multiraft imports Dragonboat.
-//   - New exported API is under an internal directory or in a package meant for outside programs.
+//   - New packages are under an internal directory, and internal has at most ten folders.
 //   - Names kept for compatibility are marked as deprecated, declared in deprecated.go, and unused.
 //   - Every package describes itself in doc.go.
 //   - No test sleeps.

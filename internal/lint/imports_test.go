@@ -6,65 +6,73 @@ import (
 	"testing"
 )
 
-// layers orders the packages. A package may import the packages of its own entry and those of a
-// higher-numbered layer. Two entries of the same layer must not import each other.
-var layers = map[string]int{
-	"internal/feature/migrate/client/e2e": -3, // tests, which Go's rule for internal packages keeps out of tests/
+// layers orders the packages, from the top. A package belongs to the entry that matches its longest
+// prefix. It may import the packages of its own entry and those of a later layer. Two entries of
+// the same layer must not import each other.
+var layers = [][]string{
+	{"internal/feature/migrate/client/e2e"}, // tests, which Go's rule for internal packages keeps out of tests/
+	{"packaging", "tests"},
+	{"cmd"},
+	{"internal/feature/*/cli"},
+	{"internal/cli"},
+	{"internal/feature/*/client", "embed", "direct"},
+	{"server", "router/undo"}, // router/undo only has aliases
+	{"api"},
 
-	"packaging":           -2,
-	"tests":               -2,
-	"cmd":                 -1,
-	"internal/procedure":  0,
-	"embed":               0,
-	"direct":              0,
-	"server":              1,
-	"api":                 2,
-	"internal/feature":    3,
-	"api/check":           4,
-	"api/limit":           4,
-	"console":             4,
-	"router":              4,
-	"watch":               5,
-	"lease":               6,
-	"backup":              6,
-	"auth":                8,
-	"placement":           8,
-	"shard":               8,
-	"placement/authstate": 9,  // shared by auth and placement
-	"shard/ownership":     10, // shared by auth, placement and shard
-	"lease/lessor":        9,  // the lease work of shard owners
-	"mvcc":                9,
-	"multiraft":           9,
-	"server/config":       10,
-	"server/datadir":      9,
-	"backup/datadir":      10,
-	// The URL of a backup and its public keys are cluster settings.
-	"backup/archive/seal":   11,
-	"backup/archive/target": 11,
-	"mvcc/keyspace":         11,
-	"version":               12,
-	"internal":              13, // small helpers
-	"proto":                 14,
+	// The features, and what they use of the server and the API.
+	{"internal/feature/*/node"},
+	{"internal/feature/*/service", "server/safety", "api/usage"},
+	{"internal/admission"},
+	{"internal/feature/history/node", "api/busy"},
+	{"internal/feature"},
+	{"api/check", "api/heat", "api/limit", "console", "server/space"},
+
+	// The store.
+	{"router"},
+	{"watch"},
+	{"lease", "backup"},
+	{"auth", "placement", "shard"},
+	{"placement/authstate", "lease/lessor", "mvcc", "multiraft"},
+	{"shard/ownership", "server/config", "backup/datadir"},
+	{"mvcc/keyspace", "backup/archive/seal", "backup/archive/target"}, // a backup's URL and keys are cluster settings
+	{"version"},
+
+	// The helpers.
+	{"internal/disk", "internal/net", "internal/store"},
+	{"internal/admission/*"},
+	{"internal/request", "internal/testutil", "internal/lint"},
+	{"internal/base"},
+	{"proto"},
 }
 
-// layerOf returns the entry of layers that is the longest prefix of dir.
-func layerOf(dir string) (name string, layer int, ok bool) {
-	for name = dir; name != "."; name = path.Dir(name) {
-		if layer, ok = layers[name]; ok {
-			return name, layer, true
+// layerOf returns the entry of layers that matches the longest prefix of dir, and its layer. An
+// exact entry takes precedence over a pattern.
+func layerOf(dir string) (entry string, layer int, ok bool) {
+	for ; dir != "." && !ok; dir = path.Dir(dir) {
+		for i, patterns := range layers {
+			for _, pattern := range patterns {
+				if pattern == dir {
+					return pattern, i, true
+				}
+				if matches, _ := path.Match(pattern, dir); matches {
+					entry, layer, ok = pattern, i, true
+				}
+			}
 		}
 	}
-	return "", 0, false
+	return entry, layer, ok
 }
 
-// Every package may import the helpers in internal, so no helper may be assigned to a higher layer.
-// internal/feature and internal/procedure are exempt, because they are not helpers. They are under
-// internal only because several top-level packages import them.
-func TestInternalHelperPackagesStayInLowestImportLayer(t *testing.T) {
-	for name := range layers {
-		if strings.HasPrefix(name, "internal/") && name != "internal/feature" && !strings.HasPrefix(name, "internal/procedure") {
-			t.Errorf("%s must import only other helpers and proto: move it to the internal directory of the package that uses it", name)
+func TestInternalHasAtMostTenFolders(t *testing.T) {
+	folders := map[string]bool{}
+	for _, file := range goFiles(t) {
+		if dir, ok := strings.CutPrefix(file.dir, "internal/"); ok {
+			folder, _, _ := strings.Cut(dir, "/")
+			folders[folder] = true
 		}
+	}
+	if len(folders) > 10 {
+		t.Errorf("internal has %d folders: put the new package into an existing one", len(folders))
 	}
 }
 
@@ -95,10 +103,9 @@ func TestImportsFollowLayerOrder(t *testing.T) {
 var onlyImporters = map[string][]string{
 	"github.com/lni/": {"multiraft", "tests/promised/programs"},
 	"github.com/cockroachdb/pebble": {
-		"mvcc", "multiraft/logstore", "internal/disk/retryfs", "internal/disk/bufferedfs", "internal/disk/inventory", "internal/disk/pebblemem",
-		"internal/disk/pebbleerase", "internal/disk/transfer", "tests/promised/programs",
+		"mvcc", "multiraft/logstore", "internal/disk", "tests/promised/programs",
 	},
-	"go.etcd.io/etcd/etcdctl/":        {"cmd/kvctl"},
+	"go.etcd.io/etcd/etcdctl/":        {"cmd/kvctl", "internal/cli", "internal/feature"},
 	"github.com/minio/":               {"backup/archive/store"},
 	"filippo.io/age":                  {"backup/archive/seal"},
 	"github.com/anishathalye/":        {"tests"},

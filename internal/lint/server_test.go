@@ -18,7 +18,6 @@ var serverLayers = []string{
 	"server/internal/cluster",
 	"server/internal/host",
 	"server/internal/forcenew",
-	"internal/feature/tenant/node",
 	"server/internal/joining",
 	"server/internal/groups",
 	"server/internal/lifecycle",

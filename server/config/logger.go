@@ -11,7 +11,7 @@ import (
 	"go.uber.org/zap"
 	"go.uber.org/zap/zapcore"
 
-	"github.com/kvd-io/kvd/internal/base/logqueue"
+	"github.com/kvd-io/kvd/internal/request/logqueue"
 	"github.com/kvd-io/kvd/internal/request/remote"
 )
 

@@ -3,7 +3,7 @@ package metrics
 import (
 	"strings"
 
-	"github.com/kvd-io/kvd/internal/base/logqueue"
+	"github.com/kvd-io/kvd/internal/request/logqueue"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard"
 	"github.com/kvd-io/kvd/version"

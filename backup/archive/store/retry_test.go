@@ -11,7 +11,7 @@ import (
 	"github.com/minio/minio-go/v7/pkg/credentials"
 	"github.com/stretchr/testify/require"
 
-	"github.com/kvd-io/kvd/backup/archive/damage"
+	"github.com/kvd-io/kvd/internal/store/damage"
 )
 
 func TestS3ListingResetsRetryCountAfterProgress(t *testing.T) {

@@ -1,5 +1,5 @@
-// Package bufferedfs buffers writes to Pebble's table and value files, and passes them to the operating
-// system in large chunks.
+// Package bufferedfs buffers writes to Pebble's table and value files, and passes them to the
+// operating system in large chunks.
 //
 // Pebble writes these files one block at a time, in two calls that are not page-aligned. The kernel
 // spends three times as much time on that as on the same bytes in 256 KiB chunks.

@@ -17,8 +17,8 @@ const (
 	Advice  = "give the peer port its own CA, or list the members in --peer-cert-allowed-cn (docs/security.md)"
 )
 
-// PeerPortAcceptsClients reports whether a certificate from a CA of the client port is also valid on the
-// peer port.
+// PeerPortAcceptsClients reports whether a certificate from a CA of the client port is also valid
+// on the peer port.
 func PeerPortAcceptsClients(client, peer *transport.TLSInfo) bool {
 	if len(peer.AllowedCNs) > 0 || len(peer.AllowedHostnames) > 0 {
 		return false

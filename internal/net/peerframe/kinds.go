@@ -18,7 +18,8 @@ const (
 	RouterFarewell          = 0x15 // sent at shutdown: unanswered requests were not executed
 	RouterRequestWithWriter = 0x16 // a request that also identifies the writing client; since level 3
 
-	// Frames of small calls between members. Their layouts are in internal/net/peercall/endpoint.go.
+	// Frames of small calls between members. Their layouts are in
+	// internal/net/peercall/endpoint.go.
 	CallRequest = 0xf0 // a unary call of a gRPC method
 	CallReply   = 0xf1 // carries the response or an error
 

@@ -1,2 +1,3 @@
-// Package streamrelay relays the bytes of a connection over a stream of messages, in both directions.
+// Package streamrelay relays the bytes of a connection over a stream of messages, in both
+// directions.
 package streamrelay

@@ -129,8 +129,8 @@ func identify(place tenantnode.Place, raft groups.Set) (id *joining.Identity, er
 	return id, err
 }
 
-// markPermanent wraps err with tenantnode.Permanent if it means that the tenant member can never run
-// again: its state is corrupt, or it was removed.
+// markPermanent wraps err with tenantnode.Permanent if it means that the tenant member can never
+// run again: its state is corrupt, or it was removed.
 func markPermanent(err error) error {
 	if corrupt, ok := errors.AsType[*cluster.CorruptStateError](err); ok {
 		return tenantnode.Permanent(fmt.Errorf("its state in %s is corrupt: %w", corrupt.Dir, corrupt.Err))

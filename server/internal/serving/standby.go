@@ -39,8 +39,8 @@ func (c *Server) standby(r role) feature.Feature {
 	return f
 }
 
-// standbyService wraps migratenode.Service. Its Status method also reports this member's capabilities
-// for a migration, such as the maximum request size and a tenant's limits.
+// standbyService wraps migratenode.Service. Its Status method also reports this member's
+// capabilities for a migration, such as the maximum request size and a tenant's limits.
 type standbyService struct {
 	*migratenode.Service
 	server *Server

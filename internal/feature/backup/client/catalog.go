@@ -13,12 +13,12 @@ import (
 	"time"
 
 	"github.com/kvd-io/kvd/backup/archive"
-	"github.com/kvd-io/kvd/backup/archive/damage"
 	"github.com/kvd-io/kvd/backup/archive/seal"
 	"github.com/kvd-io/kvd/backup/archive/store"
 	"github.com/kvd-io/kvd/backup/archive/target"
 	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/internal/feature/backup/timelines"
+	"github.com/kvd-io/kvd/internal/store/damage"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 

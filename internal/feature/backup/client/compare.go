@@ -31,8 +31,8 @@ type tenantState struct {
 	// state, or 0 if it shows no sign of such a restore.
 	//
 	// The value is inferred from the tenant's compaction revision, which a rebuild sets to the
-	// backup's revision plus a multiple of tenantclient.RestoreBump. A match does not prove that the
-	// tenant has the backup's data, for two reasons:
+	// backup's revision plus a multiple of tenantclient.RestoreBump. A match does not prove that
+	// the tenant has the backup's data, for two reasons:
 	//   - `kvctl tenant restore` can produce the same revision from other data, because it adds
 	//     RestoreBump to the revision of the tenant that it replaces.
 	//   - Users can change without a new revision.

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/kvd-io/kvd/backup/archive"
-	"github.com/kvd-io/kvd/backup/archive/damage"
 	"github.com/kvd-io/kvd/backup/archive/store"
+	"github.com/kvd-io/kvd/internal/store/damage"
 )
 
 // markedFile identifies a backup file that a member has marked as corrupt. Its path is relative to

@@ -9,8 +9,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvd-io/kvd/backup/archive"
-	"github.com/kvd-io/kvd/backup/archive/damage"
 	"github.com/kvd-io/kvd/backup/archive/store"
+	"github.com/kvd-io/kvd/internal/store/damage"
 )
 
 func TestTimeIsNotListedAsRestorableIfItsBackupFileIsCorrupt(t *testing.T) {

@@ -13,10 +13,10 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/kvd-io/kvd/backup/archive"
-	"github.com/kvd-io/kvd/backup/archive/damage"
 	"github.com/kvd-io/kvd/backup/archive/store"
 	tenantclient "github.com/kvd-io/kvd/internal/feature/tenant/client"
 	"github.com/kvd-io/kvd/internal/feature/tenant/tenantspec"
+	"github.com/kvd-io/kvd/internal/store/damage"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 

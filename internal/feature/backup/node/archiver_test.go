@@ -20,12 +20,12 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/kvd-io/kvd/backup/archive"
-	"github.com/kvd-io/kvd/backup/archive/damage"
 	"github.com/kvd-io/kvd/backup/archive/seal"
 	"github.com/kvd-io/kvd/backup/archive/store"
 	"github.com/kvd-io/kvd/backup/archive/store/storetest"
 	"github.com/kvd-io/kvd/backup/archive/target"
 	"github.com/kvd-io/kvd/backup/etcdfile"
+	"github.com/kvd-io/kvd/internal/store/damage"
 	"github.com/kvd-io/kvd/lease"
 	"github.com/kvd-io/kvd/placement/authstate"
 	"github.com/kvd-io/kvd/placement/clusterstate"

@@ -9,8 +9,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/kvd-io/kvd/backup/archive"
-	"github.com/kvd-io/kvd/backup/archive/damage"
 	"github.com/kvd-io/kvd/backup/archive/store"
+	"github.com/kvd-io/kvd/internal/store/damage"
 )
 
 // loadMarkers reads the corruption markers: empty files in the backup storage with which earlier

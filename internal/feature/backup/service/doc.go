@@ -1,3 +1,3 @@
-// Package service is the feature through which an operator configures the continuous backup,
+// Package service declares the API through which an operator configures the continuous backup,
 // flushes it, and adds a snapshot to it.
 package service

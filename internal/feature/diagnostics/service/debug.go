@@ -20,7 +20,8 @@ type DebugConfig struct {
 	Logger *zap.Logger
 }
 
-// NewDebug returns the feature that serves the HTTP endpoints for profiles, traces and the log level.
+// NewDebug returns the feature that serves the HTTP endpoints for profiles, traces and the log
+// level.
 func NewDebug(cfg DebugConfig) (f feature.Feature) {
 	add := func(pattern string, h http.HandlerFunc) {
 		f.Routes = append(f.Routes, feature.Route{Pattern: pattern, Cost: feature.Free, Handler: h})

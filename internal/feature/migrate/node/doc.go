@@ -1,6 +1,10 @@
 // Package node is the server side of a standby: a cluster that replicates the history of another
 // cluster (its source) under the same revisions, until it is opened at the cutover.
 //
+// It also holds the rules that a member applies while its cluster is the source or the destination
+// of a migration: the health and metrics of a standby, no snapshots of an incomplete copy, and no
+// lease renewals after another cluster has taken over.
+//
 // # Responsibilities
 //
 //   - A migration tool reads the source and writes to the standby through [Service]. The tool keeps

@@ -1,7 +1,7 @@
 // Package standby replicates a live etcd or kvd cluster (the source) to a kvd cluster (the
 // standby). It first copies the store with its history, and then replicates each new revision,
-// along with leases, users and roles. Package source does the reading, and package internal/feature/migrate/node
-// does the writing.
+// along with leases, users and roles. Package source does the reading, and package
+// internal/feature/migrate/node does the writing.
 //
 // # Guarantees
 //
