@@ -64,10 +64,14 @@ const (
 	//   - Replica copies are compressed, can be resumed and have a rate limit.
 	//   - Each cluster and tenant has a random incarnation ID.
 	Level7
+	// Level8 adds the following:
+	//   - The bases of the continuous backup are compressed and stored per shard.
+	//   - One member's full disk stops no writes while every shard has a quorum with space.
+	Level8
 
 	// Newest is the highest compatibility level that this build supports.
-	Newest = Level7
+	Newest = Level8
 	// Settled is the highest compatibility level whose definition is final. Clusters rise to it
 	// automatically. New features belong to the next level.
-	Settled = Level7
+	Settled = Level8
 )
