@@ -96,7 +96,7 @@ func (w *world) say(format string, args ...any) {
 
 func (w *world) fleet() tenantclient.Fleet {
 	return tenantclient.Fleet{Host: fakeConn{w, ""}, Timeout: time.Minute, Enter: func(
-	_ context.Context, name string, work func(tenantclient.Conn) error) error {
+		_ context.Context, name string, work func(tenantclient.Conn) error) error {
 		return work(fakeConn{w, name})
 	}}
 }
