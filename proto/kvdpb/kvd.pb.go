@@ -217,9 +217,12 @@ type Descriptor struct {
 	MergeFailure *MergeFailure `protobuf:"bytes,45,opt,name=merge_failure,json=mergeFailure,proto3" json:"merge_failure,omitempty"`
 	// restored means that the group was created from a snapshot file. As after a split, each initial
 	// member holds a seed before the group starts.
-	Restored      bool `protobuf:"varint,70,opt,name=restored,proto3" json:"restored,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Restored bool `protobuf:"varint,70,opt,name=restored,proto3" json:"restored,omitempty"`
+	// split_automatically means that the balancer created the boundary at start, and may remove it
+	// again. Since level 8.
+	SplitAutomatically bool `protobuf:"varint,80,opt,name=split_automatically,json=splitAutomatically,proto3" json:"split_automatically,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *Descriptor) Reset() {
@@ -360,6 +363,13 @@ func (x *Descriptor) GetMergeFailure() *MergeFailure {
 func (x *Descriptor) GetRestored() bool {
 	if x != nil {
 		return x.Restored
+	}
+	return false
+}
+
+func (x *Descriptor) GetSplitAutomatically() bool {
+	if x != nil {
+		return x.SplitAutomatically
 	}
 	return false
 }
@@ -802,7 +812,7 @@ const file_kvdpb_kvd_proto_rawDesc = "" +
 	"\aleaving\x18) \x01(\bR\aleaving\x12\x1a\n" +
 	"\breplaces\x18* \x01(\x04R\breplaces\x12\x18\n" +
 	"\arebuild\x18+ \x01(\bR\arebuild\x12\x18\n" +
-	"\alearner\x18, \x01(\bR\alearner\"\xd6\x04\n" +
+	"\alearner\x18, \x01(\bR\alearner\"\x87\x05\n" +
 	"\n" +
 	"Descriptor\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\x04R\x05shard\x12\x14\n" +
@@ -822,7 +832,8 @@ const file_kvdpb_kvd_proto_rawDesc = "" +
 	"\x17preferred_automatically\x18+ \x01(\bR\x16preferredAutomatically\x12\"\n" +
 	"\x05merge\x18, \x01(\v2\f.kvdpb.MergeR\x05merge\x128\n" +
 	"\rmerge_failure\x18- \x01(\v2\x13.kvdpb.MergeFailureR\fmergeFailure\x12\x1a\n" +
-	"\brestored\x18F \x01(\bR\brestored\"\x1e\n" +
+	"\brestored\x18F \x01(\bR\brestored\x12/\n" +
+	"\x13split_automatically\x18P \x01(\bR\x12splitAutomatically\"\x1e\n" +
 	"\x05Phase\x12\b\n" +
 	"\x04LIVE\x10\x00\x12\v\n" +
 	"\aSEEDING\x10\x01\"\x82\x02\n" +

@@ -892,7 +892,9 @@ func (x *MemberVersion) GetConnected() bool {
 type LoadRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// split_bytes is the shard size above which the report includes a split key.
-	SplitBytes    int64 `protobuf:"varint,1,opt,name=split_bytes,json=splitBytes,proto3" json:"split_bytes,omitempty"`
+	SplitBytes int64 `protobuf:"varint,1,opt,name=split_bytes,json=splitBytes,proto3" json:"split_bytes,omitempty"`
+	// max_bytes is like split_bytes, but includes history. 0 means no limit.
+	MaxBytes      int64 `protobuf:"varint,2,opt,name=max_bytes,json=maxBytes,proto3" json:"max_bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -934,6 +936,13 @@ func (x *LoadRequest) GetSplitBytes() int64 {
 	return 0
 }
 
+func (x *LoadRequest) GetMaxBytes() int64 {
+	if x != nil {
+		return x.MaxBytes
+	}
+	return 0
+}
+
 type LoadReport struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Shards []*ShardLoad           `protobuf:"bytes,1,rep,name=shards,proto3" json:"shards,omitempty"`
@@ -942,7 +951,11 @@ type LoadReport struct {
 	CpuMicros int64  `protobuf:"varint,2,opt,name=cpu_micros,json=cpuMicros,proto3" json:"cpu_micros,omitempty"`
 	Cpus      uint32 `protobuf:"varint,3,opt,name=cpus,proto3" json:"cpus,omitempty"`
 	// incarnation identifies the run of the process. The counters start at zero in each run.
-	Incarnation   uint64 `protobuf:"varint,4,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
+	Incarnation uint64 `protobuf:"varint,4,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
+	// disk_bytes is the size of the data directory's disk without its reserve, and quota_bytes is the
+	// member's quota. Each is 0 if it is unknown or unlimited.
+	DiskBytes     int64 `protobuf:"varint,5,opt,name=disk_bytes,json=diskBytes,proto3" json:"disk_bytes,omitempty"`
+	QuotaBytes    int64 `protobuf:"varint,6,opt,name=quota_bytes,json=quotaBytes,proto3" json:"quota_bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1005,6 +1018,20 @@ func (x *LoadReport) GetIncarnation() uint64 {
 	return 0
 }
 
+func (x *LoadReport) GetDiskBytes() int64 {
+	if x != nil {
+		return x.DiskBytes
+	}
+	return 0
+}
+
+func (x *LoadReport) GetQuotaBytes() int64 {
+	if x != nil {
+		return x.QuotaBytes
+	}
+	return 0
+}
+
 // ShardLoad is the load of a shard that the reporting member owns.
 type ShardLoad struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1020,7 +1047,11 @@ type ShardLoad struct {
 	Reads int64 `protobuf:"varint,6,opt,name=reads,proto3" json:"reads,omitempty"`
 	// cross_shard is the cumulative count of the cross-shard transactions that used the shard. Older
 	// releases leave it at 0.
-	CrossShard    int64 `protobuf:"varint,7,opt,name=cross_shard,json=crossShard,proto3" json:"cross_shard,omitempty"`
+	CrossShard int64 `protobuf:"varint,7,opt,name=cross_shard,json=crossShard,proto3" json:"cross_shard,omitempty"`
+	// total_bytes is the size including history. empty means that the shard has no current keys. Older
+	// releases set neither.
+	TotalBytes    int64 `protobuf:"varint,8,opt,name=total_bytes,json=totalBytes,proto3" json:"total_bytes,omitempty"`
+	Empty         bool  `protobuf:"varint,9,opt,name=empty,proto3" json:"empty,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1102,6 +1133,20 @@ func (x *ShardLoad) GetCrossShard() int64 {
 		return x.CrossShard
 	}
 	return 0
+}
+
+func (x *ShardLoad) GetTotalBytes() int64 {
+	if x != nil {
+		return x.TotalBytes
+	}
+	return 0
+}
+
+func (x *ShardLoad) GetEmpty() bool {
+	if x != nil {
+		return x.Empty
+	}
+	return false
 }
 
 type MoveLeaderRequest struct {
@@ -1321,17 +1366,22 @@ const file_kvdpb_operations_proto_rawDesc = "" +
 	"\aversion\x18\x03 \x01(\tR\aversion\x12!\n" +
 	"\fnewest_level\x18\x04 \x01(\rR\vnewestLevel\x12#\n" +
 	"\rstamped_level\x18\x05 \x01(\rR\fstampedLevel\x12\x1c\n" +
-	"\tconnected\x18\x06 \x01(\bR\tconnected\".\n" +
+	"\tconnected\x18\x06 \x01(\bR\tconnected\"K\n" +
 	"\vLoadRequest\x12\x1f\n" +
 	"\vsplit_bytes\x18\x01 \x01(\x03R\n" +
-	"splitBytes\"\x8b\x01\n" +
+	"splitBytes\x12\x1b\n" +
+	"\tmax_bytes\x18\x02 \x01(\x03R\bmaxBytes\"\xcb\x01\n" +
 	"\n" +
 	"LoadReport\x12(\n" +
 	"\x06shards\x18\x01 \x03(\v2\x10.kvdpb.ShardLoadR\x06shards\x12\x1d\n" +
 	"\n" +
 	"cpu_micros\x18\x02 \x01(\x03R\tcpuMicros\x12\x12\n" +
 	"\x04cpus\x18\x03 \x01(\rR\x04cpus\x12 \n" +
-	"\vincarnation\x18\x04 \x01(\x04R\vincarnation\"\xba\x01\n" +
+	"\vincarnation\x18\x04 \x01(\x04R\vincarnation\x12\x1d\n" +
+	"\n" +
+	"disk_bytes\x18\x05 \x01(\x03R\tdiskBytes\x12\x1f\n" +
+	"\vquota_bytes\x18\x06 \x01(\x03R\n" +
+	"quotaBytes\"\xf1\x01\n" +
 	"\tShardLoad\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\x04R\x05shard\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\x03R\x05bytes\x12\x16\n" +
@@ -1340,7 +1390,10 @@ const file_kvdpb_operations_proto_rawDesc = "" +
 	"\bbalanced\x18\x05 \x01(\fR\bbalanced\x12\x14\n" +
 	"\x05reads\x18\x06 \x01(\x03R\x05reads\x12\x1f\n" +
 	"\vcross_shard\x18\a \x01(\x03R\n" +
-	"crossShard\"0\n" +
+	"crossShard\x12\x1f\n" +
+	"\vtotal_bytes\x18\b \x01(\x03R\n" +
+	"totalBytes\x12\x14\n" +
+	"\x05empty\x18\t \x01(\bR\x05empty\"0\n" +
 	"\x11MoveLeaderRequest\x12\x1b\n" +
 	"\tmember_id\x18\x01 \x01(\x04R\bmemberId\"\x14\n" +
 	"\x12MoveLeaderResponse\"\x12\n" +

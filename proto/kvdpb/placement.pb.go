@@ -105,7 +105,7 @@ func (x PlacementResult_Rejection) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use PlacementResult_Rejection.Descriptor instead.
 func (PlacementResult_Rejection) EnumDescriptor() ([]byte, []int) {
-	return file_kvdpb_placement_proto_rawDescGZIP(), []int{14, 0}
+	return file_kvdpb_placement_proto_rawDescGZIP(), []int{15, 0}
 }
 
 // PlacementCommand is a raft command of the placement group (group 1).
@@ -158,6 +158,7 @@ type PlacementCommand struct {
 	//	*PlacementCommand_FinishPromotion
 	//	*PlacementCommand_UnlistMember
 	//	*PlacementCommand_LimitReplicas
+	//	*PlacementCommand_MarkSplit
 	Command       isPlacementCommand_Command `protobuf_oneof:"command"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -576,6 +577,15 @@ func (x *PlacementCommand) GetLimitReplicas() *LimitReplicas {
 	return nil
 }
 
+func (x *PlacementCommand) GetMarkSplit() *MarkSplit {
+	if x != nil {
+		if x, ok := x.Command.(*PlacementCommand_MarkSplit); ok {
+			return x.MarkSplit
+		}
+	}
+	return nil
+}
+
 type isPlacementCommand_Command interface {
 	isPlacementCommand_Command()
 }
@@ -744,6 +754,10 @@ type PlacementCommand_LimitReplicas struct {
 	LimitReplicas *LimitReplicas `protobuf:"bytes,72,opt,name=limit_replicas,json=limitReplicas,proto3,oneof"`
 }
 
+type PlacementCommand_MarkSplit struct {
+	MarkSplit *MarkSplit `protobuf:"bytes,90,opt,name=mark_split,json=markSplit,proto3,oneof"`
+}
+
 func (*PlacementCommand_Init) isPlacementCommand_Command() {}
 
 func (*PlacementCommand_Claim) isPlacementCommand_Command() {}
@@ -825,6 +839,8 @@ func (*PlacementCommand_FinishPromotion) isPlacementCommand_Command() {}
 func (*PlacementCommand_UnlistMember) isPlacementCommand_Command() {}
 
 func (*PlacementCommand_LimitReplicas) isPlacementCommand_Command() {}
+
+func (*PlacementCommand_MarkSplit) isPlacementCommand_Command() {}
 
 // KeepHistory sets how much history is retained below the compaction revision, and records the
 // timestamp of a revision. Since level 3.
@@ -1085,7 +1101,9 @@ type PlacementInit struct {
 	// 4.
 	Level uint32 `protobuf:"varint,73,opt,name=level,proto3" json:"level,omitempty"`
 	// incarnation is the incarnation ID of a tenant that starts at level 7 or above.
-	Incarnation   uint64 `protobuf:"fixed64,74,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
+	Incarnation uint64 `protobuf:"fixed64,74,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
+	// replicas_scale initializes PlacementState.replicas_scale. Since level 8.
+	ReplicasScale bool `protobuf:"varint,90,opt,name=replicas_scale,json=replicasScale,proto3" json:"replicas_scale,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1174,6 +1192,13 @@ func (x *PlacementInit) GetIncarnation() uint64 {
 		return x.Incarnation
 	}
 	return 0
+}
+
+func (x *PlacementInit) GetReplicasScale() bool {
+	if x != nil {
+		return x.ReplicasScale
+	}
+	return false
 }
 
 // PlacementServing records that the epoch's sequencer has waited until its predecessors' leases
@@ -1684,6 +1709,59 @@ func (x *AbortSplit) GetChild() uint64 {
 	return 0
 }
 
+// MarkSplit sets Descriptor.split_automatically. Since level 8.
+type MarkSplit struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Shard         uint64                 `protobuf:"varint,1,opt,name=shard,proto3" json:"shard,omitempty"`
+	Automatic     bool                   `protobuf:"varint,2,opt,name=automatic,proto3" json:"automatic,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MarkSplit) Reset() {
+	*x = MarkSplit{}
+	mi := &file_kvdpb_placement_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MarkSplit) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MarkSplit) ProtoMessage() {}
+
+func (x *MarkSplit) ProtoReflect() protoreflect.Message {
+	mi := &file_kvdpb_placement_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MarkSplit.ProtoReflect.Descriptor instead.
+func (*MarkSplit) Descriptor() ([]byte, []int) {
+	return file_kvdpb_placement_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *MarkSplit) GetShard() uint64 {
+	if x != nil {
+		return x.Shard
+	}
+	return 0
+}
+
+func (x *MarkSplit) GetAutomatic() bool {
+	if x != nil {
+		return x.Automatic
+	}
+	return false
+}
+
 // PlacementResult is the result of applying a PlacementCommand.
 type PlacementResult struct {
 	state           protoimpl.MessageState    `protogen:"open.v1"`
@@ -1704,7 +1782,7 @@ type PlacementResult struct {
 
 func (x *PlacementResult) Reset() {
 	*x = PlacementResult{}
-	mi := &file_kvdpb_placement_proto_msgTypes[14]
+	mi := &file_kvdpb_placement_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1716,7 +1794,7 @@ func (x *PlacementResult) String() string {
 func (*PlacementResult) ProtoMessage() {}
 
 func (x *PlacementResult) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_placement_proto_msgTypes[14]
+	mi := &file_kvdpb_placement_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1729,7 +1807,7 @@ func (x *PlacementResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacementResult.ProtoReflect.Descriptor instead.
 func (*PlacementResult) Descriptor() ([]byte, []int) {
-	return file_kvdpb_placement_proto_rawDescGZIP(), []int{14}
+	return file_kvdpb_placement_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *PlacementResult) GetRejection() PlacementResult_Rejection {
@@ -1845,14 +1923,17 @@ type PlacementState struct {
 	MergedEntries uint64 `protobuf:"varint,82,opt,name=merged_entries,json=mergedEntries,proto3" json:"merged_entries,omitempty"`
 	// incarnation is a random ID that tells this cluster from its copies and predecessors, which may
 	// have the same cluster ID. Since level 7.
-	Incarnation   uint64 `protobuf:"fixed64,83,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
+	Incarnation uint64 `protobuf:"fixed64,83,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
+	// replicas_scale means that the default replica count rises to five once five members vote. Since
+	// level 8; package internal/store/replication describes the older form.
+	ReplicasScale bool `protobuf:"varint,90,opt,name=replicas_scale,json=replicasScale,proto3" json:"replicas_scale,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *PlacementState) Reset() {
 	*x = PlacementState{}
-	mi := &file_kvdpb_placement_proto_msgTypes[15]
+	mi := &file_kvdpb_placement_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1864,7 +1945,7 @@ func (x *PlacementState) String() string {
 func (*PlacementState) ProtoMessage() {}
 
 func (x *PlacementState) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_placement_proto_msgTypes[15]
+	mi := &file_kvdpb_placement_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1877,7 +1958,7 @@ func (x *PlacementState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacementState.ProtoReflect.Descriptor instead.
 func (*PlacementState) Descriptor() ([]byte, []int) {
-	return file_kvdpb_placement_proto_rawDescGZIP(), []int{15}
+	return file_kvdpb_placement_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *PlacementState) GetClusterId() uint64 {
@@ -2104,6 +2185,13 @@ func (x *PlacementState) GetIncarnation() uint64 {
 	return 0
 }
 
+func (x *PlacementState) GetReplicasScale() bool {
+	if x != nil {
+		return x.ReplicasScale
+	}
+	return false
+}
+
 type LastWriteRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// term is the Raft term of the calling sequencer.
@@ -2114,7 +2202,7 @@ type LastWriteRequest struct {
 
 func (x *LastWriteRequest) Reset() {
 	*x = LastWriteRequest{}
-	mi := &file_kvdpb_placement_proto_msgTypes[16]
+	mi := &file_kvdpb_placement_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2126,7 +2214,7 @@ func (x *LastWriteRequest) String() string {
 func (*LastWriteRequest) ProtoMessage() {}
 
 func (x *LastWriteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_placement_proto_msgTypes[16]
+	mi := &file_kvdpb_placement_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2139,7 +2227,7 @@ func (x *LastWriteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LastWriteRequest.ProtoReflect.Descriptor instead.
 func (*LastWriteRequest) Descriptor() ([]byte, []int) {
-	return file_kvdpb_placement_proto_rawDescGZIP(), []int{16}
+	return file_kvdpb_placement_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *LastWriteRequest) GetTerm() uint64 {
@@ -2159,7 +2247,7 @@ type LastWriteResponse struct {
 
 func (x *LastWriteResponse) Reset() {
 	*x = LastWriteResponse{}
-	mi := &file_kvdpb_placement_proto_msgTypes[17]
+	mi := &file_kvdpb_placement_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2171,7 +2259,7 @@ func (x *LastWriteResponse) String() string {
 func (*LastWriteResponse) ProtoMessage() {}
 
 func (x *LastWriteResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_placement_proto_msgTypes[17]
+	mi := &file_kvdpb_placement_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2184,7 +2272,7 @@ func (x *LastWriteResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LastWriteResponse.ProtoReflect.Descriptor instead.
 func (*LastWriteResponse) Descriptor() ([]byte, []int) {
-	return file_kvdpb_placement_proto_rawDescGZIP(), []int{17}
+	return file_kvdpb_placement_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *LastWriteResponse) GetUnixMillis() int64 {
@@ -2198,7 +2286,7 @@ var File_kvdpb_placement_proto protoreflect.FileDescriptor
 
 const file_kvdpb_placement_proto_rawDesc = "" +
 	"\n" +
-	"\x15kvdpb/placement.proto\x12\x05kvdpb\x1a\x11kvdpb/alarm.proto\x1a\x10kvdpb/auth.proto\x1a\x13kvdpb/elastic.proto\x1a\x12kvdpb/forced.proto\x1a\x0fkvdpb/kvd.proto\x1a\x11kvdpb/level.proto\x1a\x11kvdpb/limit.proto\x1a\x11kvdpb/merge.proto\x1a\x12kvdpb/safety.proto\x1a\x13kvdpb/standby.proto\x1a\x12kvdpb/tenant.proto\"\xde\x12\n" +
+	"\x15kvdpb/placement.proto\x12\x05kvdpb\x1a\x11kvdpb/alarm.proto\x1a\x10kvdpb/auth.proto\x1a\x13kvdpb/elastic.proto\x1a\x12kvdpb/forced.proto\x1a\x0fkvdpb/kvd.proto\x1a\x11kvdpb/level.proto\x1a\x11kvdpb/limit.proto\x1a\x11kvdpb/merge.proto\x1a\x12kvdpb/safety.proto\x1a\x13kvdpb/standby.proto\x1a\x12kvdpb/tenant.proto\"\x91\x13\n" +
 	"\x10PlacementCommand\x12\x14\n" +
 	"\x05epoch\x18\v \x01(\x04R\x05epoch\x12*\n" +
 	"\x04init\x18\x01 \x01(\v2\x14.kvdpb.PlacementInitH\x00R\x04init\x12$\n" +
@@ -2253,7 +2341,9 @@ const file_kvdpb_placement_proto_rawDesc = "" +
 	"\x0echange_tenants\x18A \x01(\v2\x14.kvdpb.ChangeTenantsH\x00R\rchangeTenants\x12C\n" +
 	"\x10finish_promotion\x18F \x01(\v2\x16.kvdpb.FinishPromotionH\x00R\x0ffinishPromotion\x12:\n" +
 	"\runlist_member\x18G \x01(\v2\x13.kvdpb.UnlistMemberH\x00R\funlistMember\x12=\n" +
-	"\x0elimit_replicas\x18H \x01(\v2\x14.kvdpb.LimitReplicasH\x00R\rlimitReplicasB\t\n" +
+	"\x0elimit_replicas\x18H \x01(\v2\x14.kvdpb.LimitReplicasH\x00R\rlimitReplicas\x121\n" +
+	"\n" +
+	"mark_split\x18Z \x01(\v2\x10.kvdpb.MarkSplitH\x00R\tmarkSplitB\t\n" +
 	"\acommand\"`\n" +
 	"\vKeepHistory\x12\x14\n" +
 	"\x05floor\x18\x01 \x01(\x03R\x05floor\x12\x1a\n" +
@@ -2275,7 +2365,7 @@ const file_kvdpb_placement_proto_rawDesc = "" +
 	"\vunix_millis\x18\x02 \x01(\x03R\n" +
 	"unixMillis\x12\x12\n" +
 	"\x04more\x18\x03 \x01(\fR\x04more\x12\x14\n" +
-	"\x05count\x18\x04 \x01(\rR\x05count\"\xa7\x02\n" +
+	"\x05count\x18\x04 \x01(\rR\x05count\"\xce\x02\n" +
 	"\rPlacementInit\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x04R\tclusterId\x12'\n" +
@@ -2285,7 +2375,8 @@ const file_kvdpb_placement_proto_rawDesc = "" +
 	"\x10compact_revision\x18G \x01(\x03R\x0fcompactRevision\x12$\n" +
 	"\x04auth\x18H \x01(\v2\x10.kvdpb.AuthStateR\x04auth\x12\x14\n" +
 	"\x05level\x18I \x01(\rR\x05level\x12 \n" +
-	"\vincarnation\x18J \x01(\x06R\vincarnation\"G\n" +
+	"\vincarnation\x18J \x01(\x06R\vincarnation\x12%\n" +
+	"\x0ereplicas_scale\x18Z \x01(\bR\rreplicasScale\"G\n" +
 	"\x10PlacementServing\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x1d\n" +
 	"\n" +
@@ -2320,7 +2411,10 @@ const file_kvdpb_placement_proto_rawDesc = "" +
 	"\x06member\x18\x02 \x01(\x04R\x06member\"\"\n" +
 	"\n" +
 	"AbortSplit\x12\x14\n" +
-	"\x05child\x18\x01 \x01(\x04R\x05child\"\xa6\x04\n" +
+	"\x05child\x18\x01 \x01(\x04R\x05child\"?\n" +
+	"\tMarkSplit\x12\x14\n" +
+	"\x05shard\x18\x01 \x01(\x04R\x05shard\x12\x1c\n" +
+	"\tautomatic\x18\x02 \x01(\bR\tautomatic\"\xa6\x04\n" +
 	"\x0fPlacementResult\x12>\n" +
 	"\trejection\x18\x01 \x01(\x0e2 .kvdpb.PlacementResult.RejectionR\trejection\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x121\n" +
@@ -2344,7 +2438,8 @@ const file_kvdpb_placement_proto_rawDesc = "" +
 	"\x0fPEER_URL_EXISTS\x10)\x12\x0f\n" +
 	"\vNOT_LEARNER\x10*\x12\x15\n" +
 	"\x11TOO_MANY_LEARNERS\x10+\x12\b\n" +
-	"\x04BUSY\x10,\"\xe0\t\n" +
+	"\x04BUSY\x10,\"\x87\n" +
+	"\n" +
 	"\x0ePlacementState\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x04R\tclusterId\x12\x18\n" +
@@ -2382,7 +2477,8 @@ const file_kvdpb_placement_proto_rawDesc = "" +
 	"\x11used_tenant_ports\x18P \x01(\fR\x0fusedTenantPorts\x12)\n" +
 	"\x10replicas_limited\x18Q \x01(\bR\x0freplicasLimited\x12%\n" +
 	"\x0emerged_entries\x18R \x01(\x04R\rmergedEntries\x12 \n" +
-	"\vincarnation\x18S \x01(\x06R\vincarnation\"&\n" +
+	"\vincarnation\x18S \x01(\x06R\vincarnation\x12%\n" +
+	"\x0ereplicas_scale\x18Z \x01(\bR\rreplicasScale\"&\n" +
 	"\x10LastWriteRequest\x12\x12\n" +
 	"\x04term\x18\x01 \x01(\x04R\x04term\"4\n" +
 	"\x11LastWriteResponse\x12\x1f\n" +
@@ -2408,7 +2504,7 @@ func file_kvdpb_placement_proto_rawDescGZIP() []byte {
 }
 
 var file_kvdpb_placement_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_kvdpb_placement_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
+var file_kvdpb_placement_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
 var file_kvdpb_placement_proto_goTypes = []any{
 	(PlacementResult_Rejection)(0), // 0: kvdpb.PlacementResult.Rejection
 	(*PlacementCommand)(nil),       // 1: kvdpb.PlacementCommand
@@ -2425,59 +2521,60 @@ var file_kvdpb_placement_proto_goTypes = []any{
 	(*BeginSplit)(nil),             // 12: kvdpb.BeginSplit
 	(*ConfirmSeed)(nil),            // 13: kvdpb.ConfirmSeed
 	(*AbortSplit)(nil),             // 14: kvdpb.AbortSplit
-	(*PlacementResult)(nil),        // 15: kvdpb.PlacementResult
-	(*PlacementState)(nil),         // 16: kvdpb.PlacementState
-	(*LastWriteRequest)(nil),       // 17: kvdpb.LastWriteRequest
-	(*LastWriteResponse)(nil),      // 18: kvdpb.LastWriteResponse
-	(*Claim)(nil),                  // 19: kvdpb.Claim
-	(*AuthCommand)(nil),            // 20: kvdpb.AuthCommand
-	(*RaiseAlarm)(nil),             // 21: kvdpb.RaiseAlarm
-	(*ClearAlarm)(nil),             // 22: kvdpb.ClearAlarm
-	(*Downgrade)(nil),              // 23: kvdpb.Downgrade
-	(*AddMember)(nil),              // 24: kvdpb.AddMember
-	(*PromoteMember)(nil),          // 25: kvdpb.PromoteMember
-	(*RemoveMember)(nil),           // 26: kvdpb.RemoveMember
-	(*SetPeerURLs)(nil),            // 27: kvdpb.SetPeerURLs
-	(*ForgetMember)(nil),           // 28: kvdpb.ForgetMember
-	(*AddReplica)(nil),             // 29: kvdpb.AddReplica
-	(*PromoteReplica)(nil),         // 30: kvdpb.PromoteReplica
-	(*RemoveReplica)(nil),          // 31: kvdpb.RemoveReplica
-	(*DropReplica)(nil),            // 32: kvdpb.DropReplica
-	(*PreferOwner)(nil),            // 33: kvdpb.PreferOwner
-	(*SetClusterSettings)(nil),     // 34: kvdpb.SetClusterSettings
-	(*RebuildReplica)(nil),         // 35: kvdpb.RebuildReplica
-	(*ForceNewCluster)(nil),        // 36: kvdpb.ForceNewCluster
-	(*BeginMerge)(nil),             // 37: kvdpb.BeginMerge
-	(*AbortMerge)(nil),             // 38: kvdpb.AbortMerge
-	(*MergeAborted)(nil),           // 39: kvdpb.MergeAborted
-	(*MergeSurrendered)(nil),       // 40: kvdpb.MergeSurrendered
-	(*MergeDone)(nil),              // 41: kvdpb.MergeDone
-	(*RaiseLevel)(nil),             // 42: kvdpb.RaiseLevel
-	(*StandbyCommand)(nil),         // 43: kvdpb.StandbyCommand
-	(*ChangeLimit)(nil),            // 44: kvdpb.ChangeLimit
-	(*ChangeTenants)(nil),          // 45: kvdpb.ChangeTenants
-	(*FinishPromotion)(nil),        // 46: kvdpb.FinishPromotion
-	(*UnlistMember)(nil),           // 47: kvdpb.UnlistMember
-	(*LimitReplicas)(nil),          // 48: kvdpb.LimitReplicas
-	(*Member)(nil),                 // 49: kvdpb.Member
-	(*Descriptor)(nil),             // 50: kvdpb.Descriptor
-	(*AuthState)(nil),              // 51: kvdpb.AuthState
-	(*Standby)(nil),                // 52: kvdpb.Standby
-	(*Ownership)(nil),              // 53: kvdpb.Ownership
-	(*Alarm)(nil),                  // 54: kvdpb.Alarm
-	(*ClusterSettings)(nil),        // 55: kvdpb.ClusterSettings
-	(*StandbyOrigin)(nil),          // 56: kvdpb.StandbyOrigin
-	(*Limit)(nil),                  // 57: kvdpb.Limit
-	(*Tenant)(nil),                 // 58: kvdpb.Tenant
-	(*CaughtUpRequest)(nil),        // 59: kvdpb.CaughtUpRequest
-	(*RemoveMemberRequest)(nil),    // 60: kvdpb.RemoveMemberRequest
-	(*LevelRequest)(nil),           // 61: kvdpb.LevelRequest
-	(*CaughtUpResponse)(nil),       // 62: kvdpb.CaughtUpResponse
-	(*LevelReport)(nil),            // 63: kvdpb.LevelReport
+	(*MarkSplit)(nil),              // 15: kvdpb.MarkSplit
+	(*PlacementResult)(nil),        // 16: kvdpb.PlacementResult
+	(*PlacementState)(nil),         // 17: kvdpb.PlacementState
+	(*LastWriteRequest)(nil),       // 18: kvdpb.LastWriteRequest
+	(*LastWriteResponse)(nil),      // 19: kvdpb.LastWriteResponse
+	(*Claim)(nil),                  // 20: kvdpb.Claim
+	(*AuthCommand)(nil),            // 21: kvdpb.AuthCommand
+	(*RaiseAlarm)(nil),             // 22: kvdpb.RaiseAlarm
+	(*ClearAlarm)(nil),             // 23: kvdpb.ClearAlarm
+	(*Downgrade)(nil),              // 24: kvdpb.Downgrade
+	(*AddMember)(nil),              // 25: kvdpb.AddMember
+	(*PromoteMember)(nil),          // 26: kvdpb.PromoteMember
+	(*RemoveMember)(nil),           // 27: kvdpb.RemoveMember
+	(*SetPeerURLs)(nil),            // 28: kvdpb.SetPeerURLs
+	(*ForgetMember)(nil),           // 29: kvdpb.ForgetMember
+	(*AddReplica)(nil),             // 30: kvdpb.AddReplica
+	(*PromoteReplica)(nil),         // 31: kvdpb.PromoteReplica
+	(*RemoveReplica)(nil),          // 32: kvdpb.RemoveReplica
+	(*DropReplica)(nil),            // 33: kvdpb.DropReplica
+	(*PreferOwner)(nil),            // 34: kvdpb.PreferOwner
+	(*SetClusterSettings)(nil),     // 35: kvdpb.SetClusterSettings
+	(*RebuildReplica)(nil),         // 36: kvdpb.RebuildReplica
+	(*ForceNewCluster)(nil),        // 37: kvdpb.ForceNewCluster
+	(*BeginMerge)(nil),             // 38: kvdpb.BeginMerge
+	(*AbortMerge)(nil),             // 39: kvdpb.AbortMerge
+	(*MergeAborted)(nil),           // 40: kvdpb.MergeAborted
+	(*MergeSurrendered)(nil),       // 41: kvdpb.MergeSurrendered
+	(*MergeDone)(nil),              // 42: kvdpb.MergeDone
+	(*RaiseLevel)(nil),             // 43: kvdpb.RaiseLevel
+	(*StandbyCommand)(nil),         // 44: kvdpb.StandbyCommand
+	(*ChangeLimit)(nil),            // 45: kvdpb.ChangeLimit
+	(*ChangeTenants)(nil),          // 46: kvdpb.ChangeTenants
+	(*FinishPromotion)(nil),        // 47: kvdpb.FinishPromotion
+	(*UnlistMember)(nil),           // 48: kvdpb.UnlistMember
+	(*LimitReplicas)(nil),          // 49: kvdpb.LimitReplicas
+	(*Member)(nil),                 // 50: kvdpb.Member
+	(*Descriptor)(nil),             // 51: kvdpb.Descriptor
+	(*AuthState)(nil),              // 52: kvdpb.AuthState
+	(*Standby)(nil),                // 53: kvdpb.Standby
+	(*Ownership)(nil),              // 54: kvdpb.Ownership
+	(*Alarm)(nil),                  // 55: kvdpb.Alarm
+	(*ClusterSettings)(nil),        // 56: kvdpb.ClusterSettings
+	(*StandbyOrigin)(nil),          // 57: kvdpb.StandbyOrigin
+	(*Limit)(nil),                  // 58: kvdpb.Limit
+	(*Tenant)(nil),                 // 59: kvdpb.Tenant
+	(*CaughtUpRequest)(nil),        // 60: kvdpb.CaughtUpRequest
+	(*RemoveMemberRequest)(nil),    // 61: kvdpb.RemoveMemberRequest
+	(*LevelRequest)(nil),           // 62: kvdpb.LevelRequest
+	(*CaughtUpResponse)(nil),       // 63: kvdpb.CaughtUpResponse
+	(*LevelReport)(nil),            // 64: kvdpb.LevelReport
 }
 var file_kvdpb_placement_proto_depIdxs = []int32{
 	5,  // 0: kvdpb.PlacementCommand.init:type_name -> kvdpb.PlacementInit
-	19, // 1: kvdpb.PlacementCommand.claim:type_name -> kvdpb.Claim
+	20, // 1: kvdpb.PlacementCommand.claim:type_name -> kvdpb.Claim
 	6,  // 2: kvdpb.PlacementCommand.serving:type_name -> kvdpb.PlacementServing
 	8,  // 3: kvdpb.PlacementCommand.release:type_name -> kvdpb.PlacementRelease
 	7,  // 4: kvdpb.PlacementCommand.extend_window:type_name -> kvdpb.ExtendWindow
@@ -2486,78 +2583,79 @@ var file_kvdpb_placement_proto_depIdxs = []int32{
 	12, // 7: kvdpb.PlacementCommand.begin_split:type_name -> kvdpb.BeginSplit
 	13, // 8: kvdpb.PlacementCommand.confirm_seed:type_name -> kvdpb.ConfirmSeed
 	14, // 9: kvdpb.PlacementCommand.abort_split:type_name -> kvdpb.AbortSplit
-	20, // 10: kvdpb.PlacementCommand.auth:type_name -> kvdpb.AuthCommand
-	21, // 11: kvdpb.PlacementCommand.raise_alarm:type_name -> kvdpb.RaiseAlarm
-	22, // 12: kvdpb.PlacementCommand.clear_alarm:type_name -> kvdpb.ClearAlarm
-	23, // 13: kvdpb.PlacementCommand.downgrade:type_name -> kvdpb.Downgrade
-	24, // 14: kvdpb.PlacementCommand.add_member:type_name -> kvdpb.AddMember
-	25, // 15: kvdpb.PlacementCommand.promote_member:type_name -> kvdpb.PromoteMember
-	26, // 16: kvdpb.PlacementCommand.remove_member:type_name -> kvdpb.RemoveMember
-	27, // 17: kvdpb.PlacementCommand.set_peer_urls:type_name -> kvdpb.SetPeerURLs
-	28, // 18: kvdpb.PlacementCommand.forget_member:type_name -> kvdpb.ForgetMember
-	29, // 19: kvdpb.PlacementCommand.add_replica:type_name -> kvdpb.AddReplica
-	30, // 20: kvdpb.PlacementCommand.promote_replica:type_name -> kvdpb.PromoteReplica
-	31, // 21: kvdpb.PlacementCommand.remove_replica:type_name -> kvdpb.RemoveReplica
-	32, // 22: kvdpb.PlacementCommand.drop_replica:type_name -> kvdpb.DropReplica
-	33, // 23: kvdpb.PlacementCommand.prefer_owner:type_name -> kvdpb.PreferOwner
-	34, // 24: kvdpb.PlacementCommand.set_cluster_settings:type_name -> kvdpb.SetClusterSettings
-	35, // 25: kvdpb.PlacementCommand.rebuild_replica:type_name -> kvdpb.RebuildReplica
-	36, // 26: kvdpb.PlacementCommand.force_new_cluster:type_name -> kvdpb.ForceNewCluster
-	37, // 27: kvdpb.PlacementCommand.begin_merge:type_name -> kvdpb.BeginMerge
-	38, // 28: kvdpb.PlacementCommand.abort_merge:type_name -> kvdpb.AbortMerge
-	39, // 29: kvdpb.PlacementCommand.merge_aborted:type_name -> kvdpb.MergeAborted
-	40, // 30: kvdpb.PlacementCommand.merge_surrendered:type_name -> kvdpb.MergeSurrendered
-	41, // 31: kvdpb.PlacementCommand.merge_done:type_name -> kvdpb.MergeDone
-	42, // 32: kvdpb.PlacementCommand.raise_level:type_name -> kvdpb.RaiseLevel
-	43, // 33: kvdpb.PlacementCommand.standby:type_name -> kvdpb.StandbyCommand
+	21, // 10: kvdpb.PlacementCommand.auth:type_name -> kvdpb.AuthCommand
+	22, // 11: kvdpb.PlacementCommand.raise_alarm:type_name -> kvdpb.RaiseAlarm
+	23, // 12: kvdpb.PlacementCommand.clear_alarm:type_name -> kvdpb.ClearAlarm
+	24, // 13: kvdpb.PlacementCommand.downgrade:type_name -> kvdpb.Downgrade
+	25, // 14: kvdpb.PlacementCommand.add_member:type_name -> kvdpb.AddMember
+	26, // 15: kvdpb.PlacementCommand.promote_member:type_name -> kvdpb.PromoteMember
+	27, // 16: kvdpb.PlacementCommand.remove_member:type_name -> kvdpb.RemoveMember
+	28, // 17: kvdpb.PlacementCommand.set_peer_urls:type_name -> kvdpb.SetPeerURLs
+	29, // 18: kvdpb.PlacementCommand.forget_member:type_name -> kvdpb.ForgetMember
+	30, // 19: kvdpb.PlacementCommand.add_replica:type_name -> kvdpb.AddReplica
+	31, // 20: kvdpb.PlacementCommand.promote_replica:type_name -> kvdpb.PromoteReplica
+	32, // 21: kvdpb.PlacementCommand.remove_replica:type_name -> kvdpb.RemoveReplica
+	33, // 22: kvdpb.PlacementCommand.drop_replica:type_name -> kvdpb.DropReplica
+	34, // 23: kvdpb.PlacementCommand.prefer_owner:type_name -> kvdpb.PreferOwner
+	35, // 24: kvdpb.PlacementCommand.set_cluster_settings:type_name -> kvdpb.SetClusterSettings
+	36, // 25: kvdpb.PlacementCommand.rebuild_replica:type_name -> kvdpb.RebuildReplica
+	37, // 26: kvdpb.PlacementCommand.force_new_cluster:type_name -> kvdpb.ForceNewCluster
+	38, // 27: kvdpb.PlacementCommand.begin_merge:type_name -> kvdpb.BeginMerge
+	39, // 28: kvdpb.PlacementCommand.abort_merge:type_name -> kvdpb.AbortMerge
+	40, // 29: kvdpb.PlacementCommand.merge_aborted:type_name -> kvdpb.MergeAborted
+	41, // 30: kvdpb.PlacementCommand.merge_surrendered:type_name -> kvdpb.MergeSurrendered
+	42, // 31: kvdpb.PlacementCommand.merge_done:type_name -> kvdpb.MergeDone
+	43, // 32: kvdpb.PlacementCommand.raise_level:type_name -> kvdpb.RaiseLevel
+	44, // 33: kvdpb.PlacementCommand.standby:type_name -> kvdpb.StandbyCommand
 	2,  // 34: kvdpb.PlacementCommand.keep_history:type_name -> kvdpb.KeepHistory
 	3,  // 35: kvdpb.PlacementCommand.note_backup:type_name -> kvdpb.NoteBackup
-	44, // 36: kvdpb.PlacementCommand.change_limit:type_name -> kvdpb.ChangeLimit
-	45, // 37: kvdpb.PlacementCommand.change_tenants:type_name -> kvdpb.ChangeTenants
-	46, // 38: kvdpb.PlacementCommand.finish_promotion:type_name -> kvdpb.FinishPromotion
-	47, // 39: kvdpb.PlacementCommand.unlist_member:type_name -> kvdpb.UnlistMember
-	48, // 40: kvdpb.PlacementCommand.limit_replicas:type_name -> kvdpb.LimitReplicas
-	3,  // 41: kvdpb.NoteBackup.included:type_name -> kvdpb.NoteBackup
-	49, // 42: kvdpb.PlacementInit.members:type_name -> kvdpb.Member
-	50, // 43: kvdpb.PlacementInit.shards:type_name -> kvdpb.Descriptor
-	51, // 44: kvdpb.PlacementInit.auth:type_name -> kvdpb.AuthState
-	9,  // 45: kvdpb.PlacementRelease.answers:type_name -> kvdpb.SequencerAnswer
-	49, // 46: kvdpb.UpdateMember.member:type_name -> kvdpb.Member
-	0,  // 47: kvdpb.PlacementResult.rejection:type_name -> kvdpb.PlacementResult.Rejection
-	50, // 48: kvdpb.PlacementResult.descriptor:type_name -> kvdpb.Descriptor
-	49, // 49: kvdpb.PlacementResult.members:type_name -> kvdpb.Member
-	52, // 50: kvdpb.PlacementResult.standby:type_name -> kvdpb.Standby
-	3,  // 51: kvdpb.PlacementResult.backup:type_name -> kvdpb.NoteBackup
-	49, // 52: kvdpb.PlacementState.members:type_name -> kvdpb.Member
-	50, // 53: kvdpb.PlacementState.shards:type_name -> kvdpb.Descriptor
-	53, // 54: kvdpb.PlacementState.ownership:type_name -> kvdpb.Ownership
-	8,  // 55: kvdpb.PlacementState.released:type_name -> kvdpb.PlacementRelease
-	51, // 56: kvdpb.PlacementState.auth:type_name -> kvdpb.AuthState
-	54, // 57: kvdpb.PlacementState.alarms:type_name -> kvdpb.Alarm
-	23, // 58: kvdpb.PlacementState.downgrade:type_name -> kvdpb.Downgrade
-	49, // 59: kvdpb.PlacementState.departing:type_name -> kvdpb.Member
-	55, // 60: kvdpb.PlacementState.settings:type_name -> kvdpb.ClusterSettings
-	52, // 61: kvdpb.PlacementState.standby:type_name -> kvdpb.Standby
-	56, // 62: kvdpb.PlacementState.origin:type_name -> kvdpb.StandbyOrigin
-	4,  // 63: kvdpb.PlacementState.times:type_name -> kvdpb.RevisionTimes
-	3,  // 64: kvdpb.PlacementState.backup:type_name -> kvdpb.NoteBackup
-	57, // 65: kvdpb.PlacementState.limits:type_name -> kvdpb.Limit
-	58, // 66: kvdpb.PlacementState.tenants:type_name -> kvdpb.Tenant
-	1,  // 67: kvdpb.Placement.Update:input_type -> kvdpb.PlacementCommand
-	59, // 68: kvdpb.Placement.CaughtUp:input_type -> kvdpb.CaughtUpRequest
-	60, // 69: kvdpb.Placement.Remove:input_type -> kvdpb.RemoveMemberRequest
-	61, // 70: kvdpb.Placement.Level:input_type -> kvdpb.LevelRequest
-	17, // 71: kvdpb.Placement.LastWrite:input_type -> kvdpb.LastWriteRequest
-	15, // 72: kvdpb.Placement.Update:output_type -> kvdpb.PlacementResult
-	62, // 73: kvdpb.Placement.CaughtUp:output_type -> kvdpb.CaughtUpResponse
-	15, // 74: kvdpb.Placement.Remove:output_type -> kvdpb.PlacementResult
-	63, // 75: kvdpb.Placement.Level:output_type -> kvdpb.LevelReport
-	18, // 76: kvdpb.Placement.LastWrite:output_type -> kvdpb.LastWriteResponse
-	72, // [72:77] is the sub-list for method output_type
-	67, // [67:72] is the sub-list for method input_type
-	67, // [67:67] is the sub-list for extension type_name
-	67, // [67:67] is the sub-list for extension extendee
-	0,  // [0:67] is the sub-list for field type_name
+	45, // 36: kvdpb.PlacementCommand.change_limit:type_name -> kvdpb.ChangeLimit
+	46, // 37: kvdpb.PlacementCommand.change_tenants:type_name -> kvdpb.ChangeTenants
+	47, // 38: kvdpb.PlacementCommand.finish_promotion:type_name -> kvdpb.FinishPromotion
+	48, // 39: kvdpb.PlacementCommand.unlist_member:type_name -> kvdpb.UnlistMember
+	49, // 40: kvdpb.PlacementCommand.limit_replicas:type_name -> kvdpb.LimitReplicas
+	15, // 41: kvdpb.PlacementCommand.mark_split:type_name -> kvdpb.MarkSplit
+	3,  // 42: kvdpb.NoteBackup.included:type_name -> kvdpb.NoteBackup
+	50, // 43: kvdpb.PlacementInit.members:type_name -> kvdpb.Member
+	51, // 44: kvdpb.PlacementInit.shards:type_name -> kvdpb.Descriptor
+	52, // 45: kvdpb.PlacementInit.auth:type_name -> kvdpb.AuthState
+	9,  // 46: kvdpb.PlacementRelease.answers:type_name -> kvdpb.SequencerAnswer
+	50, // 47: kvdpb.UpdateMember.member:type_name -> kvdpb.Member
+	0,  // 48: kvdpb.PlacementResult.rejection:type_name -> kvdpb.PlacementResult.Rejection
+	51, // 49: kvdpb.PlacementResult.descriptor:type_name -> kvdpb.Descriptor
+	50, // 50: kvdpb.PlacementResult.members:type_name -> kvdpb.Member
+	53, // 51: kvdpb.PlacementResult.standby:type_name -> kvdpb.Standby
+	3,  // 52: kvdpb.PlacementResult.backup:type_name -> kvdpb.NoteBackup
+	50, // 53: kvdpb.PlacementState.members:type_name -> kvdpb.Member
+	51, // 54: kvdpb.PlacementState.shards:type_name -> kvdpb.Descriptor
+	54, // 55: kvdpb.PlacementState.ownership:type_name -> kvdpb.Ownership
+	8,  // 56: kvdpb.PlacementState.released:type_name -> kvdpb.PlacementRelease
+	52, // 57: kvdpb.PlacementState.auth:type_name -> kvdpb.AuthState
+	55, // 58: kvdpb.PlacementState.alarms:type_name -> kvdpb.Alarm
+	24, // 59: kvdpb.PlacementState.downgrade:type_name -> kvdpb.Downgrade
+	50, // 60: kvdpb.PlacementState.departing:type_name -> kvdpb.Member
+	56, // 61: kvdpb.PlacementState.settings:type_name -> kvdpb.ClusterSettings
+	53, // 62: kvdpb.PlacementState.standby:type_name -> kvdpb.Standby
+	57, // 63: kvdpb.PlacementState.origin:type_name -> kvdpb.StandbyOrigin
+	4,  // 64: kvdpb.PlacementState.times:type_name -> kvdpb.RevisionTimes
+	3,  // 65: kvdpb.PlacementState.backup:type_name -> kvdpb.NoteBackup
+	58, // 66: kvdpb.PlacementState.limits:type_name -> kvdpb.Limit
+	59, // 67: kvdpb.PlacementState.tenants:type_name -> kvdpb.Tenant
+	1,  // 68: kvdpb.Placement.Update:input_type -> kvdpb.PlacementCommand
+	60, // 69: kvdpb.Placement.CaughtUp:input_type -> kvdpb.CaughtUpRequest
+	61, // 70: kvdpb.Placement.Remove:input_type -> kvdpb.RemoveMemberRequest
+	62, // 71: kvdpb.Placement.Level:input_type -> kvdpb.LevelRequest
+	18, // 72: kvdpb.Placement.LastWrite:input_type -> kvdpb.LastWriteRequest
+	16, // 73: kvdpb.Placement.Update:output_type -> kvdpb.PlacementResult
+	63, // 74: kvdpb.Placement.CaughtUp:output_type -> kvdpb.CaughtUpResponse
+	16, // 75: kvdpb.Placement.Remove:output_type -> kvdpb.PlacementResult
+	64, // 76: kvdpb.Placement.Level:output_type -> kvdpb.LevelReport
+	19, // 77: kvdpb.Placement.LastWrite:output_type -> kvdpb.LastWriteResponse
+	73, // [73:78] is the sub-list for method output_type
+	68, // [68:73] is the sub-list for method input_type
+	68, // [68:68] is the sub-list for extension type_name
+	68, // [68:68] is the sub-list for extension extendee
+	0,  // [0:68] is the sub-list for field type_name
 }
 
 func init() { file_kvdpb_placement_proto_init() }
@@ -2618,6 +2716,7 @@ func file_kvdpb_placement_proto_init() {
 		(*PlacementCommand_FinishPromotion)(nil),
 		(*PlacementCommand_UnlistMember)(nil),
 		(*PlacementCommand_LimitReplicas)(nil),
+		(*PlacementCommand_MarkSplit)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -2625,7 +2724,7 @@ func file_kvdpb_placement_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvdpb_placement_proto_rawDesc), len(file_kvdpb_placement_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   18,
+			NumMessages:   19,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -771,7 +771,9 @@ type DiskRoom struct {
 	Free    int64                  `protobuf:"varint,2,opt,name=free,proto3" json:"free,omitempty"`
 	Reserve int64                  `protobuf:"varint,3,opt,name=reserve,proto3" json:"reserve,omitempty"`
 	// path is the member's directory on it.
-	Path          string `protobuf:"bytes,4,opt,name=path,proto3" json:"path,omitempty"`
+	Path string `protobuf:"bytes,4,opt,name=path,proto3" json:"path,omitempty"`
+	// file_system is equal for members that share a file system, and 0 if it is unknown.
+	FileSystem    uint64 `protobuf:"fixed64,40,opt,name=file_system,json=fileSystem,proto3" json:"file_system,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -832,6 +834,13 @@ func (x *DiskRoom) GetPath() string {
 		return x.Path
 	}
 	return ""
+}
+
+func (x *DiskRoom) GetFileSystem() uint64 {
+	if x != nil {
+		return x.FileSystem
+	}
+	return 0
 }
 
 // CertificateLife is the validity period of the certificates in a file.
@@ -2359,12 +2368,14 @@ const file_kvdpb_status_proto_rawDesc = "" +
 	"\brequests\x18\x02 \x01(\x04R\brequests\"@\n" +
 	"\tRoundTrip\x12\x1b\n" +
 	"\tmember_id\x18\x01 \x01(\x04R\bmemberId\x12\x16\n" +
-	"\x06micros\x18\x02 \x01(\x03R\x06micros\"b\n" +
+	"\x06micros\x18\x02 \x01(\x03R\x06micros\"\x83\x01\n" +
 	"\bDiskRoom\x12\x14\n" +
 	"\x05total\x18\x01 \x01(\x03R\x05total\x12\x12\n" +
 	"\x04free\x18\x02 \x01(\x03R\x04free\x12\x18\n" +
 	"\areserve\x18\x03 \x01(\x03R\areserve\x12\x12\n" +
-	"\x04path\x18\x04 \x01(\tR\x04path\"\xeb\x01\n" +
+	"\x04path\x18\x04 \x01(\tR\x04path\x12\x1f\n" +
+	"\vfile_system\x18( \x01(\x06R\n" +
+	"fileSystem\"\xeb\x01\n" +
 	"\x0fCertificateLife\x12\x18\n" +
 	"\asetting\x18\x01 \x01(\tR\asetting\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\tR\x04path\x12!\n" +
