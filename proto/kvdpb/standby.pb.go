@@ -51,8 +51,10 @@ type Standby struct {
 	// began_without_auth means that authentication was disabled when the cluster became a standby.
 	// Since level 7.
 	BeganWithoutAuth bool `protobuf:"varint,11,opt,name=began_without_auth,json=beganWithoutAuth,proto3" json:"began_without_auth,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// restore is set if the source is a backup instead of a running cluster. Since level 8.
+	Restore       *StandbyRestore `protobuf:"bytes,12,opt,name=restore,proto3" json:"restore,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Standby) Reset() {
@@ -162,6 +164,93 @@ func (x *Standby) GetBeganWithoutAuth() bool {
 	return false
 }
 
+func (x *Standby) GetRestore() *StandbyRestore {
+	if x != nil {
+		return x.Restore
+	}
+	return nil
+}
+
+// StandbyRestore identifies the contents of a backup that is restored into a running cluster.
+type StandbyRestore struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// timeline and base_revision identify the base snapshot.
+	Timeline     string `protobuf:"bytes,1,opt,name=timeline,proto3" json:"timeline,omitempty"`
+	BaseRevision int64  `protobuf:"varint,2,opt,name=base_revision,json=baseRevision,proto3" json:"base_revision,omitempty"`
+	// The restored history runs from the compaction revision, compacted, to revision.
+	Compacted int64 `protobuf:"varint,3,opt,name=compacted,proto3" json:"compacted,omitempty"`
+	Revision  int64 `protobuf:"varint,4,opt,name=revision,proto3" json:"revision,omitempty"`
+	// hash is the checksum of that history.
+	Hash          uint32 `protobuf:"fixed32,5,opt,name=hash,proto3" json:"hash,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StandbyRestore) Reset() {
+	*x = StandbyRestore{}
+	mi := &file_kvdpb_standby_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StandbyRestore) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StandbyRestore) ProtoMessage() {}
+
+func (x *StandbyRestore) ProtoReflect() protoreflect.Message {
+	mi := &file_kvdpb_standby_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StandbyRestore.ProtoReflect.Descriptor instead.
+func (*StandbyRestore) Descriptor() ([]byte, []int) {
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *StandbyRestore) GetTimeline() string {
+	if x != nil {
+		return x.Timeline
+	}
+	return ""
+}
+
+func (x *StandbyRestore) GetBaseRevision() int64 {
+	if x != nil {
+		return x.BaseRevision
+	}
+	return 0
+}
+
+func (x *StandbyRestore) GetCompacted() int64 {
+	if x != nil {
+		return x.Compacted
+	}
+	return 0
+}
+
+func (x *StandbyRestore) GetRevision() int64 {
+	if x != nil {
+		return x.Revision
+	}
+	return 0
+}
+
+func (x *StandbyRestore) GetHash() uint32 {
+	if x != nil {
+		return x.Hash
+	}
+	return 0
+}
+
 // StandbyFences records a standby's cutover attempts. Each attempt is recorded before it fences the
 // source.
 type StandbyFences struct {
@@ -177,7 +266,7 @@ type StandbyFences struct {
 
 func (x *StandbyFences) Reset() {
 	*x = StandbyFences{}
-	mi := &file_kvdpb_standby_proto_msgTypes[1]
+	mi := &file_kvdpb_standby_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -189,7 +278,7 @@ func (x *StandbyFences) String() string {
 func (*StandbyFences) ProtoMessage() {}
 
 func (x *StandbyFences) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[1]
+	mi := &file_kvdpb_standby_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -202,7 +291,7 @@ func (x *StandbyFences) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyFences.ProtoReflect.Descriptor instead.
 func (*StandbyFences) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{1}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *StandbyFences) GetClaims() []uint64 {
@@ -240,7 +329,7 @@ type StandbyProgress struct {
 
 func (x *StandbyProgress) Reset() {
 	*x = StandbyProgress{}
-	mi := &file_kvdpb_standby_proto_msgTypes[2]
+	mi := &file_kvdpb_standby_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -252,7 +341,7 @@ func (x *StandbyProgress) String() string {
 func (*StandbyProgress) ProtoMessage() {}
 
 func (x *StandbyProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[2]
+	mi := &file_kvdpb_standby_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -265,7 +354,7 @@ func (x *StandbyProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyProgress.ProtoReflect.Descriptor instead.
 func (*StandbyProgress) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{2}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *StandbyProgress) GetFeeder() string {
@@ -327,7 +416,7 @@ type StandbyComparison struct {
 
 func (x *StandbyComparison) Reset() {
 	*x = StandbyComparison{}
-	mi := &file_kvdpb_standby_proto_msgTypes[3]
+	mi := &file_kvdpb_standby_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -339,7 +428,7 @@ func (x *StandbyComparison) String() string {
 func (*StandbyComparison) ProtoMessage() {}
 
 func (x *StandbyComparison) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[3]
+	mi := &file_kvdpb_standby_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -352,7 +441,7 @@ func (x *StandbyComparison) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyComparison.ProtoReflect.Descriptor instead.
 func (*StandbyComparison) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{3}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *StandbyComparison) GetKeys() int64 {
@@ -400,14 +489,17 @@ type StandbyOrigin struct {
 	// at_ms is the time of the cutover, on the clock of the member that opened the standby.
 	AtMs int64 `protobuf:"varint,4,opt,name=at_ms,json=atMs,proto3" json:"at_ms,omitempty"`
 	// fences is the standby's record at the cutover. Since level 7.
-	Fences        *StandbyFences `protobuf:"bytes,5,opt,name=fences,proto3" json:"fences,omitempty"`
+	Fences *StandbyFences `protobuf:"bytes,5,opt,name=fences,proto3" json:"fences,omitempty"`
+	// restore is set if the source was a backup, and bump is StandbyFinish.bump. Since level 8.
+	Restore       *StandbyRestore `protobuf:"bytes,6,opt,name=restore,proto3" json:"restore,omitempty"`
+	Bump          int64           `protobuf:"varint,7,opt,name=bump,proto3" json:"bump,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *StandbyOrigin) Reset() {
 	*x = StandbyOrigin{}
-	mi := &file_kvdpb_standby_proto_msgTypes[4]
+	mi := &file_kvdpb_standby_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -419,7 +511,7 @@ func (x *StandbyOrigin) String() string {
 func (*StandbyOrigin) ProtoMessage() {}
 
 func (x *StandbyOrigin) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[4]
+	mi := &file_kvdpb_standby_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -432,7 +524,7 @@ func (x *StandbyOrigin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyOrigin.ProtoReflect.Descriptor instead.
 func (*StandbyOrigin) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{4}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *StandbyOrigin) GetSource() uint64 {
@@ -470,6 +562,20 @@ func (x *StandbyOrigin) GetFences() *StandbyFences {
 	return nil
 }
 
+func (x *StandbyOrigin) GetRestore() *StandbyRestore {
+	if x != nil {
+		return x.Restore
+	}
+	return nil
+}
+
+func (x *StandbyOrigin) GetBump() int64 {
+	if x != nil {
+		return x.Bump
+	}
+	return 0
+}
+
 // StandbyCommand is a Raft command of the placement group that changes the standby's state.
 type StandbyCommand struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -485,6 +591,7 @@ type StandbyCommand struct {
 	//	*StandbyCommand_Progress
 	//	*StandbyCommand_Comparison
 	//	*StandbyCommand_KeepUsers
+	//	*StandbyCommand_Finish
 	Step          isStandbyCommand_Step `protobuf_oneof:"step"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -492,7 +599,7 @@ type StandbyCommand struct {
 
 func (x *StandbyCommand) Reset() {
 	*x = StandbyCommand{}
-	mi := &file_kvdpb_standby_proto_msgTypes[5]
+	mi := &file_kvdpb_standby_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -504,7 +611,7 @@ func (x *StandbyCommand) String() string {
 func (*StandbyCommand) ProtoMessage() {}
 
 func (x *StandbyCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[5]
+	mi := &file_kvdpb_standby_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -517,7 +624,7 @@ func (x *StandbyCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyCommand.ProtoReflect.Descriptor instead.
 func (*StandbyCommand) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{5}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *StandbyCommand) GetSession() uint64 {
@@ -606,6 +713,15 @@ func (x *StandbyCommand) GetKeepUsers() bool {
 	return false
 }
 
+func (x *StandbyCommand) GetFinish() *StandbyFinish {
+	if x != nil {
+		if x, ok := x.Step.(*StandbyCommand_Finish); ok {
+			return x.Finish
+		}
+	}
+	return nil
+}
+
 type isStandbyCommand_Step interface {
 	isStandbyCommand_Step()
 }
@@ -646,6 +762,11 @@ type StandbyCommand_KeepUsers struct {
 	KeepUsers bool `protobuf:"varint,9,opt,name=keep_users,json=keepUsers,proto3,oneof"`
 }
 
+type StandbyCommand_Finish struct {
+	// Since level 8.
+	Finish *StandbyFinish `protobuf:"bytes,10,opt,name=finish,proto3,oneof"`
+}
+
 func (*StandbyCommand_Follow) isStandbyCommand_Step() {}
 
 func (*StandbyCommand_Copy) isStandbyCommand_Step() {}
@@ -661,6 +782,8 @@ func (*StandbyCommand_Progress) isStandbyCommand_Step() {}
 func (*StandbyCommand_Comparison) isStandbyCommand_Step() {}
 
 func (*StandbyCommand_KeepUsers) isStandbyCommand_Step() {}
+
+func (*StandbyCommand_Finish) isStandbyCommand_Step() {}
 
 // StandbyFollow turns a cluster that was never written to into a standby. On a standby, it starts a
 // new session.
@@ -680,14 +803,16 @@ type StandbyFollow struct {
 	KeepAuth bool `protobuf:"varint,7,opt,name=keep_auth,json=keepAuth,proto3" json:"keep_auth,omitempty"`
 	// lifted means that the caller has removed the standby's fence, which resolves all attempts. It
 	// requires again, and is ignored below level 7.
-	Lifted        bool `protobuf:"varint,8,opt,name=lifted,proto3" json:"lifted,omitempty"`
+	Lifted bool `protobuf:"varint,8,opt,name=lifted,proto3" json:"lifted,omitempty"`
+	// restore is set by RestoreAdmin.Begin. Since level 8.
+	Restore       *StandbyRestore `protobuf:"bytes,9,opt,name=restore,proto3" json:"restore,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *StandbyFollow) Reset() {
 	*x = StandbyFollow{}
-	mi := &file_kvdpb_standby_proto_msgTypes[6]
+	mi := &file_kvdpb_standby_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -699,7 +824,7 @@ func (x *StandbyFollow) String() string {
 func (*StandbyFollow) ProtoMessage() {}
 
 func (x *StandbyFollow) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[6]
+	mi := &file_kvdpb_standby_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -712,7 +837,7 @@ func (x *StandbyFollow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyFollow.ProtoReflect.Descriptor instead.
 func (*StandbyFollow) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{6}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *StandbyFollow) GetSource() uint64 {
@@ -771,6 +896,76 @@ func (x *StandbyFollow) GetLifted() bool {
 	return false
 }
 
+func (x *StandbyFollow) GetRestore() *StandbyRestore {
+	if x != nil {
+		return x.Restore
+	}
+	return nil
+}
+
+// StandbyFinish completes a restore, and opens the cluster to clients.
+type StandbyFinish struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// users, if set, replaces the users and roles.
+	Users *AuthState `protobuf:"bytes,1,opt,name=users,proto3" json:"users,omitempty"`
+	// bump, unless 0, is added to the restored revision, and all earlier revisions are compacted.
+	Bump          int64 `protobuf:"varint,2,opt,name=bump,proto3" json:"bump,omitempty"`
+	AtMs          int64 `protobuf:"varint,3,opt,name=at_ms,json=atMs,proto3" json:"at_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StandbyFinish) Reset() {
+	*x = StandbyFinish{}
+	mi := &file_kvdpb_standby_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StandbyFinish) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StandbyFinish) ProtoMessage() {}
+
+func (x *StandbyFinish) ProtoReflect() protoreflect.Message {
+	mi := &file_kvdpb_standby_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StandbyFinish.ProtoReflect.Descriptor instead.
+func (*StandbyFinish) Descriptor() ([]byte, []int) {
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *StandbyFinish) GetUsers() *AuthState {
+	if x != nil {
+		return x.Users
+	}
+	return nil
+}
+
+func (x *StandbyFinish) GetBump() int64 {
+	if x != nil {
+		return x.Bump
+	}
+	return 0
+}
+
+func (x *StandbyFinish) GetAtMs() int64 {
+	if x != nil {
+		return x.AtMs
+	}
+	return 0
+}
+
 // StandbyCopy records that the source has compacted its history below a revision.
 type StandbyCopy struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -781,7 +976,7 @@ type StandbyCopy struct {
 
 func (x *StandbyCopy) Reset() {
 	*x = StandbyCopy{}
-	mi := &file_kvdpb_standby_proto_msgTypes[7]
+	mi := &file_kvdpb_standby_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -793,7 +988,7 @@ func (x *StandbyCopy) String() string {
 func (*StandbyCopy) ProtoMessage() {}
 
 func (x *StandbyCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[7]
+	mi := &file_kvdpb_standby_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -806,7 +1001,7 @@ func (x *StandbyCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyCopy.ProtoReflect.Descriptor instead.
 func (*StandbyCopy) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{7}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *StandbyCopy) GetExact() int64 {
@@ -828,7 +1023,7 @@ type StandbyAdvance struct {
 
 func (x *StandbyAdvance) Reset() {
 	*x = StandbyAdvance{}
-	mi := &file_kvdpb_standby_proto_msgTypes[8]
+	mi := &file_kvdpb_standby_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -840,7 +1035,7 @@ func (x *StandbyAdvance) String() string {
 func (*StandbyAdvance) ProtoMessage() {}
 
 func (x *StandbyAdvance) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[8]
+	mi := &file_kvdpb_standby_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -853,7 +1048,7 @@ func (x *StandbyAdvance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyAdvance.ProtoReflect.Descriptor instead.
 func (*StandbyAdvance) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{8}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *StandbyAdvance) GetFrom() int64 {
@@ -881,7 +1076,7 @@ type StandbyOpen struct {
 
 func (x *StandbyOpen) Reset() {
 	*x = StandbyOpen{}
-	mi := &file_kvdpb_standby_proto_msgTypes[9]
+	mi := &file_kvdpb_standby_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -893,7 +1088,7 @@ func (x *StandbyOpen) String() string {
 func (*StandbyOpen) ProtoMessage() {}
 
 func (x *StandbyOpen) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[9]
+	mi := &file_kvdpb_standby_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -906,7 +1101,7 @@ func (x *StandbyOpen) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyOpen.ProtoReflect.Descriptor instead.
 func (*StandbyOpen) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{9}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *StandbyOpen) GetRevision() int64 {
@@ -943,7 +1138,7 @@ type HistoryEvent struct {
 
 func (x *HistoryEvent) Reset() {
 	*x = HistoryEvent{}
-	mi := &file_kvdpb_standby_proto_msgTypes[10]
+	mi := &file_kvdpb_standby_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -955,7 +1150,7 @@ func (x *HistoryEvent) String() string {
 func (*HistoryEvent) ProtoMessage() {}
 
 func (x *HistoryEvent) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[10]
+	mi := &file_kvdpb_standby_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -968,7 +1163,7 @@ func (x *HistoryEvent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryEvent.ProtoReflect.Descriptor instead.
 func (*HistoryEvent) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{10}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *HistoryEvent) GetRevision() int64 {
@@ -1039,15 +1234,17 @@ type HistoryRequest struct {
 	// auth is the auth version of the standby's session.
 	Auth uint64 `protobuf:"varint,4,opt,name=auth,proto3" json:"auth,omitempty"`
 	// exact is Standby.exact. Up to that revision, changes may be missing before the events.
-	Exact         int64           `protobuf:"varint,5,opt,name=exact,proto3" json:"exact,omitempty"`
-	Events        []*HistoryEvent `protobuf:"bytes,6,rep,name=events,proto3" json:"events,omitempty"`
+	Exact  int64           `protobuf:"varint,5,opt,name=exact,proto3" json:"exact,omitempty"`
+	Events []*HistoryEvent `protobuf:"bytes,6,rep,name=events,proto3" json:"events,omitempty"`
+	// hash asks for a checksum of the shard. The request must have no events. Since level 8.
+	Hash          *HistoryHash `protobuf:"bytes,7,opt,name=hash,proto3" json:"hash,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *HistoryRequest) Reset() {
 	*x = HistoryRequest{}
-	mi := &file_kvdpb_standby_proto_msgTypes[11]
+	mi := &file_kvdpb_standby_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1059,7 +1256,7 @@ func (x *HistoryRequest) String() string {
 func (*HistoryRequest) ProtoMessage() {}
 
 func (x *HistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[11]
+	mi := &file_kvdpb_standby_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1072,7 +1269,7 @@ func (x *HistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryRequest.ProtoReflect.Descriptor instead.
 func (*HistoryRequest) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{11}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *HistoryRequest) GetShard() uint64 {
@@ -1117,6 +1314,66 @@ func (x *HistoryRequest) GetEvents() []*HistoryEvent {
 	return nil
 }
 
+func (x *HistoryRequest) GetHash() *HistoryHash {
+	if x != nil {
+		return x.Hash
+	}
+	return nil
+}
+
+// HistoryHash selects the state at revision from, and all later changes up to revision to.
+type HistoryHash struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	From          int64                  `protobuf:"varint,1,opt,name=from,proto3" json:"from,omitempty"`
+	To            int64                  `protobuf:"varint,2,opt,name=to,proto3" json:"to,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HistoryHash) Reset() {
+	*x = HistoryHash{}
+	mi := &file_kvdpb_standby_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HistoryHash) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HistoryHash) ProtoMessage() {}
+
+func (x *HistoryHash) ProtoReflect() protoreflect.Message {
+	mi := &file_kvdpb_standby_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HistoryHash.ProtoReflect.Descriptor instead.
+func (*HistoryHash) Descriptor() ([]byte, []int) {
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *HistoryHash) GetFrom() int64 {
+	if x != nil {
+		return x.From
+	}
+	return 0
+}
+
+func (x *HistoryHash) GetTo() int64 {
+	if x != nil {
+		return x.To
+	}
+	return 0
+}
+
 // HistoryAnswer is the response to a HistoryRequest.
 type HistoryAnswer struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1126,14 +1383,16 @@ type HistoryAnswer struct {
 	Start []byte `protobuf:"bytes,2,opt,name=start,proto3" json:"start,omitempty"`
 	End   []byte `protobuf:"bytes,3,opt,name=end,proto3" json:"end,omitempty"`
 	// revision is the shard's highest revision.
-	Revision      int64 `protobuf:"varint,4,opt,name=revision,proto3" json:"revision,omitempty"`
+	Revision int64 `protobuf:"varint,4,opt,name=revision,proto3" json:"revision,omitempty"`
+	// hash is the checksum that the request asked for.
+	Hash          uint32 `protobuf:"fixed32,5,opt,name=hash,proto3" json:"hash,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *HistoryAnswer) Reset() {
 	*x = HistoryAnswer{}
-	mi := &file_kvdpb_standby_proto_msgTypes[12]
+	mi := &file_kvdpb_standby_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1145,7 +1404,7 @@ func (x *HistoryAnswer) String() string {
 func (*HistoryAnswer) ProtoMessage() {}
 
 func (x *HistoryAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[12]
+	mi := &file_kvdpb_standby_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1158,7 +1417,7 @@ func (x *HistoryAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryAnswer.ProtoReflect.Descriptor instead.
 func (*HistoryAnswer) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{12}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *HistoryAnswer) GetFailure() []byte {
@@ -1189,6 +1448,13 @@ func (x *HistoryAnswer) GetRevision() int64 {
 	return 0
 }
 
+func (x *HistoryAnswer) GetHash() uint32 {
+	if x != nil {
+		return x.Hash
+	}
+	return 0
+}
+
 type StandbyStatusRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -1197,7 +1463,7 @@ type StandbyStatusRequest struct {
 
 func (x *StandbyStatusRequest) Reset() {
 	*x = StandbyStatusRequest{}
-	mi := &file_kvdpb_standby_proto_msgTypes[13]
+	mi := &file_kvdpb_standby_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1209,7 +1475,7 @@ func (x *StandbyStatusRequest) String() string {
 func (*StandbyStatusRequest) ProtoMessage() {}
 
 func (x *StandbyStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[13]
+	mi := &file_kvdpb_standby_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1222,7 +1488,7 @@ func (x *StandbyStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyStatusRequest.ProtoReflect.Descriptor instead.
 func (*StandbyStatusRequest) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{13}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{16}
 }
 
 // StandbyStatus is the state and progress of a standby.
@@ -1241,14 +1507,16 @@ type StandbyStatus struct {
 	// capabilities is set by the method Status, except in older releases.
 	Capabilities *MigrationCapabilities `protobuf:"bytes,6,opt,name=capabilities,proto3" json:"capabilities,omitempty"`
 	// incarnation is the cluster's incarnation ID, or 0 below level 7.
-	Incarnation   uint64 `protobuf:"fixed64,7,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
+	Incarnation uint64 `protobuf:"fixed64,7,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
+	// restored is set if a backup was restored into the running cluster.
+	Restored      *StandbyOrigin `protobuf:"bytes,8,opt,name=restored,proto3" json:"restored,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *StandbyStatus) Reset() {
 	*x = StandbyStatus{}
-	mi := &file_kvdpb_standby_proto_msgTypes[14]
+	mi := &file_kvdpb_standby_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1260,7 +1528,7 @@ func (x *StandbyStatus) String() string {
 func (*StandbyStatus) ProtoMessage() {}
 
 func (x *StandbyStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[14]
+	mi := &file_kvdpb_standby_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1273,7 +1541,7 @@ func (x *StandbyStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyStatus.ProtoReflect.Descriptor instead.
 func (*StandbyStatus) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{14}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *StandbyStatus) GetStandby() *Standby {
@@ -1325,6 +1593,13 @@ func (x *StandbyStatus) GetIncarnation() uint64 {
 	return 0
 }
 
+func (x *StandbyStatus) GetRestored() *StandbyOrigin {
+	if x != nil {
+		return x.Restored
+	}
+	return nil
+}
+
 // MigrationCapabilities describes what a member can do as the source or destination of a migration.
 type MigrationCapabilities struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1340,7 +1615,7 @@ type MigrationCapabilities struct {
 
 func (x *MigrationCapabilities) Reset() {
 	*x = MigrationCapabilities{}
-	mi := &file_kvdpb_standby_proto_msgTypes[15]
+	mi := &file_kvdpb_standby_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1352,7 +1627,7 @@ func (x *MigrationCapabilities) String() string {
 func (*MigrationCapabilities) ProtoMessage() {}
 
 func (x *MigrationCapabilities) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[15]
+	mi := &file_kvdpb_standby_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1365,7 +1640,7 @@ func (x *MigrationCapabilities) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MigrationCapabilities.ProtoReflect.Descriptor instead.
 func (*MigrationCapabilities) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{15}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *MigrationCapabilities) GetStopsRenewals() bool {
@@ -1401,7 +1676,7 @@ type StandbyTellRequest struct {
 
 func (x *StandbyTellRequest) Reset() {
 	*x = StandbyTellRequest{}
-	mi := &file_kvdpb_standby_proto_msgTypes[16]
+	mi := &file_kvdpb_standby_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1413,7 +1688,7 @@ func (x *StandbyTellRequest) String() string {
 func (*StandbyTellRequest) ProtoMessage() {}
 
 func (x *StandbyTellRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[16]
+	mi := &file_kvdpb_standby_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1426,7 +1701,7 @@ func (x *StandbyTellRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyTellRequest.ProtoReflect.Descriptor instead.
 func (*StandbyTellRequest) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{16}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *StandbyTellRequest) GetSession() uint64 {
@@ -1460,7 +1735,7 @@ type StandbyCopyRequest struct {
 
 func (x *StandbyCopyRequest) Reset() {
 	*x = StandbyCopyRequest{}
-	mi := &file_kvdpb_standby_proto_msgTypes[17]
+	mi := &file_kvdpb_standby_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1472,7 +1747,7 @@ func (x *StandbyCopyRequest) String() string {
 func (*StandbyCopyRequest) ProtoMessage() {}
 
 func (x *StandbyCopyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[17]
+	mi := &file_kvdpb_standby_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1485,7 +1760,7 @@ func (x *StandbyCopyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyCopyRequest.ProtoReflect.Descriptor instead.
 func (*StandbyCopyRequest) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{17}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *StandbyCopyRequest) GetSession() uint64 {
@@ -1524,7 +1799,7 @@ type StandbyWrite struct {
 
 func (x *StandbyWrite) Reset() {
 	*x = StandbyWrite{}
-	mi := &file_kvdpb_standby_proto_msgTypes[18]
+	mi := &file_kvdpb_standby_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1536,7 +1811,7 @@ func (x *StandbyWrite) String() string {
 func (*StandbyWrite) ProtoMessage() {}
 
 func (x *StandbyWrite) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[18]
+	mi := &file_kvdpb_standby_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1549,7 +1824,7 @@ func (x *StandbyWrite) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyWrite.ProtoReflect.Descriptor instead.
 func (*StandbyWrite) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{18}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *StandbyWrite) GetSession() uint64 {
@@ -1605,7 +1880,7 @@ type StandbyLease struct {
 
 func (x *StandbyLease) Reset() {
 	*x = StandbyLease{}
-	mi := &file_kvdpb_standby_proto_msgTypes[19]
+	mi := &file_kvdpb_standby_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1617,7 +1892,7 @@ func (x *StandbyLease) String() string {
 func (*StandbyLease) ProtoMessage() {}
 
 func (x *StandbyLease) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[19]
+	mi := &file_kvdpb_standby_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1630,7 +1905,7 @@ func (x *StandbyLease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyLease.ProtoReflect.Descriptor instead.
 func (*StandbyLease) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{19}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *StandbyLease) GetId() int64 {
@@ -1661,7 +1936,7 @@ type StandbyUsersRequest struct {
 
 func (x *StandbyUsersRequest) Reset() {
 	*x = StandbyUsersRequest{}
-	mi := &file_kvdpb_standby_proto_msgTypes[20]
+	mi := &file_kvdpb_standby_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1673,7 +1948,7 @@ func (x *StandbyUsersRequest) String() string {
 func (*StandbyUsersRequest) ProtoMessage() {}
 
 func (x *StandbyUsersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[20]
+	mi := &file_kvdpb_standby_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1686,7 +1961,7 @@ func (x *StandbyUsersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyUsersRequest.ProtoReflect.Descriptor instead.
 func (*StandbyUsersRequest) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{20}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *StandbyUsersRequest) GetSession() uint64 {
@@ -1721,7 +1996,7 @@ type StandbyKeysRequest struct {
 
 func (x *StandbyKeysRequest) Reset() {
 	*x = StandbyKeysRequest{}
-	mi := &file_kvdpb_standby_proto_msgTypes[21]
+	mi := &file_kvdpb_standby_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1733,7 +2008,7 @@ func (x *StandbyKeysRequest) String() string {
 func (*StandbyKeysRequest) ProtoMessage() {}
 
 func (x *StandbyKeysRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[21]
+	mi := &file_kvdpb_standby_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1746,7 +2021,7 @@ func (x *StandbyKeysRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyKeysRequest.ProtoReflect.Descriptor instead.
 func (*StandbyKeysRequest) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{21}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *StandbyKeysRequest) GetSession() uint64 {
@@ -1773,7 +2048,7 @@ type StandbyKeysResponse struct {
 
 func (x *StandbyKeysResponse) Reset() {
 	*x = StandbyKeysResponse{}
-	mi := &file_kvdpb_standby_proto_msgTypes[22]
+	mi := &file_kvdpb_standby_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1785,7 +2060,7 @@ func (x *StandbyKeysResponse) String() string {
 func (*StandbyKeysResponse) ProtoMessage() {}
 
 func (x *StandbyKeysResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[22]
+	mi := &file_kvdpb_standby_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1798,7 +2073,7 @@ func (x *StandbyKeysResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyKeysResponse.ProtoReflect.Descriptor instead.
 func (*StandbyKeysResponse) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{22}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *StandbyKeysResponse) GetKeys() [][]byte {
@@ -1826,7 +2101,7 @@ type StandbyOpenRequest struct {
 
 func (x *StandbyOpenRequest) Reset() {
 	*x = StandbyOpenRequest{}
-	mi := &file_kvdpb_standby_proto_msgTypes[23]
+	mi := &file_kvdpb_standby_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1838,7 +2113,7 @@ func (x *StandbyOpenRequest) String() string {
 func (*StandbyOpenRequest) ProtoMessage() {}
 
 func (x *StandbyOpenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[23]
+	mi := &file_kvdpb_standby_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1851,7 +2126,7 @@ func (x *StandbyOpenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyOpenRequest.ProtoReflect.Descriptor instead.
 func (*StandbyOpenRequest) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{23}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *StandbyOpenRequest) GetSession() uint64 {
@@ -1868,11 +2143,382 @@ func (x *StandbyOpenRequest) GetRevision() int64 {
 	return 0
 }
 
+type RestoreBeginRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// source is the ID in the name of the backup's timeline, and name the backup's URL, for display.
+	Source  uint64          `protobuf:"varint,1,opt,name=source,proto3" json:"source,omitempty"`
+	Name    string          `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	Restore *StandbyRestore `protobuf:"bytes,3,opt,name=restore,proto3" json:"restore,omitempty"`
+	// dry_run only checks that the cluster is empty, or has an unfinished restore.
+	DryRun        bool `protobuf:"varint,4,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RestoreBeginRequest) Reset() {
+	*x = RestoreBeginRequest{}
+	mi := &file_kvdpb_standby_proto_msgTypes[27]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RestoreBeginRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RestoreBeginRequest) ProtoMessage() {}
+
+func (x *RestoreBeginRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_kvdpb_standby_proto_msgTypes[27]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RestoreBeginRequest.ProtoReflect.Descriptor instead.
+func (*RestoreBeginRequest) Descriptor() ([]byte, []int) {
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{27}
+}
+
+func (x *RestoreBeginRequest) GetSource() uint64 {
+	if x != nil {
+		return x.Source
+	}
+	return 0
+}
+
+func (x *RestoreBeginRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *RestoreBeginRequest) GetRestore() *StandbyRestore {
+	if x != nil {
+		return x.Restore
+	}
+	return nil
+}
+
+func (x *RestoreBeginRequest) GetDryRun() bool {
+	if x != nil {
+		return x.DryRun
+	}
+	return false
+}
+
+// RestoreRange is a range of user keys that begins and ends at shard boundaries. An empty end is
+// the end of the key space.
+type RestoreRange struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Start         []byte                 `protobuf:"bytes,1,opt,name=start,proto3" json:"start,omitempty"`
+	End           []byte                 `protobuf:"bytes,2,opt,name=end,proto3" json:"end,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RestoreRange) Reset() {
+	*x = RestoreRange{}
+	mi := &file_kvdpb_standby_proto_msgTypes[28]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RestoreRange) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RestoreRange) ProtoMessage() {}
+
+func (x *RestoreRange) ProtoReflect() protoreflect.Message {
+	mi := &file_kvdpb_standby_proto_msgTypes[28]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RestoreRange.ProtoReflect.Descriptor instead.
+func (*RestoreRange) Descriptor() ([]byte, []int) {
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{28}
+}
+
+func (x *RestoreRange) GetStart() []byte {
+	if x != nil {
+		return x.Start
+	}
+	return nil
+}
+
+func (x *RestoreRange) GetEnd() []byte {
+	if x != nil {
+		return x.End
+	}
+	return nil
+}
+
+// RestoreBatch is a part of a batch. A batch holds the next revisions of a key range, in order,
+// each with all of its events in that range.
+type RestoreBatch struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// session and range are read from the first message.
+	Session       uint64          `protobuf:"varint,1,opt,name=session,proto3" json:"session,omitempty"`
+	Range         *RestoreRange   `protobuf:"bytes,2,opt,name=range,proto3" json:"range,omitempty"`
+	Events        []*HistoryEvent `protobuf:"bytes,3,rep,name=events,proto3" json:"events,omitempty"`
+	Leases        []*StandbyLease `protobuf:"bytes,4,rep,name=leases,proto3" json:"leases,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RestoreBatch) Reset() {
+	*x = RestoreBatch{}
+	mi := &file_kvdpb_standby_proto_msgTypes[29]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RestoreBatch) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RestoreBatch) ProtoMessage() {}
+
+func (x *RestoreBatch) ProtoReflect() protoreflect.Message {
+	mi := &file_kvdpb_standby_proto_msgTypes[29]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RestoreBatch.ProtoReflect.Descriptor instead.
+func (*RestoreBatch) Descriptor() ([]byte, []int) {
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{29}
+}
+
+func (x *RestoreBatch) GetSession() uint64 {
+	if x != nil {
+		return x.Session
+	}
+	return 0
+}
+
+func (x *RestoreBatch) GetRange() *RestoreRange {
+	if x != nil {
+		return x.Range
+	}
+	return nil
+}
+
+func (x *RestoreBatch) GetEvents() []*HistoryEvent {
+	if x != nil {
+		return x.Events
+	}
+	return nil
+}
+
+func (x *RestoreBatch) GetLeases() []*StandbyLease {
+	if x != nil {
+		return x.Leases
+	}
+	return nil
+}
+
+type RestoreInspectRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Session       uint64                 `protobuf:"varint,1,opt,name=session,proto3" json:"session,omitempty"`
+	Range         *RestoreRange          `protobuf:"bytes,2,opt,name=range,proto3" json:"range,omitempty"`
+	Hash          *HistoryHash           `protobuf:"bytes,3,opt,name=hash,proto3" json:"hash,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RestoreInspectRequest) Reset() {
+	*x = RestoreInspectRequest{}
+	mi := &file_kvdpb_standby_proto_msgTypes[30]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RestoreInspectRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RestoreInspectRequest) ProtoMessage() {}
+
+func (x *RestoreInspectRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_kvdpb_standby_proto_msgTypes[30]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RestoreInspectRequest.ProtoReflect.Descriptor instead.
+func (*RestoreInspectRequest) Descriptor() ([]byte, []int) {
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{30}
+}
+
+func (x *RestoreInspectRequest) GetSession() uint64 {
+	if x != nil {
+		return x.Session
+	}
+	return 0
+}
+
+func (x *RestoreInspectRequest) GetRange() *RestoreRange {
+	if x != nil {
+		return x.Range
+	}
+	return nil
+}
+
+func (x *RestoreInspectRequest) GetHash() *HistoryHash {
+	if x != nil {
+		return x.Hash
+	}
+	return nil
+}
+
+// RestoreRangeStatus is the state of a key range. Only Inspect sets its fields.
+type RestoreRangeStatus struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// reached is a revision up to which the range is complete.
+	Reached       int64  `protobuf:"varint,1,opt,name=reached,proto3" json:"reached,omitempty"`
+	Hash          uint32 `protobuf:"fixed32,2,opt,name=hash,proto3" json:"hash,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RestoreRangeStatus) Reset() {
+	*x = RestoreRangeStatus{}
+	mi := &file_kvdpb_standby_proto_msgTypes[31]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RestoreRangeStatus) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RestoreRangeStatus) ProtoMessage() {}
+
+func (x *RestoreRangeStatus) ProtoReflect() protoreflect.Message {
+	mi := &file_kvdpb_standby_proto_msgTypes[31]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RestoreRangeStatus.ProtoReflect.Descriptor instead.
+func (*RestoreRangeStatus) Descriptor() ([]byte, []int) {
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{31}
+}
+
+func (x *RestoreRangeStatus) GetReached() int64 {
+	if x != nil {
+		return x.Reached
+	}
+	return 0
+}
+
+func (x *RestoreRangeStatus) GetHash() uint32 {
+	if x != nil {
+		return x.Hash
+	}
+	return 0
+}
+
+type RestoreFinishRequest struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Session uint64                 `protobuf:"varint,1,opt,name=session,proto3" json:"session,omitempty"`
+	// users are the backup's users and roles. A cluster with authentication enabled keeps its own if
+	// the backup has authentication disabled.
+	Users         *AuthState `protobuf:"bytes,2,opt,name=users,proto3" json:"users,omitempty"`
+	Bump          int64      `protobuf:"varint,3,opt,name=bump,proto3" json:"bump,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RestoreFinishRequest) Reset() {
+	*x = RestoreFinishRequest{}
+	mi := &file_kvdpb_standby_proto_msgTypes[32]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RestoreFinishRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RestoreFinishRequest) ProtoMessage() {}
+
+func (x *RestoreFinishRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_kvdpb_standby_proto_msgTypes[32]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RestoreFinishRequest.ProtoReflect.Descriptor instead.
+func (*RestoreFinishRequest) Descriptor() ([]byte, []int) {
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{32}
+}
+
+func (x *RestoreFinishRequest) GetSession() uint64 {
+	if x != nil {
+		return x.Session
+	}
+	return 0
+}
+
+func (x *RestoreFinishRequest) GetUsers() *AuthState {
+	if x != nil {
+		return x.Users
+	}
+	return nil
+}
+
+func (x *RestoreFinishRequest) GetBump() int64 {
+	if x != nil {
+		return x.Bump
+	}
+	return 0
+}
+
 var File_kvdpb_standby_proto protoreflect.FileDescriptor
 
 const file_kvdpb_standby_proto_rawDesc = "" +
 	"\n" +
-	"\x13kvdpb/standby.proto\x12\x05kvdpb\x1a\x10kvdpb/auth.proto\x1a\x12kvdpb/tenant.proto\"\x84\x03\n" +
+	"\x13kvdpb/standby.proto\x12\x05kvdpb\x1a\x10kvdpb/auth.proto\x1a\x12kvdpb/tenant.proto\"\xb5\x03\n" +
 	"\aStandby\x12\x16\n" +
 	"\x06source\x18\x01 \x01(\x04R\x06source\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x18\n" +
@@ -1889,7 +2535,14 @@ const file_kvdpb_standby_proto_rawDesc = "" +
 	"\x06fences\x18\t \x01(\v2\x14.kvdpb.StandbyFencesR\x06fences\x12\x1b\n" +
 	"\town_users\x18\n" +
 	" \x01(\bR\bownUsers\x12,\n" +
-	"\x12began_without_auth\x18\v \x01(\bR\x10beganWithoutAuth\"C\n" +
+	"\x12began_without_auth\x18\v \x01(\bR\x10beganWithoutAuth\x12/\n" +
+	"\arestore\x18\f \x01(\v2\x15.kvdpb.StandbyRestoreR\arestore\"\x9f\x01\n" +
+	"\x0eStandbyRestore\x12\x1a\n" +
+	"\btimeline\x18\x01 \x01(\tR\btimeline\x12#\n" +
+	"\rbase_revision\x18\x02 \x01(\x03R\fbaseRevision\x12\x1c\n" +
+	"\tcompacted\x18\x03 \x01(\x03R\tcompacted\x12\x1a\n" +
+	"\brevision\x18\x04 \x01(\x03R\brevision\x12\x12\n" +
+	"\x04hash\x18\x05 \x01(\aR\x04hash\"C\n" +
 	"\rStandbyFences\x12\x16\n" +
 	"\x06claims\x18\x01 \x03(\x06R\x06claims\x12\x1a\n" +
 	"\bcomplete\x18\x02 \x01(\bR\bcomplete\"\x9d\x01\n" +
@@ -1908,13 +2561,15 @@ const file_kvdpb_standby_proto_rawDesc = "" +
 	"\n" +
 	"difference\x18\x04 \x01(\tR\n" +
 	"difference\x12\x13\n" +
-	"\x05at_ms\x18\x05 \x01(\x03R\x04atMs\"\x9a\x01\n" +
+	"\x05at_ms\x18\x05 \x01(\x03R\x04atMs\"\xdf\x01\n" +
 	"\rStandbyOrigin\x12\x16\n" +
 	"\x06source\x18\x01 \x01(\x04R\x06source\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1a\n" +
 	"\brevision\x18\x03 \x01(\x03R\brevision\x12\x13\n" +
 	"\x05at_ms\x18\x04 \x01(\x03R\x04atMs\x12,\n" +
-	"\x06fences\x18\x05 \x01(\v2\x14.kvdpb.StandbyFencesR\x06fences\"\xa6\x03\n" +
+	"\x06fences\x18\x05 \x01(\v2\x14.kvdpb.StandbyFencesR\x06fences\x12/\n" +
+	"\arestore\x18\x06 \x01(\v2\x15.kvdpb.StandbyRestoreR\arestore\x12\x12\n" +
+	"\x04bump\x18\a \x01(\x03R\x04bump\"\xd6\x03\n" +
 	"\x0eStandbyCommand\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12.\n" +
 	"\x06follow\x18\x02 \x01(\v2\x14.kvdpb.StandbyFollowH\x00R\x06follow\x12(\n" +
@@ -1927,8 +2582,10 @@ const file_kvdpb_standby_proto_rawDesc = "" +
 	"comparison\x18\b \x01(\v2\x18.kvdpb.StandbyComparisonH\x00R\n" +
 	"comparison\x12\x1f\n" +
 	"\n" +
-	"keep_users\x18\t \x01(\bH\x00R\tkeepUsersB\x06\n" +
-	"\x04step\"\xdb\x01\n" +
+	"keep_users\x18\t \x01(\bH\x00R\tkeepUsers\x12.\n" +
+	"\x06finish\x18\n" +
+	" \x01(\v2\x14.kvdpb.StandbyFinishH\x00R\x06finishB\x06\n" +
+	"\x04step\"\x8c\x02\n" +
 	"\rStandbyFollow\x12\x16\n" +
 	"\x06source\x18\x01 \x01(\x04R\x06source\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x16\n" +
@@ -1937,7 +2594,12 @@ const file_kvdpb_standby_proto_rawDesc = "" +
 	"\x0erecords_claims\x18\x05 \x01(\bR\rrecordsClaims\x12\x14\n" +
 	"\x05claim\x18\x06 \x01(\x06R\x05claim\x12\x1b\n" +
 	"\tkeep_auth\x18\a \x01(\bR\bkeepAuth\x12\x16\n" +
-	"\x06lifted\x18\b \x01(\bR\x06lifted\"#\n" +
+	"\x06lifted\x18\b \x01(\bR\x06lifted\x12/\n" +
+	"\arestore\x18\t \x01(\v2\x15.kvdpb.StandbyRestoreR\arestore\"`\n" +
+	"\rStandbyFinish\x12&\n" +
+	"\x05users\x18\x01 \x01(\v2\x10.kvdpb.AuthStateR\x05users\x12\x12\n" +
+	"\x04bump\x18\x02 \x01(\x03R\x04bump\x12\x13\n" +
+	"\x05at_ms\x18\x03 \x01(\x03R\x04atMs\"#\n" +
 	"\vStandbyCopy\x12\x14\n" +
 	"\x05exact\x18\x01 \x01(\x03R\x05exact\"4\n" +
 	"\x0eStandbyAdvance\x12\x12\n" +
@@ -1954,20 +2616,25 @@ const file_kvdpb_standby_proto_rawDesc = "" +
 	"\x05value\x18\x05 \x01(\fR\x05value\x12\x16\n" +
 	"\x06create\x18\x06 \x01(\x03R\x06create\x12\x18\n" +
 	"\aversion\x18\a \x01(\x03R\aversion\x12\x14\n" +
-	"\x05lease\x18\b \x01(\x03R\x05lease\"\xa5\x01\n" +
+	"\x05lease\x18\b \x01(\x03R\x05lease\"\xcd\x01\n" +
 	"\x0eHistoryRequest\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\x04R\x05shard\x12\x14\n" +
 	"\x05start\x18\x02 \x01(\fR\x05start\x12\x10\n" +
 	"\x03end\x18\x03 \x01(\fR\x03end\x12\x12\n" +
 	"\x04auth\x18\x04 \x01(\x04R\x04auth\x12\x14\n" +
 	"\x05exact\x18\x05 \x01(\x03R\x05exact\x12+\n" +
-	"\x06events\x18\x06 \x03(\v2\x13.kvdpb.HistoryEventR\x06events\"m\n" +
+	"\x06events\x18\x06 \x03(\v2\x13.kvdpb.HistoryEventR\x06events\x12&\n" +
+	"\x04hash\x18\a \x01(\v2\x12.kvdpb.HistoryHashR\x04hash\"1\n" +
+	"\vHistoryHash\x12\x12\n" +
+	"\x04from\x18\x01 \x01(\x03R\x04from\x12\x0e\n" +
+	"\x02to\x18\x02 \x01(\x03R\x02to\"\x81\x01\n" +
 	"\rHistoryAnswer\x12\x18\n" +
 	"\afailure\x18\x01 \x01(\fR\afailure\x12\x14\n" +
 	"\x05start\x18\x02 \x01(\fR\x05start\x12\x10\n" +
 	"\x03end\x18\x03 \x01(\fR\x03end\x12\x1a\n" +
-	"\brevision\x18\x04 \x01(\x03R\brevision\"\x16\n" +
-	"\x14StandbyStatusRequest\"\x96\x02\n" +
+	"\brevision\x18\x04 \x01(\x03R\brevision\x12\x12\n" +
+	"\x04hash\x18\x05 \x01(\aR\x04hash\"\x16\n" +
+	"\x14StandbyStatusRequest\"\xc8\x02\n" +
 	"\rStandbyStatus\x12(\n" +
 	"\astandby\x18\x01 \x01(\v2\x0e.kvdpb.StandbyR\astandby\x12\x18\n" +
 	"\areached\x18\x02 \x01(\x03R\areached\x12\x18\n" +
@@ -1975,7 +2642,8 @@ const file_kvdpb_standby_proto_rawDesc = "" +
 	"\x06origin\x18\x04 \x01(\v2\x14.kvdpb.StandbyOriginR\x06origin\x12\x15\n" +
 	"\x06now_ms\x18\x05 \x01(\x03R\x05nowMs\x12@\n" +
 	"\fcapabilities\x18\x06 \x01(\v2\x1c.kvdpb.MigrationCapabilitiesR\fcapabilities\x12 \n" +
-	"\vincarnation\x18\a \x01(\x06R\vincarnation\"\xa4\x01\n" +
+	"\vincarnation\x18\a \x01(\x06R\vincarnation\x120\n" +
+	"\brestored\x18\b \x01(\v2\x14.kvdpb.StandbyOriginR\brestored\"\xa4\x01\n" +
 	"\x15MigrationCapabilities\x12%\n" +
 	"\x0estops_renewals\x18\x01 \x01(\bR\rstopsRenewals\x12*\n" +
 	"\x11max_request_bytes\x18\x02 \x01(\x04R\x0fmaxRequestBytes\x128\n" +
@@ -2011,7 +2679,31 @@ const file_kvdpb_standby_proto_rawDesc = "" +
 	"\x04more\x18\x02 \x01(\bR\x04more\"J\n" +
 	"\x12StandbyOpenRequest\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x1a\n" +
-	"\brevision\x18\x02 \x01(\x03R\brevision2A\n" +
+	"\brevision\x18\x02 \x01(\x03R\brevision\"\x8b\x01\n" +
+	"\x13RestoreBeginRequest\x12\x16\n" +
+	"\x06source\x18\x01 \x01(\x04R\x06source\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12/\n" +
+	"\arestore\x18\x03 \x01(\v2\x15.kvdpb.StandbyRestoreR\arestore\x12\x17\n" +
+	"\adry_run\x18\x04 \x01(\bR\x06dryRun\"6\n" +
+	"\fRestoreRange\x12\x14\n" +
+	"\x05start\x18\x01 \x01(\fR\x05start\x12\x10\n" +
+	"\x03end\x18\x02 \x01(\fR\x03end\"\xad\x01\n" +
+	"\fRestoreBatch\x12\x18\n" +
+	"\asession\x18\x01 \x01(\x04R\asession\x12)\n" +
+	"\x05range\x18\x02 \x01(\v2\x13.kvdpb.RestoreRangeR\x05range\x12+\n" +
+	"\x06events\x18\x03 \x03(\v2\x13.kvdpb.HistoryEventR\x06events\x12+\n" +
+	"\x06leases\x18\x04 \x03(\v2\x13.kvdpb.StandbyLeaseR\x06leases\"\x84\x01\n" +
+	"\x15RestoreInspectRequest\x12\x18\n" +
+	"\asession\x18\x01 \x01(\x04R\asession\x12)\n" +
+	"\x05range\x18\x02 \x01(\v2\x13.kvdpb.RestoreRangeR\x05range\x12&\n" +
+	"\x04hash\x18\x03 \x01(\v2\x12.kvdpb.HistoryHashR\x04hash\"B\n" +
+	"\x12RestoreRangeStatus\x12\x18\n" +
+	"\areached\x18\x01 \x01(\x03R\areached\x12\x12\n" +
+	"\x04hash\x18\x02 \x01(\aR\x04hash\"l\n" +
+	"\x14RestoreFinishRequest\x12\x18\n" +
+	"\asession\x18\x01 \x01(\x04R\asession\x12&\n" +
+	"\x05users\x18\x02 \x01(\v2\x10.kvdpb.AuthStateR\x05users\x12\x12\n" +
+	"\x04bump\x18\x03 \x01(\x03R\x04bump2A\n" +
 	"\tHistories\x124\n" +
 	"\x05Write\x12\x15.kvdpb.HistoryRequest\x1a\x14.kvdpb.HistoryAnswer2H\n" +
 	"\x0eLargeHistories\x126\n" +
@@ -2024,7 +2716,12 @@ const file_kvdpb_standby_proto_rawDesc = "" +
 	"\x04Keys\x12\x19.kvdpb.StandbyKeysRequest\x1a\x1a.kvdpb.StandbyKeysResponse\x127\n" +
 	"\x04Open\x12\x19.kvdpb.StandbyOpenRequest\x1a\x14.kvdpb.StandbyStatus\x127\n" +
 	"\x04Tell\x12\x19.kvdpb.StandbyTellRequest\x1a\x14.kvdpb.StandbyStatus\x12;\n" +
-	"\x06Status\x12\x1b.kvdpb.StandbyStatusRequest\x1a\x14.kvdpb.StandbyStatusB#Z!github.com/kvd-io/kvd/proto/kvdpbb\x06proto3"
+	"\x06Status\x12\x1b.kvdpb.StandbyStatusRequest\x1a\x14.kvdpb.StandbyStatus2\x86\x02\n" +
+	"\fRestoreAdmin\x129\n" +
+	"\x05Begin\x12\x1a.kvdpb.RestoreBeginRequest\x1a\x14.kvdpb.StandbyStatus\x12:\n" +
+	"\x06Import\x12\x13.kvdpb.RestoreBatch\x1a\x19.kvdpb.RestoreRangeStatus(\x01\x12B\n" +
+	"\aInspect\x12\x1c.kvdpb.RestoreInspectRequest\x1a\x19.kvdpb.RestoreRangeStatus\x12;\n" +
+	"\x06Finish\x12\x1b.kvdpb.RestoreFinishRequest\x1a\x14.kvdpb.StandbyStatusB#Z!github.com/kvd-io/kvd/proto/kvdpbb\x06proto3"
 
 var (
 	file_kvdpb_standby_proto_rawDescOnce sync.Once
@@ -2038,82 +2735,113 @@ func file_kvdpb_standby_proto_rawDescGZIP() []byte {
 	return file_kvdpb_standby_proto_rawDescData
 }
 
-var file_kvdpb_standby_proto_msgTypes = make([]protoimpl.MessageInfo, 24)
+var file_kvdpb_standby_proto_msgTypes = make([]protoimpl.MessageInfo, 33)
 var file_kvdpb_standby_proto_goTypes = []any{
 	(*Standby)(nil),               // 0: kvdpb.Standby
-	(*StandbyFences)(nil),         // 1: kvdpb.StandbyFences
-	(*StandbyProgress)(nil),       // 2: kvdpb.StandbyProgress
-	(*StandbyComparison)(nil),     // 3: kvdpb.StandbyComparison
-	(*StandbyOrigin)(nil),         // 4: kvdpb.StandbyOrigin
-	(*StandbyCommand)(nil),        // 5: kvdpb.StandbyCommand
-	(*StandbyFollow)(nil),         // 6: kvdpb.StandbyFollow
-	(*StandbyCopy)(nil),           // 7: kvdpb.StandbyCopy
-	(*StandbyAdvance)(nil),        // 8: kvdpb.StandbyAdvance
-	(*StandbyOpen)(nil),           // 9: kvdpb.StandbyOpen
-	(*HistoryEvent)(nil),          // 10: kvdpb.HistoryEvent
-	(*HistoryRequest)(nil),        // 11: kvdpb.HistoryRequest
-	(*HistoryAnswer)(nil),         // 12: kvdpb.HistoryAnswer
-	(*StandbyStatusRequest)(nil),  // 13: kvdpb.StandbyStatusRequest
-	(*StandbyStatus)(nil),         // 14: kvdpb.StandbyStatus
-	(*MigrationCapabilities)(nil), // 15: kvdpb.MigrationCapabilities
-	(*StandbyTellRequest)(nil),    // 16: kvdpb.StandbyTellRequest
-	(*StandbyCopyRequest)(nil),    // 17: kvdpb.StandbyCopyRequest
-	(*StandbyWrite)(nil),          // 18: kvdpb.StandbyWrite
-	(*StandbyLease)(nil),          // 19: kvdpb.StandbyLease
-	(*StandbyUsersRequest)(nil),   // 20: kvdpb.StandbyUsersRequest
-	(*StandbyKeysRequest)(nil),    // 21: kvdpb.StandbyKeysRequest
-	(*StandbyKeysResponse)(nil),   // 22: kvdpb.StandbyKeysResponse
-	(*StandbyOpenRequest)(nil),    // 23: kvdpb.StandbyOpenRequest
-	(*AuthState)(nil),             // 24: kvdpb.AuthState
-	(*TenantLimits)(nil),          // 25: kvdpb.TenantLimits
+	(*StandbyRestore)(nil),        // 1: kvdpb.StandbyRestore
+	(*StandbyFences)(nil),         // 2: kvdpb.StandbyFences
+	(*StandbyProgress)(nil),       // 3: kvdpb.StandbyProgress
+	(*StandbyComparison)(nil),     // 4: kvdpb.StandbyComparison
+	(*StandbyOrigin)(nil),         // 5: kvdpb.StandbyOrigin
+	(*StandbyCommand)(nil),        // 6: kvdpb.StandbyCommand
+	(*StandbyFollow)(nil),         // 7: kvdpb.StandbyFollow
+	(*StandbyFinish)(nil),         // 8: kvdpb.StandbyFinish
+	(*StandbyCopy)(nil),           // 9: kvdpb.StandbyCopy
+	(*StandbyAdvance)(nil),        // 10: kvdpb.StandbyAdvance
+	(*StandbyOpen)(nil),           // 11: kvdpb.StandbyOpen
+	(*HistoryEvent)(nil),          // 12: kvdpb.HistoryEvent
+	(*HistoryRequest)(nil),        // 13: kvdpb.HistoryRequest
+	(*HistoryHash)(nil),           // 14: kvdpb.HistoryHash
+	(*HistoryAnswer)(nil),         // 15: kvdpb.HistoryAnswer
+	(*StandbyStatusRequest)(nil),  // 16: kvdpb.StandbyStatusRequest
+	(*StandbyStatus)(nil),         // 17: kvdpb.StandbyStatus
+	(*MigrationCapabilities)(nil), // 18: kvdpb.MigrationCapabilities
+	(*StandbyTellRequest)(nil),    // 19: kvdpb.StandbyTellRequest
+	(*StandbyCopyRequest)(nil),    // 20: kvdpb.StandbyCopyRequest
+	(*StandbyWrite)(nil),          // 21: kvdpb.StandbyWrite
+	(*StandbyLease)(nil),          // 22: kvdpb.StandbyLease
+	(*StandbyUsersRequest)(nil),   // 23: kvdpb.StandbyUsersRequest
+	(*StandbyKeysRequest)(nil),    // 24: kvdpb.StandbyKeysRequest
+	(*StandbyKeysResponse)(nil),   // 25: kvdpb.StandbyKeysResponse
+	(*StandbyOpenRequest)(nil),    // 26: kvdpb.StandbyOpenRequest
+	(*RestoreBeginRequest)(nil),   // 27: kvdpb.RestoreBeginRequest
+	(*RestoreRange)(nil),          // 28: kvdpb.RestoreRange
+	(*RestoreBatch)(nil),          // 29: kvdpb.RestoreBatch
+	(*RestoreInspectRequest)(nil), // 30: kvdpb.RestoreInspectRequest
+	(*RestoreRangeStatus)(nil),    // 31: kvdpb.RestoreRangeStatus
+	(*RestoreFinishRequest)(nil),  // 32: kvdpb.RestoreFinishRequest
+	(*AuthState)(nil),             // 33: kvdpb.AuthState
+	(*TenantLimits)(nil),          // 34: kvdpb.TenantLimits
 }
 var file_kvdpb_standby_proto_depIdxs = []int32{
-	2,  // 0: kvdpb.Standby.progress:type_name -> kvdpb.StandbyProgress
-	3,  // 1: kvdpb.Standby.comparison:type_name -> kvdpb.StandbyComparison
-	1,  // 2: kvdpb.Standby.fences:type_name -> kvdpb.StandbyFences
-	1,  // 3: kvdpb.StandbyOrigin.fences:type_name -> kvdpb.StandbyFences
-	6,  // 4: kvdpb.StandbyCommand.follow:type_name -> kvdpb.StandbyFollow
-	7,  // 5: kvdpb.StandbyCommand.copy:type_name -> kvdpb.StandbyCopy
-	8,  // 6: kvdpb.StandbyCommand.advance:type_name -> kvdpb.StandbyAdvance
-	24, // 7: kvdpb.StandbyCommand.users:type_name -> kvdpb.AuthState
-	9,  // 8: kvdpb.StandbyCommand.open:type_name -> kvdpb.StandbyOpen
-	2,  // 9: kvdpb.StandbyCommand.progress:type_name -> kvdpb.StandbyProgress
-	3,  // 10: kvdpb.StandbyCommand.comparison:type_name -> kvdpb.StandbyComparison
-	10, // 11: kvdpb.HistoryRequest.events:type_name -> kvdpb.HistoryEvent
-	0,  // 12: kvdpb.StandbyStatus.standby:type_name -> kvdpb.Standby
-	4,  // 13: kvdpb.StandbyStatus.origin:type_name -> kvdpb.StandbyOrigin
-	15, // 14: kvdpb.StandbyStatus.capabilities:type_name -> kvdpb.MigrationCapabilities
-	25, // 15: kvdpb.MigrationCapabilities.tenant_limits:type_name -> kvdpb.TenantLimits
-	2,  // 16: kvdpb.StandbyTellRequest.progress:type_name -> kvdpb.StandbyProgress
-	3,  // 17: kvdpb.StandbyTellRequest.comparison:type_name -> kvdpb.StandbyComparison
-	10, // 18: kvdpb.StandbyWrite.events:type_name -> kvdpb.HistoryEvent
-	19, // 19: kvdpb.StandbyWrite.leases:type_name -> kvdpb.StandbyLease
-	24, // 20: kvdpb.StandbyUsersRequest.users:type_name -> kvdpb.AuthState
-	11, // 21: kvdpb.Histories.Write:input_type -> kvdpb.HistoryRequest
-	11, // 22: kvdpb.LargeHistories.Write:input_type -> kvdpb.HistoryRequest
-	6,  // 23: kvdpb.StandbyAdmin.Follow:input_type -> kvdpb.StandbyFollow
-	17, // 24: kvdpb.StandbyAdmin.Copy:input_type -> kvdpb.StandbyCopyRequest
-	18, // 25: kvdpb.StandbyAdmin.Write:input_type -> kvdpb.StandbyWrite
-	20, // 26: kvdpb.StandbyAdmin.Users:input_type -> kvdpb.StandbyUsersRequest
-	21, // 27: kvdpb.StandbyAdmin.Keys:input_type -> kvdpb.StandbyKeysRequest
-	23, // 28: kvdpb.StandbyAdmin.Open:input_type -> kvdpb.StandbyOpenRequest
-	16, // 29: kvdpb.StandbyAdmin.Tell:input_type -> kvdpb.StandbyTellRequest
-	13, // 30: kvdpb.StandbyAdmin.Status:input_type -> kvdpb.StandbyStatusRequest
-	12, // 31: kvdpb.Histories.Write:output_type -> kvdpb.HistoryAnswer
-	12, // 32: kvdpb.LargeHistories.Write:output_type -> kvdpb.HistoryAnswer
-	14, // 33: kvdpb.StandbyAdmin.Follow:output_type -> kvdpb.StandbyStatus
-	14, // 34: kvdpb.StandbyAdmin.Copy:output_type -> kvdpb.StandbyStatus
-	14, // 35: kvdpb.StandbyAdmin.Write:output_type -> kvdpb.StandbyStatus
-	14, // 36: kvdpb.StandbyAdmin.Users:output_type -> kvdpb.StandbyStatus
-	22, // 37: kvdpb.StandbyAdmin.Keys:output_type -> kvdpb.StandbyKeysResponse
-	14, // 38: kvdpb.StandbyAdmin.Open:output_type -> kvdpb.StandbyStatus
-	14, // 39: kvdpb.StandbyAdmin.Tell:output_type -> kvdpb.StandbyStatus
-	14, // 40: kvdpb.StandbyAdmin.Status:output_type -> kvdpb.StandbyStatus
-	31, // [31:41] is the sub-list for method output_type
-	21, // [21:31] is the sub-list for method input_type
-	21, // [21:21] is the sub-list for extension type_name
-	21, // [21:21] is the sub-list for extension extendee
-	0,  // [0:21] is the sub-list for field type_name
+	3,  // 0: kvdpb.Standby.progress:type_name -> kvdpb.StandbyProgress
+	4,  // 1: kvdpb.Standby.comparison:type_name -> kvdpb.StandbyComparison
+	2,  // 2: kvdpb.Standby.fences:type_name -> kvdpb.StandbyFences
+	1,  // 3: kvdpb.Standby.restore:type_name -> kvdpb.StandbyRestore
+	2,  // 4: kvdpb.StandbyOrigin.fences:type_name -> kvdpb.StandbyFences
+	1,  // 5: kvdpb.StandbyOrigin.restore:type_name -> kvdpb.StandbyRestore
+	7,  // 6: kvdpb.StandbyCommand.follow:type_name -> kvdpb.StandbyFollow
+	9,  // 7: kvdpb.StandbyCommand.copy:type_name -> kvdpb.StandbyCopy
+	10, // 8: kvdpb.StandbyCommand.advance:type_name -> kvdpb.StandbyAdvance
+	33, // 9: kvdpb.StandbyCommand.users:type_name -> kvdpb.AuthState
+	11, // 10: kvdpb.StandbyCommand.open:type_name -> kvdpb.StandbyOpen
+	3,  // 11: kvdpb.StandbyCommand.progress:type_name -> kvdpb.StandbyProgress
+	4,  // 12: kvdpb.StandbyCommand.comparison:type_name -> kvdpb.StandbyComparison
+	8,  // 13: kvdpb.StandbyCommand.finish:type_name -> kvdpb.StandbyFinish
+	1,  // 14: kvdpb.StandbyFollow.restore:type_name -> kvdpb.StandbyRestore
+	33, // 15: kvdpb.StandbyFinish.users:type_name -> kvdpb.AuthState
+	12, // 16: kvdpb.HistoryRequest.events:type_name -> kvdpb.HistoryEvent
+	14, // 17: kvdpb.HistoryRequest.hash:type_name -> kvdpb.HistoryHash
+	0,  // 18: kvdpb.StandbyStatus.standby:type_name -> kvdpb.Standby
+	5,  // 19: kvdpb.StandbyStatus.origin:type_name -> kvdpb.StandbyOrigin
+	18, // 20: kvdpb.StandbyStatus.capabilities:type_name -> kvdpb.MigrationCapabilities
+	5,  // 21: kvdpb.StandbyStatus.restored:type_name -> kvdpb.StandbyOrigin
+	34, // 22: kvdpb.MigrationCapabilities.tenant_limits:type_name -> kvdpb.TenantLimits
+	3,  // 23: kvdpb.StandbyTellRequest.progress:type_name -> kvdpb.StandbyProgress
+	4,  // 24: kvdpb.StandbyTellRequest.comparison:type_name -> kvdpb.StandbyComparison
+	12, // 25: kvdpb.StandbyWrite.events:type_name -> kvdpb.HistoryEvent
+	22, // 26: kvdpb.StandbyWrite.leases:type_name -> kvdpb.StandbyLease
+	33, // 27: kvdpb.StandbyUsersRequest.users:type_name -> kvdpb.AuthState
+	1,  // 28: kvdpb.RestoreBeginRequest.restore:type_name -> kvdpb.StandbyRestore
+	28, // 29: kvdpb.RestoreBatch.range:type_name -> kvdpb.RestoreRange
+	12, // 30: kvdpb.RestoreBatch.events:type_name -> kvdpb.HistoryEvent
+	22, // 31: kvdpb.RestoreBatch.leases:type_name -> kvdpb.StandbyLease
+	28, // 32: kvdpb.RestoreInspectRequest.range:type_name -> kvdpb.RestoreRange
+	14, // 33: kvdpb.RestoreInspectRequest.hash:type_name -> kvdpb.HistoryHash
+	33, // 34: kvdpb.RestoreFinishRequest.users:type_name -> kvdpb.AuthState
+	13, // 35: kvdpb.Histories.Write:input_type -> kvdpb.HistoryRequest
+	13, // 36: kvdpb.LargeHistories.Write:input_type -> kvdpb.HistoryRequest
+	7,  // 37: kvdpb.StandbyAdmin.Follow:input_type -> kvdpb.StandbyFollow
+	20, // 38: kvdpb.StandbyAdmin.Copy:input_type -> kvdpb.StandbyCopyRequest
+	21, // 39: kvdpb.StandbyAdmin.Write:input_type -> kvdpb.StandbyWrite
+	23, // 40: kvdpb.StandbyAdmin.Users:input_type -> kvdpb.StandbyUsersRequest
+	24, // 41: kvdpb.StandbyAdmin.Keys:input_type -> kvdpb.StandbyKeysRequest
+	26, // 42: kvdpb.StandbyAdmin.Open:input_type -> kvdpb.StandbyOpenRequest
+	19, // 43: kvdpb.StandbyAdmin.Tell:input_type -> kvdpb.StandbyTellRequest
+	16, // 44: kvdpb.StandbyAdmin.Status:input_type -> kvdpb.StandbyStatusRequest
+	27, // 45: kvdpb.RestoreAdmin.Begin:input_type -> kvdpb.RestoreBeginRequest
+	29, // 46: kvdpb.RestoreAdmin.Import:input_type -> kvdpb.RestoreBatch
+	30, // 47: kvdpb.RestoreAdmin.Inspect:input_type -> kvdpb.RestoreInspectRequest
+	32, // 48: kvdpb.RestoreAdmin.Finish:input_type -> kvdpb.RestoreFinishRequest
+	15, // 49: kvdpb.Histories.Write:output_type -> kvdpb.HistoryAnswer
+	15, // 50: kvdpb.LargeHistories.Write:output_type -> kvdpb.HistoryAnswer
+	17, // 51: kvdpb.StandbyAdmin.Follow:output_type -> kvdpb.StandbyStatus
+	17, // 52: kvdpb.StandbyAdmin.Copy:output_type -> kvdpb.StandbyStatus
+	17, // 53: kvdpb.StandbyAdmin.Write:output_type -> kvdpb.StandbyStatus
+	17, // 54: kvdpb.StandbyAdmin.Users:output_type -> kvdpb.StandbyStatus
+	25, // 55: kvdpb.StandbyAdmin.Keys:output_type -> kvdpb.StandbyKeysResponse
+	17, // 56: kvdpb.StandbyAdmin.Open:output_type -> kvdpb.StandbyStatus
+	17, // 57: kvdpb.StandbyAdmin.Tell:output_type -> kvdpb.StandbyStatus
+	17, // 58: kvdpb.StandbyAdmin.Status:output_type -> kvdpb.StandbyStatus
+	17, // 59: kvdpb.RestoreAdmin.Begin:output_type -> kvdpb.StandbyStatus
+	31, // 60: kvdpb.RestoreAdmin.Import:output_type -> kvdpb.RestoreRangeStatus
+	31, // 61: kvdpb.RestoreAdmin.Inspect:output_type -> kvdpb.RestoreRangeStatus
+	17, // 62: kvdpb.RestoreAdmin.Finish:output_type -> kvdpb.StandbyStatus
+	49, // [49:63] is the sub-list for method output_type
+	35, // [35:49] is the sub-list for method input_type
+	35, // [35:35] is the sub-list for extension type_name
+	35, // [35:35] is the sub-list for extension extendee
+	0,  // [0:35] is the sub-list for field type_name
 }
 
 func init() { file_kvdpb_standby_proto_init() }
@@ -2123,7 +2851,7 @@ func file_kvdpb_standby_proto_init() {
 	}
 	file_kvdpb_auth_proto_init()
 	file_kvdpb_tenant_proto_init()
-	file_kvdpb_standby_proto_msgTypes[5].OneofWrappers = []any{
+	file_kvdpb_standby_proto_msgTypes[6].OneofWrappers = []any{
 		(*StandbyCommand_Follow)(nil),
 		(*StandbyCommand_Copy)(nil),
 		(*StandbyCommand_Advance)(nil),
@@ -2132,6 +2860,7 @@ func file_kvdpb_standby_proto_init() {
 		(*StandbyCommand_Progress)(nil),
 		(*StandbyCommand_Comparison)(nil),
 		(*StandbyCommand_KeepUsers)(nil),
+		(*StandbyCommand_Finish)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -2139,9 +2868,9 @@ func file_kvdpb_standby_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvdpb_standby_proto_rawDesc), len(file_kvdpb_standby_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   24,
+			NumMessages:   33,
 			NumExtensions: 0,
-			NumServices:   3,
+			NumServices:   4,
 		},
 		GoTypes:           file_kvdpb_standby_proto_goTypes,
 		DependencyIndexes: file_kvdpb_standby_proto_depIdxs,

@@ -615,3 +615,227 @@ var StandbyAdmin_ServiceDesc = grpc.ServiceDesc{
 	},
 	Metadata: "kvdpb/standby.proto",
 }
+
+const (
+	RestoreAdmin_Begin_FullMethodName   = "/kvdpb.RestoreAdmin/Begin"
+	RestoreAdmin_Import_FullMethodName  = "/kvdpb.RestoreAdmin/Import"
+	RestoreAdmin_Inspect_FullMethodName = "/kvdpb.RestoreAdmin/Inspect"
+	RestoreAdmin_Finish_FullMethodName  = "/kvdpb.RestoreAdmin/Finish"
+)
+
+// RestoreAdminClient is the client API for RestoreAdmin service.
+//
+// For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
+//
+// RestoreAdmin loads a backup into a running, empty cluster, which is a standby in the meantime. It
+// is served on the client port. Since level 8.
+type RestoreAdminClient interface {
+	// Begin closes an empty cluster to clients, or takes over an unfinished restore of the same data.
+	Begin(ctx context.Context, in *RestoreBeginRequest, opts ...grpc.CallOption) (*StandbyStatus, error)
+	// Import writes one batch when the stream is closed. It is safe to repeat.
+	Import(ctx context.Context, opts ...grpc.CallOption) (grpc.ClientStreamingClient[RestoreBatch, RestoreRangeStatus], error)
+	// Inspect reports what the cluster holds of a key range.
+	Inspect(ctx context.Context, in *RestoreInspectRequest, opts ...grpc.CallOption) (*RestoreRangeStatus, error)
+	// Finish opens the cluster to clients. The caller must have verified the data with Inspect.
+	Finish(ctx context.Context, in *RestoreFinishRequest, opts ...grpc.CallOption) (*StandbyStatus, error)
+}
+
+type restoreAdminClient struct {
+	cc grpc.ClientConnInterface
+}
+
+func NewRestoreAdminClient(cc grpc.ClientConnInterface) RestoreAdminClient {
+	return &restoreAdminClient{cc}
+}
+
+func (c *restoreAdminClient) Begin(ctx context.Context, in *RestoreBeginRequest, opts ...grpc.CallOption) (*StandbyStatus, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(StandbyStatus)
+	err := c.cc.Invoke(ctx, RestoreAdmin_Begin_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *restoreAdminClient) Import(ctx context.Context, opts ...grpc.CallOption) (grpc.ClientStreamingClient[RestoreBatch, RestoreRangeStatus], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &RestoreAdmin_ServiceDesc.Streams[0], RestoreAdmin_Import_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[RestoreBatch, RestoreRangeStatus]{ClientStream: stream}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type RestoreAdmin_ImportClient = grpc.ClientStreamingClient[RestoreBatch, RestoreRangeStatus]
+
+func (c *restoreAdminClient) Inspect(ctx context.Context, in *RestoreInspectRequest, opts ...grpc.CallOption) (*RestoreRangeStatus, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(RestoreRangeStatus)
+	err := c.cc.Invoke(ctx, RestoreAdmin_Inspect_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *restoreAdminClient) Finish(ctx context.Context, in *RestoreFinishRequest, opts ...grpc.CallOption) (*StandbyStatus, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(StandbyStatus)
+	err := c.cc.Invoke(ctx, RestoreAdmin_Finish_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+// RestoreAdminServer is the server API for RestoreAdmin service.
+// All implementations must embed UnimplementedRestoreAdminServer
+// for forward compatibility.
+//
+// RestoreAdmin loads a backup into a running, empty cluster, which is a standby in the meantime. It
+// is served on the client port. Since level 8.
+type RestoreAdminServer interface {
+	// Begin closes an empty cluster to clients, or takes over an unfinished restore of the same data.
+	Begin(context.Context, *RestoreBeginRequest) (*StandbyStatus, error)
+	// Import writes one batch when the stream is closed. It is safe to repeat.
+	Import(grpc.ClientStreamingServer[RestoreBatch, RestoreRangeStatus]) error
+	// Inspect reports what the cluster holds of a key range.
+	Inspect(context.Context, *RestoreInspectRequest) (*RestoreRangeStatus, error)
+	// Finish opens the cluster to clients. The caller must have verified the data with Inspect.
+	Finish(context.Context, *RestoreFinishRequest) (*StandbyStatus, error)
+	mustEmbedUnimplementedRestoreAdminServer()
+}
+
+// UnimplementedRestoreAdminServer must be embedded to have
+// forward compatible implementations.
+//
+// NOTE: this should be embedded by value instead of pointer to avoid a nil
+// pointer dereference when methods are called.
+type UnimplementedRestoreAdminServer struct{}
+
+func (UnimplementedRestoreAdminServer) Begin(context.Context, *RestoreBeginRequest) (*StandbyStatus, error) {
+	return nil, status.Error(codes.Unimplemented, "method Begin not implemented")
+}
+func (UnimplementedRestoreAdminServer) Import(grpc.ClientStreamingServer[RestoreBatch, RestoreRangeStatus]) error {
+	return status.Error(codes.Unimplemented, "method Import not implemented")
+}
+func (UnimplementedRestoreAdminServer) Inspect(context.Context, *RestoreInspectRequest) (*RestoreRangeStatus, error) {
+	return nil, status.Error(codes.Unimplemented, "method Inspect not implemented")
+}
+func (UnimplementedRestoreAdminServer) Finish(context.Context, *RestoreFinishRequest) (*StandbyStatus, error) {
+	return nil, status.Error(codes.Unimplemented, "method Finish not implemented")
+}
+func (UnimplementedRestoreAdminServer) mustEmbedUnimplementedRestoreAdminServer() {}
+func (UnimplementedRestoreAdminServer) testEmbeddedByValue()                      {}
+
+// UnsafeRestoreAdminServer may be embedded to opt out of forward compatibility for this service.
+// Use of this interface is not recommended, as added methods to RestoreAdminServer will
+// result in compilation errors.
+type UnsafeRestoreAdminServer interface {
+	mustEmbedUnimplementedRestoreAdminServer()
+}
+
+func RegisterRestoreAdminServer(s grpc.ServiceRegistrar, srv RestoreAdminServer) {
+	// If the following call panics, it indicates UnimplementedRestoreAdminServer was
+	// embedded by pointer and is nil.  This will cause panics if an
+	// unimplemented method is ever invoked, so we test this at initialization
+	// time to prevent it from happening at runtime later due to I/O.
+	if t, ok := srv.(interface{ testEmbeddedByValue() }); ok {
+		t.testEmbeddedByValue()
+	}
+	s.RegisterService(&RestoreAdmin_ServiceDesc, srv)
+}
+
+func _RestoreAdmin_Begin_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(RestoreBeginRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(RestoreAdminServer).Begin(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: RestoreAdmin_Begin_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(RestoreAdminServer).Begin(ctx, req.(*RestoreBeginRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _RestoreAdmin_Import_Handler(srv interface{}, stream grpc.ServerStream) error {
+	return srv.(RestoreAdminServer).Import(&grpc.GenericServerStream[RestoreBatch, RestoreRangeStatus]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type RestoreAdmin_ImportServer = grpc.ClientStreamingServer[RestoreBatch, RestoreRangeStatus]
+
+func _RestoreAdmin_Inspect_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(RestoreInspectRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(RestoreAdminServer).Inspect(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: RestoreAdmin_Inspect_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(RestoreAdminServer).Inspect(ctx, req.(*RestoreInspectRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _RestoreAdmin_Finish_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(RestoreFinishRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(RestoreAdminServer).Finish(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: RestoreAdmin_Finish_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(RestoreAdminServer).Finish(ctx, req.(*RestoreFinishRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+// RestoreAdmin_ServiceDesc is the grpc.ServiceDesc for RestoreAdmin service.
+// It's only intended for direct use with grpc.RegisterService,
+// and not to be introspected or modified (even as a copy)
+var RestoreAdmin_ServiceDesc = grpc.ServiceDesc{
+	ServiceName: "kvdpb.RestoreAdmin",
+	HandlerType: (*RestoreAdminServer)(nil),
+	Methods: []grpc.MethodDesc{
+		{
+			MethodName: "Begin",
+			Handler:    _RestoreAdmin_Begin_Handler,
+		},
+		{
+			MethodName: "Inspect",
+			Handler:    _RestoreAdmin_Inspect_Handler,
+		},
+		{
+			MethodName: "Finish",
+			Handler:    _RestoreAdmin_Finish_Handler,
+		},
+	},
+	Streams: []grpc.StreamDesc{
+		{
+			StreamName:    "Import",
+			Handler:       _RestoreAdmin_Import_Handler,
+			ClientStreams: true,
+		},
+	},
+	Metadata: "kvdpb/standby.proto",
+}
