@@ -1021,6 +1021,190 @@ func (x *ArchiveEnd) GetPreviousStateMs() int64 {
 	return 0
 }
 
+// ArchiveIndex describes a compressed base snapshot, and is stored at its end.
+type ArchiveIndex struct {
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Revision int64                  `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
+	// compact_revision is the lowest revision that can be read, or 0 if there was no compaction.
+	CompactRevision int64        `protobuf:"varint,2,opt,name=compact_revision,json=compactRevision,proto3" json:"compact_revision,omitempty"`
+	Auth            *ArchiveAuth `protobuf:"bytes,3,opt,name=auth,proto3" json:"auth,omitempty"`
+	// sections hold the versions of all keys, in key order.
+	Sections      []*ArchiveSection `protobuf:"bytes,4,rep,name=sections,proto3" json:"sections,omitempty"`
+	Leases        *ArchiveSection   `protobuf:"bytes,5,opt,name=leases,proto3" json:"leases,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ArchiveIndex) Reset() {
+	*x = ArchiveIndex{}
+	mi := &file_kvdpb_archive_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ArchiveIndex) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ArchiveIndex) ProtoMessage() {}
+
+func (x *ArchiveIndex) ProtoReflect() protoreflect.Message {
+	mi := &file_kvdpb_archive_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ArchiveIndex.ProtoReflect.Descriptor instead.
+func (*ArchiveIndex) Descriptor() ([]byte, []int) {
+	return file_kvdpb_archive_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *ArchiveIndex) GetRevision() int64 {
+	if x != nil {
+		return x.Revision
+	}
+	return 0
+}
+
+func (x *ArchiveIndex) GetCompactRevision() int64 {
+	if x != nil {
+		return x.CompactRevision
+	}
+	return 0
+}
+
+func (x *ArchiveIndex) GetAuth() *ArchiveAuth {
+	if x != nil {
+		return x.Auth
+	}
+	return nil
+}
+
+func (x *ArchiveIndex) GetSections() []*ArchiveSection {
+	if x != nil {
+		return x.Sections
+	}
+	return nil
+}
+
+func (x *ArchiveIndex) GetLeases() *ArchiveSection {
+	if x != nil {
+		return x.Leases
+	}
+	return nil
+}
+
+// ArchiveSection describes a part of a compressed base snapshot that can be read on its own.
+type ArchiveSection struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// offset, length and sha256 describe the stored bytes.
+	Offset int64  `protobuf:"varint,1,opt,name=offset,proto3" json:"offset,omitempty"`
+	Length int64  `protobuf:"varint,2,opt,name=length,proto3" json:"length,omitempty"`
+	Sha256 []byte `protobuf:"bytes,3,opt,name=sha256,proto3" json:"sha256,omitempty"`
+	// The section has the keys from start up to the start of the next section, all from one shard.
+	Start []byte `protobuf:"bytes,4,opt,name=start,proto3" json:"start,omitempty"`
+	Shard uint64 `protobuf:"varint,5,opt,name=shard,proto3" json:"shard,omitempty"`
+	// bytes is the uncompressed size of the keys and values of all versions. live_bytes and keys
+	// count only the keys that exist at the snapshot's revision.
+	Bytes         int64 `protobuf:"varint,6,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	LiveBytes     int64 `protobuf:"varint,7,opt,name=live_bytes,json=liveBytes,proto3" json:"live_bytes,omitempty"`
+	Keys          int64 `protobuf:"varint,8,opt,name=keys,proto3" json:"keys,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ArchiveSection) Reset() {
+	*x = ArchiveSection{}
+	mi := &file_kvdpb_archive_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ArchiveSection) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ArchiveSection) ProtoMessage() {}
+
+func (x *ArchiveSection) ProtoReflect() protoreflect.Message {
+	mi := &file_kvdpb_archive_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ArchiveSection.ProtoReflect.Descriptor instead.
+func (*ArchiveSection) Descriptor() ([]byte, []int) {
+	return file_kvdpb_archive_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *ArchiveSection) GetOffset() int64 {
+	if x != nil {
+		return x.Offset
+	}
+	return 0
+}
+
+func (x *ArchiveSection) GetLength() int64 {
+	if x != nil {
+		return x.Length
+	}
+	return 0
+}
+
+func (x *ArchiveSection) GetSha256() []byte {
+	if x != nil {
+		return x.Sha256
+	}
+	return nil
+}
+
+func (x *ArchiveSection) GetStart() []byte {
+	if x != nil {
+		return x.Start
+	}
+	return nil
+}
+
+func (x *ArchiveSection) GetShard() uint64 {
+	if x != nil {
+		return x.Shard
+	}
+	return 0
+}
+
+func (x *ArchiveSection) GetBytes() int64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
+func (x *ArchiveSection) GetLiveBytes() int64 {
+	if x != nil {
+		return x.LiveBytes
+	}
+	return 0
+}
+
+func (x *ArchiveSection) GetKeys() int64 {
+	if x != nil {
+		return x.Keys
+	}
+	return 0
+}
+
 type ArchiverReportRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// included selects a tenant's part of its host cluster's backup instead of the cluster's own backup.
@@ -1043,7 +1227,7 @@ type ArchiverReportRequest struct {
 
 func (x *ArchiverReportRequest) Reset() {
 	*x = ArchiverReportRequest{}
-	mi := &file_kvdpb_archive_proto_msgTypes[13]
+	mi := &file_kvdpb_archive_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1055,7 +1239,7 @@ func (x *ArchiverReportRequest) String() string {
 func (*ArchiverReportRequest) ProtoMessage() {}
 
 func (x *ArchiverReportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_archive_proto_msgTypes[13]
+	mi := &file_kvdpb_archive_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1068,7 +1252,7 @@ func (x *ArchiverReportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ArchiverReportRequest.ProtoReflect.Descriptor instead.
 func (*ArchiverReportRequest) Descriptor() ([]byte, []int) {
-	return file_kvdpb_archive_proto_rawDescGZIP(), []int{13}
+	return file_kvdpb_archive_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ArchiverReportRequest) GetIncluded() bool {
@@ -1173,7 +1357,7 @@ type ArchiverReport struct {
 
 func (x *ArchiverReport) Reset() {
 	*x = ArchiverReport{}
-	mi := &file_kvdpb_archive_proto_msgTypes[14]
+	mi := &file_kvdpb_archive_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1185,7 +1369,7 @@ func (x *ArchiverReport) String() string {
 func (*ArchiverReport) ProtoMessage() {}
 
 func (x *ArchiverReport) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_archive_proto_msgTypes[14]
+	mi := &file_kvdpb_archive_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1198,7 +1382,7 @@ func (x *ArchiverReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ArchiverReport.ProtoReflect.Descriptor instead.
 func (*ArchiverReport) Descriptor() ([]byte, []int) {
-	return file_kvdpb_archive_proto_rawDescGZIP(), []int{14}
+	return file_kvdpb_archive_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ArchiverReport) GetTarget() string {
@@ -1361,7 +1545,7 @@ type ArchiverWindow struct {
 
 func (x *ArchiverWindow) Reset() {
 	*x = ArchiverWindow{}
-	mi := &file_kvdpb_archive_proto_msgTypes[15]
+	mi := &file_kvdpb_archive_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1373,7 +1557,7 @@ func (x *ArchiverWindow) String() string {
 func (*ArchiverWindow) ProtoMessage() {}
 
 func (x *ArchiverWindow) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_archive_proto_msgTypes[15]
+	mi := &file_kvdpb_archive_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1386,7 +1570,7 @@ func (x *ArchiverWindow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ArchiverWindow.ProtoReflect.Descriptor instead.
 func (*ArchiverWindow) Descriptor() ([]byte, []int) {
-	return file_kvdpb_archive_proto_rawDescGZIP(), []int{15}
+	return file_kvdpb_archive_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ArchiverWindow) GetFromRevision() int64 {
@@ -1498,7 +1682,23 @@ const file_kvdpb_archive_proto_rawDesc = "" +
 	"\x02to\x18\x01 \x01(\x03R\x02to\x12\x18\n" +
 	"\achanges\x18\x02 \x01(\x04R\achanges\x12\x19\n" +
 	"\bstate_ms\x18\x03 \x01(\x03R\astateMs\x12*\n" +
-	"\x11previous_state_ms\x18\x04 \x01(\x03R\x0fpreviousStateMs\"\xff\x01\n" +
+	"\x11previous_state_ms\x18\x04 \x01(\x03R\x0fpreviousStateMs\"\xdf\x01\n" +
+	"\fArchiveIndex\x12\x1a\n" +
+	"\brevision\x18\x01 \x01(\x03R\brevision\x12)\n" +
+	"\x10compact_revision\x18\x02 \x01(\x03R\x0fcompactRevision\x12&\n" +
+	"\x04auth\x18\x03 \x01(\v2\x12.kvdpb.ArchiveAuthR\x04auth\x121\n" +
+	"\bsections\x18\x04 \x03(\v2\x15.kvdpb.ArchiveSectionR\bsections\x12-\n" +
+	"\x06leases\x18\x05 \x01(\v2\x15.kvdpb.ArchiveSectionR\x06leases\"\xcd\x01\n" +
+	"\x0eArchiveSection\x12\x16\n" +
+	"\x06offset\x18\x01 \x01(\x03R\x06offset\x12\x16\n" +
+	"\x06length\x18\x02 \x01(\x03R\x06length\x12\x16\n" +
+	"\x06sha256\x18\x03 \x01(\fR\x06sha256\x12\x14\n" +
+	"\x05start\x18\x04 \x01(\fR\x05start\x12\x14\n" +
+	"\x05shard\x18\x05 \x01(\x04R\x05shard\x12\x14\n" +
+	"\x05bytes\x18\x06 \x01(\x03R\x05bytes\x12\x1d\n" +
+	"\n" +
+	"live_bytes\x18\a \x01(\x03R\tliveBytes\x12\x12\n" +
+	"\x04keys\x18\b \x01(\x03R\x04keys\"\xff\x01\n" +
 	"\x15ArchiverReportRequest\x12\x1a\n" +
 	"\bincluded\x18\x01 \x01(\bR\bincluded\x12%\n" +
 	"\x0eflush_revision\x18\x02 \x01(\x03R\rflushRevision\x12%\n" +
@@ -1553,7 +1753,7 @@ func file_kvdpb_archive_proto_rawDescGZIP() []byte {
 	return file_kvdpb_archive_proto_rawDescData
 }
 
-var file_kvdpb_archive_proto_msgTypes = make([]protoimpl.MessageInfo, 17)
+var file_kvdpb_archive_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
 var file_kvdpb_archive_proto_goTypes = []any{
 	(*ArchiveFrame)(nil),          // 0: kvdpb.ArchiveFrame
 	(*ArchiveHead)(nil),           // 1: kvdpb.ArchiveHead
@@ -1568,12 +1768,14 @@ var file_kvdpb_archive_proto_goTypes = []any{
 	(*ArchiveAuth)(nil),           // 10: kvdpb.ArchiveAuth
 	(*ArchiveHash)(nil),           // 11: kvdpb.ArchiveHash
 	(*ArchiveEnd)(nil),            // 12: kvdpb.ArchiveEnd
-	(*ArchiverReportRequest)(nil), // 13: kvdpb.ArchiverReportRequest
-	(*ArchiverReport)(nil),        // 14: kvdpb.ArchiverReport
-	(*ArchiverWindow)(nil),        // 15: kvdpb.ArchiverWindow
-	nil,                           // 16: kvdpb.ArchiveConfig.SettingsEntry
-	(*Limit)(nil),                 // 17: kvdpb.Limit
-	(*TenantLimits)(nil),          // 18: kvdpb.TenantLimits
+	(*ArchiveIndex)(nil),          // 13: kvdpb.ArchiveIndex
+	(*ArchiveSection)(nil),        // 14: kvdpb.ArchiveSection
+	(*ArchiverReportRequest)(nil), // 15: kvdpb.ArchiverReportRequest
+	(*ArchiverReport)(nil),        // 16: kvdpb.ArchiverReport
+	(*ArchiverWindow)(nil),        // 17: kvdpb.ArchiverWindow
+	nil,                           // 18: kvdpb.ArchiveConfig.SettingsEntry
+	(*Limit)(nil),                 // 19: kvdpb.Limit
+	(*TenantLimits)(nil),          // 20: kvdpb.TenantLimits
 }
 var file_kvdpb_archive_proto_depIdxs = []int32{
 	1,  // 0: kvdpb.ArchiveFrame.head:type_name -> kvdpb.ArchiveHead
@@ -1586,21 +1788,24 @@ var file_kvdpb_archive_proto_depIdxs = []int32{
 	11, // 7: kvdpb.ArchiveBlock.hashes:type_name -> kvdpb.ArchiveHash
 	5,  // 8: kvdpb.ArchiveBlock.observed:type_name -> kvdpb.ArchiveObserved
 	3,  // 9: kvdpb.ArchiveBlock.config:type_name -> kvdpb.ArchiveConfig
-	16, // 10: kvdpb.ArchiveConfig.settings:type_name -> kvdpb.ArchiveConfig.SettingsEntry
-	17, // 11: kvdpb.ArchiveConfig.limits:type_name -> kvdpb.Limit
+	18, // 10: kvdpb.ArchiveConfig.settings:type_name -> kvdpb.ArchiveConfig.SettingsEntry
+	19, // 11: kvdpb.ArchiveConfig.limits:type_name -> kvdpb.Limit
 	4,  // 12: kvdpb.ArchiveConfig.tenants:type_name -> kvdpb.ArchiveTenant
 	4,  // 13: kvdpb.ArchiveConfig.record:type_name -> kvdpb.ArchiveTenant
-	18, // 14: kvdpb.ArchiveTenant.limits:type_name -> kvdpb.TenantLimits
+	20, // 14: kvdpb.ArchiveTenant.limits:type_name -> kvdpb.TenantLimits
 	9,  // 15: kvdpb.ArchiveLeases.granted:type_name -> kvdpb.ArchiveLease
-	15, // 16: kvdpb.ArchiverReport.windows:type_name -> kvdpb.ArchiverWindow
-	14, // 17: kvdpb.ArchiverReport.also_included:type_name -> kvdpb.ArchiverReport
-	13, // 18: kvdpb.Archivers.Report:input_type -> kvdpb.ArchiverReportRequest
-	14, // 19: kvdpb.Archivers.Report:output_type -> kvdpb.ArchiverReport
-	19, // [19:20] is the sub-list for method output_type
-	18, // [18:19] is the sub-list for method input_type
-	18, // [18:18] is the sub-list for extension type_name
-	18, // [18:18] is the sub-list for extension extendee
-	0,  // [0:18] is the sub-list for field type_name
+	10, // 16: kvdpb.ArchiveIndex.auth:type_name -> kvdpb.ArchiveAuth
+	14, // 17: kvdpb.ArchiveIndex.sections:type_name -> kvdpb.ArchiveSection
+	14, // 18: kvdpb.ArchiveIndex.leases:type_name -> kvdpb.ArchiveSection
+	17, // 19: kvdpb.ArchiverReport.windows:type_name -> kvdpb.ArchiverWindow
+	16, // 20: kvdpb.ArchiverReport.also_included:type_name -> kvdpb.ArchiverReport
+	15, // 21: kvdpb.Archivers.Report:input_type -> kvdpb.ArchiverReportRequest
+	16, // 22: kvdpb.Archivers.Report:output_type -> kvdpb.ArchiverReport
+	22, // [22:23] is the sub-list for method output_type
+	21, // [21:22] is the sub-list for method input_type
+	21, // [21:21] is the sub-list for extension type_name
+	21, // [21:21] is the sub-list for extension extendee
+	0,  // [0:21] is the sub-list for field type_name
 }
 
 func init() { file_kvdpb_archive_proto_init() }
@@ -1621,7 +1826,7 @@ func file_kvdpb_archive_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvdpb_archive_proto_rawDesc), len(file_kvdpb_archive_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   17,
+			NumMessages:   19,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

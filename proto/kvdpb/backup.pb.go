@@ -34,8 +34,14 @@ type RowsRequest struct {
 	// compact_revision is the revision at which the requested history begins. Older releases ignore
 	// it and send all their history.
 	CompactRevision int64 `protobuf:"varint,6,opt,name=compact_revision,json=compactRevision,proto3" json:"compact_revision,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// pause asks the member to wait after the first chunk, so that shards that are not being read
+	// yet fill no buffers. compress allows compressed_rows. Older releases ignore both.
+	Pause    bool `protobuf:"varint,7,opt,name=pause,proto3" json:"pause,omitempty"`
+	Compress bool `protobuf:"varint,8,opt,name=compress,proto3" json:"compress,omitempty"`
+	// resume continues the paused stream that has this ticket. The call itself returns no chunks.
+	Resume        uint64 `protobuf:"fixed64,9,opt,name=resume,proto3" json:"resume,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RowsRequest) Reset() {
@@ -110,6 +116,27 @@ func (x *RowsRequest) GetCompactRevision() int64 {
 	return 0
 }
 
+func (x *RowsRequest) GetPause() bool {
+	if x != nil {
+		return x.Pause
+	}
+	return false
+}
+
+func (x *RowsRequest) GetCompress() bool {
+	if x != nil {
+		return x.Compress
+	}
+	return false
+}
+
+func (x *RowsRequest) GetResume() uint64 {
+	if x != nil {
+		return x.Resume
+	}
+	return 0
+}
+
 type RowsChunk struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The first chunk has no rows. It has the shard's span, and the revision from which its history
@@ -122,7 +149,11 @@ type RowsChunk struct {
 	Leases []*LeaseRecord `protobuf:"bytes,5,rep,name=leases,proto3" json:"leases,omitempty"`
 	// rows holds rows in the format of a snapshot file. Each has the lengths of key and value as
 	// varints, followed by the key and the value. A key's versions are ordered newest first.
-	Rows          []byte `protobuf:"bytes,4,opt,name=rows,proto3" json:"rows,omitempty"`
+	Rows []byte `protobuf:"bytes,4,opt,name=rows,proto3" json:"rows,omitempty"`
+	// compressed_rows replaces rows, as one S2 block.
+	CompressedRows []byte `protobuf:"bytes,6,opt,name=compressed_rows,json=compressedRows,proto3" json:"compressed_rows,omitempty"`
+	// ticket is set in the first chunk if the stream is paused.
+	Ticket        uint64 `protobuf:"fixed64,7,opt,name=ticket,proto3" json:"ticket,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -190,6 +221,20 @@ func (x *RowsChunk) GetRows() []byte {
 		return x.Rows
 	}
 	return nil
+}
+
+func (x *RowsChunk) GetCompressedRows() []byte {
+	if x != nil {
+		return x.CompressedRows
+	}
+	return nil
+}
+
+func (x *RowsChunk) GetTicket() uint64 {
+	if x != nil {
+		return x.Ticket
+	}
+	return 0
 }
 
 // Birth is the bootstrap configuration that a restore stores in a member's data directory. It is
@@ -260,7 +305,7 @@ var File_kvdpb_backup_proto protoreflect.FileDescriptor
 
 const file_kvdpb_backup_proto_rawDesc = "" +
 	"\n" +
-	"\x12kvdpb/backup.proto\x12\x05kvdpb\x1a\x11kvdpb/lease.proto\x1a\x15kvdpb/placement.proto\"\xba\x01\n" +
+	"\x12kvdpb/backup.proto\x12\x05kvdpb\x1a\x11kvdpb/lease.proto\x1a\x15kvdpb/placement.proto\"\x84\x02\n" +
 	"\vRowsRequest\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\x04R\x05shard\x12\x1e\n" +
 	"\n" +
@@ -269,13 +314,18 @@ const file_kvdpb_backup_proto_rawDesc = "" +
 	"\aapplied\x18\x03 \x01(\x04R\aapplied\x12\x1a\n" +
 	"\brevision\x18\x04 \x01(\x03R\brevision\x12\x14\n" +
 	"\x05start\x18\x05 \x01(\fR\x05start\x12)\n" +
-	"\x10compact_revision\x18\x06 \x01(\x03R\x0fcompactRevision\"\x9e\x01\n" +
+	"\x10compact_revision\x18\x06 \x01(\x03R\x0fcompactRevision\x12\x14\n" +
+	"\x05pause\x18\a \x01(\bR\x05pause\x12\x1a\n" +
+	"\bcompress\x18\b \x01(\bR\bcompress\x12\x16\n" +
+	"\x06resume\x18\t \x01(\x06R\x06resume\"\xdf\x01\n" +
 	"\tRowsChunk\x12\x14\n" +
 	"\x05start\x18\x01 \x01(\fR\x05start\x12\x10\n" +
 	"\x03end\x18\x02 \x01(\fR\x03end\x12)\n" +
 	"\x10compact_revision\x18\x03 \x01(\x03R\x0fcompactRevision\x12*\n" +
 	"\x06leases\x18\x05 \x03(\v2\x12.kvdpb.LeaseRecordR\x06leases\x12\x12\n" +
-	"\x04rows\x18\x04 \x01(\fR\x04rows\"s\n" +
+	"\x04rows\x18\x04 \x01(\fR\x04rows\x12'\n" +
+	"\x0fcompressed_rows\x18\x06 \x01(\fR\x0ecompressedRows\x12\x16\n" +
+	"\x06ticket\x18\a \x01(\x06R\x06ticket\"s\n" +
 	"\x05Birth\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x04R\tclusterId\x12(\n" +
