@@ -74,8 +74,13 @@ type FitnessResponse struct {
 	// sequencer_relayed is set, together with no_sequencer, if another member relays this member's
 	// connection to the sequencer. Older releases never set it.
 	SequencerRelayed bool `protobuf:"varint,6,opt,name=sequencer_relayed,json=sequencerRelayed,proto3" json:"sequencer_relayed,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// low_on_space means that a disk has less than 1.25 times its reserve free.
+	LowOnSpace bool `protobuf:"varint,7,opt,name=low_on_space,json=lowOnSpace,proto3" json:"low_on_space,omitempty"`
+	// paused_for_space is a directory of the member whose disk is so full that some of its replicas
+	// take no writes. slow_disk is then set too. It is empty below level 8.
+	PausedForSpace string `protobuf:"bytes,8,opt,name=paused_for_space,json=pausedForSpace,proto3" json:"paused_for_space,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *FitnessResponse) Reset() {
@@ -150,6 +155,20 @@ func (x *FitnessResponse) GetSequencerRelayed() bool {
 	return false
 }
 
+func (x *FitnessResponse) GetLowOnSpace() bool {
+	if x != nil {
+		return x.LowOnSpace
+	}
+	return false
+}
+
+func (x *FitnessResponse) GetPausedForSpace() string {
+	if x != nil {
+		return x.PausedForSpace
+	}
+	return ""
+}
+
 type RelayedLink struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	MemberId uint64                 `protobuf:"varint,1,opt,name=member_id,json=memberId,proto3" json:"member_id,omitempty"`
@@ -208,14 +227,17 @@ var File_kvdpb_fitness_proto protoreflect.FileDescriptor
 const file_kvdpb_fitness_proto_rawDesc = "" +
 	"\n" +
 	"\x13kvdpb/fitness.proto\x12\x05kvdpb\"\x10\n" +
-	"\x0eFitnessRequest\"\xfa\x01\n" +
+	"\x0eFitnessRequest\"\xc6\x02\n" +
 	"\x0fFitnessResponse\x12!\n" +
 	"\fno_sequencer\x18\x01 \x01(\bR\vnoSequencer\x12\x1b\n" +
 	"\tslow_disk\x18\x02 \x01(\bR\bslowDisk\x12(\n" +
 	"\x10recent_slow_sync\x18\x03 \x01(\bR\x0erecentSlowSync\x12,\n" +
 	"\arelayed\x18\x04 \x03(\v2\x12.kvdpb.RelayedLinkR\arelayed\x12\"\n" +
 	"\rout_of_inodes\x18\x05 \x01(\tR\voutOfInodes\x12+\n" +
-	"\x11sequencer_relayed\x18\x06 \x01(\bR\x10sequencerRelayed\"<\n" +
+	"\x11sequencer_relayed\x18\x06 \x01(\bR\x10sequencerRelayed\x12 \n" +
+	"\flow_on_space\x18\a \x01(\bR\n" +
+	"lowOnSpace\x12(\n" +
+	"\x10paused_for_space\x18\b \x01(\tR\x0epausedForSpace\"<\n" +
 	"\vRelayedLink\x12\x1b\n" +
 	"\tmember_id\x18\x01 \x01(\x04R\bmemberId\x12\x10\n" +
 	"\x03via\x18\x02 \x01(\x04R\x03via2A\n" +

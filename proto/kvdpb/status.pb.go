@@ -82,6 +82,8 @@ const (
 	// AUTH_DISABLED: authentication is disabled, and a restart with --auth-bootstrap will enable it.
 	// It is a warning.
 	Problem_AUTH_DISABLED Problem_Kind = 91
+	// CAPACITY_LOW: the data takes most of the space that the cluster has for it. It is a warning.
+	Problem_CAPACITY_LOW Problem_Kind = 170
 )
 
 // Enum value maps for Problem_Kind.
@@ -115,6 +117,7 @@ var (
 		41:  "TENANTS_NOT_ISOLATED",
 		90:  "PEER_PORT_ACCEPTS_CLIENTS",
 		91:  "AUTH_DISABLED",
+		170: "CAPACITY_LOW",
 	}
 	Problem_Kind_value = map[string]int32{
 		"UNKNOWN":                   0,
@@ -145,6 +148,7 @@ var (
 		"TENANTS_NOT_ISOLATED":      41,
 		"PEER_PORT_ACCEPTS_CLIENTS": 90,
 		"AUTH_DISABLED":             91,
+		"CAPACITY_LOW":              170,
 	}
 )
 
@@ -172,7 +176,7 @@ func (x Problem_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Problem_Kind.Descriptor instead.
 func (Problem_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_kvdpb_status_proto_rawDescGZIP(), []int{22, 0}
+	return file_kvdpb_status_proto_rawDescGZIP(), []int{23, 0}
 }
 
 // Traffic is a recent rate of requests per second.
@@ -1249,7 +1253,9 @@ type StatusResponse struct {
 	// removals lists the members that are being removed. They are not included in members.
 	Removals []*MemberRemoval `protobuf:"bytes,60,rep,name=removals,proto3" json:"removals,omitempty"`
 	// incarnation tells the cluster from others with the same cluster ID. It is 0 below level 7.
-	Incarnation   uint64 `protobuf:"fixed64,61,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
+	Incarnation uint64 `protobuf:"fixed64,61,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
+	// capacity is missing for a tenant, and if too few members have reported their disks.
+	Capacity      *StoreCapacity `protobuf:"bytes,70,opt,name=capacity,proto3,oneof" json:"capacity,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1459,6 +1465,77 @@ func (x *StatusResponse) GetIncarnation() uint64 {
 	return 0
 }
 
+func (x *StatusResponse) GetCapacity() *StoreCapacity {
+	if x != nil {
+		return x.Capacity
+	}
+	return nil
+}
+
+// StoreCapacity estimates how much a cluster and its tenants can hold. Sizes are bytes on disk,
+// after compression, and count each shard once, however many replicas it has.
+type StoreCapacity struct {
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	StoredBytes int64                  `protobuf:"varint,1,opt,name=stored_bytes,json=storedBytes,proto3" json:"stored_bytes,omitempty"`
+	// free_bytes is how much more fits, once the replicas are spread over the members.
+	FreeBytes int64 `protobuf:"varint,2,opt,name=free_bytes,json=freeBytes,proto3" json:"free_bytes,omitempty"`
+	// add_member is set while the status advises adding a member, in the warning CAPACITY_LOW.
+	AddMember     bool `protobuf:"varint,3,opt,name=add_member,json=addMember,proto3" json:"add_member,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StoreCapacity) Reset() {
+	*x = StoreCapacity{}
+	mi := &file_kvdpb_status_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StoreCapacity) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StoreCapacity) ProtoMessage() {}
+
+func (x *StoreCapacity) ProtoReflect() protoreflect.Message {
+	mi := &file_kvdpb_status_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StoreCapacity.ProtoReflect.Descriptor instead.
+func (*StoreCapacity) Descriptor() ([]byte, []int) {
+	return file_kvdpb_status_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *StoreCapacity) GetStoredBytes() int64 {
+	if x != nil {
+		return x.StoredBytes
+	}
+	return 0
+}
+
+func (x *StoreCapacity) GetFreeBytes() int64 {
+	if x != nil {
+		return x.FreeBytes
+	}
+	return 0
+}
+
+func (x *StoreCapacity) GetAddMember() bool {
+	if x != nil {
+		return x.AddMember
+	}
+	return false
+}
+
 // MemberRemoval describes a member that is handing over its data.
 type MemberRemoval struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
@@ -1473,7 +1550,7 @@ type MemberRemoval struct {
 
 func (x *MemberRemoval) Reset() {
 	*x = MemberRemoval{}
-	mi := &file_kvdpb_status_proto_msgTypes[14]
+	mi := &file_kvdpb_status_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1485,7 +1562,7 @@ func (x *MemberRemoval) String() string {
 func (*MemberRemoval) ProtoMessage() {}
 
 func (x *MemberRemoval) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_status_proto_msgTypes[14]
+	mi := &file_kvdpb_status_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1498,7 +1575,7 @@ func (x *MemberRemoval) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemberRemoval.ProtoReflect.Descriptor instead.
 func (*MemberRemoval) Descriptor() ([]byte, []int) {
-	return file_kvdpb_status_proto_rawDescGZIP(), []int{14}
+	return file_kvdpb_status_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *MemberRemoval) GetMemberId() uint64 {
@@ -1549,7 +1626,7 @@ type FaultTolerance struct {
 
 func (x *FaultTolerance) Reset() {
 	*x = FaultTolerance{}
-	mi := &file_kvdpb_status_proto_msgTypes[15]
+	mi := &file_kvdpb_status_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1561,7 +1638,7 @@ func (x *FaultTolerance) String() string {
 func (*FaultTolerance) ProtoMessage() {}
 
 func (x *FaultTolerance) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_status_proto_msgTypes[15]
+	mi := &file_kvdpb_status_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1574,7 +1651,7 @@ func (x *FaultTolerance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FaultTolerance.ProtoReflect.Descriptor instead.
 func (*FaultTolerance) Descriptor() ([]byte, []int) {
-	return file_kvdpb_status_proto_rawDescGZIP(), []int{15}
+	return file_kvdpb_status_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *FaultTolerance) GetFailures() uint32 {
@@ -1626,7 +1703,7 @@ type Zones struct {
 
 func (x *Zones) Reset() {
 	*x = Zones{}
-	mi := &file_kvdpb_status_proto_msgTypes[16]
+	mi := &file_kvdpb_status_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1638,7 +1715,7 @@ func (x *Zones) String() string {
 func (*Zones) ProtoMessage() {}
 
 func (x *Zones) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_status_proto_msgTypes[16]
+	mi := &file_kvdpb_status_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1651,7 +1728,7 @@ func (x *Zones) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Zones.ProtoReflect.Descriptor instead.
 func (*Zones) Descriptor() ([]byte, []int) {
-	return file_kvdpb_status_proto_rawDescGZIP(), []int{16}
+	return file_kvdpb_status_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Zones) GetEach() []*ZoneStatus {
@@ -1690,7 +1767,7 @@ type ZoneStatus struct {
 
 func (x *ZoneStatus) Reset() {
 	*x = ZoneStatus{}
-	mi := &file_kvdpb_status_proto_msgTypes[17]
+	mi := &file_kvdpb_status_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1702,7 +1779,7 @@ func (x *ZoneStatus) String() string {
 func (*ZoneStatus) ProtoMessage() {}
 
 func (x *ZoneStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_status_proto_msgTypes[17]
+	mi := &file_kvdpb_status_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1715,7 +1792,7 @@ func (x *ZoneStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ZoneStatus.ProtoReflect.Descriptor instead.
 func (*ZoneStatus) Descriptor() ([]byte, []int) {
-	return file_kvdpb_status_proto_rawDescGZIP(), []int{17}
+	return file_kvdpb_status_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ZoneStatus) GetName() string {
@@ -1779,7 +1856,7 @@ type MemberStatus struct {
 
 func (x *MemberStatus) Reset() {
 	*x = MemberStatus{}
-	mi := &file_kvdpb_status_proto_msgTypes[18]
+	mi := &file_kvdpb_status_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1791,7 +1868,7 @@ func (x *MemberStatus) String() string {
 func (*MemberStatus) ProtoMessage() {}
 
 func (x *MemberStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_status_proto_msgTypes[18]
+	mi := &file_kvdpb_status_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1804,7 +1881,7 @@ func (x *MemberStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemberStatus.ProtoReflect.Descriptor instead.
 func (*MemberStatus) Descriptor() ([]byte, []int) {
-	return file_kvdpb_status_proto_rawDescGZIP(), []int{18}
+	return file_kvdpb_status_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *MemberStatus) GetMemberId() uint64 {
@@ -1922,7 +1999,7 @@ type ShardCounts struct {
 
 func (x *ShardCounts) Reset() {
 	*x = ShardCounts{}
-	mi := &file_kvdpb_status_proto_msgTypes[19]
+	mi := &file_kvdpb_status_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1934,7 +2011,7 @@ func (x *ShardCounts) String() string {
 func (*ShardCounts) ProtoMessage() {}
 
 func (x *ShardCounts) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_status_proto_msgTypes[19]
+	mi := &file_kvdpb_status_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1947,7 +2024,7 @@ func (x *ShardCounts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardCounts.ProtoReflect.Descriptor instead.
 func (*ShardCounts) Descriptor() ([]byte, []int) {
-	return file_kvdpb_status_proto_rawDescGZIP(), []int{19}
+	return file_kvdpb_status_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ShardCounts) GetTotal() uint32 {
@@ -2010,7 +2087,7 @@ type ShardOperation struct {
 
 func (x *ShardOperation) Reset() {
 	*x = ShardOperation{}
-	mi := &file_kvdpb_status_proto_msgTypes[20]
+	mi := &file_kvdpb_status_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2022,7 +2099,7 @@ func (x *ShardOperation) String() string {
 func (*ShardOperation) ProtoMessage() {}
 
 func (x *ShardOperation) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_status_proto_msgTypes[20]
+	mi := &file_kvdpb_status_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2035,7 +2112,7 @@ func (x *ShardOperation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardOperation.ProtoReflect.Descriptor instead.
 func (*ShardOperation) Descriptor() ([]byte, []int) {
-	return file_kvdpb_status_proto_rawDescGZIP(), []int{20}
+	return file_kvdpb_status_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ShardOperation) GetShard() uint64 {
@@ -2069,7 +2146,7 @@ type ShardTraffic struct {
 
 func (x *ShardTraffic) Reset() {
 	*x = ShardTraffic{}
-	mi := &file_kvdpb_status_proto_msgTypes[21]
+	mi := &file_kvdpb_status_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2081,7 +2158,7 @@ func (x *ShardTraffic) String() string {
 func (*ShardTraffic) ProtoMessage() {}
 
 func (x *ShardTraffic) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_status_proto_msgTypes[21]
+	mi := &file_kvdpb_status_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2094,7 +2171,7 @@ func (x *ShardTraffic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardTraffic.ProtoReflect.Descriptor instead.
 func (*ShardTraffic) Descriptor() ([]byte, []int) {
-	return file_kvdpb_status_proto_rawDescGZIP(), []int{21}
+	return file_kvdpb_status_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ShardTraffic) GetShard() uint64 {
@@ -2173,7 +2250,7 @@ type Problem struct {
 
 func (x *Problem) Reset() {
 	*x = Problem{}
-	mi := &file_kvdpb_status_proto_msgTypes[22]
+	mi := &file_kvdpb_status_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2185,7 +2262,7 @@ func (x *Problem) String() string {
 func (*Problem) ProtoMessage() {}
 
 func (x *Problem) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_status_proto_msgTypes[22]
+	mi := &file_kvdpb_status_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2198,7 +2275,7 @@ func (x *Problem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Problem.ProtoReflect.Descriptor instead.
 func (*Problem) Descriptor() ([]byte, []int) {
-	return file_kvdpb_status_proto_rawDescGZIP(), []int{22}
+	return file_kvdpb_status_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Problem) GetKind() Problem_Kind {
@@ -2262,7 +2339,7 @@ type Work_Duration struct {
 
 func (x *Work_Duration) Reset() {
 	*x = Work_Duration{}
-	mi := &file_kvdpb_status_proto_msgTypes[23]
+	mi := &file_kvdpb_status_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2274,7 +2351,7 @@ func (x *Work_Duration) String() string {
 func (*Work_Duration) ProtoMessage() {}
 
 func (x *Work_Duration) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_status_proto_msgTypes[23]
+	mi := &file_kvdpb_status_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2399,7 +2476,7 @@ const file_kvdpb_status_proto_rawDesc = "" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12(\n" +
 	"\atraffic\x18\x02 \x01(\v2\x0e.kvdpb.TrafficR\atraffic\")\n" +
 	"\rStatusRequest\x12\x18\n" +
-	"\abusiest\x18\x01 \x01(\rR\abusiest\"\xcc\b\n" +
+	"\abusiest\x18\x01 \x01(\rR\abusiest\"\x90\t\n" +
 	"\x0eStatusResponse\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x04R\tclusterId\x12\x1b\n" +
@@ -2430,9 +2507,17 @@ const file_kvdpb_status_proto_rawDesc = "" +
 	"\bwarnings\x18) \x03(\v2\x0e.kvdpb.ProblemR\bwarnings\x12C\n" +
 	"\x0ffault_tolerance\x182 \x01(\v2\x15.kvdpb.FaultToleranceH\x01R\x0efaultTolerance\x88\x01\x01\x120\n" +
 	"\bremovals\x18< \x03(\v2\x14.kvdpb.MemberRemovalR\bremovals\x12 \n" +
-	"\vincarnation\x18= \x01(\x06R\vincarnationB\b\n" +
+	"\vincarnation\x18= \x01(\x06R\vincarnation\x125\n" +
+	"\bcapacity\x18F \x01(\v2\x14.kvdpb.StoreCapacityH\x02R\bcapacity\x88\x01\x01B\b\n" +
 	"\x06_zonesB\x12\n" +
-	"\x10_fault_tolerance\"v\n" +
+	"\x10_fault_toleranceB\v\n" +
+	"\t_capacity\"p\n" +
+	"\rStoreCapacity\x12!\n" +
+	"\fstored_bytes\x18\x01 \x01(\x03R\vstoredBytes\x12\x1d\n" +
+	"\n" +
+	"free_bytes\x18\x02 \x01(\x03R\tfreeBytes\x12\x1d\n" +
+	"\n" +
+	"add_member\x18\x03 \x01(\bR\taddMember\"v\n" +
 	"\rMemberRemoval\x12\x1b\n" +
 	"\tmember_id\x18\x01 \x01(\x04R\bmemberId\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1a\n" +
@@ -2492,7 +2577,7 @@ const file_kvdpb_status_proto_rawDesc = "" +
 	"\fend_internal\x18\x05 \x01(\bR\vendInternal\x12&\n" +
 	"\x0fowner_member_id\x18\x06 \x01(\x04R\rownerMemberId\x12*\n" +
 	"\x11owner_member_name\x18\a \x01(\tR\x0fownerMemberName\x12(\n" +
-	"\atraffic\x18\b \x01(\v2\x0e.kvdpb.TrafficR\atraffic\"\x90\x06\n" +
+	"\atraffic\x18\b \x01(\v2\x0e.kvdpb.TrafficR\atraffic\"\xa3\x06\n" +
 	"\aProblem\x12'\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x13.kvdpb.Problem.KindR\x04kind\x12\x1b\n" +
 	"\tmember_id\x18\x02 \x01(\x04R\bmemberId\x12\x16\n" +
@@ -2501,7 +2586,7 @@ const file_kvdpb_status_proto_rawDesc = "" +
 	"shardCount\x12\x12\n" +
 	"\x04what\x18\x05 \x01(\tR\x04what\x12\x16\n" +
 	"\x06advice\x18\x06 \x01(\tR\x06advice\x12\x18\n" +
-	"\acommand\x18\a \x01(\tR\acommand\"\xbf\x04\n" +
+	"\acommand\x18\a \x01(\tR\acommand\"\xd2\x04\n" +
 	"\x04Kind\x12\v\n" +
 	"\aUNKNOWN\x10\x00\x12\x0f\n" +
 	"\vNO_MAJORITY\x10\x01\x12\r\n" +
@@ -2532,7 +2617,8 @@ const file_kvdpb_status_proto_rawDesc = "" +
 	"\x11OPERATION_STALLED\x10(\x12\x18\n" +
 	"\x14TENANTS_NOT_ISOLATED\x10)\x12\x1d\n" +
 	"\x19PEER_PORT_ACCEPTS_CLIENTS\x10Z\x12\x11\n" +
-	"\rAUTH_DISABLED\x10[2A\n" +
+	"\rAUTH_DISABLED\x10[\x12\x11\n" +
+	"\fCAPACITY_LOW\x10\xaa\x012A\n" +
 	"\n" +
 	"Conditions\x123\n" +
 	"\x06Report\x12\x14.kvdpb.ReportRequest\x1a\x13.kvdpb.MemberReportB#Z!github.com/kvd-io/kvd/proto/kvdpbb\x06proto3"
@@ -2550,7 +2636,7 @@ func file_kvdpb_status_proto_rawDescGZIP() []byte {
 }
 
 var file_kvdpb_status_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_kvdpb_status_proto_msgTypes = make([]protoimpl.MessageInfo, 24)
+var file_kvdpb_status_proto_msgTypes = make([]protoimpl.MessageInfo, 25)
 var file_kvdpb_status_proto_goTypes = []any{
 	(Problem_Kind)(0),         // 0: kvdpb.Problem.Kind
 	(*Traffic)(nil),           // 1: kvdpb.Traffic
@@ -2567,19 +2653,20 @@ var file_kvdpb_status_proto_goTypes = []any{
 	(*ClientTraffic)(nil),     // 12: kvdpb.ClientTraffic
 	(*StatusRequest)(nil),     // 13: kvdpb.StatusRequest
 	(*StatusResponse)(nil),    // 14: kvdpb.StatusResponse
-	(*MemberRemoval)(nil),     // 15: kvdpb.MemberRemoval
-	(*FaultTolerance)(nil),    // 16: kvdpb.FaultTolerance
-	(*Zones)(nil),             // 17: kvdpb.Zones
-	(*ZoneStatus)(nil),        // 18: kvdpb.ZoneStatus
-	(*MemberStatus)(nil),      // 19: kvdpb.MemberStatus
-	(*ShardCounts)(nil),       // 20: kvdpb.ShardCounts
-	(*ShardOperation)(nil),    // 21: kvdpb.ShardOperation
-	(*ShardTraffic)(nil),      // 22: kvdpb.ShardTraffic
-	(*Problem)(nil),           // 23: kvdpb.Problem
-	(*Work_Duration)(nil),     // 24: kvdpb.Work.Duration
-	(*ArchiverReport)(nil),    // 25: kvdpb.ArchiverReport
-	(*Alarm)(nil),             // 26: kvdpb.Alarm
-	(*HistoryMoment)(nil),     // 27: kvdpb.HistoryMoment
+	(*StoreCapacity)(nil),     // 15: kvdpb.StoreCapacity
+	(*MemberRemoval)(nil),     // 16: kvdpb.MemberRemoval
+	(*FaultTolerance)(nil),    // 17: kvdpb.FaultTolerance
+	(*Zones)(nil),             // 18: kvdpb.Zones
+	(*ZoneStatus)(nil),        // 19: kvdpb.ZoneStatus
+	(*MemberStatus)(nil),      // 20: kvdpb.MemberStatus
+	(*ShardCounts)(nil),       // 21: kvdpb.ShardCounts
+	(*ShardOperation)(nil),    // 22: kvdpb.ShardOperation
+	(*ShardTraffic)(nil),      // 23: kvdpb.ShardTraffic
+	(*Problem)(nil),           // 24: kvdpb.Problem
+	(*Work_Duration)(nil),     // 25: kvdpb.Work.Duration
+	(*ArchiverReport)(nil),    // 26: kvdpb.ArchiverReport
+	(*Alarm)(nil),             // 27: kvdpb.Alarm
+	(*HistoryMoment)(nil),     // 28: kvdpb.HistoryMoment
 }
 var file_kvdpb_status_proto_depIdxs = []int32{
 	7,  // 0: kvdpb.MemberReport.disks:type_name -> kvdpb.DiskRoom
@@ -2590,36 +2677,37 @@ var file_kvdpb_status_proto_depIdxs = []int32{
 	12, // 5: kvdpb.MemberReport.clients:type_name -> kvdpb.ClientTraffic
 	5,  // 6: kvdpb.MemberReport.work:type_name -> kvdpb.Work
 	6,  // 7: kvdpb.MemberReport.round_trips:type_name -> kvdpb.RoundTrip
-	25, // 8: kvdpb.MemberReport.archiver:type_name -> kvdpb.ArchiverReport
+	26, // 8: kvdpb.MemberReport.archiver:type_name -> kvdpb.ArchiverReport
 	4,  // 9: kvdpb.MemberReport.copies:type_name -> kvdpb.ReplicaCopy
-	24, // 10: kvdpb.Work.durations:type_name -> kvdpb.Work.Duration
+	25, // 10: kvdpb.Work.durations:type_name -> kvdpb.Work.Duration
 	1,  // 11: kvdpb.PrefixTraffic.traffic:type_name -> kvdpb.Traffic
 	1,  // 12: kvdpb.ClientTraffic.traffic:type_name -> kvdpb.Traffic
-	19, // 13: kvdpb.StatusResponse.members:type_name -> kvdpb.MemberStatus
-	20, // 14: kvdpb.StatusResponse.shards:type_name -> kvdpb.ShardCounts
-	21, // 15: kvdpb.StatusResponse.operations:type_name -> kvdpb.ShardOperation
+	20, // 13: kvdpb.StatusResponse.members:type_name -> kvdpb.MemberStatus
+	21, // 14: kvdpb.StatusResponse.shards:type_name -> kvdpb.ShardCounts
+	22, // 15: kvdpb.StatusResponse.operations:type_name -> kvdpb.ShardOperation
 	10, // 16: kvdpb.StatusResponse.decisions:type_name -> kvdpb.SchedulerDecision
-	26, // 17: kvdpb.StatusResponse.alarms:type_name -> kvdpb.Alarm
-	23, // 18: kvdpb.StatusResponse.problems:type_name -> kvdpb.Problem
-	22, // 19: kvdpb.StatusResponse.busiest_shards:type_name -> kvdpb.ShardTraffic
+	27, // 17: kvdpb.StatusResponse.alarms:type_name -> kvdpb.Alarm
+	24, // 18: kvdpb.StatusResponse.problems:type_name -> kvdpb.Problem
+	23, // 19: kvdpb.StatusResponse.busiest_shards:type_name -> kvdpb.ShardTraffic
 	11, // 20: kvdpb.StatusResponse.busiest_prefixes:type_name -> kvdpb.PrefixTraffic
 	12, // 21: kvdpb.StatusResponse.busiest_clients:type_name -> kvdpb.ClientTraffic
-	27, // 22: kvdpb.StatusResponse.history_from:type_name -> kvdpb.HistoryMoment
-	17, // 23: kvdpb.StatusResponse.zones:type_name -> kvdpb.Zones
-	23, // 24: kvdpb.StatusResponse.warnings:type_name -> kvdpb.Problem
-	16, // 25: kvdpb.StatusResponse.fault_tolerance:type_name -> kvdpb.FaultTolerance
-	15, // 26: kvdpb.StatusResponse.removals:type_name -> kvdpb.MemberRemoval
-	18, // 27: kvdpb.Zones.each:type_name -> kvdpb.ZoneStatus
-	3,  // 28: kvdpb.MemberStatus.report:type_name -> kvdpb.MemberReport
-	1,  // 29: kvdpb.ShardTraffic.traffic:type_name -> kvdpb.Traffic
-	0,  // 30: kvdpb.Problem.kind:type_name -> kvdpb.Problem.Kind
-	2,  // 31: kvdpb.Conditions.Report:input_type -> kvdpb.ReportRequest
-	3,  // 32: kvdpb.Conditions.Report:output_type -> kvdpb.MemberReport
-	32, // [32:33] is the sub-list for method output_type
-	31, // [31:32] is the sub-list for method input_type
-	31, // [31:31] is the sub-list for extension type_name
-	31, // [31:31] is the sub-list for extension extendee
-	0,  // [0:31] is the sub-list for field type_name
+	28, // 22: kvdpb.StatusResponse.history_from:type_name -> kvdpb.HistoryMoment
+	18, // 23: kvdpb.StatusResponse.zones:type_name -> kvdpb.Zones
+	24, // 24: kvdpb.StatusResponse.warnings:type_name -> kvdpb.Problem
+	17, // 25: kvdpb.StatusResponse.fault_tolerance:type_name -> kvdpb.FaultTolerance
+	16, // 26: kvdpb.StatusResponse.removals:type_name -> kvdpb.MemberRemoval
+	15, // 27: kvdpb.StatusResponse.capacity:type_name -> kvdpb.StoreCapacity
+	19, // 28: kvdpb.Zones.each:type_name -> kvdpb.ZoneStatus
+	3,  // 29: kvdpb.MemberStatus.report:type_name -> kvdpb.MemberReport
+	1,  // 30: kvdpb.ShardTraffic.traffic:type_name -> kvdpb.Traffic
+	0,  // 31: kvdpb.Problem.kind:type_name -> kvdpb.Problem.Kind
+	2,  // 32: kvdpb.Conditions.Report:input_type -> kvdpb.ReportRequest
+	3,  // 33: kvdpb.Conditions.Report:output_type -> kvdpb.MemberReport
+	33, // [33:34] is the sub-list for method output_type
+	32, // [32:33] is the sub-list for method input_type
+	32, // [32:32] is the sub-list for extension type_name
+	32, // [32:32] is the sub-list for extension extendee
+	0,  // [0:32] is the sub-list for field type_name
 }
 
 func init() { file_kvdpb_status_proto_init() }
@@ -2632,14 +2720,14 @@ func file_kvdpb_status_proto_init() {
 	file_kvdpb_history_proto_init()
 	file_kvdpb_status_proto_msgTypes[2].OneofWrappers = []any{}
 	file_kvdpb_status_proto_msgTypes[13].OneofWrappers = []any{}
-	file_kvdpb_status_proto_msgTypes[15].OneofWrappers = []any{}
+	file_kvdpb_status_proto_msgTypes[16].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvdpb_status_proto_rawDesc), len(file_kvdpb_status_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   24,
+			NumMessages:   25,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
