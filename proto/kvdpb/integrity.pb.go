@@ -142,8 +142,12 @@ type HashCall struct {
 	// compact_revision is the revision at which the hashed history begins. 0 means the replica's own
 	// compaction revision, which older releases always use.
 	CompactRevision int64 `protobuf:"varint,5,opt,name=compact_revision,json=compactRevision,proto3" json:"compact_revision,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// If end is set, only the encoded keys in [start, end) are hashed, and the lease records only if
+	// start is the shard's first key. Older releases ignore both fields (see HashAnswer.partial).
+	Start         []byte `protobuf:"bytes,6,opt,name=start,proto3" json:"start,omitempty"`
+	End           []byte `protobuf:"bytes,7,opt,name=end,proto3" json:"end,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *HashCall) Reset() {
@@ -211,6 +215,20 @@ func (x *HashCall) GetCompactRevision() int64 {
 	return 0
 }
 
+func (x *HashCall) GetStart() []byte {
+	if x != nil {
+		return x.Start
+	}
+	return nil
+}
+
+func (x *HashCall) GetEnd() []byte {
+	if x != nil {
+		return x.End
+	}
+	return nil
+}
+
 // HashAnswer is the response to a HashCall.
 type HashAnswer struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -220,8 +238,10 @@ type HashAnswer struct {
 	CompactRevision int64 `protobuf:"varint,2,opt,name=compact_revision,json=compactRevision,proto3" json:"compact_revision,omitempty"`
 	// lease_hash is the checksum of the replica's lease records, and lease_state is the checksum of
 	// the shard state that they belong to. Lease hashes can be compared only if lease_state is equal.
-	LeaseState    uint64 `protobuf:"fixed64,3,opt,name=lease_state,json=leaseState,proto3" json:"lease_state,omitempty"`
-	LeaseHash     uint64 `protobuf:"fixed64,4,opt,name=lease_hash,json=leaseHash,proto3" json:"lease_hash,omitempty"`
+	LeaseState uint64 `protobuf:"fixed64,3,opt,name=lease_state,json=leaseState,proto3" json:"lease_state,omitempty"`
+	LeaseHash  uint64 `protobuf:"fixed64,4,opt,name=lease_hash,json=leaseHash,proto3" json:"lease_hash,omitempty"`
+	// partial confirms that the hash covers only the requested key range.
+	Partial       bool `protobuf:"varint,5,opt,name=partial,proto3" json:"partial,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -284,6 +304,13 @@ func (x *HashAnswer) GetLeaseHash() uint64 {
 	return 0
 }
 
+func (x *HashAnswer) GetPartial() bool {
+	if x != nil {
+		return x.Partial
+	}
+	return false
+}
+
 var File_kvdpb_integrity_proto protoreflect.FileDescriptor
 
 const file_kvdpb_integrity_proto_rawDesc = "" +
@@ -294,7 +321,7 @@ const file_kvdpb_integrity_proto_rawDesc = "" +
 	"\x06scheme\x18\x02 \x01(\rR\x06scheme\"7\n" +
 	"\vStateAnswer\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x12\n" +
-	"\x04hash\x18\x02 \x01(\x06R\x04hash\"\xa1\x01\n" +
+	"\x04hash\x18\x02 \x01(\x06R\x04hash\"\xc9\x01\n" +
 	"\bHashCall\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\x04R\x05shard\x12\x1e\n" +
 	"\n" +
@@ -302,7 +329,9 @@ const file_kvdpb_integrity_proto_rawDesc = "" +
 	"generation\x12\x18\n" +
 	"\aapplied\x18\x03 \x01(\x04R\aapplied\x12\x1a\n" +
 	"\brevision\x18\x04 \x01(\x03R\brevision\x12)\n" +
-	"\x10compact_revision\x18\x05 \x01(\x03R\x0fcompactRevision\"\x8b\x01\n" +
+	"\x10compact_revision\x18\x05 \x01(\x03R\x0fcompactRevision\x12\x14\n" +
+	"\x05start\x18\x06 \x01(\fR\x05start\x12\x10\n" +
+	"\x03end\x18\a \x01(\fR\x03end\"\xa5\x01\n" +
 	"\n" +
 	"HashAnswer\x12\x12\n" +
 	"\x04hash\x18\x01 \x01(\rR\x04hash\x12)\n" +
@@ -310,7 +339,8 @@ const file_kvdpb_integrity_proto_rawDesc = "" +
 	"\vlease_state\x18\x03 \x01(\x06R\n" +
 	"leaseState\x12\x1d\n" +
 	"\n" +
-	"lease_hash\x18\x04 \x01(\x06R\tleaseHash2f\n" +
+	"lease_hash\x18\x04 \x01(\x06R\tleaseHash\x12\x18\n" +
+	"\apartial\x18\x05 \x01(\bR\apartial2f\n" +
 	"\tIntegrity\x12*\n" +
 	"\x04Hash\x12\x0f.kvdpb.HashCall\x1a\x11.kvdpb.HashAnswer\x12-\n" +
 	"\x05State\x12\x10.kvdpb.StateCall\x1a\x12.kvdpb.StateAnswerB#Z!github.com/kvd-io/kvd/proto/kvdpbb\x06proto3"
