@@ -1848,10 +1848,13 @@ type MemberStatus struct {
 	OlderRelease bool `protobuf:"varint,11,opt,name=older_release,json=olderRelease,proto3" json:"older_release,omitempty"`
 	// stop_costs counts the Raft groups that could not accept writes while the member is stopped.
 	// loss_costs counts those that would lose quorum if it were lost permanently.
-	StopCosts     uint32 `protobuf:"varint,12,opt,name=stop_costs,json=stopCosts,proto3" json:"stop_costs,omitempty"`
-	LossCosts     uint32 `protobuf:"varint,13,opt,name=loss_costs,json=lossCosts,proto3" json:"loss_costs,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	StopCosts uint32 `protobuf:"varint,12,opt,name=stop_costs,json=stopCosts,proto3" json:"stop_costs,omitempty"`
+	LossCosts uint32 `protobuf:"varint,13,opt,name=loss_costs,json=lossCosts,proto3" json:"loss_costs,omitempty"`
+	// shortfall_bytes is how much of the member's data would fit on no other member if it were
+	// removed.
+	ShortfallBytes int64 `protobuf:"varint,20,opt,name=shortfall_bytes,json=shortfallBytes,proto3" json:"shortfall_bytes,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *MemberStatus) Reset() {
@@ -1971,6 +1974,13 @@ func (x *MemberStatus) GetStopCosts() uint32 {
 func (x *MemberStatus) GetLossCosts() uint32 {
 	if x != nil {
 		return x.LossCosts
+	}
+	return 0
+}
+
+func (x *MemberStatus) GetShortfallBytes() int64 {
+	if x != nil {
+		return x.ShortfallBytes
 	}
 	return 0
 }
@@ -2540,7 +2550,7 @@ const file_kvdpb_status_proto_rawDesc = "" +
 	"\n" +
 	"member_ids\x18\x02 \x03(\x04R\tmemberIds\x12#\n" +
 	"\rstops_cluster\x18\x03 \x01(\bR\fstopsCluster\x12!\n" +
-	"\fstops_shards\x18\x04 \x01(\rR\vstopsShards\"\xfc\x02\n" +
+	"\fstops_shards\x18\x04 \x01(\rR\vstopsShards\"\xa5\x03\n" +
 	"\fMemberStatus\x12\x1b\n" +
 	"\tmember_id\x18\x01 \x01(\x04R\bmemberId\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x18\n" +
@@ -2557,7 +2567,8 @@ const file_kvdpb_status_proto_rawDesc = "" +
 	"\n" +
 	"stop_costs\x18\f \x01(\rR\tstopCosts\x12\x1d\n" +
 	"\n" +
-	"loss_costs\x18\r \x01(\rR\tlossCosts\"\xce\x01\n" +
+	"loss_costs\x18\r \x01(\rR\tlossCosts\x12'\n" +
+	"\x0fshortfall_bytes\x18\x14 \x01(\x03R\x0eshortfallBytes\"\xce\x01\n" +
 	"\vShardCounts\x12\x14\n" +
 	"\x05total\x18\x01 \x01(\rR\x05total\x12\x18\n" +
 	"\aserving\x18\x02 \x01(\rR\aserving\x12\x1a\n" +
