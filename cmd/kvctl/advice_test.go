@@ -1,52 +1,23 @@
 package main
 
 import (
-	"bytes"
-	"errors"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
-	"google.golang.org/grpc/balancer"
-	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
-	"google.golang.org/protobuf/proto"
+
+	"github.com/kvd-io/kvd/internal/cli/clitest"
 )
 
-// The explanation that a member attaches to an error is printed once, and only if the command fails
-// with that error.
-func TestServerErrorExplanationIsPrintedOnce(t *testing.T) {
+func TestFailedCommandPrintsServerExplanation(t *testing.T) {
 	refusal, err := status.Convert(rpctypes.ErrGRPCNoLeader).WithDetails(&errdetails.LocalizedMessage{Locale: "en", Message: "what to do"})
 	require.NoError(t, err)
-	address := serve(t, &fakeStatus{err: refusal.Err()})
-	serverAdvice.words = map[string]string{}
-	_, errs, code := kvctl("--endpoints", address, "status")
+	address := clitest.Serve(t, &clitest.StatusServer{Err: refusal.Err()})
+	_, errs, code := kvctlProcess(t, "", "--endpoints", address, "status")
 	require.Equal(t, 2, code)
 	require.Contains(t, errs, "etcdserver: no leader")
-	var shown bytes.Buffer
-	serverAdvice.explain(&shown, errors.New("etcdserver: no leader"))
-	require.Equal(t, "Note: what to do\n", shown.String())
-	serverAdvice.explain(&shown, errors.New("another error"))
-	serverAdvice.explain(&shown, nil)
-	require.Equal(t, "Note: what to do\n", shown.String())
-
-	shown.Reset()
-	prompt := &advice{words: map[string]string{}}
-	prompt.printImmediately(&shown)
-	prompt.record(refusal.Err())
-	prompt.record(refusal.Err()) // a retried read gets the same advice again
-	prompt.explain(&shown, refusal.Err())
-	require.Equal(t, "Note: what to do\n", shown.String())
-}
-
-// If a member rejects a call before the client has written the request, gRPC passes no error to the
-// picker. The explanation must then be read from the trailer.
-func TestErrorDetailsAreReadFromTrailerAfterEarlyRejection(t *testing.T) {
-	refusal, err := status.Convert(rpctypes.ErrGRPCNoLeader).WithDetails(&errdetails.LocalizedMessage{Message: "what to do"})
-	require.NoError(t, err)
-	sent, err := proto.Marshal(refusal.Proto())
-	require.NoError(t, err)
-	require.ErrorIs(t, detailedError(balancer.DoneInfo{Trailer: metadata.Pairs(statusTrailer, string(sent))}), refusal.Err())
-	require.NoError(t, detailedError(balancer.DoneInfo{}))
+	require.Equal(t, 1, strings.Count(errs, "Note: what to do\n"), errs)
 }

@@ -11,8 +11,11 @@ import (
 	"go.etcd.io/etcd/pkg/v3/cobrautl"
 
 	"github.com/kvd-io/kvd/cmd/internal/grants"
-	"github.com/kvd-io/kvd/cmd/internal/yamlfile"
 	"github.com/kvd-io/kvd/internal/base/passwordfile"
+	"github.com/kvd-io/kvd/internal/cli"
+	"github.com/kvd-io/kvd/internal/cli/exitcode"
+	"github.com/kvd-io/kvd/internal/cli/output"
+	"github.com/kvd-io/kvd/internal/cli/yamlfile"
 )
 
 // addAuthApply adds a subcommand to etcdctl's auth command.
@@ -31,9 +34,9 @@ Other users and roles stay unchanged. The file looks like this:
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			users, passwords, err := readUsers(path)
 			if err != nil {
-				return &codedError{cobrautl.ExitBadArgs, err}
+				return exitcode.Wrap(cobrautl.ExitBadArgs, err)
 			}
-			client, err := connect(cmd, global)
+			client, err := cli.Connect(cmd, global)
 			if err != nil {
 				return err
 			}
@@ -41,7 +44,7 @@ Other users and roles stay unchanged. The file looks like this:
 			for _, user := range users {
 				ctx, cancel := context.WithTimeout(cmd.Context(), grantTimeout(global))
 				hadPassword, _, _ := grants.HasPassword(ctx, client, user.Name) // fails for a new user
-				err := grants.Apply(ctx, client, clusterOf(cmd), user, passwords[user.Name])
+				err := grants.Apply(ctx, client, cli.SelectedCluster(cmd), user, passwords[user.Name])
 				var others []string
 				if err == nil {
 					others, err = grants.OtherRoles(ctx, client, user.Name)
@@ -51,11 +54,11 @@ Other users and roles stay unchanged. The file looks like this:
 					return fmt.Errorf("cannot apply user %s: %w", user.Name, err)
 				}
 				if hadPassword && user.PasswordFile == "" {
-					warnf(cmd, "removed the password of user %s, because %s lists no password-file for it", user.Name, path)
+					output.Warnf(cmd, "removed the password of user %s, because %s lists no password-file for it", user.Name, path)
 				}
 				for _, role := range others {
 					fmt.Fprintf(cmd.ErrOrStderr(), "Warning: user %s also has the role %s, which can permit more than the listed prefixes. "+
-						"To remove it, use %s.\n", user.Name, role, clusterOf(cmd).Command("user revoke-role"))
+						"To remove it, use %s.\n", user.Name, role, cli.SelectedCluster(cmd).Command("user revoke-role"))
 				}
 				fmt.Fprintf(cmd.OutOrStdout(), "User %s is up to date\n", user.Name)
 			}

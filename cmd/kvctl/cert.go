@@ -17,21 +17,24 @@ import (
 	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
 	"go.etcd.io/etcd/pkg/v3/cobrautl"
 
-	"github.com/kvd-io/kvd/cmd/internal/contexts"
 	"github.com/kvd-io/kvd/cmd/internal/grants"
 	"github.com/kvd-io/kvd/cmd/internal/pki"
 	"github.com/kvd-io/kvd/internal/base/suggest"
+	"github.com/kvd-io/kvd/internal/cli"
+	"github.com/kvd-io/kvd/internal/cli/contexts"
+	"github.com/kvd-io/kvd/internal/cli/exitcode"
+	"github.com/kvd-io/kvd/internal/cli/output"
 )
 
 func newCertCommand(global *command.GlobalFlags) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "cert <subcommand>",
 		Short:   "Prepares the certificates and configuration files of a secure cluster",
-		GroupID: shardGroup,
+		GroupID: cli.GroupID,
 	}
 	cmd.AddCommand(newCertInitCommand(), newCertAddMemberCommand(), newCertRemoveMemberCommand(), newCertAddUserCommand(global),
 		newCertRenewCommand())
-	return rejectUnknownSubcommands(cmd)
+	return cli.RejectUnknownSubcommands(cmd)
 }
 
 // withValidity adds the flag --days to a command, and runs the command with its value.
@@ -40,7 +43,7 @@ func withValidity(cmd *cobra.Command, run func(args []string, validity time.Dura
 	days := cmd.Flags().Int("days", 365, "validity of the certificates")
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
 		if limit := int(pki.MaxValidity / day); *days < 1 || *days > limit {
-			return &codedError{cobrautl.ExitBadArgs, fmt.Errorf("--days is %d, but must be between 1 and %d", *days, limit)}
+			return exitcode.Wrap(cobrautl.ExitBadArgs, fmt.Errorf("--days is %d, but must be between 1 and %d", *days, limit))
 		}
 		return run(args, time.Duration(*days)*day)
 	}
@@ -63,11 +66,11 @@ defaults to 2379, and the peer port is the next one.`,
 	cmd.Flags().StringSliceVar(&settings.SANs, "san", nil, "more hosts for the certificates: HOST for all client ports, or NAME=HOST for one member")
 	return withValidity(cmd, func(args []string, validity time.Duration) error {
 		if strings.Contains(filepath.Base(args[0]), "=") || args[0] == "" {
-			return &codedError{cobrautl.ExitBadArgs, errors.New("the first argument must be a new directory, such as prod")}
+			return exitcode.Wrap(cobrautl.ExitBadArgs, errors.New("the first argument must be a new directory, such as prod"))
 		}
 		members, err := pki.ParseMembers(args[1:])
 		if err != nil {
-			return &codedError{cobrautl.ExitBadArgs, err}
+			return exitcode.Wrap(cobrautl.ExitBadArgs, err)
 		}
 		admin, name, err := newAdminContext(cmd, args[0])
 		if err != nil {
@@ -80,7 +83,7 @@ defaults to 2379, and the peer port is the next one.`,
 		fmt.Fprintf(cmd.OutOrStdout(), "Prepared the cluster in %s. Keep this directory private, and back it up.\n", d.Path)
 		showDeployment(cmd, d, members)
 		admin.Endpoints = d.Endpoints()
-		err = editContexts(cmd, "Then connect as root: kvctl context use "+name, func(e *contexts.Editor) error { return e.Set(name, admin) })
+		err = cli.EditContexts(cmd, "Then connect as root: kvctl context use "+name, func(e *contexts.Editor) error { return e.Set(name, admin) })
 		if err != nil {
 			fmt.Fprintf(cmd.ErrOrStderr(), "Warning: no context was saved: %v\n", err)
 			fmt.Fprintf(cmd.OutOrStdout(), "Then connect as root with: %s\n", connectionFlags(d, pki.Root))
@@ -97,10 +100,10 @@ func newAdminContext(cmd *cobra.Command, dir string) (admin contexts.Context, na
 		return admin, "", err
 	}
 	admin.CACert, admin.Cert, admin.Key = pki.UserFiles(dir, pki.Root)
-	if name = cmd.Flag(contextFlag).Value.String(); name == "" {
+	if name = cmd.Flag(cli.ContextFlag).Value.String(); name == "" {
 		name = filepath.Base(dir)
 	}
-	if file, err := loadContexts(cmd); err == nil { // a load error is reported later, when the context is saved
+	if file, err := cli.LoadContexts(cmd); err == nil { // a load error is reported later, when the context is saved
 		if other, taken := file.Contexts[name]; taken && other.Cert != admin.Cert {
 			return admin, "", fmt.Errorf("a context named %s already exists: choose another name with --context, "+
 				"or run kvctl context delete %[1]s", name)
@@ -134,14 +137,14 @@ func followMembers(cmd *cobra.Command, d *pki.Directory, previous []string) {
 	}
 	dir, _ := filepath.Abs(d.Path) // if Abs fails, no context matches below, so none is changed
 	_, cert, _ := pki.UserFiles(dir, pki.Root)
-	file, err := loadContexts(cmd)
+	file, err := cli.LoadContexts(cmd)
 	if err == nil {
 		for _, name := range file.Names() {
 			c := file.Contexts[name]
 			if c.Cert == cert && slices.Equal(slices.Sorted(slices.Values(c.Endpoints)), slices.Sorted(slices.Values(previous))) {
 				c.Endpoints = d.Endpoints()
 				set := func(e *contexts.Editor) error { return e.Set(name, c) }
-				err = errors.Join(err, editContexts(cmd, "Updated the endpoints of context "+name+".", set))
+				err = errors.Join(err, cli.EditContexts(cmd, "Updated the endpoints of context "+name+".", set))
 			}
 		}
 	}
@@ -162,7 +165,7 @@ func newCertAddMemberCommand() *cobra.Command {
 			err = errors.New("name exactly one member, such as m4=10.0.0.4")
 		}
 		if err != nil {
-			return &codedError{cobrautl.ExitBadArgs, err}
+			return exitcode.Wrap(cobrautl.ExitBadArgs, err)
 		}
 		d, err := pki.Open(args[0])
 		if err != nil {
@@ -221,7 +224,7 @@ The JSON gateway rejects a certificate that names a user. For its clients, such 
 		user.Name = args[1]
 		granting := len(user.Read)+len(user.ReadWrite) > 0
 		if err := user.Check(); granting && err != nil {
-			return &codedError{cobrautl.ExitBadArgs, err}
+			return exitcode.Wrap(cobrautl.ExitBadArgs, err)
 		}
 		d, err := pki.Open(args[0])
 		if err != nil {
@@ -265,7 +268,7 @@ The JSON gateway rejects a certificate that names a user. For its clients, such 
 func grantAsRoot(cmd *cobra.Command, global command.GlobalFlags, d *pki.Directory, user grants.User) error {
 	root := &command.GlobalFlags{Endpoints: d.Endpoints(), DialTimeout: global.DialTimeout, CommandTimeOut: global.CommandTimeOut}
 	root.TLS.TrustedCAFile, root.TLS.CertFile, root.TLS.KeyFile = pki.UserFiles(d.Path, pki.Root)
-	client, err := open(cmd, root)
+	client, err := cli.ConnectQuietly(cmd, root)
 	if err != nil {
 		return err
 	}
@@ -315,7 +318,7 @@ func newCertRenewCommand() *cobra.Command {
 		}
 		out := cmd.OutOrStdout()
 		fmt.Fprintf(out, "Renewed the certificates of %s and %s until %s.\n",
-			many(uint64(len(d.Members)), "member"), many(uint64(len(renewal.Users)), "user"), renewal.Expiry.UTC().Format(time.DateOnly))
+			output.Count(uint64(len(d.Members)), "member"), output.Count(uint64(len(renewal.Users)), "user"), renewal.Expiry.UTC().Format(time.DateOnly))
 		if renewal.CAs {
 			fmt.Fprintln(out, "The CA certificates were extended too. Every member and client needs the new copy before the old one expires.")
 		}

@@ -10,7 +10,9 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/stretchr/testify/require"
-	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
+
+	"github.com/kvd-io/kvd/internal/cli"
+	"github.com/kvd-io/kvd/internal/cli/clitest"
 )
 
 // ownContexts gives the test an empty configuration directory and working directory.
@@ -30,14 +32,10 @@ func mustRun(t *testing.T, line string) string {
 // connectionOf returns the endpoint, certificate, user and context that a command with these flags
 // would use, or the text of its error.
 func connectionOf(flags string) (described string) {
-	global, root := &command.GlobalFlags{}, &cobra.Command{Use: name}
-	addGlobalFlags(root, global)
+	root, global := cli.NewRoot()
 	root.AddCommand(&cobra.Command{Use: "show", RunE: func(cmd *cobra.Command, _ []string) error {
-		if err := resolveTarget(cmd, global); err != nil {
-			return err
-		}
 		described = fmt.Sprintf("%s cert=%s user=%s:%s%s",
-			global.Endpoints[0], filepath.Base(global.TLS.CertFile), global.User, global.Password, inContext(cmd))
+			global.Endpoints[0], filepath.Base(global.TLS.CertFile), global.User, global.Password, cli.InContext(cmd))
 		return nil
 	}})
 	root.SetErr(io.Discard)
@@ -101,8 +99,8 @@ func TestFlagsAndEnvironmentOverrideSavedContext(t *testing.T) {
 
 func TestEmptyTenantFlagErrorExplainsHowToReachHostCluster(t *testing.T) {
 	ownContexts(t)
-	mustRun(t, "context set host --endpoints "+unreachableEndpoint)
-	mustRun(t, "context set team --tenant a --endpoints "+unreachableEndpoint)
+	mustRun(t, "context set host --endpoints "+clitest.UnreachableEndpoint)
+	mustRun(t, "context set team --tenant a --endpoints "+clitest.UnreachableEndpoint)
 	mustRun(t, "context use team")
 	said := func(flags string) string {
 		_, errs, code := kvctl(strings.Fields("shard list --tenant= " + flags)...)
@@ -111,7 +109,7 @@ func TestEmptyTenantFlagErrorExplainsHowToReachHostCluster(t *testing.T) {
 	}
 	require.Contains(t, said(""), "omit the flag and use a context without a tenant (context team selects tenant a)\n")
 	require.Contains(t, said("--context host"), "To use the host cluster, omit the flag\n")
-	require.Contains(t, said("--endpoints "+unreachableEndpoint), "To use the host cluster, omit the flag\n")
+	require.Contains(t, said("--endpoints "+clitest.UnreachableEndpoint), "To use the host cluster, omit the flag\n")
 	t.Setenv("KVCTL_TENANT", "b")
 	require.Contains(t, said("--context host"), "omit the flag and unset KVCTL_TENANT\n")
 	t.Setenv("ETCDCTL_TENANT", "b")
@@ -120,7 +118,7 @@ func TestEmptyTenantFlagErrorExplainsHowToReachHostCluster(t *testing.T) {
 
 func TestCommandsUseEndpointsOfSavedContext(t *testing.T) {
 	ownContexts(t)
-	address := serve(t, &fakeAdmin{shards: twoShards()})
+	address := clitest.Serve(t, &clitest.ShardAdmin{Shards: clitest.TwoShards()})
 	mustRun(t, "--contexts-file own.yaml context set a --endpoints "+address)
 	require.Contains(t, mustRun(t, "--contexts-file own.yaml --context a shard list"), "serving")
 
@@ -152,10 +150,10 @@ func TestCertInitDoesNotOverwriteContextOfAnotherCluster(t *testing.T) {
 
 func TestStatusWarnsIfSuggestedCommandsWouldUseAnotherContext(t *testing.T) {
 	ownContexts(t)
-	mustRun(t, "context set prod --endpoints "+unreachableEndpoint)
-	mustRun(t, "context set test --endpoints "+unreachableEndpoint)
+	mustRun(t, "context set prod --endpoints "+clitest.UnreachableEndpoint)
+	mustRun(t, "context set test --endpoints "+clitest.UnreachableEndpoint)
 	mustRun(t, "context use prod")
-	for flags, want := range map[string]bool{"": false, "--context prod": false, "--context test": true, "--endpoints " + unreachableEndpoint: true} {
+	for flags, want := range map[string]bool{"": false, "--context prod": false, "--context test": true, "--endpoints " + clitest.UnreachableEndpoint: true} {
 		_, errs, _ := kvctl(strings.Fields("status --command-timeout=100ms " + flags)...)
 		require.Equal(t, want, strings.Contains(errs, "the current context is prod"), "%s: %s", flags, errs)
 	}

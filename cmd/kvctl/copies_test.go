@@ -12,10 +12,11 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvd-io/kvd/internal/cli/clitest"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-type slowMove struct{ fakeStatus }
+type slowMove struct{ clitest.StatusServer }
 
 func (*slowMove) Move(context.Context, *kvdpb.ShardMoveRequest) (*kvdpb.ShardMoveResponse, error) {
 	return nil, status.FromContextError(context.DeadlineExceeded).Err()
@@ -37,7 +38,7 @@ func TestStatusAndTimeoutsShowProgressOfCopies(t *testing.T) {
 		running = "shard 7 from m3 to m1: 250 MB of 1.0 GB, 50 MB/s, 15 s left\n"
 		waiting = "shard 7 of tenant a to m1: 0 B, stalled for 4 min, attempt 3, waiting: the copy does not fit\n"
 	)
-	s := healthy()
+	s := clitest.HealthyStatus()
 	s.LeaderMemberId = 0x789
 	s.Removals = []*kvdpb.MemberRemoval{{MemberId: 0x789, Name: "cafe", Replicas: 2, Tenants: 1}}
 	s.Members[0].Report.Copies = []*kvdpb.ReplicaCopy{
@@ -45,7 +46,7 @@ func TestStatusAndTimeoutsShowProgressOfCopies(t *testing.T) {
 		{Shard: 7, Tenant: "a", Attempts: 3, Stalled: true, IdleSeconds: 240, Waiting: "the copy does not fit"},
 	}
 	removal := &slowRemoval{deadlines: make(chan time.Time, 2)}
-	endpoint := "--endpoints=" + serveAlso(t, &slowMove{fakeStatus{answer: s}}, func(s *grpc.Server) {
+	endpoint := "--endpoints=" + clitest.ServeAlso(t, &slowMove{clitest.StatusServer{Response: s}}, func(s *grpc.Server) {
 		etcdserverpb.RegisterClusterServer(s, removal)
 	})
 

@@ -14,6 +14,10 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 
+	"github.com/kvd-io/kvd/internal/cli"
+	"github.com/kvd-io/kvd/internal/cli/exitcode"
+	"github.com/kvd-io/kvd/internal/cli/output"
+	"github.com/kvd-io/kvd/internal/cli/reach"
 	"github.com/kvd-io/kvd/internal/request/reqctx"
 )
 
@@ -27,27 +31,27 @@ func newDefragCommand(global *command.GlobalFlags) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		causes := reachEach(cmd.Context(), *config, reachTimeout(global))
-		if err := identify(config, global); err != nil {
+		causes := reach.Each(cmd.Context(), *config, reach.Timeout(global))
+		if err := cli.AddCredentials(config, global); err != nil {
 			return err
 		}
 		for i, endpoint := range config.Endpoints {
 			if causes[i] != nil {
-				fmt.Fprintf(cmd.ErrOrStderr(), "Failed to defragment etcd member[%s]. (%v)\n", showKey([]byte(endpoint)), causes[i])
+				fmt.Fprintf(cmd.ErrOrStderr(), "Failed to defragment etcd member[%s]. (%v)\n", output.Key([]byte(endpoint)), causes[i])
 				continue
 			}
 			one := *config
 			one.Endpoints = []string{endpoint}
 			client, err := clientv3.New(one)
 			if err != nil {
-				return &codedError{cobrautl.ExitBadConnection, err}
+				return exitcode.Wrap(cobrautl.ExitBadConnection, err)
 			}
 			causes[i] = defragment(cmd, client, endpoint, global.CommandTimeOut)
 			_ = client.Close() // the defragmentation's result is already known
 		}
 		if err := errors.Join(causes...); err != nil {
 			cmd.SilenceErrors = true // the errors were printed above; main still prints the members' advice
-			return &codedError{cobrautl.ExitError, err}
+			return exitcode.Wrap(cobrautl.ExitError, err)
 		}
 		return nil
 	}

@@ -3,7 +3,6 @@ package main
 import (
 	"io"
 	"net"
-	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -13,10 +12,11 @@ import (
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/status"
+
+	"github.com/kvd-io/kvd/internal/cli/exitcode"
 )
 
 func TestDefragReportsServerErrorsWithExitCodeAndExplanation(t *testing.T) {
-	serverAdvice.printImmediately(nil) // another test may have run an etcdctl command
 	busy, err := status.Convert(rpctypes.ErrGRPCRequestTooManyRequests).WithDetails(&errdetails.LocalizedMessage{Message: "try later"})
 	require.NoError(t, err)
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
@@ -38,11 +38,9 @@ func TestDefragReportsServerErrorsWithExitCodeAndExplanation(t *testing.T) {
 
 	err = defrag("--user", "root:wrong")
 	require.ErrorIs(t, err, rpctypes.ErrAuthFailed)
-	require.Equal(t, cobrautl.ExitBadConnection, exitCode(err))
+	require.Equal(t, cobrautl.ExitBadConnection, exitcode.Of(err))
 
-	err = defrag()
-	require.Equal(t, cobrautl.ExitError, exitCode(err))
-	var shown strings.Builder
-	serverAdvice.explain(&shown, err)
-	require.Contains(t, shown.String(), "Note: try later")
+	_, errs, code := kvctlProcess(t, "", "defrag", "--endpoints", listener.Addr().String())
+	require.Equal(t, cobrautl.ExitError, code)
+	require.Contains(t, errs, "Note: try later")
 }

@@ -2,9 +2,9 @@
 // flags and output match etcd's, and adds commands for kvd's own features, such as "shard" and
 // "cluster", and for snapshot files.
 //
-// It owns the commands that call kvd's ShardAdmin service on the client port, the display format of
-// keys, and the KVCTL_* environment variables, which work alongside ETCDCTL_*. Flags take
-// precedence over both, and both over a context. resolveTarget applies them once for every command.
+// This package assembles the command tree, adapts etcdctl's commands, and has the commands that
+// belong to no feature, such as "cert". The other commands are in the cli package of each folder
+// in internal/feature, and what they share is in internal/cli.
 //
 // # etcdctl's commands
 //

@@ -4,12 +4,18 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/spf13/cobra"
-	"github.com/spf13/pflag"
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
 	"go.etcd.io/etcd/pkg/v3/cobrautl"
+
+	"github.com/kvd-io/kvd/internal/cli"
+	"github.com/kvd-io/kvd/internal/cli/exitcode"
+	"github.com/kvd-io/kvd/internal/cli/output"
+	"github.com/kvd-io/kvd/internal/cli/reach"
 )
 
 // newEndpointCommand wraps etcdctl's endpoint command. The wrapper reports why an endpoint is
@@ -42,21 +48,21 @@ func askEach(cmd *cobra.Command, global *command.GlobalFlags, complaint string) 
 			return err
 		}
 		global.Endpoints = nil
-		for i, cause := range reachEach(cmd.Context(), *config, reachTimeout(global)) {
+		for i, cause := range reach.Each(cmd.Context(), *config, reach.Timeout(global)) {
 			if cause == nil {
 				global.Endpoints = append(global.Endpoints, config.Endpoints[i])
 				continue
 			}
-			fmt.Fprintf(cmd.ErrOrStderr(), complaint, showKey([]byte(config.Endpoints[i])), cause)
+			fmt.Fprintf(cmd.ErrOrStderr(), complaint, output.Key([]byte(config.Endpoints[i])), cause)
 		}
-		pinFlags(cmd) // needed because etcdctl reads the environment variables again
-		if err := prepareForEtcdctl(cmd, global); err != nil {
+		cli.PinFlags(cmd) // needed because etcdctl reads the environment variables again
+		if err := cli.PrepareForEtcdctl(cmd, global); err != nil {
 			return err
 		}
 		run(cmd, args)
 		if len(global.Endpoints) < len(config.Endpoints) {
 			cmd.SilenceErrors = true // the errors were printed above
-			return &codedError{cobrautl.ExitError, errors.New("some endpoints did not respond")}
+			return exitcode.Wrap(cobrautl.ExitError, errors.New("some endpoints did not respond"))
 		}
 		return nil
 	}
@@ -66,7 +72,7 @@ func askEach(cmd *cobra.Command, global *command.GlobalFlags, complaint string) 
 // by one. With --cluster, these are the endpoints of all members.
 func eachEndpoint(cmd *cobra.Command, global *command.GlobalFlags) (*clientv3.Config, error) {
 	cmd.SilenceUsage = true
-	config, err := clientConfig(cmd, global)
+	config, err := cli.ClientConfig(cmd, global)
 	if err != nil {
 		return nil, err
 	}
@@ -74,7 +80,7 @@ func eachEndpoint(cmd *cobra.Command, global *command.GlobalFlags) (*clientv3.Co
 	if cluster.Value.String() != "true" {
 		return config, nil
 	}
-	client, err := open(cmd, global)
+	client, err := cli.ConnectQuietly(cmd, global)
 	if err != nil {
 		return nil, err
 	}
@@ -89,23 +95,31 @@ func eachEndpoint(cmd *cobra.Command, global *command.GlobalFlags) (*clientv3.Co
 	for _, m := range list.Members {
 		config.Endpoints = append(config.Endpoints, m.ClientURLs...)
 	}
-	if relayed(global) && !directlyReachable(ctx, client, list.Members) {
-		if config.Endpoints, err = relayToEach(global, list.Members); err != nil {
+	if cli.Relayed(global) && !directlyReachable(ctx, client, list.Members) {
+		if config.Endpoints, err = cli.RelayToEach(global, list.Members); err != nil {
 			return nil, err
 		}
 	}
 	// Turn --cluster off, because the endpoints now list all members.
-	return config, unpinned(cluster.Value).Set("false")
+	return config, cli.Unpinned(cluster.Value).Set("false")
 }
 
-// unpinned returns a flag's original value, so that the flag can be set again. It removes the
-// pinnedValue wrappers with which pinFlags makes a flag ignore Set.
-func unpinned(value pflag.Value) pflag.Value {
-	for {
-		kept, ok := value.(pinnedValue)
-		if !ok {
-			return value
+// directlyReachable reports whether kvctl can connect directly to each member of a tenant. Each
+// member must have its own URL that needs no credentials, because kvctl's credentials are valid
+// only for the host cluster.
+func directlyReachable(ctx context.Context, client *clientv3.Client, members []*etcdserverpb.Member) bool {
+	seen := map[string]bool{}
+	for _, m := range members {
+		if len(m.ClientURLs) == 0 {
+			return false
 		}
-		value = kept.Value
+		for _, u := range m.ClientURLs {
+			if seen[u] || !strings.HasPrefix(u, "http://") {
+				return false
+			}
+			seen[u] = true
+		}
 	}
+	auth, err := client.AuthStatus(ctx)
+	return err == nil && !auth.Enabled
 }

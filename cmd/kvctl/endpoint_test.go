@@ -9,6 +9,8 @@ import (
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/pkg/v3/cobrautl"
 	"google.golang.org/grpc"
+
+	"github.com/kvd-io/kvd/internal/cli/clitest"
 )
 
 // fakeMaintenance is a Maintenance service that reports the given alarms.
@@ -27,13 +29,13 @@ func (fakeMaintenance) Status(context.Context, *etcdserverpb.StatusRequest) (*et
 
 func TestEndpointCommandsReportUnreachableEndpoints(t *testing.T) {
 	serveHealth := func(alarms ...*etcdserverpb.AlarmMember) string {
-		return serveAlso(t, nil, func(s *grpc.Server) {
+		return clitest.ServeAlso(t, nil, func(s *grpc.Server) {
 			etcdserverpb.RegisterKVServer(s, fakeKV{})
 			etcdserverpb.RegisterMaintenanceServer(s, fakeMaintenance{alarms: alarms})
 		})
 	}
 	sound, full := serveHealth(), serveHealth(&etcdserverpb.AlarmMember{Alarm: etcdserverpb.AlarmType_NOSPACE})
-	all := []string{"--endpoints", sound + "," + unreachableEndpoint + "," + full}
+	all := []string{"--endpoints", sound + "," + clitest.UnreachableEndpoint + "," + full}
 
 	out, _, code := kvctl(append(all, "endpoint", "health", "-w", "json")...)
 	require.Equal(t, cobrautl.ExitError, code)
@@ -46,14 +48,14 @@ func TestEndpointCommandsReportUnreachableEndpoints(t *testing.T) {
 	}
 	require.Equal(t, []health{
 		{Endpoint: sound, Healthy: true},
-		{Endpoint: unreachableEndpoint, Error: "connection refused: no member is listening at this address"},
+		{Endpoint: clitest.UnreachableEndpoint, Error: "connection refused: no member is listening at this address"},
 		{Endpoint: full, Error: "Active Alarm(s): NOSPACE "},
 	}, healths)
 
 	out, errs, code := kvctl(append(all, "endpoint", "health")...)
 	require.Equal(t, cobrautl.ExitError, code)
 	require.Contains(t, out, sound+" is healthy: successfully committed proposal: took = ")
-	require.Contains(t, errs, unreachableEndpoint+" is unhealthy: failed to commit proposal: connection refused")
+	require.Contains(t, errs, clitest.UnreachableEndpoint+" is unhealthy: failed to commit proposal: connection refused")
 	_, errs, code = kvctl("--endpoints", sound, "endpoint", "health", "-w", "fields")
 	require.Zero(t, code, errs)
 

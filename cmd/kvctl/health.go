@@ -17,6 +17,10 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
 	"go.etcd.io/etcd/pkg/v3/cobrautl"
+
+	"github.com/kvd-io/kvd/internal/cli"
+	"github.com/kvd-io/kvd/internal/cli/exitcode"
+	"github.com/kvd-io/kvd/internal/cli/reach"
 )
 
 // health is the health check result of one endpoint, in etcdctl's JSON format.
@@ -34,7 +38,7 @@ func endpointHealth(cmd *cobra.Command, global *command.GlobalFlags) error {
 	if err != nil {
 		return err
 	}
-	if err := identify(config, global); err != nil {
+	if err := cli.AddCredentials(config, global); err != nil {
 		return err
 	}
 	all := make([]health, len(config.Endpoints))
@@ -65,7 +69,7 @@ func endpointHealth(cmd *cobra.Command, global *command.GlobalFlags) error {
 func checkHealth(ctx context.Context, config clientv3.Config, global *command.GlobalFlags) string {
 	anonymous := config
 	anonymous.Username, anonymous.Password, anonymous.Token = "", "", ""
-	if err := reachEach(ctx, anonymous, reachTimeout(global))[0]; err != nil {
+	if err := reach.Each(ctx, anonymous, reach.Timeout(global))[0]; err != nil {
 		return err.Error()
 	}
 	client, err := clientv3.New(config)
@@ -122,6 +126,6 @@ func showHealth(cmd *cobra.Command, format string, all []health) error {
 		}
 		return table.Render()
 	default:
-		return &codedError{cobrautl.ExitBadFeature, errors.New(format + " not supported as output format")}
+		return exitcode.Wrap(cobrautl.ExitBadFeature, errors.New(format+" not supported as output format"))
 	}
 }

@@ -11,6 +11,8 @@ import (
 	"github.com/spf13/cobra/doc"
 	"github.com/spf13/pflag"
 	"github.com/stretchr/testify/require"
+
+	"github.com/kvd-io/kvd/internal/cli"
 )
 
 var manual = flag.String("manual", "", "write kvctl's man pages and shell completions to this directory")
@@ -39,7 +41,7 @@ func TestManual(t *testing.T) {
 	global := func(hidden bool) {
 		root.PersistentFlags().VisitAll(func(f *pflag.Flag) { f.Hidden = hidden })
 	}
-	header := &doc.GenManHeader{Section: "1", Source: name, Manual: name}
+	header := &doc.GenManHeader{Section: "1", Source: cli.Name, Manual: cli.Name}
 	var write func(cmd *cobra.Command)
 	write = func(cmd *cobra.Command) {
 		page := filepath.Join(pages, strings.ReplaceAll(cmd.CommandPath(), " ", "-")+".1")
@@ -72,7 +74,7 @@ func TestManual(t *testing.T) {
 		"zsh":  root.GenZshCompletionFile,
 		"fish": func(path string) error { return root.GenFishCompletionFile(path, true) },
 	} {
-		path := filepath.Join(completions, name+"."+shell)
+		path := filepath.Join(completions, cli.Name+"."+shell)
 		require.NoError(t, script(path))
 		text, err := os.ReadFile(path)
 		require.NoError(t, err)

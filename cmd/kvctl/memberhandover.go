@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvd-io/kvd/internal/base/timeutil"
+	"github.com/kvd-io/kvd/internal/cli/output"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -34,7 +35,7 @@ func awaitHandover(ctx context.Context, conn grpc.ClientConnInterface, member ui
 			return ""
 		case err == nil:
 			note = fmt.Sprintf("member %x is still handing over %s and %s: %s",
-				member, many(replicas, "shard replica"), many(tenants, "tenant"), advice)
+				member, output.Count(replicas, "shard replica"), output.Count(tenants, "tenant"), advice)
 		case note == "" || ctx.Err() == nil: // the endpoint may be the removed member
 			return fmt.Sprintf("cannot check whether member %x is still handing over data: if it is running, %s", member, advice)
 		}

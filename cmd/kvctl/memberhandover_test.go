@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/grpc"
 
+	"github.com/kvd-io/kvd/internal/cli/clitest"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -42,7 +43,7 @@ func TestMemberRemoveWaitsUntilTenantsHaveMovedOffMember(t *testing.T) {
 	remove := func(report *kvdpb.SeatReport, calls int64, timeout string) (note string, callsLeft int64) {
 		tenant := &leavingTenant{seat: &kvdpb.SeatStatus{Host: 0xabc, Report: report}}
 		tenant.calls.Store(calls)
-		endpoint := serveAlso(t, noShards{}, func(s *grpc.Server) {
+		endpoint := clitest.ServeAlso(t, noShards{}, func(s *grpc.Server) {
 			(&fakeCluster{}).register(s)
 			kvdpb.RegisterTenantAdminServer(s, tenant)
 		})

@@ -17,6 +17,9 @@ import (
 	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
 	"go.etcd.io/etcd/pkg/v3/cobrautl"
 
+	"github.com/kvd-io/kvd/internal/cli"
+	"github.com/kvd-io/kvd/internal/cli/exitcode"
+	"github.com/kvd-io/kvd/internal/cli/output"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -34,14 +37,14 @@ func listVersions(cmd *cobra.Command, global *command.GlobalFlags) {
 		if command.IsSerializable(consistency) {
 			options = append(options, clientv3.WithSerializable())
 		}
-		client, err := connect(cmd, global)
+		client, err := cli.Connect(cmd, global)
 		if err != nil {
 			return err
 		}
 		defer client.Close()
 		etcdctl := command.NewPrinter(global.OutputFormat, global.IsHex)
 		if etcdctl == nil {
-			return &codedError{cobrautl.ExitBadFeature, errors.New("unsupported output format")}
+			return exitcode.Wrap(cobrautl.ExitBadFeature, errors.New("unsupported output format"))
 		}
 		ctx, cancel := context.WithTimeout(cmd.Context(), global.CommandTimeOut)
 		defer cancel()
@@ -100,7 +103,7 @@ func showMembers(w io.Writer, global *command.GlobalFlags, list *clientv3.Member
 			status = "unstarted"
 		}
 		if known := versions[m.ID]; known != nil {
-			version = showVersion(known)
+			version = output.MemberVersion(known)
 		}
 		err := table.Append(fmt.Sprintf("%x", m.ID), status, m.Name, strings.Join(m.PeerURLs, ","),
 			strings.Join(m.ClientURLs, ","), strconv.FormatBool(m.IsLearner), version)

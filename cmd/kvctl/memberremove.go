@@ -11,6 +11,10 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
 
+	"github.com/kvd-io/kvd/internal/cli"
+	"github.com/kvd-io/kvd/internal/cli/output"
+	healthcli "github.com/kvd-io/kvd/internal/feature/health/cli"
+	shardscli "github.com/kvd-io/kvd/internal/feature/shards/cli"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -30,19 +34,19 @@ the handover is complete.`
 		if *force {
 			remove = forceRemove(client)
 		}
-		progress := copyProgress{admin: kvdpb.NewShardAdminClient(client.ActiveConnection())}
-		defer progress.follow(cmd.Context(), cmd.ErrOrStderr())()
+		progress := healthcli.CopyProgress{Admin: kvdpb.NewShardAdminClient(client.ActiveConnection())}
+		defer progress.Follow(cmd.Context(), cmd.ErrOrStderr())()
 		// Only the removal gets the long default, so that an unreachable cluster fails quickly.
 		handoverTimeout := global.CommandTimeOut
 		if !*force { // the quorum that a forced removal waits for may never return
-			allow(cmd, global, moveTimeout)
+			cli.SetDefaultTimeout(cmd, global, shardscli.MoveTimeout)
 		}
 		ctx, cancel := context.WithTimeout(cmd.Context(), global.CommandTimeOut)
 		defer cancel()
 		response, err := remove(ctx, id)
-		if requestTimedOut(err) {
-			s := progress.status(cmd.Context())
-			return fmt.Errorf("%w: %s", err, progress.appendTo(unfinishedRemoval(s, id), s))
+		if cli.IsTimeout(err) {
+			s := progress.Status(cmd.Context())
+			return fmt.Errorf("%w: %s", err, progress.AppendTo(unfinishedRemoval(s, id), s))
 		}
 		if err != nil {
 			return err
@@ -51,7 +55,7 @@ the handover is complete.`
 		ctx, cancel = context.WithTimeout(ctx, handoverTimeout)
 		defer cancel()
 		if note := awaitHandover(ctx, client.ActiveConnection(), id); note != "" {
-			show(cmd.ErrOrStderr(), progress.appendTo(note, progress.status(cmd.Context())))
+			output.Note(cmd.ErrOrStderr(), progress.AppendTo(note, progress.Status(cmd.Context())))
 		}
 		return nil
 	})

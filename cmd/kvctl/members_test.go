@@ -11,6 +11,7 @@ import (
 	"go.etcd.io/etcd/pkg/v3/cobrautl"
 	"google.golang.org/grpc"
 
+	"github.com/kvd-io/kvd/internal/cli/clitest"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -80,7 +81,7 @@ func (f *fakeCluster) register(s *grpc.Server) {
 
 func TestMemberCommandsAcceptNameOrID(t *testing.T) {
 	cluster := &fakeCluster{}
-	endpoints := unreachableEndpoint + "," + serveAlso(t, nil, cluster.register)
+	endpoints := clitest.UnreachableEndpoint + "," + clitest.ServeAlso(t, nil, cluster.register)
 	for _, row := range []struct {
 		called string
 		want   uint64
@@ -115,7 +116,7 @@ func TestMemberCommandsAcceptNameOrID(t *testing.T) {
 }
 
 // versionedAdmin reports the versions of some of fakeCluster's members.
-type versionedAdmin struct{ fakeAdmin }
+type versionedAdmin struct{ clitest.ShardAdmin }
 
 func (*versionedAdmin) Versions(context.Context, *kvdpb.VersionsRequest) (*kvdpb.VersionsResponse, error) {
 	return &kvdpb.VersionsResponse{Members: []*kvdpb.MemberVersion{
@@ -124,8 +125,8 @@ func (*versionedAdmin) Versions(context.Context, *kvdpb.VersionsRequest) (*kvdpb
 }
 
 func TestMemberListShowsVersions(t *testing.T) {
-	address := serveAlso(t, &versionedAdmin{}, (&fakeCluster{}).register)
-	older := serveAlso(t, &fakeAdmin{}, (&fakeCluster{}).register)
+	address := clitest.ServeAlso(t, &versionedAdmin{}, (&fakeCluster{}).register)
+	older := clitest.ServeAlso(t, &clitest.ShardAdmin{}, (&fakeCluster{}).register)
 	const members = `{"header": {"cluster_id": %s}, "members": [{"ID": 2748, "name": "m1", "peerURLs": ["http://127.0.0.1:1"]%s},
 		{"ID": 3567, "name": "twin"}, {"ID": 291, "name": "twin"}, {"ID": 1110, "name": "abc"}, {"ID": 1929, "name": "cafe"}, {"ID": 2457}]}`
 	replace := func(cluster, version string) string {

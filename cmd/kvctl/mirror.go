@@ -8,6 +8,10 @@ import (
 	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
 	"go.etcd.io/etcd/pkg/v3/cobrautl"
 	"go.uber.org/zap"
+
+	"github.com/kvd-io/kvd/internal/cli"
+	"github.com/kvd-io/kvd/internal/cli/exitcode"
+	"github.com/kvd-io/kvd/internal/cli/reach"
 )
 
 // newMirrorCommand wraps etcdctl's make-mirror to check first that both clusters are reachable.
@@ -16,15 +20,15 @@ func newMirrorCommand(global *command.GlobalFlags) *cobra.Command {
 	run := mirror.Run
 	mirror.Run = nil
 	mirror.RunE = func(cmd *cobra.Command, args []string) error {
-		if err := prepare(cmd, global); err != nil {
+		if err := cli.PrepareTarget(cmd, global); err != nil {
 			return err
 		}
 		if len(args) == 1 {
 			config, err := destinationConfig(cmd, args[0])
 			if err != nil {
-				return &codedError{cobrautl.ExitBadArgs, err}
+				return exitcode.Wrap(cobrautl.ExitBadArgs, err)
 			}
-			if err := reach(cmd.Context(), *config, reachTimeout(global)); err != nil {
+			if err := reach.Any(cmd.Context(), *config, reach.Timeout(global)); err != nil {
 				return fmt.Errorf("destination cluster: %w", err)
 			}
 		}

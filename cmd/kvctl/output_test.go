@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/kvd-io/kvd/internal/cli/clitest"
 )
 
 // asKvctl is the environment variable that makes the test binary run as kvctl.
@@ -38,4 +40,9 @@ func kvctlProcess(t *testing.T, stdin string, args ...string) (stdout, stderr st
 		require.NoError(t, err)
 	}
 	return out.String(), errs.String(), cmd.ProcessState.ExitCode()
+}
+
+// kvctl runs a command line in this process and returns its output and exit code.
+func kvctl(args ...string) (stdout, stderr string, code int) {
+	return clitest.Run(newRoot(), args...)
 }

@@ -6,6 +6,8 @@ import (
 	"github.com/spf13/cobra"
 	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
 	"go.etcd.io/etcd/pkg/v3/cobrautl"
+
+	"github.com/kvd-io/kvd/internal/cli/exitcode"
 )
 
 // newPutCommand wraps etcdctl's put to reject extra arguments, which etcdctl silently drops.
@@ -16,7 +18,7 @@ func newPutCommand() *cobra.Command {
 			return nil
 		}
 		cmd.SilenceUsage = true
-		return &codedError{cobrautl.ExitBadArgs, errors.New("put takes a key and a value: quote the value if it contains spaces")}
+		return exitcode.Wrap(cobrautl.ExitBadArgs, errors.New("put takes a key and a value: quote the value if it contains spaces"))
 	}
 	return put
 }

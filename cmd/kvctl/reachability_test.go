@@ -13,42 +13,25 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
-	"go.etcd.io/etcd/client/pkg/v3/transport"
-	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
 	"go.etcd.io/etcd/pkg/v3/cobrautl"
-	"go.uber.org/zap"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials"
+
+	"github.com/kvd-io/kvd/internal/cli"
+	"github.com/kvd-io/kvd/internal/cli/clitest"
 )
 
-// unreachableEndpoint is an endpoint on which no member listens.
-const unreachableEndpoint = "127.0.0.1:1"
-
-// serveTLS starts a server with a self-signed certificate for host. It returns the server's address
-// and certificate.
-func serveTLS(t *testing.T, host string, clients tls.ClientAuthType) (address, certificate string) {
-	t.Helper()
-	dir := t.TempDir()
-	info, err := transport.SelfCert(zap.NewNop(), dir, []string{host + ":0"}, 1)
-	require.NoError(t, err)
-	config, err := info.ServerConfig()
-	require.NoError(t, err)
-	config.ClientAuth = clients
-	return serve(t, &fakeAdmin{shards: twoShards()}, grpc.Creds(credentials.NewTLS(config))), filepath.Join(dir, "cert.pem")
-}
-
 func TestConnectionErrorsNameTheirCause(t *testing.T) {
-	plain := serve(t, &fakeAdmin{shards: twoShards()})
-	secure, authority := serveTLS(t, "127.0.0.1", tls.NoClientCert)
-	named, namedAuthority := serveTLS(t, "localhost", tls.NoClientCert)
-	strict, strictAuthority := serveTLS(t, "127.0.0.1", tls.RequireAndVerifyClientCert)
+	plain := clitest.Serve(t, &clitest.ShardAdmin{Shards: clitest.TwoShards()})
+	secure, authority := clitest.ServeTLS(t, "127.0.0.1", tls.NoClientCert)
+	named, namedAuthority := clitest.ServeTLS(t, "localhost", tls.NoClientCert)
+	strict, strictAuthority := clitest.ServeTLS(t, "127.0.0.1", tls.RequireAndVerifyClientCert)
 	key := func(certificate string) string { return filepath.Join(filepath.Dir(certificate), "key.pem") }
 
 	for _, row := range []struct {
 		args []string
 		want string
 	}{
-		{[]string{"--endpoints", unreachableEndpoint}, "cannot connect to 127.0.0.1:1: connection refused"},
+		{[]string{"--endpoints", clitest.UnreachableEndpoint}, "cannot connect to 127.0.0.1:1: connection refused"},
 		{[]string{"--endpoints", "127.0.0.1"}, "missing port in address"},
 		{[]string{"--endpoints", "https://" + plain}, "does not use TLS"},
 		{[]string{"--endpoints", plain, "--cacert", authority}, "does not use TLS"},
@@ -63,7 +46,7 @@ func TestConnectionErrorsNameTheirCause(t *testing.T) {
 		{[]string{"--endpoints", "https://" + strict, "--cacert", strictAuthority}, "certificate required"},
 		{[]string{"--endpoints", "https://" + strict, "--cacert", strictAuthority, "--cert", authority, "--key", key(authority)},
 			"requires a valid client certificate"},
-		{[]string{"--endpoints", unreachableEndpoint + ",https://" + secure},
+		{[]string{"--endpoints", clitest.UnreachableEndpoint + ",https://" + secure},
 			"cannot connect to any endpoint:\n  127.0.0.1:1: connection refused: no member is listening at this address\n  https://"},
 	} {
 		begin := time.Now()
@@ -73,23 +56,9 @@ func TestConnectionErrorsNameTheirCause(t *testing.T) {
 		require.Less(t, time.Since(begin), 3*time.Second, row.args)
 	}
 
-	lenient, lenientAuthority := serveTLS(t, "127.0.0.1", tls.RequireAnyClientCert)
+	lenient, lenientAuthority := clitest.ServeTLS(t, "127.0.0.1", tls.RequireAnyClientCert)
 	_, errs, code := kvctl("--endpoints", "https://"+lenient, "--cacert", lenientAuthority, "--cert", authority, "--key", key(authority), "shard", "list")
 	require.Zero(t, code, errs)
-}
-
-// A TLS error for the source cluster of a migration tells the user to set --from-cacert, not
-// --cacert.
-func TestTLSErrorForMigrationSourceNamesTheFlagForItsCA(t *testing.T) {
-	secure, _ := serveTLS(t, "127.0.0.1", tls.NoClientCert)
-	cmd := &cobra.Command{}
-	cmd.SetContext(t.Context())
-	side := otherSide{flag: "from", endpoints: []string{"https://" + secure}}
-	_, err := side.connect(cmd, &command.GlobalFlags{DialTimeout: time.Second, CommandTimeOut: time.Second})
-	require.ErrorContains(t, err, "set --from-cacert to the correct CA certificate")
-	var coded *codedError
-	require.ErrorAs(t, err, &coded)
-	require.Equal(t, cobrautl.ExitBadConnection, coded.code)
 }
 
 func TestEmptyEndpointsFlagIsRejected(t *testing.T) {
@@ -119,7 +88,7 @@ func TestEveryCommandExplainsConnectionFailure(t *testing.T) {
 		for _, child := range cmd.Commands() {
 			walk(child, append(path[:len(path):len(path)], child.Name()))
 		}
-		if len(path) == 0 || !cmd.Runnable() || scopeOf(cmd) == noScope || cmd.CommandPath() == "kvctl auth apply" {
+		if len(path) == 0 || !cmd.Runnable() || !cli.HasTarget(cmd) || cmd.CommandPath() == "kvctl auth apply" {
 			return
 		}
 		switch path[0] {
@@ -128,7 +97,7 @@ func TestEveryCommandExplainsConnectionFailure(t *testing.T) {
 		case "backup", "shard", "cluster", "migrate", "snapshot", "txn", "undo", "history", "limit", "tenant": // these validate arguments first
 			return
 		}
-		_, errs, code := kvctl(append(path, "--endpoints", unreachableEndpoint)...)
+		_, errs, code := kvctl(append(path, "--endpoints", clitest.UnreachableEndpoint)...)
 		require.NotZero(t, code, path)
 		require.Contains(t, errs, "connection refused", path)
 		seen++
@@ -149,8 +118,8 @@ func (fakeKV) Range(_ context.Context, request *etcdserverpb.RangeRequest) (*etc
 }
 
 func TestCommandSucceedsWithOneEndpointDown(t *testing.T) {
-	address := serveAlso(t, nil, func(s *grpc.Server) { etcdserverpb.RegisterKVServer(s, fakeKV{}) })
-	for _, endpoints := range []string{unreachableEndpoint + "," + address, address + "," + unreachableEndpoint} {
+	address := clitest.ServeAlso(t, nil, func(s *grpc.Server) { etcdserverpb.RegisterKVServer(s, fakeKV{}) })
+	for _, endpoints := range []string{clitest.UnreachableEndpoint + "," + address, address + "," + clitest.UnreachableEndpoint} {
 		out, errs, code := kvctlProcess(t, "", "--endpoints", endpoints, "get", "x")
 		require.Zero(t, code, errs)
 		require.Equal(t, "x\nhere\n", out)
@@ -159,8 +128,8 @@ func TestCommandSucceedsWithOneEndpointDown(t *testing.T) {
 
 // Global flags take precedence over environment variables, in every kind of command.
 func TestFlagsOverrideEnvironment(t *testing.T) {
-	address := serveAlso(t, &fakeAdmin{shards: twoShards()}, func(s *grpc.Server) { etcdserverpb.RegisterKVServer(s, fakeKV{}) })
-	t.Setenv("ETCDCTL_ENDPOINTS", unreachableEndpoint)
+	address := clitest.ServeAlso(t, &clitest.ShardAdmin{Shards: clitest.TwoShards()}, func(s *grpc.Server) { etcdserverpb.RegisterKVServer(s, fakeKV{}) })
+	t.Setenv("ETCDCTL_ENDPOINTS", clitest.UnreachableEndpoint)
 	t.Setenv("ETCDCTL_COMMAND_TIMEOUT", "1ns")
 	t.Setenv("ETCDCTL_CACERT", "")
 	t.Setenv("ETCDCTL_WRITE_OUT", "json")
@@ -168,7 +137,7 @@ func TestFlagsOverrideEnvironment(t *testing.T) {
 	out, errs, code := kvctlProcess(t, "", append(flags, "get", "x")...)
 	require.Zero(t, code, errs)
 	require.Equal(t, "x\nhere\n", out)
-	require.Equal(t, unreachableEndpoint, os.Getenv("ETCDCTL_ENDPOINTS"), "what lock and watch start sees the caller's variables")
+	require.Equal(t, clitest.UnreachableEndpoint, os.Getenv("ETCDCTL_ENDPOINTS"), "what lock and watch start sees the caller's variables")
 
 	out, errs, code = kvctl(append(flags, "shard", "list")...)
 	require.Zero(t, code, errs)
@@ -176,12 +145,12 @@ func TestFlagsOverrideEnvironment(t *testing.T) {
 
 	_, errs, code = kvctl("--command-timeout=5s", "get", "x")
 	require.Equal(t, cobrautl.ExitBadConnection, code)
-	require.Contains(t, errs, unreachableEndpoint, "without the flag the variable holds")
+	require.Contains(t, errs, clitest.UnreachableEndpoint, "without the flag the variable holds")
 }
 
 func TestMirrorReportsUnreachableDestination(t *testing.T) {
-	address := serve(t, &fakeAdmin{shards: twoShards()})
-	_, errs, code := kvctl("--endpoints", address, "make-mirror", unreachableEndpoint)
+	address := clitest.Serve(t, &clitest.ShardAdmin{Shards: clitest.TwoShards()})
+	_, errs, code := kvctl("--endpoints", address, "make-mirror", clitest.UnreachableEndpoint)
 	require.Equal(t, cobrautl.ExitBadConnection, code)
 	require.Equal(t,
 		"Error: destination cluster: cannot connect to 127.0.0.1:1: connection refused: no member is listening at this address\n",

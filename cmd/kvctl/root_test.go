@@ -7,6 +7,8 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 	"github.com/stretchr/testify/require"
+
+	"github.com/kvd-io/kvd/internal/cli/clitest"
 )
 
 // etcdctlCommands are the commands that `etcdctl help` of v3.7 lists.
@@ -50,7 +52,7 @@ func TestUsageIsPrintedOnlyForUsageErrors(t *testing.T) {
 		"member remove --none": true,
 		"snapshot save":        true,
 	} {
-		out, errs, code := kvctl(append([]string{"--endpoints", unreachableEndpoint, "--dial-timeout=1s"}, strings.Fields(args)...)...)
+		out, errs, code := kvctl(append([]string{"--endpoints", clitest.UnreachableEndpoint, "--dial-timeout=1s"}, strings.Fields(args)...)...)
 		require.NotZero(t, code, args)
 		require.Equal(t, typing, strings.Contains(out+errs, "Usage:"), "%s: %s", args, errs)
 	}
@@ -84,4 +86,18 @@ func TestHelpSaysKvctlInsteadOfEtcdctl(t *testing.T) {
 	newRoot().PersistentFlags().VisitAll(func(f *pflag.Flag) {
 		require.Contains(t, out, "--"+f.Name)
 	})
+}
+
+func TestHelpCommandCanBeAbbreviated(t *testing.T) {
+	for _, args := range []string{"h", "he", "hel"} {
+		cmd, _, err := newRoot().Find([]string{args})
+		require.NoError(t, err)
+		require.Equal(t, "help", cmd.Name(), args)
+	}
+}
+
+func TestEtcdctlAbbreviationsStillWork(t *testing.T) {
+	cmd, _, err := newRoot().Find([]string{"t"})
+	require.NoError(t, err)
+	require.Equal(t, "txn", cmd.Name())
 }

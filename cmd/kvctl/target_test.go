@@ -10,6 +10,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"runtime"
 	"strings"
 	"sync"
 	"testing"
@@ -24,6 +25,8 @@ import (
 
 	"github.com/kvd-io/kvd/console"
 	"github.com/kvd-io/kvd/internal/base/timeutil"
+	"github.com/kvd-io/kvd/internal/cli"
+	"github.com/kvd-io/kvd/internal/cli/clitest"
 	"github.com/kvd-io/kvd/internal/net/streamrelay"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
@@ -141,7 +144,7 @@ func (l *lockedText) String() string {
 // tenant is an address, the server forwards the connections for tenant a to it, like a host.
 func serveRecorder(t *testing.T, tenant string) (address string, calls *lockedText) {
 	calls = &lockedText{}
-	return serve(t, nil, grpc.UnknownServiceHandler(func(_ any, stream grpc.ServerStream) error {
+	return clitest.Serve(t, nil, grpc.UnknownServiceHandler(func(_ any, stream grpc.ServerStream) error {
 		method, _ := grpc.MethodFromServerStream(stream)
 		if method == kvdpb.TenantAdmin_Connect_FullMethodName && tenant != "" {
 			return forwardToTenant(&grpc.GenericServerStream[kvdpb.TenantConnectRequest, kvdpb.CarriedBytes]{ServerStream: stream}, tenant)
@@ -179,7 +182,7 @@ func hostBackupArgs(t *testing.T) string {
 }
 
 func TestEveryCommandUsesTheSelectedTenantOrSaysOtherwise(t *testing.T) {
-	if !canIdentifyPeer {
+	if runtime.GOOS != "linux" {
 		t.Skip("--tenant requires Linux")
 	}
 	uses, root, backup := tenantUses(), newRoot(), hostBackupArgs(t)
@@ -187,10 +190,10 @@ func TestEveryCommandUsesTheSelectedTenantOrSaysOtherwise(t *testing.T) {
 	var walk func(*cobra.Command)
 	walk = func(parent *cobra.Command) {
 		for _, cmd := range parent.Commands() {
-			if _, listed := uses[commandName(cmd)]; cmd.Runnable() && !listed {
+			if _, listed := uses[cli.CommandName(cmd)]; cmd.Runnable() && !listed {
 				t.Errorf("%s is missing from tenantUses: decide what it does with a tenant", cmd.CommandPath())
 			}
-			require.Same(t, root.Flag(tenantFlag), cmd.Flag(tenantFlag), "%s hides the global --tenant", cmd.CommandPath())
+			require.Same(t, root.Flag(cli.TenantFlag), cmd.Flag(cli.TenantFlag), "%s hides the global --tenant", cmd.CommandPath())
 			walk(cmd)
 		}
 	}
@@ -208,7 +211,7 @@ func (use tenantUse) check(t *testing.T, command, backup string) {
 	tenant, tenantCalls := serveRecorder(t, "")
 	host, hostCalls := serveRecorder(t, tenant)
 	// The second cluster of a migration looks empty. All of etcd's responses begin with a header.
-	other := serve(t, nil, grpc.UnknownServiceHandler(func(_ any, stream grpc.ServerStream) error {
+	other := clitest.Serve(t, nil, grpc.UnknownServiceHandler(func(_ any, stream grpc.ServerStream) error {
 		return stream.SendMsg(&etcdserverpb.RangeResponse{Header: &etcdserverpb.ResponseHeader{ClusterId: 1, Revision: 1}})
 	}))
 	dir := t.TempDir()
@@ -317,7 +320,7 @@ func TestBackupRestoreReadsTheTenantHoweverItIsSelected(t *testing.T) {
 
 func TestEmptyTenantInContextGetsAWarning(t *testing.T) {
 	ownContexts(t)
-	address := serve(t, &fakeAdmin{shards: twoShards()})
+	address := clitest.Serve(t, &clitest.ShardAdmin{Shards: clitest.TwoShards()})
 	for _, setting := range []string{"", "tenant:", "tenant: null", "tenant: ~", `tenant: ""`, "<<: {tenant: }"} {
 		for _, line := range []string{"shard list --context c", "context list", "context use c", "context set c --user u"} {
 			require.NoError(t, os.WriteFile("own.yaml", fmt.Appendf(nil, "contexts:\n c:\n  endpoints: %s\n  %s\n", address, setting), 0o600))
@@ -339,13 +342,4 @@ func TestCertAddUserDoesNotGrantHostAccessForATenant(t *testing.T) {
 		require.Contains(t, errs, "would grant access to the host cluster's keys")
 		require.NoDirExists(t, "prod/users/app")
 	}
-}
-
-func TestChildKvctlInheritsCertificateThatIsHiddenFromEtcdctl(t *testing.T) {
-	ownContexts(t)
-	t.Setenv("KVCTL_CERT", "")
-	t.Setenv("ETCDCTL_CERT", "root.crt")
-	require.NoError(t, hideFromEtcdctl("cert"))
-	require.Empty(t, os.Getenv("ETCDCTL_CERT"))
-	require.Contains(t, connectionOf(""), "cert=root.crt")
 }

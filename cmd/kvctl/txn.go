@@ -10,6 +10,9 @@ import (
 	"github.com/spf13/cobra"
 	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
 	"go.etcd.io/etcd/pkg/v3/cobrautl"
+
+	"github.com/kvd-io/kvd/internal/cli"
+	"github.com/kvd-io/kvd/internal/cli/exitcode"
 )
 
 // newTxnCommand wraps etcdctl's txn so that a txnReader validates and normalizes its input.
@@ -23,7 +26,7 @@ The input may be UTF-8 or UTF-16, with any line endings. A missing section is tr
 	txn.RunE = func(cmd *cobra.Command, args []string) error {
 		cmd.SilenceUsage = true
 		if len(args) > 0 {
-			return &codedError{cobrautl.ExitBadArgs, errors.New("txn takes no arguments: it reads the transaction from standard input")}
+			return exitcode.Wrap(cobrautl.ExitBadArgs, errors.New("txn takes no arguments: it reads the transaction from standard input"))
 		}
 		interactive, err := cmd.Flags().GetBool("interactive")
 		if err != nil {
@@ -31,7 +34,7 @@ The input may be UTF-8 or UTF-16, with any line endings. A missing section is tr
 		}
 		input := newTxnReader(cmd.InOrStdin())
 		if interactive {
-			if err := prepare(cmd, global); err != nil {
+			if err := cli.PrepareTarget(cmd, global); err != nil {
 				return err
 			}
 			return withInput(func(w io.Writer) {
@@ -44,12 +47,12 @@ The input may be UTF-8 or UTF-16, with any line endings. A missing section is tr
 		}
 		var lines strings.Builder
 		if err := input.copyTo(&lines); err != nil {
-			return &codedError{cobrautl.ExitInvalidInput, err}
+			return exitcode.Wrap(cobrautl.ExitInvalidInput, err)
 		}
 		if err := input.rest(); err != nil {
-			return &codedError{cobrautl.ExitInvalidInput, err}
+			return exitcode.Wrap(cobrautl.ExitInvalidInput, err)
 		}
-		if err := prepare(cmd, global); err != nil {
+		if err := cli.PrepareTarget(cmd, global); err != nil {
 			return err
 		}
 		return withInput(func(w io.Writer) {

@@ -14,6 +14,8 @@ import (
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/pkg/v3/cobrautl"
 	"google.golang.org/grpc"
+
+	"github.com/kvd-io/kvd/internal/cli/clitest"
 )
 
 // canonical returns the input as txnReader normalizes it for etcdctl.
@@ -164,7 +166,7 @@ func (s *storingKV) Txn(_ context.Context, r *etcdserverpb.TxnRequest) (*etcdser
 
 func TestTxnAndPutSendValuesFromStdinUnaltered(t *testing.T) {
 	kv := &storingKV{}
-	endpoint := "--endpoints=" + serveAlso(t, nil, func(s *grpc.Server) { etcdserverpb.RegisterKVServer(s, kv) })
+	endpoint := "--endpoints=" + clitest.ServeAlso(t, nil, func(s *grpc.Server) { etcdserverpb.RegisterKVServer(s, kv) })
 	for _, flags := range [][]string{{"txn"}, {"txn", "-i"}} {
 		out, errs, code := kvctlProcess(t, "\ufeffvalue(\"a\") == \"b\"\r\n\r\nput k \"two words\"\r\nput l \xfc", append(flags, endpoint)...)
 		require.Zero(t, code, errs)
@@ -187,7 +189,7 @@ func TestTxnAndPutSendValuesFromStdinUnaltered(t *testing.T) {
 	_, errs, code := kvctl("put", "k", "one", "two", endpoint)
 	require.Equal(t, cobrautl.ExitBadArgs, code)
 	require.Equal(t, "Error: put takes a key and a value: quote the value if it contains spaces\n", errs)
-	_, errs, code = kvctlProcess(t, "\nput k one two\n", "txn", "--endpoints", unreachableEndpoint)
+	_, errs, code = kvctlProcess(t, "\nput k one two\n", "txn", "--endpoints", clitest.UnreachableEndpoint)
 	require.Equal(t, cobrautl.ExitInvalidInput, code, "the input is looked at before anybody is asked")
 	require.Contains(t, errs, "line 2: put has 3 arguments")
 	require.Empty(t, kv.takePuts())

@@ -13,6 +13,8 @@ import (
 	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
 	"golang.org/x/text/encoding/unicode"
 	"golang.org/x/text/transform"
+
+	"github.com/kvd-io/kvd/internal/cli/output"
 )
 
 // txnParts is the number of sections in a transaction: compares, success requests and failure
@@ -40,7 +42,7 @@ type txnReader struct {
 func newTxnReader(input io.Reader) *txnReader {
 	w, _ := input.(io.Writer)
 	return &txnReader{
-		source: bufio.NewReaderSize(input, 1<<16), typed: w != nil && terminal(w),
+		source: bufio.NewReaderSize(input, 1<<16), typed: w != nil && output.IsTerminal(w),
 		flags: map[string]*pflag.FlagSet{
 			"put": command.NewPutCommand().Flags(),
 			"get": command.NewGetCommand().Flags(),
@@ -301,6 +303,8 @@ func copyFlags(from *pflag.FlagSet) *pflag.FlagSet {
 // rawFlagValue is a flag value that stores its text without parsing it.
 type rawFlagValue struct{ kind, text string }
 
-func (n *rawFlagValue) String() string        { return n.text }
-func (n *rawFlagValue) Type() string          { return n.kind }
+func (n *rawFlagValue) String() string { return n.text }
+
+func (n *rawFlagValue) Type() string { return n.kind }
+
 func (n *rawFlagValue) Set(text string) error { n.text = text; return nil }

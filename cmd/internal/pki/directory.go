@@ -14,7 +14,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/kvd-io/kvd/cmd/internal/yamlfile"
+	"github.com/kvd-io/kvd/internal/cli/yamlfile"
 	"github.com/kvd-io/kvd/internal/disk/durable"
 	"github.com/kvd-io/kvd/server/config"
 )

@@ -12,7 +12,7 @@ import (
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
 
-	"github.com/kvd-io/kvd/cmd/internal/yamlfile"
+	"github.com/kvd-io/kvd/internal/cli/yamlfile"
 )
 
 const defaultClientPort = 2379

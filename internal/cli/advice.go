@@ -1,0 +1,123 @@
+package cli
+
+import (
+	"io"
+	"strings"
+	"sync"
+
+	"google.golang.org/genproto/googleapis/rpc/errdetails"
+	statuspb "google.golang.org/genproto/googleapis/rpc/status"
+	"google.golang.org/grpc/balancer"
+	"google.golang.org/grpc/balancer/roundrobin"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/kvd-io/kvd/internal/cli/output"
+)
+
+// serverAdvice collects the explanations ("advice") that members attach to errors as gRPC status
+// details. etcd's client keeps only the text of an error, and etcdctl's commands exit right after
+// printing that text. So kvctl captures the details in the gRPC picker, which sees the result of
+// every call.
+var serverAdvice = &advice{words: map[string]string{}}
+
+func init() { balancer.Register(listeningBuilder{balancer.Get(roundrobin.Name)}) }
+
+// PrintAdvice prints the explanation that a member attached to a command's error, unless there is
+// none or it was already printed.
+func PrintAdvice(to io.Writer, err error) { serverAdvice.explain(to, err) }
+
+type advice struct {
+	mu sync.Mutex
+	// words maps the text of an error to the explanation that the member attached to it.
+	words map[string]string
+	// prompt, if not nil, is the writer to which each error explanation is printed as soon as it
+	// arrives. If it is nil, the method explain prints the explanation when the command ends.
+	prompt io.Writer
+}
+
+// printImmediately prints each error explanation from a member as soon as it arrives. It is for
+// etcdctl's commands, which exit the process on failure, so that nothing can be printed afterwards.
+func (a *advice) printImmediately(to io.Writer) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.prompt = to
+}
+
+// record stores the explanation that a member attached to a call's error, if there is one.
+func (a *advice) record(err error) {
+	s := status.Convert(err)
+	for _, detail := range s.Details() {
+		m, ok := detail.(*errdetails.LocalizedMessage)
+		if !ok {
+			continue
+		}
+		a.mu.Lock()
+		known := a.words[s.Message()] == m.Message
+		a.words[s.Message()] = m.Message
+		if a.prompt != nil && !known {
+			output.Note(a.prompt, m.Message)
+		}
+		a.mu.Unlock()
+	}
+}
+
+// explain prints the explanation that a member attached to the error with which the command failed,
+// if there is one.
+func (a *advice) explain(to io.Writer, err error) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if err == nil || a.prompt != nil {
+		return
+	}
+	for text, words := range a.words {
+		if strings.Contains(err.Error(), text) {
+			output.Note(to, words)
+		}
+	}
+}
+
+// listeningBuilder wraps gRPC's round_robin, which etcd's client uses, to observe call results.
+type listeningBuilder struct{ balancer.Builder }
+
+// Build implements balancer.Builder.
+func (b listeningBuilder) Build(cc balancer.ClientConn, opts balancer.BuildOptions) balancer.Balancer {
+	return b.Builder.Build(listeningConn{cc}, opts)
+}
+
+type listeningConn struct{ balancer.ClientConn }
+
+// UpdateState implements balancer.ClientConn.
+func (c listeningConn) UpdateState(s balancer.State) {
+	s.Picker = listeningPicker{s.Picker}
+	c.ClientConn.UpdateState(s)
+}
+
+type listeningPicker struct{ balancer.Picker }
+
+// Pick implements balancer.Picker.
+func (p listeningPicker) Pick(info balancer.PickInfo) (balancer.PickResult, error) {
+	picked, err := p.Picker.Pick(info)
+	done := picked.Done
+	picked.Done = func(end balancer.DoneInfo) {
+		serverAdvice.record(detailedError(end))
+		if done != nil {
+			done(end)
+		}
+	}
+	return picked, err
+}
+
+// statusTrailer is the trailer in which gRPC sends an error that has details.
+const statusTrailer = "grpc-status-details-bin"
+
+// detailedError returns a call's error if that error has gRPC status details, and otherwise nil. It
+// reads the error from the trailer instead of from end.Err. end.Err is nil if the member rejected
+// the call before the client had written the request.
+func detailedError(end balancer.DoneInfo) error {
+	var s statuspb.Status
+	if sent := end.Trailer.Get(statusTrailer); len(sent) == 0 || proto.Unmarshal([]byte(sent[0]), &s) != nil {
+		return nil
+	}
+	return status.ErrorProto(&s)
+}

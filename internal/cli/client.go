@@ -1,0 +1,152 @@
+package cli
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/bgentry/speakeasy"
+	"github.com/spf13/cobra"
+	"go.etcd.io/etcd/client/pkg/v3/srv"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
+	"go.etcd.io/etcd/pkg/v3/cobrautl"
+	"go.uber.org/zap"
+
+	"github.com/kvd-io/kvd/internal/cli/exitcode"
+	"github.com/kvd-io/kvd/internal/cli/reach"
+	"github.com/kvd-io/kvd/internal/net/relogin"
+)
+
+// Connect creates an etcd client for the command's target. The client's gRPC connection also works
+// for kvd's own services, such as ShardAdmin, with the same endpoint selection and credentials.
+func Connect(cmd *cobra.Command, global *command.GlobalFlags) (*clientv3.Client, error) {
+	warnAboutUnknownVariables(cmd)
+	return ConnectQuietly(cmd, global)
+}
+
+// ConnectQuietly is like Connect, but does not warn about unknown environment variables.
+func ConnectQuietly(cmd *cobra.Command, global *command.GlobalFlags) (*clientv3.Client, error) {
+	if err := EnterTenant(cmd, global); err != nil {
+		return nil, err
+	}
+	config, err := reachedConfig(cmd, global)
+	if err != nil {
+		return nil, err
+	}
+	client, err := clientv3.New(*config)
+	if err != nil {
+		return nil, exitcode.Wrap(cobrautl.ExitBadConnection, err)
+	}
+	return client, nil
+}
+
+// reachedConfig checks that at least one endpoint is reachable, and returns the client
+// configuration with the user's credentials.
+func reachedConfig(cmd *cobra.Command, global *command.GlobalFlags) (*clientv3.Config, error) {
+	config, err := configFromFlags(global)
+	if err != nil {
+		return nil, err
+	}
+	if err := reach.Any(cmd.Context(), *config, reach.Timeout(global)); err != nil {
+		return nil, err
+	}
+	return config, AddCredentials(config, global)
+}
+
+// AddCredentials adds the user's credentials to a client configuration.
+func AddCredentials(config *clientv3.Config, global *command.GlobalFlags) error {
+	auth, err := identity(global)
+	if err != nil {
+		return exitcode.Wrap(cobrautl.ExitBadArgs, err)
+	}
+	if auth != nil {
+		config.Username, config.Password, config.Token = auth.Username, auth.Password, auth.Token
+		relogin.Use(config)
+	}
+	return nil
+}
+
+// ClientConfig returns the client configuration for the command's target, without credentials.
+func ClientConfig(cmd *cobra.Command, global *command.GlobalFlags) (*clientv3.Config, error) {
+	if err := EnterTenant(cmd, global); err != nil {
+		return nil, err
+	}
+	return configFromFlags(global)
+}
+
+// configFromFlags converts the global flags to a client configuration without credentials. Until
+// EnterTenant has run, that configuration leads to the host cluster, so commands use ClientConfig.
+func configFromFlags(global *command.GlobalFlags) (*clientv3.Config, error) {
+	endpoints, err := endpoints(global)
+	if err != nil {
+		return nil, err
+	}
+	if len(endpoints) == 0 {
+		return nil, exitcode.Wrap(cobrautl.ExitBadArgs, errors.New("no endpoints specified: set --endpoints"))
+	}
+	secure := &clientv3.SecureConfig{
+		Cert: global.TLS.CertFile, Key: global.TLS.KeyFile, Cacert: global.TLS.TrustedCAFile,
+		InsecureTransport: global.Insecure, InsecureSkipVerify: global.InsecureSkipVerify,
+	}
+	if !global.InsecureDiscovery {
+		secure.ServerName = global.TLS.ServerName
+	}
+	config, err := clientv3.NewClientConfig(&clientv3.ConfigSpec{
+		Endpoints: endpoints, DialTimeout: global.DialTimeout,
+		KeepAliveTime: global.KeepAliveTime, KeepAliveTimeout: global.KeepAliveTimeout,
+		MaxCallSendMsgSize: global.MaxCallSendMsgSize, MaxCallRecvMsgSize: global.MaxCallRecvMsgSize,
+		Secure: secure,
+	}, zap.NewNop())
+	if err != nil {
+		return nil, exitcode.Wrap(cobrautl.ExitBadArgs, err)
+	}
+	config.Logger = zap.NewNop() // the command reports the error itself
+	return config, nil
+}
+
+// endpoints returns the SRV records of --discovery-srv, or else --endpoints.
+func endpoints(global *command.GlobalFlags) ([]string, error) {
+	if domain := global.TLS.ServerName; domain != "" {
+		found, err := srv.GetClient("etcd-client", domain, global.DNSClusterServiceName)
+		if err != nil {
+			return nil, fmt.Errorf("DNS endpoint discovery failed: %w", err)
+		}
+		var usable []string
+		for _, endpoint := range found.Endpoints {
+			if global.InsecureDiscovery || !strings.HasPrefix(endpoint, "http://") {
+				usable = append(usable, endpoint)
+			}
+		}
+		if len(usable) > 0 {
+			return usable, nil
+		}
+	}
+	given := make([]string, len(global.Endpoints))
+	for i, endpoint := range global.Endpoints {
+		given[i] = strings.TrimSpace(endpoint)
+	}
+	return given, nil
+}
+
+// identity returns the credentials, or nil if no user was given. A prompted password is stored in
+// the flags, so that an etcdctl command does not prompt again.
+func identity(global *command.GlobalFlags) (*clientv3.AuthConfig, error) {
+	switch {
+	case global.Token != "":
+		return &clientv3.AuthConfig{Token: global.Token}, nil
+	case global.User == "":
+		return nil, nil
+	case global.Password != "":
+		return &clientv3.AuthConfig{Username: global.User, Password: global.Password}, nil
+	}
+	user, password, ok := strings.Cut(global.User, ":")
+	if !ok {
+		var err error
+		if password, err = speakeasy.Ask("Password: "); err != nil {
+			return nil, fmt.Errorf("cannot read the password of %s: %w", user, err)
+		}
+		global.Password = password
+	}
+	return &clientv3.AuthConfig{Username: user, Password: password}, nil
+}

@@ -1,0 +1,3 @@
+// Package clitest runs kvctl commands inside a test's process, against fake members on the loopback
+// interface. Only tests may import it.
+package clitest

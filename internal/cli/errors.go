@@ -1,0 +1,46 @@
+package cli
+
+import (
+	"context"
+	"errors"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"go.etcd.io/etcd/pkg/v3/cobrautl"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/kvd-io/kvd/internal/cli/exitcode"
+)
+
+// IsTimeout reports whether the client or the server stopped waiting for an operation.
+func IsTimeout(err error) bool {
+	return errors.Is(err, context.DeadlineExceeded) || status.Code(err) == codes.DeadlineExceeded ||
+		errors.Is(rpctypes.Error(err), rpctypes.ErrTimeout)
+}
+
+// ExplainError converts a gRPC status to a readable error with etcdctl's exit code.
+func ExplainError(err error) error {
+	answered, ok := status.FromError(err)
+	if err == nil || !ok {
+		return err
+	}
+	switch answered.Code() {
+	case codes.Unimplemented:
+		return exitcode.Wrap(cobrautl.ExitBadFeature, errors.New(
+			"the server does not support this command: it is not kvd, or runs an older release"))
+	case codes.Unavailable, codes.DeadlineExceeded:
+		return exitcode.Wrap(cobrautl.ExitBadConnection, errors.New(answered.Message()))
+	case codes.InvalidArgument:
+		return exitcode.Wrap(cobrautl.ExitBadArgs, errors.New(answered.Message()))
+	default:
+		return errors.New(answered.Message())
+	}
+}
+
+// ExplainTenantError replaces the error of an endpoint that does not support tenants.
+func ExplainTenantError(err error) error {
+	if status.Code(err) == codes.Unimplemented {
+		return exitcode.Wrap(cobrautl.ExitBadFeature, errors.New("the endpoint does not support tenants: it is itself a tenant, an older kvd, or etcd"))
+	}
+	return err
+}

@@ -1,0 +1,21 @@
+package parse
+
+import (
+	"testing"
+
+	"github.com/kvd-io/kvd/internal/cli/output"
+)
+
+func FuzzKeysAreReadAsTheyAreShown(f *testing.F) {
+	f.Add([]byte("a\x00b"))
+	f.Add([]byte(`"x`))
+	f.Fuzz(func(t *testing.T, key []byte) {
+		if len(key) == 0 {
+			return
+		}
+		again, err := Key(output.Key(key), false)
+		if err != nil || string(again) != string(key) {
+			t.Fatalf("%q is shown as %s and read as %q: %v", key, output.Key(key), again, err)
+		}
+	})
+}

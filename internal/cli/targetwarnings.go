@@ -1,0 +1,82 @@
+package cli
+
+import (
+	"cmp"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/kvd-io/kvd/internal/cli/contexts"
+	"github.com/kvd-io/kvd/internal/cli/output"
+)
+
+// These warnings cover targets that are valid, but may differ from what the user meant.
+
+func warnAboutEmptyTenant(cmd *cobra.Command, context string) {
+	output.Warnf(cmd, "context %s has an empty tenant, so it selects no tenant: name one, or remove the key from the contexts file", context)
+}
+
+// warnAboutEmptyVariable is for commands that have no tenant selected.
+func warnAboutEmptyVariable(cmd *cobra.Command) {
+	for _, variable := range variablesOf(TenantFlag) {
+		if value, set := os.LookupEnv(variable); set && value == "" {
+			output.Warnf(cmd, "%s is empty, so no tenant is selected: name a tenant, or unset the variable", variable)
+		}
+	}
+}
+
+// warnAboutBypassedTenant warns if the current context selects a tenant, but explicit endpoints
+// turn that context off and lead to the tenant's host cluster.
+func warnAboutBypassedTenant(cmd *cobra.Command) {
+	list, given := globalSetting(cmd, "endpoints")
+	if !given || anyGiven(cmd, ContextFlag) {
+		return
+	}
+	file, err := LoadContexts(cmd)
+	if err != nil {
+		return // the command does not depend on the file
+	}
+	c := file.Contexts[file.Current]
+	listed := func(endpoint string) bool { return slices.Contains(c.Endpoints, endpoint) }
+	if c.Tenant != "" && slices.ContainsFunc(contexts.SplitEndpoints(list), listed) {
+		output.Warnf(cmd, "no tenant is selected, because explicit endpoints override the current context: to use tenant %s, add --context %s",
+			c.Tenant, output.ShellWord(file.Current))
+	}
+}
+
+// noteHostCommand points out that a command in hostScope reaches beyond the selected tenant.
+func noteHostCommand(cmd *cobra.Command, tenant tenantChoice) {
+	if tenant.name != "" && cmd.Flags().Arg(0) != tenant.name {
+		output.Note(cmd.ErrOrStderr(), fmt.Sprintf("%s selects tenant %s, but %s acts on the host cluster and is not limited to that tenant",
+			tenant.origin, tenant.name, CommandName(cmd)))
+	}
+}
+
+// suggesting lists the commands and command groups whose output suggests further commands to run.
+var suggesting = []string{
+	"auth apply", "backup", "member remove", "member safe-to-stop", "migrate", "shard move", "status",
+	"tenant apply", "tenant delete", "tenant restore", "undo",
+}
+
+// warnAboutSuggestions prints a note if flags override the context that the user's shell selects.
+// Suggested commands name the tenant, but lack the other flags, so they would run in that context.
+// The parameter used names the context of this command.
+func warnAboutSuggestions(cmd *cobra.Command, used string) {
+	suggests := slices.ContainsFunc(suggesting, func(group string) bool { return strings.HasPrefix(CommandName(cmd)+" ", group+" ") })
+	if !suggests || !slices.ContainsFunc([]string{ContextFlag, "endpoints", "discovery-srv"}, cmd.Flags().Changed) {
+		return
+	}
+	current := ""
+	for _, variable := range variablesOf(ContextFlag) {
+		current = cmp.Or(current, os.Getenv(variable))
+	}
+	if file, err := LoadContexts(cmd); err == nil {
+		current = cmp.Or(current, file.Current)
+	}
+	if current != "" && current != used {
+		output.Note(cmd.ErrOrStderr(), "the current context is "+current+"; add this command's connection flags to any command that it suggests")
+	}
+}

@@ -1,0 +1,3 @@
+// Package cli implements `kvctl backup` and `kvctl snapshot`. Other commands that read a continuous
+// backup use ReadFlags.
+package cli

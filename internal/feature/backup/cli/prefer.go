@@ -1,0 +1,49 @@
+package cli
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/spf13/cobra"
+	"go.etcd.io/etcd/pkg/v3/cobrautl"
+
+	"github.com/kvd-io/kvd/internal/cli"
+	"github.com/kvd-io/kvd/internal/cli/exitcode"
+	"github.com/kvd-io/kvd/internal/cli/output"
+)
+
+func newBackupPreferCommand() *cobra.Command {
+	var from ReadFlags
+	cmd := &cobra.Command{
+		Use:   "prefer <url> --line <timeline>",
+		Short: "Records which timeline to restore after a copy of the cluster has written to its backup",
+		Long: `A cluster that was started from a copy of a member's disk writes its own timeline to the original's backup. Restores then
+need --line, and "backup status" and "backup verify" report a problem. To end that:
+
+1. Stop the copy, or run "kvctl backup stop" against it.
+2. Run this command with the timeline that "kvctl backup status" shows for the real cluster.
+
+The choice includes the tenants, and lasts until another cluster writes to the backup again. Nothing is removed, so you can
+repeat the command with another timeline. It needs write access to the backup, but no cluster.`,
+		Args: cobra.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if cmd.SilenceUsage = true; from.Line == "" {
+				return exitcode.Wrap(cobrautl.ExitBadArgs, errors.New("name the timeline with --line; kvctl backup verify lists the choices"))
+			}
+			ctx, stop := cli.UntilInterrupted(cmd)
+			defer stop()
+			b, t, err := from.openFor(ctx, args[0], string(cli.SelectedCluster(cmd)), time.Time{}, cmd.ErrOrStderr())
+			if err != nil {
+				return err
+			}
+			if t != nil {
+				return exitcode.Wrap(cobrautl.ExitBadArgs, fmt.Errorf("tenant %s is selected, but this is the host cluster's backup. "+
+					"Run the command with no tenant selected, or with the tenant's URL: %s", t.Name, t.Where))
+			}
+			return b.Prefer(ctx, output.LinePrinter(cmd.OutOrStdout()))
+		},
+	}
+	from.Add(cmd.Flags())
+	return cmd
+}

@@ -1,0 +1,224 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/bgentry/speakeasy"
+	"github.com/dustin/go-humanize"
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+	"go.etcd.io/etcd/pkg/v3/cobrautl"
+
+	"github.com/kvd-io/kvd/backup/archive"
+	"github.com/kvd-io/kvd/backup/archive/seal"
+	backuptarget "github.com/kvd-io/kvd/backup/archive/target"
+	"github.com/kvd-io/kvd/internal/cli"
+	"github.com/kvd-io/kvd/internal/cli/exitcode"
+	"github.com/kvd-io/kvd/internal/cli/output"
+	"github.com/kvd-io/kvd/internal/cli/parse"
+	backupclient "github.com/kvd-io/kvd/internal/feature/backup/client"
+)
+
+// ReadFlags holds the flags of the commands that read a backup.
+type ReadFlags struct {
+	// Line is the backup timeline to read (--line). Identities are the files with the private keys
+	// that decrypt the backup (--identity).
+	Line       string
+	Identities []string
+	// lostState decides whether to continue if changes to users, roles, leases or settings cannot
+	// be read. See backupclient.Selection.LostState.
+	lostState func(error) error
+	// IntoTenant is set by commands that write to the selected tenant. They may read another
+	// cluster's backup, such as the one from before the tenant was renamed.
+	IntoTenant bool
+}
+
+// Add registers the flags.
+func (f *ReadFlags) Add(set *pflag.FlagSet) {
+	set.StringVar(&f.Line, "line", "", "the timeline to read, if the target holds several")
+	set.StringArrayVar(&f.Identities, "identity", nil, "a file with an age or SSH private key that decrypts the backup; repeatable")
+}
+
+// askPassphrase prompts on the terminal for the passphrase of a private key file.
+func askPassphrase(path string) ([]byte, error) {
+	if !output.IsTerminal(os.Stdin) {
+		return nil, errors.New("cannot ask for the passphrase: standard input is not a terminal")
+	}
+	answer, err := speakeasy.Ask("Passphrase of " + path + ": ")
+	return []byte(answer), err
+}
+
+// allowLostState adds the flag --allow-lost-state. The flag lets a restore skip a corrupt or
+// missing backup file, provided that the file holds only changes to users, roles, leases or
+// settings.
+func (f *ReadFlags) allowLostState(cmd *cobra.Command) {
+	allowed := cmd.Flags().Bool("allow-lost-state", false,
+		"continue if changes to users, roles, leases or settings are in a corrupt or missing file; keys are never left out")
+	f.lostState = func(err error) error {
+		if !*allowed {
+			return fmt.Errorf("%w. To continue without its changes to users, roles, leases and settings, add --allow-lost-state", err)
+		}
+		output.LinePrinter(cmd.ErrOrStderr())(
+			"Warning: %v. Check users, roles and settings. Keys whose lease was lost expire 5 seconds after the restore.", err)
+		return nil
+	}
+}
+
+// open opens the backup at a URL and selects the timelines of one cluster.
+func (f *ReadFlags) open(ctx context.Context, url string, s backupclient.Selection, notes io.Writer) (*backupclient.Backup, error) {
+	where, err := backuptarget.Parse(url)
+	if err != nil {
+		return nil, exitcode.Wrap(cobrautl.ExitBadArgs, err)
+	}
+	if s.Keys, err = seal.ReadIdentities(f.Identities, askPassphrase); err != nil {
+		return nil, exitcode.Wrap(cobrautl.ExitBadArgs, fmt.Errorf("--identity: %w", err))
+	}
+	s.Line, s.LostState, s.Note = f.Line, f.lostState, output.LinePrinter(notes)
+	b, err := backupclient.Open(ctx, where, s)
+	if errors.Is(err, backupclient.ErrAmbiguous) {
+		return nil, exitcode.Wrap(cobrautl.ExitBadArgs, err)
+	}
+	return b, err
+}
+
+// openFor opens the backup of the named tenant, or of the cluster itself if name is empty. The URL
+// may point to the host cluster's backup, which includes its tenants. In that case, openFor selects
+// the tenant that had this name at the given time.
+func (f *ReadFlags) openFor(ctx context.Context, url, name string, at time.Time, notes io.Writer) (*backupclient.Backup, *backupclient.Tenant, error) {
+	b, err := f.open(ctx, url, backupclient.Selection{}, notes)
+	if err != nil {
+		return nil, nil, err
+	}
+	t, err := f.findTenant(ctx, b, name, at, notes)
+	if t == nil {
+		return b, nil, err
+	}
+	output.LinePrinter(notes)("Reading tenant %s from %s.", name, t.Where)
+	return &t.Backup, t, nil
+}
+
+// findTenant returns the named tenant's part of the host cluster's backup b. It returns nil if b
+// itself is to be read, because name is empty or b is a tenant's backup.
+func (f *ReadFlags) findTenant(ctx context.Context, b *backupclient.Backup, name string, at time.Time, notes io.Writer) (*backupclient.Tenant, error) {
+	if name == "" {
+		return nil, nil
+	}
+	if _, _, included := b.AsTenant(); !included {
+		if t, err := b.Named(ctx, name, at); t != nil || err != nil {
+			return t, err
+		}
+	}
+	err := b.CheckOwner(ctx, name, at)
+	if errors.Is(err, backupclient.ErrOtherOwner) && !f.IntoTenant {
+		return nil, exitcode.Wrap(cobrautl.ExitBadArgs, fmt.Errorf("%w. To read it anyway, run the command with no tenant selected", err))
+	}
+	if err != nil {
+		output.LinePrinter(notes)("Warning: %v.", err)
+	}
+	return nil, nil
+}
+
+// Resolve opens a backup like openFor, and finds the revision to restore for the time or revision
+// in p.
+func (f *ReadFlags) Resolve(ctx context.Context, url, name string, p archive.Point, notes io.Writer) (*backupclient.Backup, archive.Wanted, error) {
+	b, t, err := f.openFor(ctx, url, name, p.Time, notes)
+	if err != nil {
+		return nil, archive.Wanted{}, err
+	}
+	var wanted archive.Wanted
+	warning := ""
+	if t != nil {
+		wanted, warning, err = t.Resolve(ctx, p)
+	} else {
+		wanted, err = b.Resolve(ctx, p)
+	}
+	switch {
+	case err != nil && t != nil && len(t.Lines) > 1:
+		err = fmt.Errorf("%w\nTo choose a timeline of the tenant, use its URL: %s", err, b.Where)
+	case err != nil:
+		err = fmt.Errorf("%w%s", err, b.Namesakes(ctx))
+	case warning != "":
+		output.LinePrinter(notes)("Warning: tenant %s: %s.", name, warning)
+	}
+	return b, wanted, err
+}
+
+func newBackupRestoreCommand() *cobra.Command {
+	var at, prefix, outputPath string
+	var from ReadFlags
+	var revision int64
+	restore := &cobra.Command{
+		Use:   "restore <url> -o <filename>",
+		Short: "Writes the state at a point in time to a snapshot file",
+		Long: `Writes the keys, leases, users and roles of a point in time to a snapshot file. Use "kvctl snapshot restore" to create a kvd
+cluster from the file, or etcdutl to create an etcd cluster. Without --at or --rev, the newest stored state is restored.
+
+kvctl reads the backup directly, so no cluster needs to be running. For S3 it needs credentials that can read the bucket.
+With --tenant and the URL of the host cluster's backup, it restores the tenant that had the name at that time.
+
+` + parse.TimeHelp,
+		Args: cobra.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			cmd.SilenceUsage = true
+			switch {
+			case outputPath == "":
+				return exitcode.Wrap(cobrautl.ExitBadArgs, errors.New("name the file to write with -o"))
+			case at != "" && cmd.Flags().Changed("rev"):
+				return exitcode.Wrap(cobrautl.ExitBadArgs, errors.New("--at and --rev cannot be combined: give one"))
+			case cmd.Flags().Changed("rev") && revision < 1:
+				return exitcode.Wrap(cobrautl.ExitBadArgs, fmt.Errorf("--rev %d is not a valid revision", revision))
+			}
+			moment, err := parse.Time(at, time.Now())
+			if err != nil {
+				return exitcode.Wrap(cobrautl.ExitBadArgs, err)
+			}
+			ctx, stop := cli.UntilInterrupted(cmd)
+			defer stop()
+			b, wanted, err := from.Resolve(ctx, args[0], string(cli.SelectedCluster(cmd)), archive.Point{Time: moment, Revision: revision}, cmd.ErrOrStderr())
+			if err != nil {
+				return err
+			}
+			if note := b.SuccessorNote(wanted.Catalog); note != "" {
+				output.LinePrinter(cmd.ErrOrStderr())("%s", note)
+			}
+			if !moment.IsZero() {
+				fmt.Fprintf(cmd.ErrOrStderr(), "At %s revision %d was current.\n", output.Time(moment), wanted.Revision)
+			}
+			wanted.Prefix = []byte(prefix)
+			done, err := archive.Restore(ctx, archive.Restoring{Wanted: wanted, Output: outputPath})
+			if err != nil {
+				return err
+			}
+			for line := range strings.Lines(done.Warnings) {
+				fmt.Fprintf(cmd.ErrOrStderr(), "Warning: %s\n", output.OneLine(strings.TrimSpace(line)))
+			}
+			if host, name, ok := b.AsTenant(); ok {
+				output.LinePrinter(cmd.ErrOrStderr())("The file does not hold the tenant's client CA, port, limits or settings. "+
+					"To bring a deleted tenant back with them, run this with no tenant selected: kvctl backup rebuild %s --only %s",
+					output.ShellWord(host), name)
+			} else {
+				if b.HasTenants(ctx) {
+					fmt.Fprintln(cmd.ErrOrStderr(), "The file holds the host cluster's own data. For a tenant's data, add --tenant NAME.")
+				}
+				fmt.Fprintln(cmd.ErrOrStderr(), "A cluster created from this file has no settings, tenants or backup until you run: kvctl backup rebuild")
+			}
+			_, err = fmt.Fprintf(cmd.OutOrStdout(), "Wrote the state at revision %d to %s (%s)\n",
+				done.Revision, outputPath, humanize.Bytes(uint64(done.Bytes)))
+			return err
+		},
+	}
+	f := restore.Flags()
+	f.StringVar(&at, "at", "", "the point in time to restore")
+	f.Int64Var(&revision, "rev", 0, "the revision to restore")
+	f.StringVar(&prefix, "prefix", "", "restore only the keys with this prefix")
+	f.StringVarP(&outputPath, "output", "o", "", "the snapshot file to write")
+	from.Add(f)
+	from.allowLostState(restore)
+	return restore
+}

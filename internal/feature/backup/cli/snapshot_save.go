@@ -1,0 +1,145 @@
+package cli
+
+import (
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/cheggaaa/pb/v3"
+	"github.com/spf13/cobra"
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
+	"go.etcd.io/etcd/pkg/v3/cobrautl"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/status"
+
+	"github.com/kvd-io/kvd/internal/cli/exitcode"
+	"github.com/kvd-io/kvd/internal/cli/output"
+	"github.com/kvd-io/kvd/internal/disk/durable"
+	migratecli "github.com/kvd-io/kvd/internal/feature/migrate/cli"
+)
+
+// save reimplements etcdctl's `snapshot save` with a progress bar, endpoint selection, and rotation
+// of the snapshots in a directory. Its standard output is the same as etcdctl's.
+func save(cmd *cobra.Command, global *command.GlobalFlags) {
+	keep := 0
+	cmd.Use = "save <filename or directory>"
+	cmd.Long = `Saves a snapshot of the whole store to a file. With several endpoints, the command prefers a healthy, up-to-date follower and prints its choice.
+
+If the path is a directory, the file is named after the current time. With --keep N, the command then deletes all but the newest N snapshots that it has saved there. It never deletes other files.`
+	cmd.Flags().IntVar(&keep, "keep", 0, "number of snapshots to keep in the directory; 0 keeps all")
+	cmd.Run = nil
+	cmd.Args = exactlyOneFile
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		cmd.SilenceUsage = true
+		target, err := newSaveTarget(args[0], keep, cmd.Flags().Changed("keep"))
+		if err != nil {
+			return exitcode.Wrap(cobrautl.ExitBadArgs, err)
+		}
+		client, err := connectToBest(cmd, global)
+		if err != nil {
+			return err
+		}
+		defer client.Close()
+		incomplete := migratecli.IncompleteCopyNote(cmd.Context(), client)
+		stream, err := etcdserverpb.NewMaintenanceClient(client.ActiveConnection()).Snapshot(cmd.Context(), &etcdserverpb.SnapshotRequest{})
+		if err != nil {
+			return explainSave(err)
+		}
+		path, version, err := receive(stream, target, cmd.ErrOrStderr())
+		if err != nil {
+			return explainSave(err)
+		}
+		if incomplete != "" {
+			output.Note(cmd.ErrOrStderr(), incomplete)
+		}
+		_, err = fmt.Fprintf(cmd.OutOrStdout(), "Snapshot saved at %s\n", path)
+		if err == nil && version != "" {
+			_, err = fmt.Fprintf(cmd.OutOrStdout(), "Server version %s\n", version)
+		}
+		if warning := snapshotWarning(version); warning != "" {
+			fmt.Fprintln(cmd.ErrOrStderr(), "Warning:", warning)
+		}
+		if err == nil && target.keep > 0 {
+			err = removeOlder(path, target.keep, cmd.ErrOrStderr())
+		}
+		return err
+	}
+}
+
+// explainSave converts a gRPC status to a readable error.
+func explainSave(err error) error {
+	if s, ok := status.FromError(err); ok {
+		return exitcode.Wrap(cobrautl.ExitError, errors.New(s.Message()))
+	}
+	return err
+}
+
+// receive downloads a snapshot to a temporary file next to the target. It renames the file once it
+// is complete, verified and synced.
+func receive(stream grpc.ServerStreamingClient[etcdserverpb.SnapshotResponse], target saveTarget, progress io.Writer) (path, version string, err error) {
+	f, err := target.create()
+	if err != nil {
+		return "", "", fmt.Errorf("could not open %s: %w", target.path, err)
+	}
+	part := f.Name()
+	defer func() {
+		if err != nil {
+			err = errors.Join(err, os.Remove(part))
+		}
+	}()
+	version, sum, err := download(stream, f, progress)
+	if err == nil {
+		err = f.Sync()
+	}
+	if err = errors.Join(err, f.Close()); err != nil {
+		return "", "", err
+	}
+	path = target.name(time.Now(), sum)
+	if err := os.Rename(part, path); err != nil {
+		return "", "", fmt.Errorf("could not rename %s to %s: %w", part, path, err)
+	}
+	return path, version, durable.SyncDir(filepath.Dir(path))
+}
+
+// download copies the stream, verifies it against its trailing checksum, and returns the checksum.
+func download(stream grpc.ServerStreamingClient[etcdserverpb.SnapshotResponse], w io.Writer, progress io.Writer) (version string, checksum []byte, err error) {
+	var bar *pb.ProgressBar
+	if output.IsTerminal(progress) {
+		bar = pb.New64(0).Set(pb.Bytes, true).SetWriter(progress).Start()
+		defer func() { bar.Finish() }()
+	}
+	sum := sha256.New()
+	// The last chunk of the stream is the checksum, but a chunk is known to be the last only when
+	// the stream ends. So each chunk is added to the hash only after the next one has arrived.
+	var last []byte
+	got := int64(0)
+	for {
+		m, err := stream.Recv()
+		if errors.Is(err, io.EOF) {
+			break
+		}
+		if err != nil {
+			return "", nil, err
+		}
+		version = m.Version
+		if _, err := w.Write(m.Blob); err != nil {
+			return "", nil, fmt.Errorf("write snapshot: %w", err)
+		}
+		// Writing to a hash cannot fail.
+		_, _ = sum.Write(last)
+		last = m.Blob
+		got += int64(len(m.Blob))
+		if bar != nil {
+			bar.SetTotal(got + int64(m.RemainingBytes)).SetCurrent(got)
+		}
+	}
+	if len(last) != sha256.Size || string(sum.Sum(nil)) != string(last) {
+		return "", nil, errors.New("the downloaded snapshot is corrupt or truncated: its checksum does not match")
+	}
+	return version, last, nil
+}

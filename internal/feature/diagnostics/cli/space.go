@@ -1,0 +1,96 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"strconv"
+	"strings"
+	"text/tabwriter"
+
+	"github.com/spf13/cobra"
+	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
+
+	"github.com/kvd-io/kvd/internal/cli"
+	"github.com/kvd-io/kvd/internal/cli/output"
+	"github.com/kvd-io/kvd/internal/cli/parse"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+// NewCommands returns the commands that show how a cluster is used.
+func NewCommands(global *command.GlobalFlags) []*cobra.Command {
+	return []*cobra.Command{newTreeCommand(global), newSpaceCommand(global), newHeatCommand(global), newSlowCommand(global), newBundleCommand(global)}
+}
+
+func newSpaceCommand(global *command.GlobalFlags) *cobra.Command {
+	limit := 20
+	cmd := &cobra.Command{
+		Use:   "space [prefix]",
+		Short: "Shows disk space usage by key prefix and Kubernetes object kind",
+		Long: `Shows the largest key prefixes and Kubernetes object kinds. For each, it shows the number of keys,
+the size of the live keys and values, and the size of the history that a compaction can remove.
+Sizes are uncompressed and count one replica of each shard. In large stores, the numbers are
+estimated from samples.
+
+Keys are grouped by prefix as in kvctl top. If you specify a prefix, they are grouped by the next
+path segment.
+
+Requires permission to read all keys with the prefix. With -w json, the output is the SpaceResponse
+message of kvd's API.`,
+		Args:    cobra.MaximumNArgs(1),
+		GroupID: cli.GroupID,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if err := parse.CheckLimit(limit); err != nil {
+				return err
+			}
+			prefix, err := parse.Prefix(args)
+			if err != nil {
+				return err
+			}
+			return cli.WithAdmin(cmd, global, func(ctx context.Context, admin kvdpb.ShardAdminClient, asJSON bool) error {
+				resp, err := admin.Space(ctx, &kvdpb.SpaceRequest{Prefix: prefix, Limit: uint32(limit)})
+				switch {
+				case err != nil:
+					return err
+				case asJSON:
+					return output.WriteJSON(cmd.OutOrStdout(), resp)
+				}
+				return showSpace(cmd.OutOrStdout(), resp)
+			})
+		},
+	}
+	cmd.Flags().IntVar(&limit, "limit", limit, "maximum number of rows per table")
+	return cmd
+}
+
+func showSpace(w io.Writer, resp *kvdpb.SpaceResponse) error {
+	var out strings.Builder
+	columns := tabwriter.NewWriter(&out, 0, 0, 2, ' ', 0)
+	table := func(title string, uses []*kvdpb.SpaceUse, name func(*kvdpb.SpaceUse) string) {
+		if len(uses) == 0 {
+			return
+		}
+		fmt.Fprintf(columns, "SHARE\tKEYS\tLIVE\tHISTORY\t%s\n", title)
+		for _, u := range uses {
+			share := 100 * float64(u.LiveBytes+u.HistoryBytes) / float64(max(resp.Total.GetLiveBytes()+resp.Total.GetHistoryBytes(), 1))
+			fmt.Fprintf(columns, "%.0f%%\t%d\t%s\t%s\t%s\n", share, u.Keys, output.Size(u.LiveBytes), output.Size(u.HistoryBytes), name(u))
+		}
+		_ = columns.Flush() // writing to a strings.Builder cannot fail
+		out.WriteString("\n")
+	}
+	table("PREFIX", resp.Prefixes, func(u *kvdpb.SpaceUse) string { return output.Key(u.Prefix) })
+	table("KIND", resp.Kinds, func(u *kvdpb.SpaceUse) string { return output.OneLine(u.Kind) })
+	fmt.Fprintf(&out, "%s keys, %s live and %s history; %s on disk\n", strconv.FormatInt(resp.Total.GetKeys(), 10),
+		output.Size(resp.Total.GetLiveBytes()), output.Size(resp.Total.GetHistoryBytes()), output.Size(resp.DiskBytes))
+	if resp.Estimated {
+		out.WriteString("These numbers are estimates from a sample of the keys.\n")
+		if t := resp.Total; t.GetLiveErrorBytes()+t.GetHistoryErrorBytes() > 0 {
+			fmt.Fprintf(&out, "Margin of error of the totals: %s live, %s history. Use -w json for the margin of each row.\n",
+				output.Size(t.LiveErrorBytes), output.Size(t.HistoryErrorBytes))
+		}
+	}
+	if resp.MissingShards > 0 {
+		fmt.Fprintf(&out, "Missing: %s without a reachable replica.\n", output.Count(resp.MissingShards, "shard"))
+	}
+	return output.WriteReport(w, &out, resp.Silent)
+}

@@ -1,0 +1,105 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/kvd-io/kvd/internal/base/timeutil"
+	"github.com/kvd-io/kvd/internal/cli/output"
+	"github.com/kvd-io/kvd/internal/disk/transfer"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+// progressTimeout limits a status request that only serves to show progress.
+const progressTimeout = 3 * time.Second
+
+// copyLines describes the replica copies of one of the cluster's own shards, or all copies if shard
+// is 0.
+func copyLines(s *kvdpb.StatusResponse, shard uint64) (lines []string) {
+	for _, m := range s.GetMembers() {
+		for _, c := range m.Report.GetCopies() {
+			if shard == 0 || c.Shard == shard && c.Tenant == "" {
+				lines = append(lines, describeCopy(c, output.MemberName(m.Name, m.MemberId)))
+			}
+		}
+	}
+	return lines
+}
+
+func describeCopy(c *kvdpb.ReplicaCopy, receiver string) string {
+	text := transfer.Subject(c)
+	if c.Sender != "" {
+		text += " from " + c.Sender
+	}
+	text += " to " + receiver + ": " + output.Size(c.DoneBytes)
+	if c.TotalBytes > 0 {
+		text += " of " + output.Size(c.TotalBytes)
+	}
+	if c.BytesPerSecond > 0 {
+		text += ", " + output.Size(c.BytesPerSecond) + "/s"
+	}
+	if c.Stalled {
+		text += ", stalled for " + output.Seconds(c.IdleSeconds)
+	} else if c.LeftSeconds > 0 {
+		text += ", " + output.Seconds(c.LeftSeconds) + " left"
+	}
+	if c.Attempts > 1 {
+		text += fmt.Sprint(", attempt ", c.Attempts)
+	}
+	if c.Waiting != "" {
+		text += ", waiting: " + c.Waiting
+	}
+	return output.OneLine(text)
+}
+
+// CopyProgress reports on the replica copies that a command waits for.
+type CopyProgress struct {
+	Admin kvdpb.ShardAdminClient
+	// Shard selects the copies, as in copyLines.
+	Shard uint64
+}
+
+// Status returns nil if the status is unavailable, because progress must not fail a command.
+func (p CopyProgress) Status(ctx context.Context) *kvdpb.StatusResponse {
+	ctx, cancel := context.WithTimeout(ctx, progressTimeout)
+	defer cancel()
+	s, _ := p.Admin.Status(ctx, &kvdpb.StatusRequest{})
+	return s
+}
+
+func (p CopyProgress) lines(s *kvdpb.StatusResponse) []string {
+	lines := copyLines(s, p.Shard)
+	for i, line := range lines {
+		lines[i] = "Copying " + line
+	}
+	return firstLines(lines)
+}
+
+// Follow prints the progress whenever it has changed, until stop is called. It prints only to a
+// terminal.
+func (p CopyProgress) Follow(ctx context.Context, w io.Writer) (stop func()) {
+	if !output.IsTerminal(w) {
+		return func() {}
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	var running sync.WaitGroup
+	running.Go(func() {
+		last := ""
+		for range timeutil.EveryAfter(ctx, output.RefreshInterval) {
+			if text := strings.Join(p.lines(p.Status(ctx)), "\n"); text != "" && text != last {
+				fmt.Fprintln(w, text)
+				last = text
+			}
+		}
+	})
+	return func() { cancel(); running.Wait() }
+}
+
+// AppendTo returns a message followed by one line per copy.
+func (p CopyProgress) AppendTo(message string, s *kvdpb.StatusResponse) string {
+	return strings.Join(append([]string{message}, p.lines(s)...), "\n")
+}

@@ -1,0 +1,178 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
+	"go.etcd.io/etcd/pkg/v3/cobrautl"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/kvd-io/kvd/internal/base/timeutil"
+	"github.com/kvd-io/kvd/internal/cli"
+	"github.com/kvd-io/kvd/internal/cli/exitcode"
+	"github.com/kvd-io/kvd/internal/cli/output"
+	"github.com/kvd-io/kvd/internal/cli/parse"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+// safePollInterval is the polling interval of --wait.
+const safePollInterval = time.Second
+
+// errNotSafe makes `member safe-to-stop` exit with code 1, after the reason has been printed.
+var errNotSafe = errors.New("not safe to stop")
+
+// safeQuestion queries whether members are safe to stop.
+type safeQuestion struct {
+	statusQuery *StatusQuery
+	req         *kvdpb.SafeToStopRequest
+}
+
+// NewSafeToStopCommand returns `kvctl member safe-to-stop`.
+func NewSafeToStopCommand(global *command.GlobalFlags) *cobra.Command {
+	var wait, forGood bool
+	var waitTimeout time.Duration
+	cmd := &cobra.Command{
+		Use:   "safe-to-stop <member>...",
+		Short: "Checks whether members are safe to stop without losing quorum",
+		Long: `Checks whether the given members are safe to stop now, all at once. They are safe to stop if every
+shard keeps a quorum of replicas that are running and up to date. Run this command before each step
+of a rolling restart, rolling upgrade or member replacement.
+
+With --for-good, checks whether the cluster can permanently lose the members and their disks. With
+-w json, the output is the SafeToStopResponse message of kvd's API.
+` + parse.MemberHelp + `
+
+Exit codes: 0 safe, 1 not safe or --wait timed out, 2 status unknown.`,
+		Example: `  kvctl member safe-to-stop m2 --wait && ssh m2 systemctl restart kvd`,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if len(args) == 0 {
+				client, err := cli.Connect(cmd, global) // like other commands, report endpoint errors first
+				if err != nil {
+					return err
+				}
+				defer client.Close()
+				return exitcode.Wrap(cobrautl.ExitBadArgs, errors.New("safe-to-stop requires at least one member name or ID"))
+			}
+			a, err := NewStatusQuery(cmd, global)
+			if err != nil {
+				return err
+			}
+			if f := global.OutputFormat; f != "simple" && f != "table" && f != "json" {
+				return exitcode.Wrap(cobrautl.ExitBadFeature, errors.New("unsupported output format: use simple or json"))
+			}
+			q := &safeQuestion{a, &kvdpb.SafeToStopRequest{Members: args, ForGood: forGood}}
+			if !wait {
+				waitTimeout = 0
+			}
+			answer, err := q.until(cmd, waitTimeout)
+			if answer == nil {
+				return err
+			}
+			if global.OutputFormat == "json" {
+				err = output.WriteJSON(cmd.OutOrStdout(), answer)
+			} else {
+				err = q.show(cmd, answer, wait)
+			}
+			if err != nil || answer.Safe {
+				return err
+			}
+			cmd.SilenceErrors = true
+			return exitcode.Wrap(cobrautl.ExitError, errNotSafe)
+		},
+	}
+	cmd.Flags().BoolVar(&wait, "wait", false, "wait until the members are safe to stop")
+	cmd.Flags().DurationVar(&waitTimeout, "wait-timeout", 5*time.Minute, "maximum time to wait with --wait")
+	cmd.Flags().BoolVar(&forGood, "for-good", false, "assume that the members and their disks are permanently lost")
+	return cmd
+}
+
+// until polls until the members are safe to stop, the timeout passes, or waiting cannot help. It
+// returns the last response, or an error if there was none.
+func (q *safeQuestion) until(cmd *cobra.Command, waitTimeout time.Duration) (last *kvdpb.SafeToStopResponse, err error) {
+	ctx, said := cmd.Context(), ""
+	for ends := time.Now().Add(waitTimeout); ; {
+		answer, failed := q.ask(ctx)
+		if answer != nil {
+			last = answer
+		}
+		if answer != nil && (answer.Safe || answer.Hopeless) || final(failed) || time.Now().Add(safePollInterval).After(ends) {
+			return last, failed
+		}
+		why := answer.GetWhy()
+		if failed != nil {
+			why = failed.Error()
+		}
+		if why != said {
+			said = why
+			fmt.Fprintf(cmd.ErrOrStderr(), "waiting: %s\n", output.OneLine(why))
+		}
+		if !timeutil.Sleep(ctx, safePollInterval) {
+			return last, ctx.Err()
+		}
+	}
+}
+
+// final reports whether an error is permanent, so that retrying the request cannot help.
+func final(err error) bool {
+	var refused refusedError
+	return errors.As(err, &refused)
+}
+
+func (q *safeQuestion) ask(ctx context.Context) (*kvdpb.SafeToStopResponse, error) {
+	return firstWithMajority(ctx, q.statusQuery, func(ctx context.Context, conn *grpc.ClientConn) (*kvdpb.SafeToStopResponse, error) {
+		answer, err := kvdpb.NewShardAdminClient(conn).SafeToStop(ctx, q.req)
+		if status.Code(err) == codes.Unimplemented {
+			return q.askOlderRelease(ctx, conn)
+		}
+		return answer, err
+	}, func(r *kvdpb.SafeToStopResponse) (bool, uint32) { return r.Majority, 0 })
+}
+
+// askOlderRelease is the fallback for members of an older release without the SafeToStop RPC, as at
+// the start of a rolling upgrade. It decides from the cluster status: a single member is safe to
+// stop if the cluster is healthy and has at least three voters.
+func (q *safeQuestion) askOlderRelease(ctx context.Context, conn *grpc.ClientConn) (*kvdpb.SafeToStopResponse, error) {
+	s, err := kvdpb.NewShardAdminClient(conn).Status(ctx, &kvdpb.StatusRequest{})
+	if err != nil {
+		return nil, err
+	}
+	answer := &kvdpb.SafeToStopResponse{Majority: s.VotersUp > s.Voters/2}
+	switch {
+	case len(q.req.Members) > 1 || q.req.ForGood:
+		return nil, status.Error(codes.InvalidArgument,
+			"kvd: members of this release can only check a temporary stop of a single member")
+	case len(s.Problems) > 0:
+		answer.Why = s.Problems[0].What
+	case s.Voters < 3:
+		answer.Why, answer.Hopeless = "the cluster has too few members to do without one", true
+	case s.VotersUp < s.Voters || s.Shards.GetUnderReplicated() > 0:
+		answer.Why = "a replica is missing"
+	default:
+		answer.Safe, answer.Why = true, "the cluster is healthy, as far as members of this release can check"
+	}
+	return answer, nil
+}
+
+func (q *safeQuestion) show(cmd *cobra.Command, answer *kvdpb.SafeToStopResponse, waited bool) error {
+	yes := "no"
+	if answer.Safe {
+		yes = "yes"
+	}
+	text := fmt.Sprintf("%s: %s\n", yes, output.OneLine(answer.Why))
+	if !answer.Safe && !waited && !answer.Hopeless {
+		again := cli.SelectedCluster(cmd).Command("member safe-to-stop --wait")
+		if q.req.ForGood {
+			again += " --for-good"
+		}
+		text += fmt.Sprintf("next: wait until it is safe:\n        %s %s\n", again, strings.Join(q.req.Members, " "))
+	}
+	_, err := fmt.Fprint(cmd.OutOrStdout(), text)
+	return err
+}

@@ -1,0 +1,113 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"text/tabwriter"
+	"time"
+
+	"github.com/spf13/cobra"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/kvd-io/kvd/internal/cli"
+	"github.com/kvd-io/kvd/internal/cli/output"
+	"github.com/kvd-io/kvd/internal/cli/parse"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+// errNoHistory means that the endpoint lacks the History service.
+var errNoHistory = errors.New("the endpoint does not support history: it is not kvd, or runs an older release")
+
+// NewHistoryCommand returns `kvctl history`.
+func NewHistoryCommand(global *command.GlobalFlags) *cobra.Command {
+	limit, before := 20, int64(0)
+	cmd := &cobra.Command{
+		Use:   "history <key>",
+		Short: "Shows when and by whom a key was written and deleted, newest first",
+		Long: `Shows each version of a key that is still in history: its time, revision and size, and the user and address that wrote it.
+To see a value, run "kvctl get <key> --rev <revision>". Times are in this machine's zone and accurate to one second.
+
+A key that begins with a double quote is parsed as a Go string, as in "kvctl shard". With -w json, the output is a
+HistoryVersionsResponse message of kvd's API.`,
+		Example: `  kvctl history /registry/secrets/prod/db`,
+		Args:    cobra.ExactArgs(1),
+		GroupID: cli.GroupID,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if err := parse.CheckLimit(limit); err != nil {
+				return err
+			}
+			key, err := parse.Key(args[0], false)
+			if err != nil {
+				return err
+			}
+			return cli.WithFormat(cmd, global, func(ctx context.Context, client *clientv3.Client, asJSON bool) error {
+				resp, err := kvdpb.NewHistoryClient(client.ActiveConnection()).Versions(ctx,
+					&kvdpb.HistoryVersionsRequest{Key: key, Limit: uint32(limit), Before: before})
+				switch {
+				case status.Code(err) == codes.Unimplemented:
+					return errNoHistory
+				case err != nil:
+					return err
+				case asJSON:
+					return output.WriteJSON(cmd.OutOrStdout(), resp)
+				}
+				return showHistory(cmd.OutOrStdout(), resp)
+			})
+		},
+	}
+	cmd.Flags().IntVar(&limit, "limit", limit, "the maximum number of versions to show")
+	cmd.Flags().Int64Var(&before, "before", 0, "show only versions before this revision, to get the next page")
+	return cmd
+}
+
+func showHistory(w io.Writer, resp *kvdpb.HistoryVersionsResponse) error {
+	columns := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+	fmt.Fprintln(columns, "TIME\tREVISION\tWHAT\tVERSION\tSIZE\tLEASE\tWHO\tFROM")
+	for _, v := range resp.Versions {
+		when := "?"
+		if ms := v.GetMoment().GetUnixMillis(); ms > 0 {
+			when = output.Time(time.UnixMilli(ms))
+		}
+		if v.Deleted {
+			fmt.Fprintf(columns, "%s\t%d\tdeleted\t\t\t\t%s\t%s\n", when, v.GetMoment().GetRevision(), showWriter(v.Writer), v.GetWriter().GetAddress())
+			continue
+		}
+		what, lease := "changed", ""
+		if v.Version == 1 {
+			what = "created"
+		}
+		if v.Lease != 0 {
+			lease = fmt.Sprintf("%016x", v.Lease)
+		}
+		fmt.Fprintf(columns, "%s\t%d\t%s\t%d\t%s\t%s\t%s\t%s\n", when, v.GetMoment().GetRevision(), what, v.Version, output.Size(v.ValueBytes), lease,
+			showWriter(v.Writer), v.GetWriter().GetAddress())
+	}
+	switch {
+	case resp.Next > 0:
+		fmt.Fprintf(columns, "(more with --before %d)\n", resp.Next)
+	case len(resp.Versions) == 0:
+		fmt.Fprintf(columns, "(no changes since revision %d, where history begins)\n", resp.Oldest)
+	case resp.Oldest > 1:
+		fmt.Fprintf(columns, "(history begins at revision %d)\n", resp.Oldest)
+	}
+	return columns.Flush()
+}
+
+// showWriter formats the user who wrote a key version, followed by the cause if it was not an
+// ordinary client write.
+func showWriter(w *kvdpb.HistoryWriter) string {
+	who := ""
+	if user := w.GetUser(); user != "" {
+		who = output.Key([]byte(user))
+	}
+	if cause := w.GetCause(); cause != kvdpb.HistoryWriter_CLIENT {
+		who += " (" + strings.ToLower(strings.ReplaceAll(cause.String(), "_", " ")) + ")"
+	}
+	return strings.TrimSpace(who)
+}

@@ -1,0 +1,138 @@
+package cli
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"time"
+
+	"github.com/cheggaaa/pb/v3"
+	"github.com/spf13/cobra"
+	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
+	"go.etcd.io/etcd/pkg/v3/cobrautl"
+
+	"github.com/kvd-io/kvd/internal/cli"
+	"github.com/kvd-io/kvd/internal/cli/exitcode"
+	"github.com/kvd-io/kvd/internal/cli/output"
+	"github.com/kvd-io/kvd/internal/feature/migrate/client/prefix"
+)
+
+const copyHelp = `Copies all keys with a prefix, and their leases, from another live etcd or kvd cluster to the
+cluster at --endpoints. It then replicates changes until you stop it.
+
+Each change is applied exactly once and in order, even after failures. Progress is stored in the
+destination, so you can run the same command again from any machine to resume.
+
+The destination prefix must be empty before the first run. The copied keys get new revisions and
+versions in the destination.`
+
+func newMigrateCopyCommand(global *command.GlobalFlags) *cobra.Command {
+	from := otherSide{flag: "from"}
+	var settings prefix.Config
+	cmd := &cobra.Command{
+		Use:   "copy --from <URLs> --prefix <prefix> [--to-prefix <prefix>]",
+		Short: "Copies a prefix from another live cluster and keeps it in sync",
+		Long:  copyHelp,
+		Args:  cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			cmd.SilenceUsage = true
+			if !cmd.Flags().Changed("prefix") {
+				return exitcode.Wrap(cobrautl.ExitBadArgs, errors.New(`--prefix is missing; --prefix "" copies all keys`))
+			}
+			if !cmd.Flags().Changed("to-prefix") {
+				settings.ToPrefix = settings.Prefix
+			}
+			var err error
+			if settings.From, err = from.connect(cmd, global); err != nil {
+				return err
+			}
+			defer settings.From.Close()
+			if settings.To, err = cli.Connect(cmd, global); err != nil {
+				return err
+			}
+			defer settings.To.Close()
+			reporter := newCopyTeller(cmd.OutOrStdout(), cmd.ErrOrStderr(), global.OutputFormat == "json")
+			settings.OnProgress = reporter.tell
+			settings.OnTrouble = newMoveTeller(cmd, global).trouble
+			err = prefix.Run(cmd.Context(), settings)
+			reporter.end(err == nil)
+			return err
+		},
+	}
+	from.addFlags(cmd, "the source cluster")
+	flags := cmd.Flags()
+	flags.StringVar(&settings.Prefix, "prefix", "", "prefix of the keys to copy")
+	flags.StringVar(&settings.ToPrefix, "to-prefix", "", "prefix that replaces --prefix in the destination (default: the same prefix)")
+	flags.BoolVar(&settings.Once, "once", false, "exit after catching up with the source's state at the start of the command")
+	flags.BoolVar(&settings.Finish, "finish", false,
+		"like --once, but also delete the saved progress, so that the next copy starts from scratch")
+	return cmd
+}
+
+// copyReporter prints the progress of `migrate copy`.
+type copyReporter struct {
+	out, progress io.Writer
+	json, person  bool
+	bar           *pb.ProgressBar
+	last          prefix.Progress
+	told          time.Time
+	copied        bool
+}
+
+func newCopyTeller(out, progress io.Writer, asJSON bool) *copyReporter {
+	return &copyReporter{out: out, progress: progress, json: asJSON, person: !asJSON && output.IsTerminal(progress)}
+}
+
+// reportInterval is how often progress is printed while changes are replicated.
+const reportInterval = time.Second
+
+func (t *copyReporter) tell(p prefix.Progress) {
+	t.last = p
+	if p.Copying && t.person {
+		if t.bar == nil {
+			t.bar = pb.New64(p.Keys).SetWriter(t.progress).Start()
+		}
+		t.bar.SetTotal(max(p.Keys, p.Done)).SetCurrent(p.Done)
+		return
+	}
+	if !p.Copying && !t.copied {
+		t.copied = true
+		if t.bar != nil {
+			t.bar.Finish()
+		}
+		if !t.json {
+			fmt.Fprintf(t.out, "Copied all keys as of revision %d. Now replicating changes.\n", p.Reached)
+		}
+	}
+	if time.Since(t.told) < reportInterval {
+		return
+	}
+	t.told = time.Now()
+	t.now()
+}
+
+// now prints the current progress.
+func (t *copyReporter) now() {
+	switch {
+	case t.json:
+		_ = json.NewEncoder(t.out).Encode(t.last) // ignore the error: a closed output must not stop the copy
+	case t.person:
+		fmt.Fprintf(t.progress, "\rRevision %d of %d, %d changes written", t.last.Reached, t.last.Current, t.last.Changes)
+	}
+}
+
+func (t *copyReporter) end(done bool) {
+	if t.bar != nil && !t.copied {
+		t.bar.Finish()
+	}
+	if t.copied {
+		t.now()
+	}
+	if t.person {
+		fmt.Fprintln(t.progress)
+	}
+	if done && !t.json {
+		fmt.Fprintf(t.out, "Copied everything up to revision %d of the source.\n", t.last.Reached)
+	}
+}

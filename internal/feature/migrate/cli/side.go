@@ -1,0 +1,207 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/url"
+	"os"
+	"strings"
+
+	"github.com/spf13/cobra"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
+	"go.etcd.io/etcd/pkg/v3/cobrautl"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/kvd-io/kvd/internal/base/suggest"
+	"github.com/kvd-io/kvd/internal/cli"
+	"github.com/kvd-io/kvd/internal/cli/exitcode"
+	"github.com/kvd-io/kvd/internal/cli/output"
+	"github.com/kvd-io/kvd/internal/feature/migrate/client/fence"
+	"github.com/kvd-io/kvd/internal/feature/migrate/client/standby"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+// move holds the state of one `kvctl migrate` command. The connection to the source cluster uses
+// the --from flags, and the connection to the destination uses the global flags.
+type move struct {
+	global *command.GlobalFlags
+	from   otherSide
+	// dir holds temporary snapshots.
+	dir string
+
+	source, to *clientv3.Client
+	// cluster identifies the destination (the host cluster or a tenant) in the commands that the
+	// output suggests.
+	cluster suggest.Cluster
+	// now is the destination's standby status at the start of the command.
+	now *kvdpb.StandbyStatus
+}
+
+func newMove(cmd *cobra.Command, global *command.GlobalFlags) *move {
+	m := &move{global: global, from: otherSide{flag: "from"}}
+	m.from.addFlags(cmd, "the source cluster (default: the URLs that the migration was started with)")
+	return m
+}
+
+// addDir adds the flag --dir, for the commands that store a temporary snapshot of the source.
+func (m *move) addDir(cmd *cobra.Command) {
+	cmd.Flags().StringVar(&m.dir, "dir", os.TempDir(), "directory for the temporary snapshot of the source")
+}
+
+// connect connects to both clusters and reads the migration's status.
+func (m *move) connect(cmd *cobra.Command) error {
+	err := m.connectTo(cmd)
+	if err == nil {
+		err = m.connectFrom(cmd)
+	}
+	if err != nil {
+		m.close()
+	}
+	return err
+}
+
+// connectStandby is like connect, but fails unless the destination is a standby.
+func (m *move) connectStandby(cmd *cobra.Command) error {
+	err := m.connectTo(cmd)
+	if err == nil && m.now.Standby == nil {
+		err = m.advise(&standby.NoStandbyError{Origin: m.now.Origin})
+	}
+	if err == nil {
+		err = m.connectFrom(cmd)
+	}
+	if err != nil {
+		m.close()
+	}
+	return err
+}
+
+// connectTo connects to the destination only.
+func (m *move) connectTo(cmd *cobra.Command) error {
+	cmd.SilenceUsage = true // later errors are not usage errors
+	if err := cli.EnterTenant(cmd, m.global); err != nil {
+		return err
+	}
+	m.cluster = cli.SelectedCluster(cmd)
+	var err error
+	if m.to, err = m.openDestination(cmd); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(cmd.Context(), m.global.CommandTimeOut)
+	defer cancel()
+	m.now, err = kvdpb.NewStandbyAdminClient(m.to.ActiveConnection()).Status(ctx, &kvdpb.StandbyStatusRequest{})
+	return m.advise(err)
+}
+
+func (m *move) connectFrom(cmd *cobra.Command) (err error) {
+	if len(m.from.endpoints) == 0 {
+		m.from.endpoints = recordedSourceEndpoints(m.now)
+	}
+	m.source, err = m.from.connect(cmd, m.global)
+	return err
+}
+
+// recordedSourceEndpoints returns the source's endpoints as recorded by the destination, or nil.
+func recordedSourceEndpoints(now *kvdpb.StandbyStatus) (endpoints []string) {
+	name := cmp.Or(now.GetStandby().GetName(), now.GetOrigin().GetName())
+	for _, endpoint := range strings.Split(name, ",") {
+		if u, err := url.Parse(endpoint); err != nil || u.Host == "" {
+			return nil
+		}
+		endpoints = append(endpoints, endpoint)
+	}
+	return endpoints
+}
+
+func (m *move) close() {
+	for _, client := range []*clientv3.Client{m.source, m.to} {
+		if client != nil {
+			_ = client.Close() // there is nothing to flush
+		}
+	}
+}
+
+// place returns the host name and process ID of this command.
+func place() string {
+	host, err := os.Hostname()
+	if err != nil {
+		host = "an unknown host"
+	}
+	return fmt.Sprintf("%s, process %d", host, os.Getpid())
+}
+
+// advise turns a migration error into a message for the user, which suggests the command to run
+// next.
+func (m *move) advise(err error) error {
+	var none *standby.NoStandbyError
+	step := func(name string) string { return "`" + m.cluster.Command("migrate %s", name) + "`" }
+	next := ""
+	switch {
+	case err == nil:
+		return nil
+	case errors.As(err, &none) && none.Origin != nil:
+		next = "to roll back, run " + step("back")
+	case errors.As(err, &none):
+		next = "run " + step("start") + " to make it a standby"
+	case errors.Is(err, fence.ErrForeign):
+		next = foreignAdvice(err)
+	case standby.Diverged(err):
+		next = "the standby has diverged from the source: run " + step("abort") + ", then " + step("start") + " with a new cluster"
+	case errors.Is(err, standby.ErrClosed):
+		next = "run " + step("abort") + " to allow writes at the source again, or " + step("switch") + " to resume the cutover"
+	case errors.Is(err, standby.ErrNotSwitched):
+		next = "run " + step("start") + " to resume replication; after you have fixed the cause, run " + step("switch") + " again"
+	case errors.Is(err, standby.ErrTakenOver):
+		next = "run " + step("status") + " to see which process is replicating now"
+	case status.Code(err) == codes.Unimplemented:
+		return exitcode.Wrap(cobrautl.ExitBadFeature, fmt.Errorf(
+			"the server at --endpoints cannot be a standby: it is not kvd, or runs an older version; see `%s`", m.cluster.Command("cluster versions")))
+	}
+	text := err.Error()
+	if s, ok := status.FromError(err); ok {
+		text = s.Message()
+	}
+	if next != "" {
+		text += "\nnext: " + next
+	}
+	return &adviceError{text, err}
+}
+
+const reservedAdvice = "finish that rollback first; delete the role only if that migration's cluster is no longer in use"
+
+// foreignAdvice returns the next step for a standby whose source belongs to another migration.
+func foreignAdvice(err error) string {
+	if errors.Is(err, fence.ErrReserved) {
+		return reservedAdvice
+	}
+	return "leave the source fenced, and check the migration status of its other standbys; if one has taken over, delete this standby. " +
+		"Only if no cluster has taken over or is cutting over, run `etcdctl alarm disarm` on the source"
+}
+
+// credentialFlags repeats the cluster's credential flags for a suggested command, in which the
+// cluster's endpoints flag has the given name. It omits the password.
+func (o *otherSide) credentialFlags(name string) (flags string) {
+	user, _, _ := strings.Cut(o.user, ":")
+	if user != "" {
+		user += ":PASSWORD"
+	}
+	for _, flag := range [][2]string{{"cacert", o.cacert}, {"cert", o.cert}, {"key", o.key}, {"user", user}} {
+		if flag[1] != "" {
+			flags += fmt.Sprintf(" --%s-%s %s", name, flag[0], output.ShellWord(flag[1]))
+		}
+	}
+	return flags
+}
+
+// adviceError wraps an error with a message that is written for the user.
+type adviceError struct {
+	text string
+	err  error
+}
+
+func (e *adviceError) Error() string { return e.text }
+
+func (e *adviceError) Unwrap() error { return e.err }

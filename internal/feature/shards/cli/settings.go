@@ -1,0 +1,104 @@
+package cli
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"text/tabwriter"
+
+	"github.com/spf13/cobra"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
+	"go.etcd.io/etcd/pkg/v3/cobrautl"
+
+	"github.com/kvd-io/kvd/internal/cli"
+	"github.com/kvd-io/kvd/internal/cli/exitcode"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+// NewClusterCommand returns `kvctl cluster`.
+func NewClusterCommand(global *command.GlobalFlags) *cobra.Command {
+	cluster := &cobra.Command{
+		Use:     "cluster <subcommand>",
+		Short:   "Cluster related commands. Use `kvctl cluster --help` to see subcommands",
+		GroupID: cli.GroupID,
+	}
+	settings := &cobra.Command{
+		Use:   "settings [list | set <name> <value> | reset <name>]",
+		Short: "Shows and changes cluster settings",
+		Long: `Shows and changes cluster-wide settings, such as the number of replicas per shard and which
+automatic operations are enabled. Changes take effect without a restart.`,
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error { return listSettings(cmd, global) },
+	}
+	settings.AddCommand(
+		&cobra.Command{
+			Use: "list", Short: "Lists all settings", Args: cobra.NoArgs,
+			RunE: func(cmd *cobra.Command, _ []string) error { return listSettings(cmd, global) },
+		},
+		&cobra.Command{
+			Use: "set <name> <value>", Short: "Changes a setting", Args: cobra.ExactArgs(2),
+			RunE: func(cmd *cobra.Command, args []string) error {
+				return changeSetting(cmd, global, &kvdpb.ChangeSettingRequest{Name: args[0], Value: args[1]})
+			},
+		},
+		&cobra.Command{
+			Use: "reset <name>", Short: "Resets a setting to its default", Args: cobra.ExactArgs(1),
+			RunE: func(cmd *cobra.Command, args []string) error {
+				return changeSetting(cmd, global, &kvdpb.ChangeSettingRequest{Name: args[0], Reset_: true})
+			},
+		},
+	)
+	cluster.AddCommand(settings, newVersionsCommand(global))
+	return cluster
+}
+
+func listSettings(cmd *cobra.Command, global *command.GlobalFlags) error {
+	return cli.WithClient(cmd, global, func(ctx context.Context, _ *clientv3.Client, admin kvdpb.ShardAdminClient) error {
+		response, err := admin.Settings(ctx, &kvdpb.SettingsRequest{})
+		if err != nil {
+			return err
+		}
+		return showSettings(cmd.OutOrStdout(), global.OutputFormat, response.Settings)
+	})
+}
+
+func changeSetting(cmd *cobra.Command, global *command.GlobalFlags, request *kvdpb.ChangeSettingRequest) error {
+	return cli.WithClient(cmd, global, func(ctx context.Context, _ *clientv3.Client, admin kvdpb.ShardAdminClient) error {
+		response, err := admin.ChangeSetting(ctx, request)
+		if err != nil {
+			return err
+		}
+		return showSettings(cmd.OutOrStdout(), global.OutputFormat, []*kvdpb.Setting{response.Setting})
+	})
+}
+
+// settingJSON is the JSON form of a cluster setting.
+type settingJSON struct {
+	Name        string `json:"name"`
+	Value       string `json:"value"`
+	Default     string `json:"default"`
+	Set         bool   `json:"set"`
+	Description string `json:"description"`
+}
+
+func showSettings(w io.Writer, format string, settings []*kvdpb.Setting) error {
+	switch format {
+	case "json":
+		all := make([]settingJSON, len(settings))
+		for i, s := range settings {
+			all[i] = settingJSON{s.Name, s.Value, s.Default, s.Set, s.Description}
+		}
+		return json.NewEncoder(w).Encode(all)
+	case "simple", "table":
+	default:
+		return exitcode.Wrap(cobrautl.ExitBadFeature, fmt.Errorf("unsupported output format: use simple or json"))
+	}
+	columns := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+	fmt.Fprintln(columns, "NAME\tVALUE\tDEFAULT\tWHAT IT IS")
+	for _, s := range settings {
+		fmt.Fprintf(columns, "%s\t%s\t%s\t%s\n", s.Name, s.Value, s.Default, s.Description)
+	}
+	return columns.Flush()
+}

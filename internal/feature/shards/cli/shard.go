@@ -1,0 +1,144 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+	"time"
+
+	"github.com/spf13/cobra"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
+	"go.etcd.io/etcd/pkg/v3/cobrautl"
+
+	"github.com/kvd-io/kvd/internal/cli"
+	"github.com/kvd-io/kvd/internal/cli/exitcode"
+	"github.com/kvd-io/kvd/internal/cli/parse"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+// splitTimeout replaces the default --command-timeout for splits and similar shard operations. It
+// is long, because after a timeout the user does not know whether the shard was split.
+const splitTimeout = time.Minute
+
+const keysHelp = `
+A key is shown as a quoted Go string ("a\x00b") if it is not printable, starts with a double quote
+or a parenthesis, or starts or ends with whitespace. (start) and (end) are the ends of the key
+space. (internal ...) is a boundary within kvd's internal keys, which sort after all user keys.`
+
+// NewShardCommand returns `kvctl shard`.
+func NewShardCommand(global *command.GlobalFlags) *cobra.Command {
+	shard := &cobra.Command{
+		Use:   "shard <subcommand>",
+		Short: "Shard related commands. Use `kvctl shard --help` to see subcommands",
+		Long: `Shows and changes how the key space is divided into shards.
+` + keysHelp,
+		GroupID: cli.GroupID,
+		// Without this, cobra treats an unknown subcommand as a request for help.
+		Args: func(_ *cobra.Command, args []string) error {
+			if len(args) > 0 {
+				return exitcode.Wrap(cobrautl.ExitBadArgs, fmt.Errorf(
+					"unknown shard command %q: use list, show, split, merge, transfer, move, rebuild, cancel or rebalance",
+					args[0]))
+			}
+			return nil
+		},
+		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
+	}
+	shard.AddCommand(newShardListCommand(global), newShardShowCommand(global), newShardSplitCommand(global), newShardMergeCommand(global),
+		newShardTransferCommand(global), newShardMoveCommand(global), newShardRebuildCommand(global),
+		newShardCancelCommand(global), newShardRebalanceCommand(global))
+	return shard
+}
+
+func newShardListCommand(global *command.GlobalFlags) *cobra.Command {
+	return &cobra.Command{
+		Use:   "list",
+		Short: "Lists all shards in key order",
+		Long: `Lists all shards in key order. The output formats (-w) are simple, table and json.
+` + keysHelp,
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			return withAdmin(cmd, global, func(ctx context.Context, admin kvdpb.ShardAdminClient, show display) error {
+				response, err := admin.List(ctx, &kvdpb.ShardListRequest{})
+				if err != nil {
+					return err
+				}
+				return show(cmd.OutOrStdout(), response.Shards)
+			})
+		},
+	}
+}
+
+func newShardShowCommand(global *command.GlobalFlags) *cobra.Command {
+	return &cobra.Command{
+		Use:   "show <shard-id>",
+		Short: "Shows one shard",
+		Args:  cobra.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			id, err := shardID(args[0])
+			if err != nil {
+				return err
+			}
+			return withAdmin(cmd, global, func(ctx context.Context, admin kvdpb.ShardAdminClient, show display) error {
+				response, err := admin.Show(ctx, &kvdpb.ShardShowRequest{Id: id})
+				if err != nil {
+					return err
+				}
+				return show(cmd.OutOrStdout(), []*kvdpb.ShardInfo{response.Shard})
+			})
+		},
+	}
+}
+
+func newShardSplitCommand(global *command.GlobalFlags) *cobra.Command {
+	var escaped bool
+	split := &cobra.Command{
+		Use:   "split <key>",
+		Short: "Splits a shard at a key",
+		Long: `Splits the shard that holds the key and shows both halves. The key becomes the first key of the
+right half, and does not need to exist.
+
+A key that starts with a double quote is parsed as a Go string, which is how list and show print
+such keys. With --escaped, the key is parsed as the contents of a Go string, so --escaped 'a\x00b'
+and '"a\x00b"' are the same key.`,
+		Args: cobra.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			key, err := parse.Key(args[0], escaped)
+			if err != nil {
+				return exitcode.Wrap(cobrautl.ExitBadArgs, err)
+			}
+			cli.SetDefaultTimeout(cmd, global, splitTimeout)
+			return withAdmin(cmd, global, func(ctx context.Context, admin kvdpb.ShardAdminClient, show display) error {
+				response, err := admin.Split(ctx, &kvdpb.ShardSplitRequest{Key: key})
+				if err != nil {
+					return err
+				}
+				return show(cmd.OutOrStdout(), []*kvdpb.ShardInfo{response.Left, response.Right})
+			})
+		},
+	}
+	split.Flags().BoolVar(&escaped, "escaped", false, `read the key as the inside of a Go string: \x00, \n, \u00e4`)
+	return split
+}
+
+func shardID(text string) (uint64, error) {
+	id, err := strconv.ParseUint(text, 10, 64)
+	if err != nil {
+		return 0, exitcode.Wrap(cobrautl.ExitBadArgs, fmt.Errorf("invalid shard ID %q: it must be a number", text))
+	}
+	return id, nil
+}
+
+// withAdmin is like cli.WithClient, but passes work a ShardAdmin client and a function that prints
+// shards in the selected output format.
+func withAdmin(cmd *cobra.Command, global *command.GlobalFlags, work func(context.Context, kvdpb.ShardAdminClient, display) error) error {
+	return cli.WithClient(cmd, global, func(ctx context.Context, _ *clientv3.Client, admin kvdpb.ShardAdminClient) error {
+		// Check the format only now, because it may be set by an environment variable.
+		show, err := displayFor(global.OutputFormat)
+		if err != nil {
+			return exitcode.Wrap(cobrautl.ExitBadFeature, err)
+		}
+		return work(ctx, admin, show)
+	})
+}

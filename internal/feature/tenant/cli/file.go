@@ -1,0 +1,63 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/spf13/cobra"
+	"go.etcd.io/etcd/pkg/v3/cobrautl"
+
+	"github.com/kvd-io/kvd/backup/etcdfile"
+	"github.com/kvd-io/kvd/internal/cli"
+	"github.com/kvd-io/kvd/internal/cli/exitcode"
+	tenantclient "github.com/kvd-io/kvd/internal/feature/tenant/client"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+// snapshotFlags select the snapshot file that a tenant is restored from.
+type snapshotFlags struct {
+	path          string
+	bump          uint64
+	skipHashCheck bool
+}
+
+// bumpAbove returns the number to add to the snapshot's revision during a restore. It takes the
+// higher of the snapshot's revision and the tenant's current revision. The restored revision will
+// exceed that by tenantclient.RestoreBump.
+func (f *snapshotFlags) bumpAbove(ctx context.Context, current int64) (uint64, error) {
+	snapshot, err := etcdfile.Open(f.path)
+	if err != nil {
+		return 0, exitcode.Wrap(cobrautl.ExitBadArgs, err)
+	}
+	defer snapshot.Close()
+	contents, err := snapshot.Contents(ctx)
+	if err != nil {
+		return 0, fmt.Errorf("nothing was restored: %s: %w", f.path, err)
+	}
+	saved := max(contents.CompactRevision, 1)
+	if err := snapshot.Rows(ctx, func(r etcdfile.Revision, _ *etcdfile.KeyValue) error {
+		saved = max(saved, r.Main)
+		return nil
+	}); err != nil {
+		return 0, fmt.Errorf("nothing was restored: %s: %w", f.path, err)
+	}
+	return uint64(max(current-saved, 0)) + tenantclient.RestoreBump, nil
+}
+
+func (f *snapshotFlags) add(cmd *cobra.Command, bumpUsage string) {
+	cmd.Flags().Uint64Var(&f.bump, "bump-revision", 0, bumpUsage)
+	cmd.Flags().BoolVar(&f.skipHashCheck, "skip-hash-check", false,
+		"accept a snapshot without an integrity hash, such as the db file from an etcd data directory")
+}
+
+// send uploads the file with m as the first message, and waits for the restore without a timeout.
+func (f *snapshotFlags) send(ctx context.Context, admin kvdpb.TenantAdminClient, m *kvdpb.TenantRestoreRequest) (*kvdpb.TenantResponse, error) {
+	// Reject a file that is not a snapshot before sending anything.
+	snapshot, err := etcdfile.Open(f.path)
+	if err != nil {
+		return nil, exitcode.Wrap(cobrautl.ExitBadArgs, err)
+	}
+	_ = snapshot.Close() // the file was only read
+	m.BumpRevision, m.SkipHashCheck = f.bump, f.skipHashCheck
+	return tenantclient.Upload(ctx, admin, m, f.path, cli.TempDir())
+}
