@@ -160,6 +160,8 @@ var settings = []setting{
 		func(c *kvdpb.ClusterSettings) **string { return &c.BackupEncryptTo }).from(version.Level3),
 	toggle("backup-tenants", "include all present and future tenants in the continuous backup", false,
 		func(c *kvdpb.ClusterSettings) **bool { return &c.BackupTenants }).from(version.Level5),
+	text("backup-format", "format of the continuous backup's daily snapshots, etcd or compressed; empty compresses stores above 4 MiB", checkFormat,
+		func(c *kvdpb.ClusterSettings) **string { return &c.BackupFormat }).from(version.Level8),
 	number("history-seconds",
 		"how long compacted history stays readable with kvctl get --at; shortened automatically when space runs low",
 		defaultHistory, 0, maxHistory,
@@ -176,6 +178,13 @@ func checkTarget(url string) error {
 	}
 	_, err := target.Parse(url)
 	return err
+}
+
+func checkFormat(format string) error {
+	if format != "" && format != "etcd" && format != "compressed" {
+		return fmt.Errorf("%q is neither etcd nor compressed", format)
+	}
+	return nil
 }
 
 func checkKeys(text string) error {

@@ -848,8 +848,11 @@ type ClusterSettings struct {
 	// copy_bytes_per_second limits the replica copies that each host sends, and those that it
 	// receives. Only the host cluster's value is used. Since level 7. Default 0: no limit.
 	CopyBytesPerSecond *uint64 `protobuf:"varint,41,opt,name=copy_bytes_per_second,json=copyBytesPerSecond,proto3,oneof" json:"copy_bytes_per_second,omitempty"`
-	unknownFields      protoimpl.UnknownFields
-	sizeCache          protoimpl.SizeCache
+	// backup_format is the format of the continuous backup's base snapshots: "etcd", "compressed", or
+	// empty to choose by the store's size. Since level 8. Default empty.
+	BackupFormat  *string `protobuf:"bytes,50,opt,name=backup_format,json=backupFormat,proto3,oneof" json:"backup_format,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ClusterSettings) Reset() {
@@ -1055,6 +1058,13 @@ func (x *ClusterSettings) GetCopyBytesPerSecond() uint64 {
 		return *x.CopyBytesPerSecond
 	}
 	return 0
+}
+
+func (x *ClusterSettings) GetBackupFormat() string {
+	if x != nil && x.BackupFormat != nil {
+		return *x.BackupFormat
+	}
+	return ""
 }
 
 // SetClusterSettings replaces the settings, unless they have changed since they were read.
@@ -1420,7 +1430,7 @@ const file_kvdpb_elastic_proto_rawDesc = "" +
 	"\vPreferOwner\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\x04R\x05shard\x12\x16\n" +
 	"\x06member\x18\x02 \x01(\x04R\x06member\x12\x1c\n" +
-	"\tautomatic\x18\x03 \x01(\bR\tautomatic\"\x84\r\n" +
+	"\tautomatic\x18\x03 \x01(\bR\tautomatic\"\xc0\r\n" +
 	"\x0fClusterSettings\x12\x1f\n" +
 	"\breplicas\x18\x01 \x01(\rH\x00R\breplicas\x88\x01\x01\x12\x1b\n" +
 	"\x06repair\x18\x02 \x01(\bH\x01R\x06repair\x88\x01\x01\x12.\n" +
@@ -1453,7 +1463,8 @@ const file_kvdpb_elastic_proto_rawDesc = "" +
 	"\x0fhistory_seconds\x18\x1a \x01(\rH\x15R\x0ehistorySeconds\x88\x01\x01\x12/\n" +
 	"\x11backup_encrypt_to\x18\x1b \x01(\tH\x16R\x0fbackupEncryptTo\x88\x01\x01\x12*\n" +
 	"\x0ebackup_tenants\x18( \x01(\bH\x17R\rbackupTenants\x88\x01\x01\x126\n" +
-	"\x15copy_bytes_per_second\x18) \x01(\x04H\x18R\x12copyBytesPerSecond\x88\x01\x01B\v\n" +
+	"\x15copy_bytes_per_second\x18) \x01(\x04H\x18R\x12copyBytesPerSecond\x88\x01\x01\x12(\n" +
+	"\rbackup_format\x182 \x01(\tH\x19R\fbackupFormat\x88\x01\x01B\v\n" +
 	"\t_replicasB\t\n" +
 	"\a_repairB\x13\n" +
 	"\x11_balance_replicasB\x1a\n" +
@@ -1478,7 +1489,8 @@ const file_kvdpb_elastic_proto_rawDesc = "" +
 	"\x10_history_secondsB\x14\n" +
 	"\x12_backup_encrypt_toB\x11\n" +
 	"\x0f_backup_tenantsB\x18\n" +
-	"\x16_copy_bytes_per_secondJ\x04\b\x14\x10\x15\"b\n" +
+	"\x16_copy_bytes_per_secondB\x10\n" +
+	"\x0e_backup_formatJ\x04\b\x14\x10\x15\"b\n" +
 	"\x12SetClusterSettings\x122\n" +
 	"\bsettings\x18\x01 \x01(\v2\x16.kvdpb.ClusterSettingsR\bsettings\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\"@\n" +
