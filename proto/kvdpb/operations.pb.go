@@ -954,8 +954,10 @@ type LoadReport struct {
 	Incarnation uint64 `protobuf:"varint,4,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
 	// disk_bytes is the size of the data directory's disk without its reserve, and quota_bytes is the
 	// member's quota. Each is 0 if it is unknown or unlimited.
-	DiskBytes     int64 `protobuf:"varint,5,opt,name=disk_bytes,json=diskBytes,proto3" json:"disk_bytes,omitempty"`
-	QuotaBytes    int64 `protobuf:"varint,6,opt,name=quota_bytes,json=quotaBytes,proto3" json:"quota_bytes,omitempty"`
+	DiskBytes  int64 `protobuf:"varint,5,opt,name=disk_bytes,json=diskBytes,proto3" json:"disk_bytes,omitempty"`
+	QuotaBytes int64 `protobuf:"varint,6,opt,name=quota_bytes,json=quotaBytes,proto3" json:"quota_bytes,omitempty"`
+	// cpu_limit is cpus without rounding, such as 0.5 in a container. Older members send 0.
+	CpuLimit      float64 `protobuf:"fixed64,40,opt,name=cpu_limit,json=cpuLimit,proto3" json:"cpu_limit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1028,6 +1030,13 @@ func (x *LoadReport) GetDiskBytes() int64 {
 func (x *LoadReport) GetQuotaBytes() int64 {
 	if x != nil {
 		return x.QuotaBytes
+	}
+	return 0
+}
+
+func (x *LoadReport) GetCpuLimit() float64 {
+	if x != nil {
+		return x.CpuLimit
 	}
 	return 0
 }
@@ -1370,7 +1379,7 @@ const file_kvdpb_operations_proto_rawDesc = "" +
 	"\vLoadRequest\x12\x1f\n" +
 	"\vsplit_bytes\x18\x01 \x01(\x03R\n" +
 	"splitBytes\x12\x1b\n" +
-	"\tmax_bytes\x18\x02 \x01(\x03R\bmaxBytes\"\xcb\x01\n" +
+	"\tmax_bytes\x18\x02 \x01(\x03R\bmaxBytes\"\xe8\x01\n" +
 	"\n" +
 	"LoadReport\x12(\n" +
 	"\x06shards\x18\x01 \x03(\v2\x10.kvdpb.ShardLoadR\x06shards\x12\x1d\n" +
@@ -1381,7 +1390,8 @@ const file_kvdpb_operations_proto_rawDesc = "" +
 	"\n" +
 	"disk_bytes\x18\x05 \x01(\x03R\tdiskBytes\x12\x1f\n" +
 	"\vquota_bytes\x18\x06 \x01(\x03R\n" +
-	"quotaBytes\"\xf1\x01\n" +
+	"quotaBytes\x12\x1b\n" +
+	"\tcpu_limit\x18( \x01(\x01R\bcpuLimit\"\xf1\x01\n" +
 	"\tShardLoad\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\x04R\x05shard\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\x03R\x05bytes\x12\x16\n" +
