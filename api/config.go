@@ -93,6 +93,8 @@ type Snapshots interface {
 
 // EarlySnapshots can describe a snapshot before it is built, so that the client receives its first
 // byte immediately.
+//
+// Without it, the client receives nothing until the snapshot is complete.
 type EarlySnapshots interface {
 	Snapshots
 	Begin(ctx context.Context) (*backup.Begun, error)

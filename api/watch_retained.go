@@ -6,14 +6,19 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/kvd-io/kvd/internal/request/reqctx"
+	"github.com/kvd-io/kvd/router"
 	"github.com/kvd-io/kvd/shard/ownership"
 	"github.com/kvd-io/kvd/watch"
 )
 
 // historyRouter is a Router that knows the oldest retained revision.
+//
+// Without it, a watch below the compaction revision fails as compacted.
 type historyRouter interface {
 	Oldest(ctx context.Context) (int64, ownership.Grant, error)
 }
+
+var _ historyRouter = (*router.Router)(nil)
 
 // start creates a watch that has passed its permission check. If the client asks for it (see
 // package retained), the watch may start below the compaction revision, in the history that

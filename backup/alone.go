@@ -21,8 +21,8 @@ const noQuorumSuffix = "+one-member-without-majority"
 // shardLacksQuorum reports whether a shard has lost its quorum. That can happen while the placement
 // group still has one, if the shard has fewer replicas.
 func (s *Saver) shardLacksQuorum() bool {
-	member := crossshard.MemberOf(s.cfg.Replicas)
-	return slices.ContainsFunc(s.cfg.Cluster.View().Map.Live(), func(d *kvdpb.Descriptor) bool { return !member.HasQuorum(d.Shard) })
+	member, ok := s.cfg.Replicas.(crossshard.Member)
+	return ok && slices.ContainsFunc(s.cfg.Cluster.View().Map.Live(), func(d *kvdpb.Descriptor) bool { return !member.HasQuorum(d.Shard) })
 }
 
 // pinLocalReplicas takes a fixed view (pin) of each of this member's replicas, for a snapshot
@@ -32,13 +32,17 @@ func (s *Saver) shardLacksQuorum() bool {
 func (s *Saver) pinLocalReplicas(ctx context.Context) (*pinned, error) {
 	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
 	defer cancel()
-	member := crossshard.MemberOf(s.cfg.Replicas)
-	resolved := member.ResolvedRevision(ctx)
+	commits, resolved := &crossshard.Ledger{}, int64(0)
+	if member, ok := s.cfg.Replicas.(crossshard.Member); ok {
+		commits, resolved = member.Ledger(), member.ResolvedRevision(ctx)
+	} else {
+		s.cfg.Logger.Warn("the replicas do not report their cross-shard commits: the snapshot may contain only a part of a transaction")
+	}
 	view := s.cfg.Cluster.View()
 	p := &pinned{revision: max(view.CompactRevision, 1), view: view, alone: true}
 	var sources []*localSource
 	var err error
-	ledger, dropped := member.Ledger().Observe(func() { sources, err = s.pinReplicas(ctx, p) })
+	ledger, dropped := commits.Observe(func() { sources, err = s.pinReplicas(ctx, p) })
 	if err == nil {
 		err = s.completeTxns(p, sources, ledger, resolved, dropped)
 	}

@@ -5,13 +5,7 @@ import (
 	"encoding/binary"
 
 	"github.com/lni/dragonboat/v4/raftpb"
-
-	"github.com/kvd-io/kvd/internal/disk/transfer"
 )
-
-// copyable is a StateMachine that can be copied as files. Its Raft snapshots then hold only a
-// reference. Stage may return ErrBroken, and Install may return what RecoverFromSnapshot may.
-type copyable interface{ Copies() transfer.Store }
 
 const (
 	referenceHeader = "kvd-replica-copy-1\n"

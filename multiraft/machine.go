@@ -9,6 +9,8 @@ import (
 
 	sm "github.com/lni/dragonboat/v4/statemachine"
 	"go.uber.org/zap"
+
+	"github.com/kvd-io/kvd/internal/disk/transfer"
 )
 
 // Entry is one committed command. The state machine may retain Cmd but must not modify it. Apply
@@ -104,7 +106,7 @@ func (m *machine) Open(stop <-chan struct{}) (uint64, error) {
 	if f, ok := m.sm.(Flusher); ok {
 		m.r.flush = f.Flush
 	}
-	if c, ok := m.sm.(copyable); ok {
+	if c, ok := m.sm.(transfer.Copyable); ok {
 		m.r.store = c.Copies()
 		m.r.inbox.keepFor(resumeTimeout) // a restart may have interrupted a copy
 	}

@@ -244,12 +244,19 @@ var (
 	_ pebble.CompactionGrantHandle = (*dbSlots)(nil)
 )
 
+// measuredDB extends pebble.DBForCompaction.
+//
+// Without it, compactions are never delayed.
+type measuredDB interface{ Metrics() *pebble.Metrics }
+
+var _ measuredDB = (*pebble.DB)(nil)
+
 // Register implements pebble.CompactionScheduler.
 func (d *dbSlots) Register(_ int, db pebble.DBForCompaction) {
 	d.slots.mu.Lock()
 	defer d.slots.mu.Unlock()
 	d.db = db
-	if m, ok := db.(interface{ Metrics() *pebble.Metrics }); ok && !d.slots.neverDelay {
+	if m, ok := db.(measuredDB); ok && !d.slots.neverDelay {
 		d.pacer.metrics = m.Metrics
 	}
 	d.pacer.flushed.Store(monotime.Now())

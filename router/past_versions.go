@@ -16,6 +16,8 @@ import (
 
 // VersionLister is a View that can list the versions of keys; see mvcc.Snapshot. The views of shard
 // replicas implement it.
+//
+// Without it, the request fails with the code Unimplemented.
 type VersionLister interface {
 	Versions(ctx context.Context, span keyspace.Span, from, to int64, fn func(*mvcc.Version) error) error
 }

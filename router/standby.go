@@ -7,6 +7,7 @@ import (
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc"
 
+	"github.com/kvd-io/kvd/internal/store/extension"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
@@ -14,9 +15,7 @@ import (
 // writeSource writes events from a standby's source cluster to a local replica. It returns
 // errNoReplica if rep is nil or cannot take such events.
 func writeSource(ctx context.Context, rep Replica, req *kvdpb.HistoryRequest) (*kvdpb.HistoryAnswer, error) {
-	w, ok := rep.(interface {
-		History(context.Context, *kvdpb.HistoryRequest) (*kvdpb.HistoryAnswer, error)
-	})
+	w, ok := rep.(extension.StandbyWriter)
 	if !ok {
 		return nil, errNoReplica
 	}

@@ -29,6 +29,8 @@ const (
 
 // ChildLister is a View that can list the children of a prefix; see mvcc.Snapshot. The views of
 // shard replicas implement it.
+//
+// Without it, the request fails with the code Unimplemented.
 type ChildLister interface {
 	Children(ctx context.Context, q mvcc.ChildQuery) (children []mvcc.Child, end []byte, err error)
 }

@@ -117,6 +117,11 @@ func (l *latchedReader) known(key []byte) (*shardPart, *kvdpb.PartValue, error) 
 	return p, p.values[string(key)], nil
 }
 
+var (
+	_ eval.Attacher    = (*latchedReader)(nil)
+	_ eval.BulkDeleter = (*latchedReader)(nil)
+)
+
 // Head implements eval.Reader.
 func (l *latchedReader) Head(key []byte) (mvcc.Head, error) {
 	_, v, err := l.known(key)

@@ -12,6 +12,8 @@ import (
 
 	"github.com/kvd-io/kvd/internal/admission/memlimit"
 	"github.com/kvd-io/kvd/internal/base/timeutil"
+	"github.com/kvd-io/kvd/internal/store/crossshard"
+	"github.com/kvd-io/kvd/internal/store/extension"
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -87,6 +89,8 @@ type Config struct {
 	Limits Limits
 	Logger *zap.Logger
 
+	// crossShard is Txns if it has that extension, and otherwise nil.
+	crossShard crossshard.Member
 	// now is the clock for the expiry of client leases and for [pipeline.Pipeline.Gate].
 	// Data-driven tests advance it manually.
 	now func() time.Time
@@ -158,6 +162,7 @@ func (c *Config) scaled(d time.Duration) time.Duration { return timeutil.ScaleTi
 func (c *Config) fill() error {
 	c.Limits.fill()
 	c.waits.fill(c.Election)
+	c.crossShard, _ = c.Txns.(crossshard.Member)
 	if c.Heads == nil {
 		c.Heads = NewHeads(int64(c.Limits.Heads) * (headBytes + usualKey))
 	}
@@ -222,10 +227,9 @@ func (c *Config) fill() error {
 	return nil
 }
 
-// leaseMemory returns the tenant's memory budget for client leases, or nil if there is none. It
-// uses a type assertion because [Leases] is a published interface, to which no method can be added.
+// leaseMemory returns the tenant's memory budget for client leases, or nil if there is none.
 func (c *Config) leaseMemory() *memlimit.Budget {
-	if l, ok := c.Leases.(interface{ Memory() *memlimit.Budget }); ok {
+	if l, ok := c.Leases.(extension.LeaseMemory); ok {
 		return l.Memory()
 	}
 	return nil

@@ -124,7 +124,9 @@ func (m *machine) reload() error {
 		return err
 	}
 	m.forgotten.skipTo(m.LastRevision)
-	crossshard.MemberOf(m.r.cfg.Txns).Ledger().Skipped(m.LastRevision)
+	if member := m.r.cfg.crossShard; member != nil {
+		member.Ledger().Skipped(m.LastRevision)
+	}
 	m.publish(store.AppliedIndex())
 	return nil
 }

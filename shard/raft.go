@@ -22,6 +22,8 @@ type Raft interface {
 
 // orderedRaft is an optional extension of [Raft]. It is separate because Raft is a published
 // interface, to which no method can be added.
+//
+// Without it, no write is proposed ahead of a lease command that it depends on.
 type orderedRaft interface {
 	// ProposeAfter is like Propose, but cmd enters the log only if all commands in first are
 	// appended directly before it.

@@ -67,7 +67,6 @@ func init() {
 
 // storyHosts puts the n-th replicas of both shards on one member, and acts as that member's router.
 type storyHosts struct {
-	crossshard.Member
 	workers       []*Workers
 	withoutQuorum atomic.Uint64
 
@@ -76,7 +75,7 @@ type storyHosts struct {
 }
 
 func newStoryHosts(n int) *storyHosts {
-	h := &storyHosts{Member: crossshard.MemberOf(nil)}
+	h := &storyHosts{}
 	for range n {
 		h.workers = append(h.workers, NewWorkers(4))
 	}
@@ -124,6 +123,11 @@ func (h *storyHosts) step(ctx context.Context, key []byte, m *kvdpb.PartRequest)
 		return nil, ctx.Err()
 	}
 }
+
+var _ crossshard.Member = (*storyHosts)(nil)
+
+func (*storyHosts) Ledger() *crossshard.Ledger             { return &crossshard.Ledger{} }
+func (*storyHosts) ResolvedRevision(context.Context) int64 { return 0 }
 
 // HasQuorum implements crossshard.Member.
 func (h *storyHosts) HasQuorum(shard uint64) bool { return h.withoutQuorum.Load() != shard }

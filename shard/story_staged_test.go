@@ -21,7 +21,7 @@ type stagingSink struct {
 	events func() ([]Event, error)
 }
 
-// Staged implements stagedSink.
+// Staged implements StagedSink.
 func (s *stagingSink) Staged(_ uint64, _ string, parts int, events func() ([]Event, error)) {
 	s.offer.Lock()
 	defer s.offer.Unlock()

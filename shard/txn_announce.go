@@ -12,11 +12,13 @@ import (
 	"github.com/kvd-io/kvd/shard/command"
 )
 
-// stagedSink is an optional extension of [Sink], a published interface to which no method can be
+// StagedSink is an optional extension of [Sink], a published interface to which no method can be
 // added. A parallel commit ([commitGroup]) is committed as soon as every participating shard has
 // logged its part of the writes. So a sink that has seen all parts may deliver their events before
 // the shards log the commit decision.
-type stagedSink interface {
+//
+// Without it, the sink gets those events only from Applied, after the commit decision.
+type StagedSink interface {
 	// Staged reports that the shard has logged its writes of a parallel commit whose outcome is
 	// still undecided. If the commit succeeds, these writes are the shard's next events, and
 	// Applied passes them again.
@@ -33,7 +35,7 @@ type stagedSink interface {
 }
 
 // offeredPart describes this shard's writes of an undecided parallel commit, which were passed to
-// [stagedSink.Staged] so that watches can get their events early.
+// [StagedSink.Staged] so that watches can get their events early.
 type offeredPart struct {
 	group string
 	// withdrawn is closed when the transaction's commit or abort has been applied to the store, or
@@ -53,7 +55,7 @@ type delivery struct {
 // ahead of the commit decision. It does nothing if another transaction is undecided here, because
 // that transaction's events could come first.
 func (m *machine) offerStaged(c *kvdpb.ShardTransactions) {
-	sink, ok := m.r.cfg.Sink.(stagedSink)
+	sink, ok := m.r.cfg.Sink.(StagedSink)
 	if !ok || len(m.Txns.Prepared) != 1 || m.r.offered.Load() != nil {
 		return
 	}
@@ -83,7 +85,7 @@ func (m *machine) withdrawDecided() {
 
 func (r *Replica) withdrawStaged() {
 	if o := r.offered.Swap(nil); o != nil {
-		r.cfg.Sink.(stagedSink).Staged(r.cfg.Shard, o.group, 0, nil)
+		r.cfg.Sink.(StagedSink).Staged(r.cfg.Shard, o.group, 0, nil)
 		close(o.withdrawn)
 	}
 }

@@ -156,8 +156,10 @@ func decodeStaged(s *kvdpb.StagedWrites) ([]command.Txn, error) {
 // reportCommits adds the cross-shard commits that the store has just applied to the member's ledger
 // of such commits (see package crossshard).
 func (m *machine) reportCommits() {
-	for _, c := range m.commits {
-		crossshard.MemberOf(m.r.cfg.Txns).Ledger().Applied(m.r.cfg.Shard, c)
+	if member := m.r.cfg.crossShard; member != nil {
+		for _, c := range m.commits {
+			member.Ledger().Applied(m.r.cfg.Shard, c)
+		}
 	}
 	m.commits = nil
 }

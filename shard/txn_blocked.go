@@ -4,8 +4,6 @@ import (
 	"bytes"
 	"slices"
 	"time"
-
-	"github.com/kvd-io/kvd/internal/store/crossshard"
 )
 
 const (
@@ -25,7 +23,8 @@ const (
 // The result affects only availability. A transaction that is rejected has written nothing, and its
 // gateway retries it.
 func (x *txnParts) canCommit() bool {
-	return x.blocking.Load() == 0 && crossshard.MemberOf(x.t.cfg.Txns).HasQuorum(x.t.cfg.Shard)
+	member := x.t.cfg.crossShard
+	return x.blocking.Load() == 0 && (member == nil || member.HasQuorum(x.t.cfg.Shard))
 }
 
 // inquiryFailed records that other shards did not report the outcome of the prepared transaction

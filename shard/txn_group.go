@@ -63,7 +63,7 @@ import (
 //     previous values. Recovery and crossshard.Ledger skip a part's own shard anyway.
 //
 // Except in case 8, watches do not wait for the decisions on a member that has applied all parts
-// (stagedSink).
+// (StagedSink).
 //
 // Assertions check 3 for the coordinating member, 4 (package pipeline, checkEvents) and 5.
 // tests/model/parallel.pml covers 1 to 6, and the scripts parallel_* in testdata cover 1 and 3 to

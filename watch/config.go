@@ -48,6 +48,9 @@ type Resolver interface {
 }
 
 // TryResolver is a Resolver with a non-blocking fast path for idle shards that this member owns.
+//
+// Without it, every query goes through Resolve. That is how kvd itself runs: its router has no such
+// fast path.
 type TryResolver interface {
 	Resolver
 	// TryResolve calls answer synchronously for each shard that is known to be resolved up to

@@ -10,6 +10,7 @@ import (
 	"github.com/kvd-io/kvd/backup/archive/seal"
 	"github.com/kvd-io/kvd/backup/archive/store"
 	"github.com/kvd-io/kvd/backup/etcdfile"
+	"github.com/kvd-io/kvd/internal/store/extension"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -24,7 +25,7 @@ type Place struct {
 // changes to users, roles, leases or the configuration are not. The store's optional LostState
 // method makes the decision. A nil result means that reading continues without those changes.
 func (p Place) lostState(err error) error {
-	if s, ok := p.Store.(interface{ LostState(error) error }); ok && err != nil {
+	if s, ok := p.Store.(extension.LenientStore); ok && err != nil {
 		return s.LostState(err)
 	}
 	return err

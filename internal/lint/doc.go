@@ -6,6 +6,7 @@
 //   - Only multiraft imports Dragonboat.
 //   - New packages are under an internal directory, and internal has at most ten folders.
 //   - Names kept for compatibility are marked as deprecated, declared in deprecated.go, and unused.
+//   - An optional interface has a compile-time check and a documented fallback.
 //   - Every package describes itself in doc.go.
 //   - No test sleeps.
 //   - No comment marks unfinished work, and comments wrap at 100 columns.

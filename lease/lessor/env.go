@@ -61,23 +61,6 @@ type Records interface {
 	Change(map[int64]*kvdpb.LeaseRecord) error
 }
 
-// localShard holds optional methods that an implementation of Records may also have. They are a
-// separate interface because Records is part of a released API and cannot gain methods.
-type localShard interface {
-	// Start proposes changes of lease records, ordered after all earlier proposals, and does not
-	// wait for them. The caller must call wait, which returns the same result as Records.Change.
-	//
-	// If the argument lead is true, Start tries to guarantee that the changes apply before the
-	// shard's later writes. A write that is evaluated after Start then applies only if the changes
-	// have applied. The result leads reports whether Start could give that guarantee.
-	Start(changed map[int64]*kvdpb.LeaseRecord, lead bool) (wait func() error, leads bool)
-	// DeleteKeys deletes, in one write, the keys of a lease that is marked as being revoked and
-	// whose spans are all in this shard. It first blocks further attachments to the lease. It
-	// returns the write's revision, or 0 if there are no keys. The callback current reports whether
-	// the lease still exists. After an error, the keys may or may not have been deleted.
-	DeleteKeys(ctx context.Context, record *kvdpb.LeaseRecord, current func() bool) (revision int64, err error)
-}
-
 // Endings receives the lessor's notifications. Revoke is called for a lease that is marked as being
 // revoked, so that its keys are deleted. Expired is called for each lease that expires. The methods
 // must not block.

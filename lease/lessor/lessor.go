@@ -12,6 +12,7 @@ import (
 
 	"github.com/kvd-io/kvd/internal/admission/memlimit"
 	"github.com/kvd-io/kvd/internal/base/notify"
+	"github.com/kvd-io/kvd/internal/store/extension"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard/ownership"
@@ -22,8 +23,9 @@ import (
 type Lessor struct {
 	env Env
 	// shard provides the optional methods of Env.Records. It is nil if Env.Records does not
-	// implement localShard. In that case, the lessor proposes only one Raft command at a time.
-	shard localShard
+	// implement extension.LeaseShard. In that case, the lessor proposes only one Raft command at a
+	// time.
+	shard extension.LeaseShard
 	// memory tracks what the leases are charged to the tenant's memory budget. It is nil unless the
 	// cluster is a tenant.
 	memory *memlimit.Hold
@@ -102,7 +104,7 @@ type leaseChange struct {
 	change func(*kvdpb.LeaseRecord) (*kvdpb.LeaseRecord, error)
 	// onLead is optional, and the change function may set it. Setting it requests that this
 	// change's Raft command apply before any later write to the shard. onLead is called if the
-	// shard guarantees that order (see localShard.Start).
+	// shard guarantees that order (see extension.LeaseShard.Start).
 	onLead func()
 	// applied is called with Lessor.mu held after the change was applied. The lease may be nil.
 	applied func(*lease)
@@ -142,7 +144,7 @@ func New(env Env) *Lessor {
 	if env.Memory != nil {
 		s.memory = env.Memory.Sessions.Hold()
 	}
-	s.shard, _ = env.Records.(localShard)
+	s.shard, _ = env.Records.(extension.LeaseShard)
 	s.mu.leases, s.mu.busy = make(map[int64]*lease), make(map[int64]bool)
 	return s
 }

@@ -1,6 +1,12 @@
 package peer
 
-import "crypto/tls"
+import (
+	"crypto/tls"
+
+	caller "github.com/kvd-io/kvd/internal/request/remote"
+)
+
+var _ caller.PeerAuthInfo = handedInfo{}
 
 // TLSState returns the TLS state of a gRPC call's connection, or nil without TLS. The audit log
 // uses it to record the certificate of a process that joins the cluster.

@@ -12,6 +12,8 @@ import (
 
 // BulkDeleter is a Reader that can delete a key range as one effect (mvcc.BulkDelete), instead of
 // one effect per key.
+//
+// Without it, each deleted key is a separate effect.
 type BulkDeleter interface {
 	// CanBulkDelete reports whether the cluster compatibility level allows bulk deletes.
 	CanBulkDelete() bool

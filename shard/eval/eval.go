@@ -22,8 +22,9 @@ type Reader interface {
 	Count(ctx context.Context, span keyspace.Span, rev int64) (int64, error)
 }
 
-// Attacher is a Reader that also knows whether a key may be attached to a lease. If a Reader does
-// not implement Attacher, requests are evaluated as if no lease existed.
+// Attacher is a Reader that also knows whether a key may be attached to a lease.
+//
+// Without it, a put with a lease fails as if the lease did not exist.
 type Attacher interface {
 	// Attachable reports whether a put may attach key to the lease.
 	Attachable(lease int64, key []byte) bool

@@ -56,3 +56,10 @@ type Staging struct {
 	// Commit makes the complete copy durable and available to Store.Install.
 	Commit func() error
 }
+
+// Copyable extends a multiraft.StateMachine that can be copied as files. Its Raft snapshots then
+// hold only a reference. Stage may return multiraft.ErrBroken, and Install may return what
+// RecoverFromSnapshot may.
+//
+// Without it, Raft snapshots hold the whole state, as those of the placement group do.
+type Copyable interface{ Copies() Store }

@@ -13,6 +13,11 @@ import (
 // client's certificate. The gateway must add it to every call, after the client's own metadata.
 const GatewayCertificate = "kvd-gateway-certificate-bin"
 
+// PeerAuthInfo extends the credentials.AuthInfo of a call on the peer port.
+//
+// Without it, logs name no certificate for the call.
+type PeerAuthInfo interface{ TLSState() *tls.ConnectionState }
+
 // Certificate returns the common name of the verified certificate that the sender of a request has
 // presented on the client port, the JSON gateway or the peer port. It is only for logs.
 func Certificate(ctx context.Context) string {
@@ -23,7 +28,7 @@ func Certificate(ctx context.Context) string {
 	switch info := p.AuthInfo.(type) {
 	case credentials.TLSInfo:
 		return CommonName(&info.State)
-	case interface{ TLSState() *tls.ConnectionState }:
+	case PeerAuthInfo:
 		return CommonName(info.TLSState())
 	}
 	names := metadata.ValueFromIncomingContext(ctx, GatewayCertificate)

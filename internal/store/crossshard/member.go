@@ -8,6 +8,10 @@ import (
 
 // Member holds optional extra methods for implementations of shard.TxnResolver and backup.Replicas.
 // Those two interfaces are part of a released API, so no methods can be added to them.
+//
+// Without it, a transaction or a snapshot waits for a shard that has lost its quorum, instead of
+// avoiding the shard. A snapshot without quorum cannot be fully checked for partial transactions,
+// and logs a warning.
 type Member interface {
 	// HasQuorum returns false if this member cannot reach a quorum of the shard's voters.
 	HasQuorum(shard uint64) bool
@@ -18,21 +22,6 @@ type Member interface {
 	// or 0 if none is known. It needs no quorum.
 	ResolvedRevision(ctx context.Context) int64
 }
-
-// MemberOf returns its argument as a Member. If the argument does not implement Member, the result
-// is a stub. The stub reports that every shard has quorum, and that no commit is partly applied.
-func MemberOf(dependency any) Member {
-	if m, ok := dependency.(Member); ok {
-		return m
-	}
-	return standalone{}
-}
-
-type standalone struct{}
-
-func (standalone) HasQuorum(uint64) bool                  { return true }
-func (standalone) Ledger() *Ledger                        { return &Ledger{} }
-func (standalone) ResolvedRevision(context.Context) int64 { return 0 }
 
 // HasQuorum reports whether the connected members may form a quorum of the shard that d describes.
 // A descriptor does not show whether a joining or leaving replica currently votes. Such a replica

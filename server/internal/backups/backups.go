@@ -32,6 +32,7 @@ type Backups struct {
 func Open(c *cluster.Cluster) (*Backups, error) {
 	b := &Backups{c: c}
 	from := source{Node: c.Placement, Member: c, c: c}
+	var _ crossshard.Member = from
 	saver, err := backup.New(backup.Config{
 		Member: c.Identity.Member, Dir: filepath.Join(c.Dir, "backup"), Cluster: from, Replicas: from,
 		Alarms: func() []*pb.AlarmMember { return api.AlarmMembers(c.Placement.StandingAlarms()) },

@@ -122,6 +122,8 @@ type flushedMachine struct {
 	store *mvcc.Store
 }
 
+var _ multiraft.Flusher = flushedMachine{}
+
 // Flush flushes the store. It ignores the error, because a failed store reports the error again
 // when the next Raft entry is applied.
 func (m flushedMachine) Flush() { _ = m.store.Flush() }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"sync/atomic"
 
+	"github.com/kvd-io/kvd/internal/store/extension"
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/router"
@@ -112,6 +113,8 @@ type replica struct {
 	sequencerUnreachable func() bool
 }
 
+var _ extension.StandbyWriter = replica{}
+
 func (r replica) Status() *kvdpb.ReplicaStatus { return r.report(r.Replica.Status()) }
 
 func (r replica) Brief() *kvdpb.ReplicaStatus { return r.report(r.Replica.Brief()) }
@@ -133,6 +136,10 @@ func (r replica) View(ctx context.Context, generation, applied uint64, rev int64
 	if err != nil {
 		return nil, err
 	}
+	var (
+		_ router.ChildLister   = c
+		_ router.VersionLister = c
+	)
 	return c, nil
 }
 

@@ -7,6 +7,8 @@ import (
 	"slices"
 
 	"github.com/kvd-io/kvd/internal/store/alarmid"
+	"github.com/kvd-io/kvd/internal/store/crossshard"
+	"github.com/kvd-io/kvd/internal/store/extension"
 	"github.com/kvd-io/kvd/lease"
 	"github.com/kvd-io/kvd/placement"
 	"github.com/kvd-io/kvd/placement/clusterstate"
@@ -50,11 +52,18 @@ func (c *Cluster) openShards() (err error) {
 	c.OnClose(c.Hub.Close)
 	c.Hub.RegisterFeed(c.Mesh.Registrar())
 	c.openLeases()
+	sink, txns, leases := c.Hub, transactions{c.Router, c}, lease.Shards{Manager: c.Leases}
+	// The replicas find these optional interfaces with type assertions.
+	var (
+		_ shard.StagedSink      = sink
+		_ crossshard.Member     = txns
+		_ extension.LeaseMemory = leases
+	)
 	c.Manager, err = manager.New(manager.Config{
 		Member: self, Incarnation: c.Identity.Incarnation, Dir: dir, Engine: c.Host.Engine, Heads: c.Host.Heads,
 		Raft: c.Groups, Bind: func(id uint64) shard.Raft { return shard.Bind(c.Host.Raft, c.Groups.ID(id)) },
-		Placement: state, Sequencer: c.Placement, Sink: c.Hub, Txns: transactions{c.Router, c}, Level: c.Level,
-		Leases: lease.Shards{Manager: c.Leases}, Standby: state.leasesFrozen,
+		Placement: state, Sequencer: c.Placement, Sink: sink, Txns: txns, Level: c.Level,
+		Leases: leases, Standby: state.leasesFrozen,
 		Alive: c.Alive, Leaves: c.Placement.Leaves, Strained: c.Host.Raft.Strained, Ask: c.replicaStatus,
 		Room: capacity.check, Seeds: c.Host.Descriptors.Seeds, Fitness: c.Fitness,
 		Fencing: func(uint64) { c.Hub.MapChanged() },

@@ -21,7 +21,7 @@ func (c *Server) openAPI(r role) (err error) {
 		Cluster: r.cluster, Membership: r.membership, CertificateNames: r.certificateNames, Tenancy: r.tenancy, Ports: r.ports, TLS: r.tls,
 		Storage: c.storage.Report, Progress: c.Progress, CaughtUp: c.AwaitReady, Defragment: c.storage.Defragment, Guard: c.Space,
 		Leases:    &migratenode.Leases{Manager: c.Leases, Placement: c.Placement},
-		Snapshots: migratenode.Snapshots{Saver: c.backups.Saver, View: c.Placement.View},
+		Snapshots: api.EarlySnapshots(migratenode.Snapshots{Saver: c.backups.Saver, View: c.Placement.View}),
 
 		Limiter: c.limits.Limiter(), Usage: c.usage, ShardsServed: c.CheckShards, HoldsKey: c.storage.HoldsKey,
 		Sequenced: func(ctx context.Context) error { _, err := c.Placement.Current(ctx); return err },

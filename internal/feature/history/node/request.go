@@ -45,6 +45,8 @@ type Store interface {
 }
 
 // History is implemented by a Store that knows the versions of keys.
+//
+// Without it, reading a key's last version fails.
 type History interface {
 	// LastVersion returns the newest version of a key up to a revision, or up to now for 0. It
 	// returns nil if the key has none.

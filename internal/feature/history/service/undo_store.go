@@ -11,6 +11,7 @@ import (
 
 	"github.com/kvd-io/kvd/auth"
 	"github.com/kvd-io/kvd/internal/admission"
+	historynode "github.com/kvd-io/kvd/internal/feature/history/node"
 	"github.com/kvd-io/kvd/mvcc/writers"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/router"
@@ -73,11 +74,16 @@ func (s *callerStore) Read(ctx context.Context, prefix []byte, revision int64) i
 }
 
 // versionReader is implemented by a Router that can list the versions of a key.
+//
+// Without it, LastVersion fails with errors.ErrUnsupported.
 type versionReader interface {
 	Versions(context.Context, *kvdpb.HistoryVersionsRequest) (*kvdpb.HistoryVersionsResponse, error)
 }
 
-var _ versionReader = (*router.Router)(nil)
+var (
+	_ versionReader       = (*router.Router)(nil)
+	_ historynode.History = (*callerStore)(nil)
+)
 
 // LastVersion implements undo.History.
 func (s *callerStore) LastVersion(ctx context.Context, key []byte, revision int64) (last *kvdpb.HistoryVersion, err error) {

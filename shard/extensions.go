@@ -1,0 +1,23 @@
+package shard
+
+import (
+	"github.com/kvd-io/kvd/internal/disk/transfer"
+	"github.com/kvd-io/kvd/internal/store/extension"
+	"github.com/kvd-io/kvd/multiraft"
+	"github.com/kvd-io/kvd/shard/eval"
+)
+
+// Callers find these optional interfaces with type assertions; see package extension.
+var (
+	_ multiraft.Flusher    = (*Replica)(nil)
+	_ transfer.Copyable    = (*Replica)(nil)
+	_ orderedRaft          = (*hostGroup)(nil)
+	_ extension.LeaseShard = (*leaseRecords)(nil)
+
+	// Every reader that evaluates writes needs eval.Attacher. Chains and parallel commits write
+	// only single keys, so they need no bulk deletes.
+	_ eval.Attacher    = (*latchedReader)(nil)
+	_ eval.Attacher    = (*chainReader)(nil)
+	_ eval.Attacher    = (*parallelTxn)(nil)
+	_ eval.BulkDeleter = (*latchedReader)(nil)
+)
