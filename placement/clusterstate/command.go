@@ -36,6 +36,8 @@ func Command(c any) *kvdpb.PlacementCommand {
 		return &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_ConfirmSeed{ConfirmSeed: c}}
 	case *kvdpb.AbortSplit:
 		return &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_AbortSplit{AbortSplit: c}}
+	case *kvdpb.MarkSplit:
+		return &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_MarkSplit{MarkSplit: c}}
 	case *kvdpb.AuthCommand:
 		return &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_Auth{Auth: c}}
 	case *kvdpb.RaiseAlarm:

@@ -66,6 +66,7 @@
 //	ConfirmSeed        confirms a member's seed; a             shard/manager         all members
 //	                   majority makes the child live
 //	AbortSplit         abandons the child                      shard/manager         its members
+//	MarkSplit          records who requested a split           server/operations     the balancer
 //
 //	AddReplica         starts adding a replica                 scheduling,           the shard's owner
 //	                                                           server/operations

@@ -32,7 +32,7 @@ func (v *View) Hash() (uint64, error) {
 		Auth: withoutErrorTexts(v.Auth.Proto()), Alarms: v.Alarms, Downgrade: v.Downgrade, Settings: v.Settings, SettingsVersion: v.SettingsVersion,
 		Standby: v.standby, Origin: v.origin, HistoryFloor: v.historyFloor, Times: v.times.blocks, Backup: v.backup,
 		Limits: v.limits, Tenants: v.tenants, LastTenant: v.lastTenant, UsedTenantPorts: v.usedPorts,
-		ReplicasLimited: v.ReplicasLimited, MergedEntries: v.MergedEntries, Incarnation: v.Incarnation,
+		ReplicasLimited: v.ReplicasLimited, ReplicasScale: v.replicasScale, MergedEntries: v.MergedEntries, Incarnation: v.Incarnation,
 	})
 	for _, id := range slices.Sorted(maps.Keys(v.Map.byID)) {
 		if err != nil {

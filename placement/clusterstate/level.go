@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/kvd-io/kvd/internal/base/protocheck"
+	"github.com/kvd-io/kvd/internal/store/replication"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/version"
 )
@@ -26,6 +27,9 @@ func (s *State) raiseLevel(c *kvdpb.RaiseLevel) *kvdpb.PlacementResult {
 	}
 	if s.Level < version.Level3 {
 		s.historyFloor = s.compactRevision // below level 3, replicas keep no compacted history
+	}
+	if s.Level < version.Level8 && level >= version.Level8 {
+		s.Elastic.replicasScale = replication.HasScalingMark(s.Shards[FirstShard])
 	}
 	s.Level = level
 	if s.incarnation == 0 {

@@ -25,6 +25,7 @@ type elastic struct {
 	settingsVersion uint64
 	// These fields are described in kvdpb.PlacementState.
 	replicasLimited bool
+	replicasScale   bool
 	mergedEntries   uint64
 }
 
@@ -48,6 +49,8 @@ func (s *State) ApplyElastic(cmd *kvdpb.PlacementCommand) (res *kvdpb.PlacementR
 		res = s.unlistMember(c.UnlistMember)
 	case *kvdpb.PlacementCommand_LimitReplicas:
 		res = s.limitReplicas(c.LimitReplicas)
+	case *kvdpb.PlacementCommand_MarkSplit:
+		res = s.markSplit(c.MarkSplit)
 	case *kvdpb.PlacementCommand_SetPeerUrls:
 		res = s.setPeerURLs(c.SetPeerUrls)
 	case *kvdpb.PlacementCommand_ForgetMember:
@@ -81,7 +84,7 @@ func ElasticCommand(cmd *kvdpb.PlacementCommand) bool {
 		*kvdpb.PlacementCommand_PromoteReplica, *kvdpb.PlacementCommand_RemoveReplica, *kvdpb.PlacementCommand_DropReplica,
 		*kvdpb.PlacementCommand_RebuildReplica, *kvdpb.PlacementCommand_PreferOwner, *kvdpb.PlacementCommand_SetClusterSettings,
 		*kvdpb.PlacementCommand_BeginMerge, *kvdpb.PlacementCommand_AbortMerge, *kvdpb.PlacementCommand_MergeAborted,
-		*kvdpb.PlacementCommand_MergeSurrendered, *kvdpb.PlacementCommand_MergeDone,
+		*kvdpb.PlacementCommand_MergeSurrendered, *kvdpb.PlacementCommand_MergeDone, *kvdpb.PlacementCommand_MarkSplit,
 		*kvdpb.PlacementCommand_FinishPromotion, *kvdpb.PlacementCommand_UnlistMember, *kvdpb.PlacementCommand_LimitReplicas:
 		return true
 	}
@@ -96,6 +99,7 @@ func (s *State) elasticMeta(p *kvdpb.PlacementState) {
 	p.Removed = slices.Sorted(maps.Keys(s.Elastic.removed))
 	p.NextReplica = s.Elastic.NextReplica
 	p.Settings, p.SettingsVersion = s.Elastic.Settings, s.Elastic.settingsVersion
+	p.ReplicasScale = s.Elastic.replicasScale
 	p.ReplicasLimited, p.MergedEntries = s.Elastic.replicasLimited, s.Elastic.mergedEntries
 }
 
@@ -110,6 +114,7 @@ func (s *State) setElasticMeta(p *kvdpb.PlacementState) {
 	s.Elastic.NextReplica = p.GetNextReplica()
 	s.Elastic.Settings, s.Elastic.settingsVersion = p.GetSettings(), p.GetSettingsVersion()
 	s.Elastic.replicasLimited, s.Elastic.mergedEntries = p.GetReplicasLimited(), p.GetMergedEntries()
+	s.Elastic.replicasScale = p.GetReplicasScale()
 }
 
 // replicaID returns the placement group replica ID for the next new member. Below compatibility

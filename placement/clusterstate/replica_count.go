@@ -80,6 +80,15 @@ func (s *State) limitReplicas(c *kvdpb.LimitReplicas) *kvdpb.PlacementResult {
 	return applied()
 }
 
+// ReplicasScale reports whether the default replica count rises from three to five once five
+// members vote. It does not in clusters that an early release created.
+func (v *View) ReplicasScale() bool {
+	if v.level >= version.Level8 {
+		return v.replicasScale
+	}
+	return replication.HasScalingMark(v.Map.ByID(FirstShard))
+}
+
 // defaultReplicas returns the default number of replicas per shard, given the number of voters in
 // the placement group. The default follows the number of voters, not of members, for two reasons:
 //
@@ -92,7 +101,7 @@ func (v *View) defaultReplicas(voters int) int {
 	}
 	first := v.Map.ByID(FirstShard)
 	switch {
-	case !replication.Scales(first):
+	case !v.ReplicasScale():
 		return DefaultReplicas
 	case voters >= replication.Large:
 		return replication.Large

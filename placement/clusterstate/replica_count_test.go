@@ -17,7 +17,7 @@ func scalingState(t *testing.T, members int) *State {
 	for i, m := range entry.Members {
 		m.Votes = i < MaxVoters
 	}
-	want(t, none, do(s, replication.WithScalingDefault(entry)))
+	want(t, none, do(s, replication.WithScalingDefault(entry, false)))
 	require.NoError(t, s.Check())
 	s.Level = version.Level5
 	want(t, none, do(s, &kvdpb.Claim{Member: 1, Replica: 1, Incarnation: 10}))
@@ -73,4 +73,22 @@ func TestDefaultReplicaCountSurvivesForceNewCluster(t *testing.T) {
 			require.Equal(t, replicas, wantedReplicas(s))
 		}
 	}
+}
+
+func TestScalingDefaultBecomesAFieldAtLevel8(t *testing.T) {
+	for scales, s := range map[bool]*State{true: scalingState(t, 5), false: servingState(t, 5)} {
+		require.False(t, s.Elastic.replicasScale)
+		want(t, none, s.raiseLevel(&kvdpb.RaiseLevel{Level: uint32(version.Level8), Members: s.Everybody()}))
+		s.Shards[FirstShard].Config = 0
+		var stored kvdpb.PlacementState
+		s.elasticMeta(&stored)
+		s.setElasticMeta(&stored)
+		require.Equal(t, scales, s.View(nil, 1).ReplicasScale())
+	}
+
+	tenant, entry := NewState(), testInit(t, 3)
+	entry.Level = uint32(version.Level8)
+	want(t, none, do(tenant, replication.WithScalingDefault(entry, true)))
+	require.True(t, tenant.View(nil, 1).ReplicasScale())
+	require.Zero(t, tenant.Shards[FirstShard].Config)
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/version"
 )
 
 // BeginSplit starts a split by creating the descriptor of a new child shard for the keys from c.Key
@@ -150,6 +151,23 @@ func (s *State) AbortSplit(c *kvdpb.AbortSplit) *kvdpb.PlacementResult {
 	s.dirty.shards[child.Shard] = struct{}{}
 	s.Dead[child.Shard] = struct{}{}
 	s.dirty.dead[child.Shard] = struct{}{}
+	s.Changed()
+	return applied()
+}
+
+// markSplit records whether the balancer may remove the boundary at a shard's start. A shard's
+// start never changes, so the mark stays with its boundary through later splits and merges.
+func (s *State) markSplit(c *kvdpb.MarkSplit) *kvdpb.PlacementResult {
+	d := s.Shards[c.GetShard()]
+	switch {
+	case s.Level < version.Level8:
+		return Reject(kvdpb.PlacementResult_INVALID, "the cluster is at level %d, and the command needs level %d", s.Level, version.Level8)
+	case d == nil:
+		return Reject(kvdpb.PlacementResult_NOT_FOUND, "shard %d does not exist", c.GetShard())
+	}
+	d = proto.CloneOf(d)
+	d.SplitAutomatically = c.Automatic
+	s.setShard(d)
 	s.Changed()
 	return applied()
 }

@@ -220,6 +220,7 @@ func (s *State) init(c *kvdpb.PlacementInit) *kvdpb.PlacementResult {
 	if s.Level = version.Level(c.Level); s.Level >= version.Level3 {
 		s.historyFloor = c.CompactRevision
 	}
+	s.Elastic.replicasScale = c.ReplicasScale
 	s.renewIncarnation(c.Incarnation)
 	if c.Auth != nil {
 		// checkInit has already validated c.Auth.

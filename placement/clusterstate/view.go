@@ -53,7 +53,8 @@ type View struct {
 	// it change.
 	compactedBefore *int64
 
-	level version.Level
+	level         version.Level
+	replicasScale bool
 	// historyFloor is the oldest revision that replicas keep, and times holds the revision
 	// timestamps. See history.go.
 	historyFloor int64
@@ -170,6 +171,7 @@ func (s *State) View(old *View, index uint64) *View {
 		lastTenant:      s.lastTenant,
 		usedPorts:       s.usedPorts,
 		ReplicasLimited: s.Elastic.replicasLimited,
+		replicasScale:   s.Elastic.replicasScale,
 		MergedEntries:   s.Elastic.mergedEntries,
 	}
 	if old != nil {

@@ -11,7 +11,7 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// sizedCluster is a cluster at the newest level whose shards have 100 bytes each.
+// sizedCluster is a cluster whose shards have 100 bytes each.
 type sizedCluster struct {
 	*clusterstate.State
 	t *testing.T
@@ -24,8 +24,8 @@ type sizedCluster struct {
 
 func newSizedCluster(t *testing.T, members, shards int, disk int64) *sizedCluster {
 	c := &sizedCluster{State: evenState(t, members, shards), t: t, disks: map[uint64]int64{}}
-	c.Level = version.Newest
-	c.Shards[clusterstate.FirstShard].Config = replication.WithScalingDefault(&kvdpb.PlacementInit{Shards: []*kvdpb.Descriptor{{}}}).Shards[0].Config
+	c.Level = version.Level7
+	c.Shards[clusterstate.FirstShard].Config = replication.WithScalingDefault(&kvdpb.PlacementInit{Shards: []*kvdpb.Descriptor{{}}}, false).Shards[0].Config
 	for id := range c.Members {
 		c.disks[id] = disk
 	}

@@ -24,7 +24,7 @@ func ForCluster(hosts []Host, v *clusterstate.View) *Plan {
 			p.hosts = append(p.hosts, h)
 		}
 	}
-	p.replicas, p.scales = v.PlannedReplicas(), replication.Scales(v.Map.ByID(clusterstate.FirstShard))
+	p.replicas, p.scales = v.PlannedReplicas(), v.ReplicasScale()
 	// The host cluster's scheduler checks that five replicas fit before it adds the first of them.
 	p.unchecked = v.Settings.Replicas == nil && !replication.Exceeds(v.Map.Live(), Seats)
 	return p

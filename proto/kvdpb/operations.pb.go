@@ -952,7 +952,7 @@ type LoadReport struct {
 	Cpus      uint32 `protobuf:"varint,3,opt,name=cpus,proto3" json:"cpus,omitempty"`
 	// incarnation identifies the run of the process. The counters start at zero in each run.
 	Incarnation uint64 `protobuf:"varint,4,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
-	// disk_bytes is the size of the data directory's disk without its reserve, and quota_bytes is the
+	// disk_bytes is the replicas' size plus the free space above the reserve, and quota_bytes is the
 	// member's quota. Each is 0 if it is unknown or unlimited.
 	DiskBytes  int64 `protobuf:"varint,5,opt,name=disk_bytes,json=diskBytes,proto3" json:"disk_bytes,omitempty"`
 	QuotaBytes int64 `protobuf:"varint,6,opt,name=quota_bytes,json=quotaBytes,proto3" json:"quota_bytes,omitempty"`

@@ -4,17 +4,13 @@
 // shard, and five once the cluster has five voting members. A cluster that an earlier release
 // created keeps three replicas.
 //
-// # The mark
+// From compatibility level 8 on, the field PlacementState.ReplicasScale holds this choice.
 //
-// A cluster whose default scales is marked in its first log entry, because a later entry could be
-// lost in a crash. The mark cannot be a new field, because a new cluster starts at compatibility
-// level 0, which allows no new fields. Instead, the first entry sets the Config counter in the
-// first shard's descriptor to 2^32 instead of 0.
+// # Below level 8
 //
-// # Invariants
-//
-//   - The mark is never lost. Every release only increments that counter and compares it for
-//     equality, and the first shard survives splits, merges and --force-new-cluster.
-//   - Only the schedulers and reports read the mark. Applying an entry never depends on it, so it
-//     needs no new compatibility level. A sequencer of an earlier release schedules three replicas.
+// The choice must be in the cluster's first log entry, because a later entry could be lost in a
+// crash. A new host cluster starts at level 0, which allows no new fields. Its first entry
+// therefore starts the Config counter of the first shard at 2^32. Every release preserves this
+// mark, because it only increments the counter and compares it for equality. The rise to level 8
+// copies the mark into the field, and the counter has no special meaning afterward.
 package replication

@@ -15,20 +15,22 @@ const Large = 5
 // value is stored in the cluster state, so the constant must never change.
 const scalingMark = 1 << 32
 
-// Scales reports whether a cluster's default replica count grows from three to five once five
-// members vote. first is the descriptor of the cluster's first shard, and may be nil.
-func Scales(first *kvdpb.Descriptor) bool { return first.GetConfig() >= scalingMark }
+// HasScalingMark reads the form of PlacementState.ReplicasScale that is used below level 8. first
+// is the descriptor of the cluster's first shard, and may be nil.
+func HasScalingMark(first *kvdpb.Descriptor) bool { return first.GetConfig() >= scalingMark }
 
 // WithScalingDefault returns a copy of a new cluster's first log entry. The copy is marked so that
-// the default replica count grows with the number of members (see Scales).
+// the default replica count grows with the number of members. Pass explicit if the entry starts
+// the cluster at level 8 or above.
 //
 // If the cluster starts with five (Large) or more members, each empty shard gets a replica on every
 // voting member. A shard that was restored from a backup keeps the replicas for which the restore
 // wrote data. The scheduler adds its other replicas later.
-func WithScalingDefault(entry *kvdpb.PlacementInit) *kvdpb.PlacementInit {
+func WithScalingDefault(entry *kvdpb.PlacementInit, explicit bool) *kvdpb.PlacementInit {
 	entry = proto.CloneOf(entry)
+	entry.ReplicasScale = explicit
 	for i, d := range entry.Shards {
-		if i == 0 {
+		if i == 0 && !explicit {
 			d.Config = scalingMark
 		}
 		if d.Restored || len(entry.Members) < Large {

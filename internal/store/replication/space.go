@@ -1,5 +1,7 @@
 package replication
 
+import "github.com/kvd-io/kvd/proto/kvdpb"
+
 // Space is a measurement of the members' free disk space and of the data that may be copied to
 // them. All sizes are in bytes.
 type Space struct {
@@ -11,6 +13,33 @@ type Space struct {
 	Held map[Copy]int64
 	// Stuck holds the copies that have stopped, and whose remainder does not fit.
 	Stuck map[Copy]bool
+	// Records are the tenants' records at the time of the measurement. They may be omitted if the
+	// measurement is used at once.
+	Records []*kvdpb.Tenant
+}
+
+// Unlimited is the free space of a member that cannot measure its disk, and so accepts any copy.
+const Unlimited = 1 << 54
+
+// NewSpace returns an empty measurement.
+func NewSpace() *Space {
+	return &Space{Disks: map[uint64]Disk{}, Shards: map[uint64]int64{}, Held: map[Copy]int64{}, Stuck: map[Copy]bool{}}
+}
+
+// AddReport records a member's disk and its copies in progress.
+func (s *Space) AddReport(member uint64, report *kvdpb.MemberReport) {
+	disk := Disk{Free: Unlimited, Stored: report.StoreBytes, Quota: report.QuotaBytes}
+	if len(report.Disks) > 0 {
+		d := report.Disks[0] // the disk of the data directory
+		disk.Free, disk.Total, disk.FileSystem = min(d.Free-d.Reserve, Unlimited), d.Total, d.FileSystem
+	}
+	s.Disks[member] = disk
+	for _, c := range report.Copies {
+		if key := (Copy{Shard: c.Shard, Member: member}); c.Tenant == "" {
+			s.Held[key] += c.DoneBytes
+			s.Stuck[key] = c.Waiting != "" && max(c.TotalBytes, s.Shards[c.Shard])-c.DoneBytes > disk.Free
+		}
+	}
 }
 
 // Copy identifies a member's replica of a shard.
@@ -22,6 +51,12 @@ type Disk struct {
 	Free, Stored int64
 	// Quota limits Stored. Zero means no limit.
 	Quota int64
+	// Shards is the sum of the member's entries in Space.Held, or 0 if some are missing. Unlike
+	// Stored, which members cache, it reflects the latest moves.
+	Shards int64
+	// Total is the size of the file system, and FileSystem its ID. Each is 0 if it is unknown.
+	Total      int64
+	FileSystem uint64
 }
 
 // headroomDivisor defines the free space that a member needs for compactions and growth, as a

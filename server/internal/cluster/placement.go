@@ -18,6 +18,7 @@ import (
 	"github.com/kvd-io/kvd/server/config"
 	"github.com/kvd-io/kvd/server/internal/groups"
 	"github.com/kvd-io/kvd/server/internal/joining"
+	"github.com/kvd-io/kvd/version"
 )
 
 // openPlacement creates the placement node, attaches the cluster to its host and starts the local
@@ -103,7 +104,7 @@ func (c *Cluster) openNode(store *mvcc.Store, replica uint64) (err error) {
 		cfg.ReadMode = placement.ReadQuorum
 	}
 	if birth := c.Identity.Birth; birth != nil {
-		cfg.Init = replication.WithScalingDefault(birth.Init)
+		cfg.Init = replication.WithScalingDefault(birth.Init, version.Level(birth.Init.Level) >= version.Level8)
 	}
 	if c.Placement, err = placement.NewNode(cfg); err != nil {
 		return err

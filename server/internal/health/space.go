@@ -2,7 +2,6 @@ package health
 
 import (
 	"context"
-	"math"
 	"sync"
 	"time"
 
@@ -19,14 +18,17 @@ const spaceTimeout = 2 * time.Second
 // measureSpace implements placement.Config.Space for the host cluster.
 func (h *Health) measureSpace(ctx context.Context) *replication.Space {
 	v := h.c.Placement.View()
-	s := &replication.Space{
-		Disks: map[uint64]replication.Disk{}, Shards: map[uint64]int64{}, Held: map[replication.Copy]int64{}, Stuck: map[replication.Copy]bool{},
-	}
+	s := replication.NewSpace()
+	timeout := timeutil.ScaleTimeout(spaceTimeout, h.c.Config.ElectionTimeout)
 	var tenants sync.WaitGroup
 	defer tenants.Wait()
-	// The tenants' sizes matter only before the replica count rises.
-	if len(v.Tenants()) > 0 && len(v.Members) >= replication.Large && !replication.Exceeds(v.Map.Live(), clusterstate.DefaultReplicas) {
-		tenants.Go(func() { s.Tenants = h.sources.Tenants.Sizes(ctx) })
+	// In a smaller cluster, every member runs every tenant, whatever its size.
+	if s.Records = v.Tenants(); len(s.Records) > 0 && len(v.Members) > clusterstate.DefaultReplicas {
+		tenants.Go(func() {
+			ctx, cancel := context.WithTimeout(ctx, timeout)
+			defer cancel()
+			s.Tenants = h.sources.Tenants.Sizes(ctx)
+		})
 	}
 	infos, _, _ := h.c.Router.Shards(ctx) // fails only if there are no shards
 	for _, i := range infos {
@@ -44,31 +46,21 @@ func (h *Health) measureSpace(ctx context.Context) *replication.Space {
 	}
 	members := poll.Members[kvdpb.ConditionsClient]{
 		Self: h.c.Identity.Member, Alive: h.c.Alive, Conn: h.c.Conn, Client: kvdpb.NewConditionsClient,
-		Timeout: timeutil.ScaleTimeout(spaceTimeout, h.c.Config.ElectionTimeout),
+		Timeout: timeout,
 	}
 	silent, _ := poll.All(ctx, v.Members, func(member uint64) (*kvdpb.MemberReport, error) {
 		return poll.Ask(ctx, members, member, &kvdpb.ReportRequest{}, h.condition.Report, kvdpb.ConditionsClient.Report)
-	}, func(m *kvdpb.Member, report *kvdpb.MemberReport) { addReport(s, m.Id, report) })
+	}, func(m *kvdpb.Member, report *kvdpb.MemberReport) { s.AddReport(m.Id, report) })
 	for _, m := range silent {
 		if m.OlderRelease {
-			addReport(s, m.MemberId, &kvdpb.MemberReport{})
+			s.AddReport(m.MemberId, &kvdpb.MemberReport{})
+		}
+	}
+	for key, held := range s.Held {
+		if disk, ok := s.Disks[key.Member]; ok && len(s.Shards) == len(infos) {
+			disk.Shards += held
+			s.Disks[key.Member] = disk
 		}
 	}
 	return s
-}
-
-// addReport records a member's disk and its copies in progress. A member that has no way to measure
-// its disk accepts any copy.
-func addReport(s *replication.Space, member uint64, report *kvdpb.MemberReport) {
-	disk := replication.Disk{Free: math.MaxInt64, Stored: report.StoreBytes, Quota: report.QuotaBytes}
-	if len(report.Disks) > 0 { // the first disk has the data directory
-		disk.Free = report.Disks[0].Free - report.Disks[0].Reserve
-	}
-	s.Disks[member] = disk
-	for _, c := range report.Copies {
-		if key := (replication.Copy{Shard: c.Shard, Member: member}); c.Tenant == "" {
-			s.Held[key] += c.DoneBytes
-			s.Stuck[key] = c.Waiting != "" && max(c.TotalBytes, s.Shards[c.Shard])-c.DoneBytes > disk.Free
-		}
-	}
 }

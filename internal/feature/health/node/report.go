@@ -7,6 +7,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/kvd-io/kvd/internal/base/process"
+	"github.com/kvd-io/kvd/internal/disk/fsid"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/version"
 )
@@ -35,7 +36,9 @@ func (c *Condition) Report(ctx context.Context, req *kvdpb.ReportRequest) (*kvdp
 		c.cfg.Logger.Warn("failed to check free disk space", zap.Error(err))
 	}
 	for i, room := range rooms {
-		r.Disks = append(r.Disks, &kvdpb.DiskRoom{Path: c.cfg.Dirs[i], Total: room.Total, Free: room.Free, Reserve: room.Reserve})
+		r.Disks = append(r.Disks, &kvdpb.DiskRoom{
+			Path: c.cfg.Dirs[i], Total: room.Total, Free: room.Free, Reserve: room.Reserve, FileSystem: fsid.Of(c.cfg.Dirs[i]),
+		})
 	}
 	for id, since := range c.cfg.Placement.Absences() {
 		r.Absences = append(r.Absences, &kvdpb.Absence{MemberId: id, Seconds: int64(time.Since(since).Seconds())})

@@ -115,7 +115,7 @@ func (l layout) advice() (advice, command string) {
 	case tolerates(l.cluster) < possible:
 		return "replicas are being added: keep all members running until they have caught up", ""
 	case tolerates(l.tenants) < possible && l.tenants >= clusterstate.DefaultReplicas &&
-		!replication.Scales(l.view.Map.ByID(clusterstate.FirstShard)):
+		!l.view.ReplicasScale():
 		return "tenants that were created with three members keep three: to give a tenant five, stop its clients, " +
 			"save a snapshot of it and restore the tenant from that snapshot", ""
 	case tolerates(l.tenants) < possible:

@@ -1,0 +1,5 @@
+//go:build !linux && !darwin
+
+package fsid
+
+func describe(string) string { return "" }

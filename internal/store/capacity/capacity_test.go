@@ -1,0 +1,85 @@
+package capacity
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/kvd-io/kvd/internal/store/replication"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+type disk = replication.Disk
+
+// cluster returns a cluster with three replicas and the members 1, 2 and so on. zones is empty, or
+// has one letter per member.
+func cluster(zones string, disks ...disk) *Cluster {
+	layout, space := Layout{Replicas: 3, Shards: []*kvdpb.Descriptor{{}}}, replication.NewSpace()
+	for i, d := range disks {
+		m := &kvdpb.Member{Id: uint64(i + 1), Name: "m"}
+		if zones != "" {
+			m.Zone = zones[i : i+1]
+		}
+		layout.Members, space.Disks[m.Id] = append(layout.Members, m), d
+	}
+	return New(layout, space)
+}
+
+func TestRemainingSpace(t *testing.T) {
+	small, large, shared := disk{Free: 300}, disk{Free: 9000}, disk{Free: 1200, FileSystem: 7}
+	used := small.With(100)
+	for name, c := range map[string]struct {
+		*Cluster
+		want int64
+	}{
+		"the smallest of three": {cluster("", small, large, large), 300},
+		"four equal disks":      {cluster("", small, small, small, small), 400},
+		"one huge disk":         {cluster("", small, small, small, large), 450},
+		"a new member":          {cluster("", used, used, used, small), 300},
+		"a quota":               {cluster("", large, large, disk{Free: 9000, Quota: 50}), 50},
+		"the smallest zone":     {cluster("abcc", small, large, large, large), 300},
+		"two zones":             {cluster("abbb", small, large, large, large), 300},
+		"a spare zone":          {cluster("abcd", small, large, large, large), 9100},
+		"one file system":       {cluster("", shared, shared, shared, shared), 400},
+		"a full disk":           {cluster("", used, used, disk{Free: -500, Stored: 100}), 0},
+	} {
+		got, known := c.Remaining()
+		require.True(t, known, name)
+		require.Equal(t, c.want, got, name)
+	}
+	_, known := cluster("", small, small, disk{Free: replication.Unlimited}).Remaining()
+	require.False(t, known)
+}
+
+func TestShortfallOfRemoval(t *testing.T) {
+	d := disk{Free: 50, Stored: 300}
+	require.EqualValues(t, 150, cluster("", d, d, d, d).Shortfall(1))
+	require.Zero(t, cluster("", d, d, d, disk{Free: 300}).Shortfall(1))
+	require.Zero(t, cluster("", d, d, d).Shortfall(1), "the replica count falls")
+}
+
+func TestMovesForSpace(t *testing.T) {
+	full, empty, item := disk{Free: 200, Stored: 800}, disk{Free: 1000}, Item{Bytes: 60}
+	relieves := func(from, to disk, item Item) bool { return cluster("", from, to).Relieves(1, 2, item) }
+	require.True(t, relieves(full, empty, item))
+	require.False(t, relieves(full, empty, Item{Bytes: 1}), "negligible")
+	require.False(t, relieves(full, empty.With(700), item), "within the margin")
+	require.False(t, relieves(empty.With(450), empty, item), "enough space")
+	require.True(t, relieves(disk{Total: 1e6, Free: 1e4, Stored: 60}, empty, item), "another program fills the disk")
+
+	full.FileSystem = 7
+	neighbor := disk{Free: full.Free, FileSystem: 7}
+	require.False(t, relieves(full, neighbor, item), "the same file system")
+	require.True(t, cluster("", full, neighbor).Allows(1, 2, item))
+	full.Quota = 900
+	require.True(t, relieves(full, neighbor, item))
+	require.False(t, relieves(full, neighbor, Item{Bytes: 60, Tenant: true}), "the quota does not count tenants")
+}
+
+func TestShardLimitFollowsTheDisks(t *testing.T) {
+	const gib = 1 << 30
+	require.EqualValues(t, gib/4, ShardLimit([]int64{8 * gib, 4 * gib, 8 * gib, 9000 * gib}, 3))
+	require.EqualValues(t, 3*gib, ShardLimit([]int64{0, 256 * gib, 256 * gib, 256 * gib}, 3))
+	require.EqualValues(t, minShardLimit, ShardLimit([]int64{1}, 3))
+	require.EqualValues(t, maxShardLimit, ShardLimit(nil, 3))
+}

@@ -1,0 +1,185 @@
+package capacity
+
+import (
+	"cmp"
+
+	"github.com/kvd-io/kvd/internal/store/replication"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+// Layout is the part of the cluster state that determines where data is stored.
+type Layout struct {
+	Members []*kvdpb.Member
+	Shards  []*kvdpb.Descriptor
+	Tenants []*kvdpb.Tenant
+	// Replicas is the wanted number of replicas per shard.
+	Replicas int
+}
+
+// Cluster holds the space of all members, including the effect of the copies in progress.
+type Cluster struct {
+	layout Layout
+	space  *replication.Space
+	// members omits the members that were not measured.
+	members map[uint64]*member
+}
+
+type member struct {
+	// disk is shared by all members on one file system. quota is nil if the member has none.
+	disk, quota *account
+	// stored is the size of the member's replicas as its quota counts them, and tenants is the
+	// measured size of its tenant members.
+	stored, tenants int64
+}
+
+// account is the use of one file system or quota, in bytes.
+type account struct {
+	// data includes the data that is arriving or leaving. size is data plus the free space.
+	size, data, leaving int64
+	// low is the free space below which a disk begins to count as full even with little data.
+	low int64
+	// items is the number of replicas and tenant members that stay.
+	items int64
+}
+
+// Item is a shard's replica or a tenant's member.
+type Item struct {
+	Bytes int64
+	// Tenant is set for a tenant's member, which does not count toward its host's quota.
+	Tenant bool
+}
+
+// A disk is low on space if less than 1/lowDivisor of it, and less than maxLow, is free above the
+// reserve. That is twice the default reserve.
+const lowDivisor, maxLow = 10, 2 << 30
+
+// New combines a measurement with a layout, which may be newer.
+func New(layout Layout, space *replication.Space) *Cluster {
+	c := &Cluster{layout: layout, space: space, members: make(map[uint64]*member, len(layout.Members))}
+	c.addMembers()
+	c.addShards()
+	c.addTenants()
+	return c
+}
+
+func (c *Cluster) addMembers() {
+	// Directories with their own quotas are on one file system, but report different sizes.
+	type fileSystem struct {
+		id    uint64
+		total int64
+	}
+	shared := map[fileSystem]*account{}
+	for _, listed := range c.layout.Members {
+		d, measured := c.space.Disks[listed.Id]
+		if !measured {
+			continue
+		}
+		key, data := fileSystem{d.FileSystem, d.Total}, cmp.Or(d.Shards, d.Stored)
+		if d.FileSystem == 0 || shared[key] == nil {
+			shared[key] = &account{size: d.Free, low: min(d.Total/lowDivisor, maxLow)}
+		}
+		m := &member{disk: shared[key], stored: d.Stored}
+		m.disk.size += data
+		m.disk.data += data
+		if d.Quota > 0 {
+			m.quota = &account{size: d.Quota, data: data}
+		}
+		c.members[listed.Id] = m
+	}
+}
+
+func (c *Cluster) addShards() {
+	for _, d := range c.layout.Shards {
+		size, replaced := c.space.Shards[d.Shard], d.Changing().GetReplaces()
+		for _, r := range d.Replicas {
+			c.Add(r.Member, Item{Bytes: max(size-c.space.Held[replication.Copy{Shard: d.Shard, Member: r.Member}], 0)})
+			if r.Leaving && !r.Rebuild || r.Replica == replaced {
+				c.Remove(r.Member, Item{Bytes: size})
+			}
+		}
+	}
+	shards := make(map[uint64]*kvdpb.Descriptor, len(c.layout.Shards))
+	for _, d := range c.layout.Shards {
+		shards[d.Shard] = d
+	}
+	for held, size := range c.space.Held {
+		if d := shards[held.Shard]; d != nil && d.ReplicaOn(held.Member) == nil { // moved since the measurement
+			c.eachAccount(held.Member, Item{}, func(a *account) { a.leaving += size })
+		}
+	}
+}
+
+func (c *Cluster) addTenants() {
+	measured := map[uint32]*kvdpb.Tenant{}
+	for _, t := range c.space.Records {
+		measured[t.Number] = t
+	}
+	for _, t := range c.layout.Tenants {
+		item, before := c.Tenant(t.Number), cmp.Or(measured[t.Number], t).Seats
+		for i, seat := range t.Seats {
+			m := c.members[seat.Host]
+			held := i < len(before) && (before[i].State == kvdpb.Seat_SEATED || before[i].State == kvdpb.Seat_LEAVING)
+			if m == nil || !held && seat.State == kvdpb.Seat_GONE {
+				continue
+			}
+			if held {
+				m.disk.size += item.Bytes
+				m.tenants += item.Bytes
+			}
+			c.Add(seat.Host, item)
+			if seat.State == kvdpb.Seat_LEAVING || seat.State == kvdpb.Seat_GONE {
+				c.Remove(seat.Host, item)
+			}
+		}
+	}
+}
+
+// Shard returns a replica of a shard. Its size is 0 if it is unknown.
+func (c *Cluster) Shard(id uint64) Item { return Item{Bytes: c.space.Shards[id]} }
+
+// Tenant returns a member of a tenant. Its size is 0 if it is unknown.
+func (c *Cluster) Tenant(number uint32) Item {
+	return Item{Bytes: c.space.Tenants[number], Tenant: true}
+}
+
+// Add records that a member will receive an item.
+func (c *Cluster) Add(id uint64, item Item) {
+	c.eachAccount(id, item, func(a *account) { a.data, a.items = a.data+item.Bytes, a.items+1 })
+	if m := c.members[id]; m != nil && !item.Tenant {
+		m.stored += item.Bytes
+	}
+}
+
+// Remove records that an item will leave a member.
+func (c *Cluster) Remove(id uint64, item Item) {
+	c.eachAccount(id, item, func(a *account) { a.leaving, a.items = a.leaving+item.Bytes, a.items-1 })
+}
+
+// eachAccount calls f for each of a member's accounts that the item counts toward.
+func (c *Cluster) eachAccount(id uint64, item Item, f func(*account)) {
+	if m := c.members[id]; m != nil {
+		f(m.disk)
+		if m.quota != nil && !item.Tenant {
+			f(m.quota)
+		}
+	}
+}
+
+// Measured reports whether a member's space is known.
+func (c *Cluster) Measured(id uint64) bool { return c.members[id] != nil }
+
+// After returns a member's space once the copies in progress and the given item have arrived. It is
+// zero for a member that was not measured.
+func (c *Cluster) After(id uint64, item Item) replication.Disk {
+	m := c.members[id]
+	if m == nil {
+		return replication.Disk{}
+	}
+	d := replication.Disk{Free: m.disk.size - m.disk.data, Stored: m.stored}
+	if item.Tenant {
+		d.Stored = m.disk.data
+	} else if m.quota != nil {
+		d.Quota = m.quota.size
+	}
+	return d.With(item.Bytes)
+}

@@ -1,0 +1,20 @@
+// Package capacity accounts for the space on a cluster's members. It reports how much more the
+// cluster can hold, and which moves of replicas and tenant members make good use of the space. It
+// is pure. The schedulers of shards and of tenants both use it, so they never work against each
+// other.
+//
+// # Fullness
+//
+// Each file system and each quota has a fullness from 0 to 1: its data, divided by its data plus
+// its free space. Raft logs, ballast and the files of other programs are not data. They make the
+// disk look smaller. Members on one file system share its fullness.
+//
+// # Invariants
+//
+//   - A move for space leaves the receiver less full than the giver was, by a margin. So the sorted
+//     list of all fullness values falls with each move, and moves never form a cycle.
+//   - A move that only evens out counts leaves the receiver below the fullness at which moves for
+//     space begin. So neither kind of move causes the other.
+//   - Data that is about to leave a member counts as gone when the member gives, and as present
+//     when it receives. So concurrent moves neither drain a member too far nor overfill it.
+package capacity

@@ -1,0 +1,123 @@
+package capacity
+
+import "github.com/kvd-io/kvd/internal/store/replication"
+
+// Stored returns the size of the data on disk, including tenants and counting one replica.
+func (c *Cluster) Stored() int64 {
+	var reported, shards, tenants int64
+	for id, m := range c.members {
+		reported += c.space.Disks[id].Stored
+		tenants += m.tenants
+	}
+	replicas, complete := int64(max(c.layout.Replicas, 1)), true
+	for _, d := range c.layout.Shards {
+		size, known := c.space.Shards[d.Shard]
+		shards, complete = shards+size, complete && known
+	}
+	if !complete {
+		shards = max(shards, reported/replicas)
+	}
+	return shards + tenants/replicas
+}
+
+// Remaining returns how much Stored could grow if the replicas were placed ideally, while they stay
+// spread over the zones. known is false unless all members that can hold replicas were measured.
+func (c *Cluster) Remaining() (bytes int64, known bool) {
+	zones, members := c.sizes(0)
+	if members == 0 {
+		return 0, false
+	}
+	fits, tooMuch := int64(0), int64(replication.Unlimited)
+	for tooMuch-fits > 1 {
+		if middle := (fits + tooMuch) / 2; holds(zones, min(max(c.layout.Replicas, 1), members), middle) {
+			fits = middle
+		} else {
+			tooMuch = middle
+		}
+	}
+	return max(fits-c.Stored(), 0), true
+}
+
+// Shortfall returns how many bytes of a member's data fit on no other member, in any zone. It is 0
+// if that is unknown, or if the member's removal lowers the replica count and so copies nothing.
+func (c *Cluster) Shortfall(id uint64) int64 {
+	zones, members := c.sizes(id)
+	if members < c.layout.Replicas {
+		return 0
+	}
+	stored := c.Stored()
+	missing := stored * int64(c.layout.Replicas)
+	for _, sizes := range zones {
+		missing -= usable(sizes, stored)
+	}
+	if m := c.members[id]; m != nil {
+		missing = min(missing, c.space.Disks[id].Stored+m.tenants)
+	}
+	return max(missing, 0)
+}
+
+// sizes returns how much data each member other than except can hold, grouped by zone. A member
+// without a zone is its own zone. The result is empty if any size is unknown.
+func (c *Cluster) sizes(except uint64) (zones [][]int64, members int) {
+	var grouped [][]*member
+	index, sharing := map[string]int{}, map[*account]int64{}
+	for _, listed := range c.layout.Members {
+		if listed.Id == except || listed.Learner || listed.Name == "" {
+			continue
+		}
+		m := c.members[listed.Id]
+		if m == nil || m.disk.size >= replication.Unlimited && m.quota == nil {
+			return nil, 0
+		}
+		if _, seen := index[listed.Zone]; !seen || listed.Zone == "" {
+			index[listed.Zone], grouped = len(grouped), append(grouped, nil)
+		}
+		grouped[index[listed.Zone]] = append(grouped[index[listed.Zone]], m)
+		sharing[m.disk]++
+		members++
+	}
+	zones = make([][]int64, len(grouped))
+	for i, zone := range grouped {
+		for _, m := range zone {
+			size := max(m.disk.size, 0) / sharing[m.disk]
+			if m.quota != nil {
+				size = min(size, m.quota.size+m.tenants)
+			}
+			zones[i] = append(zones[i], size)
+		}
+	}
+	return zones, members
+}
+
+// usable returns how much of the members' space a store of the given size can use. No member holds
+// more than one replica of it.
+func usable(sizes []int64, store int64) (sum int64) {
+	for _, size := range sizes {
+		sum += min(size, store)
+	}
+	return sum
+}
+
+// holds reports whether the zones can hold a store of the given size. They must have at least as
+// many members as there are replicas.
+func holds(zones [][]int64, replicas int, store int64) bool {
+	// In an even spread, each zone with enough members has perZone or perZone-1 replicas of a
+	// shard.
+	perZone := 0
+	for placed := 0; placed < replicas; perZone++ {
+		for _, sizes := range zones {
+			if len(sizes) > perZone {
+				placed++
+			}
+		}
+	}
+	var total int64
+	for _, sizes := range zones {
+		space := usable(sizes, store)
+		if space < int64(min(len(sizes), perZone-1))*store {
+			return false
+		}
+		total += min(space, int64(perZone)*store)
+	}
+	return total >= int64(replicas)*store
+}
