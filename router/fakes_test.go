@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"math/rand/v2"
 	"net"
 	"slices"
 	"sort"
@@ -764,6 +763,3 @@ func (v *fakeView) StateHash(_ context.Context, span keyspace.Span, rev int64) (
 	}
 	return sum, nil
 }
-
-// random returns the router of a random member.
-func (w *world) random() *Router { return w.members[rand.IntN(len(w.members))].router }

@@ -108,7 +108,7 @@ func drawWorld(t *rapid.T, w *world) {
 	key := rapid.StringMatching("[a-f]{1,2}")
 	for range rapid.IntRange(0, 40).Draw(t, "writes") {
 		k := []byte(key.Draw(t, "k"))
-		r := w.random()
+		r := w.members[rapid.IntRange(0, len(w.members)-1).Draw(t, "writer")].router
 		var err error
 		if rapid.IntRange(0, 4).Draw(t, "delete") == 0 {
 			_, err = r.DeleteRange(context.Background(), &pb.DeleteRangeRequest{Key: k})

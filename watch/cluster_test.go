@@ -6,7 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"math/rand"
+	"math/rand/v2"
 	"net"
 	"slices"
 	"sync"
@@ -21,6 +21,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/test/bufconn"
 
+	"github.com/kvd-io/kvd/internal/testutil/testseed"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard"
@@ -34,6 +35,9 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 // streams the events from the first.
 type cluster struct {
 	t *testing.T
+	// workload is only for the test's own goroutine, so that a seed repeats the same requests.
+	// faults decides delays and lost responses.
+	workload, faults *rand.Rand
 
 	mu struct {
 		sync.Mutex
@@ -49,7 +53,8 @@ type cluster struct {
 }
 
 func newCluster(t *testing.T, cfg Config) *cluster {
-	c := &cluster{t: t, work: map[uint64]chan int{}}
+	seed := testseed.New(t)
+	c := &cluster{t: t, workload: rand.New(rand.NewPCG(seed, 1)), faults: testseed.Shared(seed), work: map[uint64]chan int{}}
 	w := &world{t: t, shards: map[uint64]*simShard{}, rev: 1}
 	c.mu.world = w
 	cfg.Stores, cfg.Resolver, cfg.Revisions = c, c, c
@@ -135,7 +140,7 @@ func (c *cluster) Resolve(ctx context.Context, rev int64, shards []uint64, answe
 			c.mu.Lock()
 			s := c.mu.world.shards[id]
 			r := c.mu.world.resolved(id)
-			serves := s.opened && rand.Intn(10) > 0
+			serves := s.opened && c.faults.IntN(10) > 0
 			c.mu.Unlock()
 			if serves {
 				answer(r)
@@ -177,8 +182,8 @@ func (c *cluster) newQueueLocked(id uint64) chan int {
 func (c *cluster) startApplying(id uint64, ch <-chan int) {
 	c.wg.Go(func() {
 		for range ch {
-			if rand.Intn(4) == 0 {
-				<-time.After(time.Duration(rand.Intn(300)) * time.Microsecond) // simulated apply latency
+			if c.faults.IntN(4) == 0 {
+				<-time.After(time.Duration(c.faults.IntN(300)) * time.Microsecond) // simulated apply latency
 			}
 			c.applyNext(id)
 		}
@@ -306,7 +311,7 @@ func (c *cluster) watch(h *Hub, key, end string, start int64, prev, slow bool) *
 	go func() {
 		defer close(cl.done)
 		_ = s.Run(ctx, func(r *Response) error {
-			if slow && rand.Intn(10) == 0 {
+			if slow && c.faults.IntN(10) == 0 {
 				<-time.After(2 * time.Millisecond) // simulates a slow reader
 			}
 			cl.take(r)
@@ -370,7 +375,7 @@ func TestWatchesGetAllEventsDuringSplitsAndDisconnects(t *testing.T) {
 	c.addShard(1, "", "h")
 	c.addShard(2, "h", "p")
 	c.addShard(3, "p", "")
-	key := func() string { return string(rune('a' + rand.Intn(26))) }
+	key := func() string { return string(rune('a' + c.workload.IntN(26))) }
 	var clients []*client
 	var last int64
 	child := uint64(10)
@@ -392,7 +397,7 @@ func TestWatchesGetAllEventsDuringSplitsAndDisconnects(t *testing.T) {
 			}
 			start := int64(0)
 			if i%80 == 0 {
-				start = 1 + rand.Int63n(last)
+				start = 1 + c.workload.Int64N(last)
 			}
 			clients = append(clients, c.watch(h, a, b+"~", start, i%3 == 0, i%4 == 0))
 			clients = append(clients, c.watch(h, key(), "", start, i%3 == 1, false))

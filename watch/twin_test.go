@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"maps"
 	"math"
-	"math/rand"
 	"slices"
 	"sort"
 	"testing"
@@ -662,7 +661,7 @@ func TestWatcherIndexMatchesLinearSearch(t *testing.T) {
 				if span.Empty() {
 					return
 				}
-				w := &watcher{stream: streams[rand.Intn(3)], span: span, id: int64(len(list))}
+				w := &watcher{stream: streams[rapid.IntRange(0, 2).Draw(t, "stream")], span: span, id: int64(len(list))}
 				if rapid.Bool().Draw(t, "prev") {
 					w.mask = withPrev
 				}

@@ -8,7 +8,7 @@
 //   - Names kept for compatibility are marked as deprecated, declared in deprecated.go, and unused.
 //   - An optional interface has a compile-time check and a documented fallback.
 //   - Every package describes itself in doc.go.
-//   - No test sleeps.
+//   - No test sleeps, and every random test can be repeated from its seed.
 //   - No comment marks unfinished work, and comments wrap at 100 columns.
 //   - No hand-written Go line has more than 160 columns.
 //   - Docs and comments refer only to files and packages that exist.

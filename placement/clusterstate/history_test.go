@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/kvd-io/kvd/internal/testutil/testseed"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/version"
 )
@@ -112,8 +113,7 @@ func TestTimestampsCanBeLookedUpByRevisionAndByTime(t *testing.T) {
 // after the history floor has risen and after the state was reloaded from records or a snapshot.
 func TestRevisionTimestampsStayCorrectAfterTrimmingAndReloading(t *testing.T) {
 	s, st := historyState(t), &memoryStorage{}
-	seed := rand.Uint64()
-	t.Log("seed", seed)
+	seed := testseed.New(t)
 	r := rand.New(rand.NewPCG(seed, 1))
 	var list []Moment
 	revision, millis := int64(10), int64(1_700_000_000_000)

@@ -27,6 +27,7 @@ type Network struct {
 		changed chan struct{} // closed and replaced when rules change
 		conns   map[*proxiedConn]struct{}
 		closed  bool
+		rng     *rand.Rand // decides jitter and loss
 	}
 }
 
@@ -45,6 +46,7 @@ const retransmission = 200 * time.Millisecond
 
 func newNetwork(c *Cluster) *Network {
 	n := &Network{cluster: c}
+	n.mu.rng = rand.New(rand.NewPCG(1, 0))
 	n.mu.rules = map[direction]rule{}
 	n.mu.changed = make(chan struct{})
 	n.mu.conns = map[*proxiedConn]struct{}{}
@@ -123,12 +125,14 @@ func (n *Network) rule(d direction) (rule, <-chan struct{}) {
 
 // arrival returns the time at which data sent now should be delivered, unless the link is cut.
 func (n *Network) arrival(d direction) time.Time {
-	r, _ := n.rule(d)
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	r := n.mu.rules[d]
 	at := time.Now().Add(r.delay)
 	if r.jitter > 0 {
-		at = at.Add(rand.N(r.jitter))
+		at = at.Add(time.Duration(n.mu.rng.Int64N(int64(r.jitter))))
 	}
-	if r.loss > 0 && rand.Float64() < r.loss {
+	if r.loss > 0 && n.mu.rng.Float64() < r.loss {
 		at = at.Add(retransmission)
 	}
 	return at

@@ -16,6 +16,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvd-io/kvd/internal/base/timeutil"
+	"github.com/kvd-io/kvd/internal/testutil/testseed"
 	"github.com/kvd-io/kvd/tests/cluster"
 	"github.com/kvd-io/kvd/tests/internal/load"
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
@@ -94,8 +95,7 @@ func TestLinearizabilityModelRejectsStaleReadsAndLostSwaps(t *testing.T) {
 // linearizable history per key while members are killed, paused and restarted, and shards are
 // split. The seed repeats a run's requests and faults, but not its timing.
 func TestRequestsAreLinearizableUnderFaultsAndSplits(t *testing.T) {
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
+	seed := testseed.New(t)
 	c := testcluster.Start(t, cluster.Options{Members: 3})
 	e := &env{cluster: c, cli: testcluster.Client(t, c), sharded: binaries.kvd}
 	var pinned []*clientv3.Client

@@ -23,7 +23,7 @@ func TestListKeepsSlowestItemsOfLastTwoTimeWindows(t *testing.T) {
 	}
 	add(time.Millisecond, 0)
 	require.Empty(t, kept(), "quick enough for anybody")
-	for _, i := range rand.Perm(100) {
+	for _, i := range rand.New(rand.NewPCG(1, 0)).Perm(100) {
 		add(time.Duration(i+2)*time.Millisecond, i)
 	}
 	require.Equal(t, []int{99, 98, 97}, kept())

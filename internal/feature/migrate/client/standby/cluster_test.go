@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"slices"
 	"strings"
 	"sync"
@@ -21,6 +20,7 @@ import (
 	"github.com/kvd-io/kvd/internal/feature/migrate/client/source"
 	"github.com/kvd-io/kvd/internal/feature/migrate/client/standby"
 	"github.com/kvd-io/kvd/internal/testutil/loopback"
+	"github.com/kvd-io/kvd/internal/testutil/testseed"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/server"
 	"github.com/kvd-io/kvd/server/config"
@@ -136,8 +136,9 @@ func TestStandbyReplicatesSourceAndContinuesAfterCutover(t *testing.T) {
 	ctx := t.Context()
 	lease, err := from.Grant(ctx, 600)
 	require.NoError(t, err)
+	rng := testseed.Shared(testseed.New(t))
 	write := func(i int) {
-		key := fmt.Sprintf("key/%03d", rand.IntN(300))
+		key := fmt.Sprintf("key/%03d", rng.IntN(300))
 		var err error
 		switch i % 10 {
 		case 0:

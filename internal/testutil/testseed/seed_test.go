@@ -1,0 +1,27 @@
+package testseed
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+type logRecorder struct {
+	testing.TB
+	line string
+}
+
+func (r *logRecorder) Logf(format string, args ...any) { r.line = fmt.Sprintf(format, args...) }
+
+func TestLoggedSeedRepeatsTheRun(t *testing.T) {
+	t.Setenv("KVD_SEED", "")
+	log := &logRecorder{TB: t}
+	first := Shared(New(log)).Perm(100)
+	require.NotEqual(t, first, Shared(New(t)).Perm(100))
+
+	_, logged, _ := strings.Cut(log.line, "KVD_SEED=")
+	t.Setenv("KVD_SEED", logged)
+	require.Equal(t, first, Shared(New(t)).Perm(100))
+}
