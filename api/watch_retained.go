@@ -21,7 +21,7 @@ type historyRouter interface {
 var _ historyRouter = (*router.Router)(nil)
 
 // start creates a watch that has passed its permission check. If the client asks for it (see
-// package retained), the watch may start below the compaction revision, in the history that
+// reqctx.RequestRetained), the watch may start below the compaction revision, in the history that
 // replicas still retain. Any user may read that history for the keys that the user may read now.
 func (s *watchServer) start(ctx context.Context, stream *watch.Stream, req *pb.WatchCreateRequest) error {
 	history, ok := s.router.(historyRouter)

@@ -32,10 +32,10 @@
 // # Without quorum
 //
 // A member that cannot reach the sequencer checks serializable reads, watches and the requests that
-// are allowed without quorum (package noquorum) against its own rules, as etcd does. A revocation
-// that the member has missed does not apply to these requests, but the member has also missed the
-// later writes. When quorum returns, package api holds back newer data until the rules are
-// confirmed.
+// are allowed without quorum (reqctx.AllowWithoutQuorum) against its own rules, as etcd does. A
+// revocation that the member has missed does not apply to these requests, but the member has also
+// missed the later writes. When quorum returns, package api holds back newer data until the rules
+// are confirmed.
 //
 // Such a member also issues simple tokens. If the password has changed meanwhile, every member that
 // has applied the change rejects the token. That is not true of JSON web tokens, so they need

@@ -69,7 +69,7 @@ func (c *Server) TenantTick() (needsLoops bool) {
 	return v.Map.Len() > 1 || len(v.Alarms) > 0 || c.backups.Enabled()
 }
 
-// Report implements tenants.Seat.
+// Report implements tenantnode.Seat.
 func (c *Server) Report(r *kvdpb.SeatReport, brief bool) {
 	if err := c.Safety.Ready(); err != nil {
 		r.Lacks = err.Error()

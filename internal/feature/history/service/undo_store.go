@@ -40,7 +40,7 @@ func (s *callerStore) permitted(ctx context.Context, more auth.Check, do func(co
 	}, do)
 }
 
-// Read implements undo.Store.
+// Read implements historynode.Store.
 func (s *callerStore) Read(ctx context.Context, prefix []byte, revision int64) iter.Seq2[*mvccpb.KeyValue, error] {
 	return func(yield func(*mvccpb.KeyValue, error) bool) {
 		key, end := prefixRange(prefix)
@@ -85,7 +85,7 @@ var (
 	_ historynode.History = (*callerStore)(nil)
 )
 
-// LastVersion implements undo.History.
+// LastVersion implements historynode.History.
 func (s *callerStore) LastVersion(ctx context.Context, key []byte, revision int64) (last *kvdpb.HistoryVersion, err error) {
 	reader, ok := s.router.(versionReader)
 	if !ok {
@@ -105,7 +105,7 @@ func (s *callerStore) LastVersion(ctx context.Context, key []byte, revision int6
 	return last, err
 }
 
-// Txn implements undo.Store.
+// Txn implements historynode.Store.
 func (s *callerStore) Txn(ctx context.Context, req *pb.TxnRequest) (resp *pb.TxnResponse, err error) {
 	if err := s.admit.CheckAlarms(ctx, req, proto.Size(req)); err != nil {
 		return nil, err
@@ -146,7 +146,7 @@ func (s *callerStore) txnCheck(ctx context.Context, req *pb.TxnRequest) auth.Che
 	}
 }
 
-// Leases implements undo.Store.
+// Leases implements historynode.Store.
 func (s *callerStore) Leases(ctx context.Context) (map[int64]struct{}, error) {
 	all, _, err := s.leases.List(ctx)
 	if err != nil {

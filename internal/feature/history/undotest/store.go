@@ -85,14 +85,14 @@ func (m *Store) Change(ops ...*pb.RequestOp) int64 {
 	return resp.Header.Revision
 }
 
-// Leases implements undo.Store.
+// Leases implements historynode.Store.
 func (m *Store) Leases(context.Context) (map[int64]struct{}, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return maps.Clone(m.Lives), nil
 }
 
-// Read implements undo.Store.
+// Read implements historynode.Store.
 func (m *Store) Read(ctx context.Context, prefix []byte, revision int64) iter.Seq2[*mvccpb.KeyValue, error] {
 	return func(yield func(*mvccpb.KeyValue, error) bool) {
 		m.mu.Lock()
@@ -106,7 +106,7 @@ func (m *Store) Read(ctx context.Context, prefix []byte, revision int64) iter.Se
 	}
 }
 
-// Txn implements undo.Store.
+// Txn implements historynode.Store.
 func (m *Store) Txn(ctx context.Context, req *pb.TxnRequest) (*pb.TxnResponse, error) {
 	writes := len(req.Compare) > 0
 	if writes && m.Before != nil {
@@ -129,7 +129,7 @@ func (m *Store) Txn(ctx context.Context, req *pb.TxnRequest) (*pb.TxnResponse, e
 	return resp, ctx.Err()
 }
 
-// LastVersion implements undo.History.
+// LastVersion implements historynode.History.
 func (m *Store) LastVersion(_ context.Context, key []byte, revision int64) (*kvdpb.HistoryVersion, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
