@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"path/filepath"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -12,11 +13,7 @@ import (
 
 	"github.com/kvd-io/kvd/internal/base/backoff"
 	"github.com/kvd-io/kvd/internal/base/monotime"
-	"github.com/kvd-io/kvd/internal/base/notify"
-	"github.com/kvd-io/kvd/multiraft"
-	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/shard"
 )
 
 // A corrupt replica is replaced automatically: this member asks placement to rebuild it, which
@@ -25,6 +22,32 @@ import (
 // corruption never costs a group its quorum.
 //
 // Corruption is not recorded on disk. After a restart, the member detects it again.
+
+// repairer tracks this member's corrupt replicas and has them replaced.
+type repairer struct {
+	member    uint64
+	placement placementView
+	replicas  *replicaTable
+	runner    *runner
+	log       *zap.Logger
+	disk      *disk
+	peers     peers
+	// alive, stopping and fencing are Config.Alive, Config.Leaves and Config.Fencing.
+	alive, stopping func(member uint64) bool
+	fencing         func(shard uint64)
+	// stepDownAfter is the constant of that name, adapted to the election timeout.
+	stepDownAfter time.Duration
+
+	// damaged maps the replicaID of each corrupt store to its *damage. anyDamage is set once the
+	// map has had an entry. Both may be written with any lock held.
+	damaged   sync.Map
+	anyDamage atomic.Bool
+
+	mu struct {
+		sync.Mutex
+		repaired perShard[repairs]
+	}
+}
 
 // damage is the state of a corrupt replica.
 type damage struct {
@@ -60,85 +83,93 @@ const (
 // may be called with any lock held.
 func (m *Manager) Harm(dir string, err error) {
 	if p, ok := replicaOf(filepath.Base(dir)); ok && m.disk.store(p.shard, p.replica) == dir {
-		m.harm(p, err)
+		m.repairs.harm(p, err)
 	}
-}
-
-func (m *Manager) harm(p replicaID, err error) {
-	if _, known := m.damaged.LoadOrStore(p, &damage{err: err}); known {
-		return
-	}
-	m.anyDamage.Store(true)
-	notify.Wake(m.wake)
 }
 
 // Harmed reports whether this member's replica of a shard is known to be damaged.
 func (m *Manager) Harmed(id uint64) bool {
-	if !m.anyDamage.Load() {
-		return false
-	}
-	l := (*m.replicas.Load())[id]
-	if l == nil {
-		return false
-	}
-	_, known := m.damaged.Load(replicaID{id, l.replica})
-	return known
+	return m.repairs.harmed(id)
 }
 
 // Damaged counts the damaged replicas that wait to be replaced.
 func (m *Manager) Damaged() int {
-	n := 0
-	if m.anyDamage.Load() {
-		m.damaged.Range(func(any, any) bool { n++; return true })
-	}
-	return n
+	return m.repairs.count()
 }
 
 // Fenced reports whether this member's replica of a shard is corrupt and should not serve reads,
 // because enough other replicas are available to serve in its place.
-func (m *Manager) Fenced(id uint64) bool { return m.Harmed(id) && m.spared(id) }
+func (m *Manager) Fenced(id uint64) bool { return m.Harmed(id) && m.repairs.spared(id) }
+
+func (rp *repairer) harm(p replicaID, err error) {
+	if _, known := rp.damaged.LoadOrStore(p, &damage{err: err}); known {
+		return
+	}
+	rp.anyDamage.Store(true)
+	rp.runner.wakeMain()
+}
+
+func (rp *repairer) harmed(id uint64) bool {
+	if !rp.anyDamage.Load() {
+		return false
+	}
+	l := rp.replicas.all()[id]
+	if l == nil {
+		return false
+	}
+	_, known := rp.damaged.Load(replicaID{id, l.replica})
+	return known
+}
+
+func (rp *repairer) count() int {
+	n := 0
+	if rp.anyDamage.Load() {
+		rp.damaged.Range(func(any, any) bool { n++; return true })
+	}
+	return n
+}
 
 // spared reports whether the shard can do without this member's replica: more than half of its
 // other voters are alive and have not diverged.
-func (m *Manager) spared(id uint64) bool {
+func (rp *repairer) spared(id uint64) bool {
 	rest, up := 0, 0
-	for _, r := range m.described(id).GetReplicas() {
-		if r.Member == m.cfg.Member || r.NonVoting {
+	for _, r := range rp.placement.described(id).GetReplicas() {
+		if r.Member == rp.member || r.NonVoting {
 			continue
 		}
 		rest++
-		if m.cfg.Alive(r.Member) && !m.cfg.Placement.Corrupt(id, r.Member) {
+		if rp.alive(r.Member) && !rp.placement.Corrupt(id, r.Member) {
 			up++
 		}
 	}
 	return up > rest/2
 }
 
-// repair starts the replacement of corrupt replicas.
-func (m *Manager) repair(now time.Time) {
-	if !m.anyDamage.Load() {
+// advance starts the replacement of corrupt replicas.
+func (rp *repairer) advance(now time.Time) {
+	if !rp.anyDamage.Load() {
 		return
 	}
-	m.damaged.Range(func(key, value any) bool {
+	rp.damaged.Range(func(key, value any) bool {
 		p, d := key.(replicaID), value.(*damage)
-		desc := m.described(p.shard)
+		desc := rp.placement.described(p.shard)
 		r := desc.ReplicaByID(p.replica)
 		if desc != nil && r == nil {
-			m.damaged.Delete(p) // the corrupt replica was replaced or removed
-			m.cfg.Fencing(p.shard)
+			rp.damaged.Delete(p) // the corrupt replica was replaced or removed
+			rp.fencing(p.shard)
 			return true
 		}
 		if !d.seen {
 			d.seen = true
-			m.cfg.Fencing(p.shard)
+			rp.fencing(p.shard)
 		}
-		leader := m.overdueLeader(p, d, now)
+		leader := rp.overdueLeader(p, d, now)
 		if r != nil && (!leaves(r) || leader != nil) && monotime.Of(now) >= d.again.Load() {
-			m.background(p.shard, func(ctx context.Context) {
+			rp.runner.background(p.shard, func(ctx context.Context) {
 				if leader != nil {
-					m.stepDown(ctx, leader, d)
+					rp.stepDown(ctx, leader, d)
 				}
-				m.replace(ctx, p, d)
+				rp.replace(ctx, p, d)
 				d.again.Store(monotime.After(repairPause))
 			})
 		}
@@ -151,37 +182,37 @@ func leaves(r *kvdpb.Replica) bool { return r.Leaving || r.Rebuild && !r.Joining
 
 // replace asks the placement group to replace a corrupt replica, unless that is already in
 // progress.
-func (m *Manager) replace(ctx context.Context, p replicaID, d *damage) {
-	desc := m.described(p.shard)
+func (rp *repairer) replace(ctx context.Context, p replicaID, d *damage) {
+	desc := rp.placement.described(p.shard)
 	r := desc.ReplicaByID(p.replica)
 	if r == nil || leaves(r) {
 		return
 	}
-	if !m.spared(p.shard) {
-		m.say(p, d, "a replica on this member is damaged, and no majority of other replicas is available to replace it: "+
+	if !rp.spared(p.shard) {
+		rp.say(p, d, "a replica on this member is damaged, and no majority of other replicas is available to replace it: "+
 			"restart their members, or restore a snapshot if there are none", nil)
 		return
 	}
-	if m.waitsFor(p.shard, time.Now()) > 0 {
-		m.say(p, d, "a replica is damaged again: check the disk; the replica will be replaced later", nil)
+	if rp.waitsFor(p.shard, time.Now()) > 0 {
+		rp.say(p, d, "a replica is damaged again: check the disk; the replica will be replaced later", nil)
 		return
 	}
-	if desc.PreferredOwner == m.cfg.Member {
+	if desc.PreferredOwner == rp.member {
 		// Clear the shard's preferred owner. Otherwise the other members would keep handing the
 		// shard back to this member.
-		if err := m.update(ctx, &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_PreferOwner{
+		if err := rp.placement.update(ctx, &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_PreferOwner{
 			PreferOwner: &kvdpb.PreferOwner{Shard: p.shard}}}); err != nil {
-			m.say(p, d, "a damaged replica is still the preferred owner of its shard", err)
+			rp.say(p, d, "a damaged replica is still the preferred owner of its shard", err)
 			return
 		}
 	}
-	if err := m.update(ctx, replacement(desc, r, m.cfg.Member)); err != nil {
-		m.say(p, d, "a damaged replica cannot be replaced yet", err)
+	if err := rp.placement.update(ctx, replacement(desc, r, rp.member)); err != nil {
+		rp.say(p, d, "a damaged replica cannot be replaced yet", err)
 		return
 	}
-	m.noteRepair(p.shard, time.Now())
-	m.log.Warn("a damaged replica is being replaced", zap.Uint64("shard", p.shard), zap.Uint64("replica", p.replica),
-		zap.String("dir", m.disk.store(p.shard, p.replica)), zap.NamedError("damage", d.err))
+	rp.noteRepair(p.shard, time.Now())
+	rp.log.Warn("a damaged replica is being replaced", zap.Uint64("shard", p.shard), zap.Uint64("replica", p.replica),
+		zap.String("dir", rp.disk.store(p.shard, p.replica)), zap.NamedError("damage", d.err))
 }
 
 // replacement returns the placement command that replaces a replica. Normally the replica is
@@ -197,17 +228,17 @@ func replacement(d *kvdpb.Descriptor, r *kvdpb.Replica, member uint64) *kvdpb.Pl
 }
 
 // say logs why a corrupt replica cannot be replaced, when the reason changes.
-func (m *Manager) say(p replicaID, d *damage, what string, err error) {
+func (rp *repairer) say(p replicaID, d *damage, what string, err error) {
 	said := what
 	if err != nil {
 		said = fmt.Sprint(what, err)
 	}
-	if said == d.said || m.ctx.Err() != nil {
+	if said == d.said || rp.runner.ctx.Err() != nil {
 		return
 	}
 	d.said = said
-	m.log.Error(what, zap.Uint64("shard", p.shard), zap.Uint64("replica", p.replica),
-		zap.String("dir", m.disk.store(p.shard, p.replica)), zap.NamedError("damage", d.err), zap.Error(err))
+	rp.log.Error(what, zap.Uint64("shard", p.shard), zap.Uint64("replica", p.replica),
+		zap.String("dir", rp.disk.store(p.shard, p.replica)), zap.NamedError("damage", d.err), zap.Error(err))
 }
 
 // repairs records how often this member's replica of a shard was replaced, and when that last
@@ -217,10 +248,10 @@ type repairs struct {
 	last time.Time
 }
 
-func (m *Manager) noteRepair(id uint64, now time.Time) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	r := &m.recordLocked(id).repaired
+func (rp *repairer) noteRepair(id uint64, now time.Time) {
+	rp.mu.Lock()
+	defer rp.mu.Unlock()
+	r := rp.mu.repaired.at(id)
 	if now.Sub(r.last) > 2*maxRepairDelay {
 		r.n = 0
 	}
@@ -228,30 +259,19 @@ func (m *Manager) noteRepair(id uint64, now time.Time) {
 }
 
 // waitsFor returns the remaining backoff before a shard's replica may be replaced again.
-func (m *Manager) waitsFor(id uint64, now time.Time) time.Duration {
-	r := m.remembered(id).repaired
+func (rp *repairer) waitsFor(id uint64, now time.Time) time.Duration {
+	rp.mu.Lock()
+	defer rp.mu.Unlock()
+	r := rp.mu.repaired.get(id)
 	if r.n == 0 {
 		return 0
 	}
 	return r.last.Add(backoff.Delay(repairFirst, maxRepairDelay, r.n-1)).Sub(now)
 }
 
-// lose handles a replica that cannot start because its data is corrupt or missing. It registers the
-// replica as broken, so that its status shows the error, and schedules its replacement. If the raft
-// log still exists, the replica keeps voting.
-func (m *Manager) lose(p replicaID, r *shard.Replica, err error) {
-	r.Break(err)
-	if m.cfg.Raft.HasReplica(p.shard, p.replica) {
-		rc := multiraft.ReplicaConfig{Shard: p.shard, Replica: p.replica, Broken: true}
-		if err := m.cfg.Raft.StartReplica(rc, func() multiraft.StateMachine { return r }); err != nil {
-			m.log.Warn("a damaged replica cannot vote", zap.Uint64("shard", p.shard), zap.Error(err))
-		}
-	}
-	m.publish(p.shard, &local{Replica: r, replica: p.replica})
-	m.log.Error("a replica cannot start: its data is damaged", zap.Uint64("shard", p.shard), zap.Uint64("replica", p.replica),
-		zap.String("dir", m.disk.store(p.shard, p.replica)), zap.Error(err))
-	m.harm(p, err)
+// forget drops the state of shards that no longer exist.
+func (rp *repairer) forget(all []*kvdpb.Descriptor) {
+	rp.mu.Lock()
+	defer rp.mu.Unlock()
+	rp.mu.repaired.prune(all, nil)
 }
-
-// errLost means that a replica's raft log or store is missing.
-var errLost = fmt.Errorf("%w: the raft log or the store of the replica is gone", mvcc.ErrCorrupt)

@@ -32,8 +32,8 @@ func TestCorruptReplicaIsRebuiltOrRemoved(t *testing.T) {
 		m.Harm(m.disk.store(id+2, 2), broke)
 	}
 	m.Harm("elsewhere/2-2", broke)
-	m.repair(time.Now())
-	m.wg.Wait()
+	m.repairs.advance(time.Now())
+	m.runner.wg.Wait()
 	close(p.commands)
 	rebuilt, removed := map[uint64]bool{}, map[uint64]bool{}
 	for c := range p.commands {
@@ -47,7 +47,7 @@ func TestCorruptReplicaIsRebuiltOrRemoved(t *testing.T) {
 	}
 	require.Equal(t, map[uint64]bool{2: true, 4: true}, rebuilt)
 	require.Equal(t, map[uint64]bool{3: true, 5: true}, removed)
-	_, known := m.damaged.Load(replicaID{6, 2})
+	_, known := m.repairs.damaged.Load(replicaID{6, 2})
 	require.False(t, known, "its successor is another replica")
 	require.NoError(t, m.Close(t.Context()))
 }
@@ -56,26 +56,26 @@ func TestCorruptReplicaIsRebuiltOrRemoved(t *testing.T) {
 func TestCorruptReplicaIsNotReplacedWithoutQuorumOrDuringBackoff(t *testing.T) {
 	up := map[uint64]bool{10: true}
 	m, p := damagedManager(t, func(id uint64) bool { return up[id] }, descriptor(2, 0, live))
-	m.harm(replicaID{2, 2}, errors.New("broke"))
+	m.repairs.harm(replicaID{2, 2}, errors.New("broke"))
 	try := func() {
-		m.repair(time.Now().Add(time.Hour))
-		m.wg.Wait()
+		m.repairs.advance(time.Now().Add(time.Hour))
+		m.runner.wg.Wait()
 	}
-	require.False(t, m.spared(2))
+	require.False(t, m.repairs.spared(2))
 	try()
 	require.Empty(t, p.commands)
 	up[30] = true
-	require.True(t, m.spared(2))
+	require.True(t, m.repairs.spared(2))
 	try()
 	require.Len(t, p.commands, 1)
 	try()
 	require.Len(t, p.commands, 1)
 	now := time.Now()
-	require.InDelta(t, repairFirst, m.waitsFor(2, now), float64(time.Second*5))
+	require.InDelta(t, repairFirst, m.repairs.waitsFor(2, now), float64(time.Second*5))
 	for range 30 {
-		m.noteRepair(2, now)
+		m.repairs.noteRepair(2, now)
 	}
-	require.Equal(t, maxRepairDelay, m.waitsFor(2, now))
-	require.Zero(t, m.waitsFor(3, now))
+	require.Equal(t, maxRepairDelay, m.repairs.waitsFor(2, now))
+	require.Zero(t, m.repairs.waitsFor(3, now))
 	require.NoError(t, m.Close(t.Context()))
 }

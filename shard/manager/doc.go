@@ -6,6 +6,10 @@
 // carries out the decision and decides again whenever anything changes. After a failed step it also
 // decides again, so work resumes after a crash at any point.
 //
+// [Manager] runs that loop, starts and stops replicas, and moves ownership. [splitter], [merger]
+// and [repairer] each have their own state and lock. They share the table of running replicas, and
+// a [runner] for their goroutines.
+//
 // # Splits
 //
 //  1. Split asks the placement group to reserve the child (BeginSplit), then has the parent's owner

@@ -22,13 +22,13 @@ import (
 // collect history.
 func (m *Manager) follow() {
 	described := map[uint64]*kvdpb.Descriptor{}
-	for _, d := range m.cfg.Placement.Shards() {
+	for _, d := range m.placement.Shards() {
 		described[d.Shard] = d
 	}
-	compacted := m.cfg.Placement.Compacted()
+	compacted := m.placement.Compacted()
 	now := time.Now()
 	impaired := m.cfg.Fitness.Impaired()
-	for id, l := range *m.replicas.Load() {
+	for id, l := range m.replicas.all() {
 		if impaired && l.Leads() && m.resign(l.Replica, described[id]) {
 			continue
 		}
@@ -43,7 +43,7 @@ func (m *Manager) follow() {
 			m.handOver(id, l.Replica, to)
 		}
 		if m.mayGo(described[id]) {
-			m.schedulePoll()
+			m.runner.schedulePoll()
 		}
 	}
 }
@@ -51,7 +51,7 @@ func (m *Manager) follow() {
 // mayGo reports whether a shard that this member owns should have a different owner. If so, the
 // ownership will be transferred when the other member is available, possibly after a delay.
 func (m *Manager) mayGo(d *kvdpb.Descriptor) bool {
-	p := m.cfg.Placement
+	p := m.placement
 	if p.Corrupt(d.GetShard(), m.cfg.Member) {
 		return true
 	}
@@ -67,13 +67,13 @@ func (m *Manager) mayGo(d *kvdpb.Descriptor) bool {
 // is true if the ownership transfer should start without the usual delay.
 func (m *Manager) home(d *kvdpb.Descriptor) (member uint64, asked bool) {
 	sound := func(member uint64) bool {
-		return !m.cfg.Placement.Corrupt(d.GetShard(), member) && !m.cfg.Leaves(member) && (member != m.cfg.Member || !m.Harmed(d.GetShard()))
+		return !m.placement.Corrupt(d.GetShard(), member) && !m.cfg.Leaves(member) && (member != m.cfg.Member || !m.Harmed(d.GetShard()))
 	}
 	if p := d.GetPreferredOwner(); p != 0 && (p == m.cfg.Member || m.cfg.Alive(p)) && sound(p) {
 		return p, true
 	}
-	sequencer := m.cfg.Placement.Sequencer()
-	follow := m.cfg.Placement.OwnersFollow() && sequencer != 0 && sound(sequencer)
+	sequencer := m.placement.Sequencer()
+	follow := m.placement.OwnersFollow() && sequencer != 0 && sound(sequencer)
 	if !sound(m.cfg.Member) {
 		if follow && m.cfg.Alive(sequencer) && d.VoterOn(sequencer) != nil {
 			return sequencer, true
@@ -101,7 +101,7 @@ func (m *Manager) away(l *local, d *kvdpb.Descriptor, now time.Time) (to *kvdpb.
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	r := m.recordLocked(l.Shard())
+	r := m.mu.records.at(l.Shard())
 	if home != 0 && home != m.cfg.Member && l.Pending() == nil && d.GetMerge() == nil && d.Changing() == nil {
 		to = d.VoterOn(home)
 	}
@@ -120,7 +120,7 @@ func (m *Manager) away(l *local, d *kvdpb.Descriptor, now time.Time) (to *kvdpb.
 
 // stays reports whether a replica is a voter that is not being removed.
 func (m *Manager) stays(id uint64, r *kvdpb.Replica) bool {
-	return m.described(id).VoterOn(r.Member).GetReplica() == r.Replica
+	return m.placement.described(id).VoterOn(r.Member).GetReplica() == r.Replica
 }
 
 const (
@@ -141,12 +141,12 @@ type failedHandOver struct {
 // handOver transfers ownership to another replica in the background. The target must have caught
 // up, or the shard would have no owner until it does.
 func (m *Manager) handOver(id uint64, r *shard.Replica, to *kvdpb.Replica) {
-	m.background(id, func(ctx context.Context) {
+	m.runner.background(id, func(ctx context.Context) {
 		var err error
 		switch {
 		case !m.stays(id, to): // the shard's previous step may have removed the replica
 			err = fmt.Errorf("replica %d on member %016x is leaving", to.Replica, to.Member)
-		case !m.cfg.Placement.Corrupt(id, m.cfg.Member) && m.reportsDamage(ctx, id, to.Member):
+		case !m.placement.Corrupt(id, m.cfg.Member) && m.peers.reportsDamage(ctx, id, to.Member):
 			// The target would hand the shard back. Only a diverged owner transfers it anyway.
 			err = fmt.Errorf("replica %d on member %016x is damaged", to.Replica, to.Member)
 		default:
@@ -174,7 +174,7 @@ func (m *Manager) handOver(id uint64, r *shard.Replica, to *kvdpb.Replica) {
 // giveTo transfers a shard's ownership to another replica. It fails if that replica lags or its
 // member is stopping.
 func (m *Manager) giveTo(ctx context.Context, r *shard.Replica, to *kvdpb.Replica) error {
-	if m.ask(ctx, r, to) != caughtUp {
+	if m.peers.ask(ctx, r, to) != caughtUp {
 		return fmt.Errorf("replica %d on member %016x has not caught up", to.Replica, to.Member)
 	}
 	if m.cfg.Leaves(to.Member) {
@@ -195,12 +195,12 @@ func (m *Manager) release(ctx context.Context, r *shard.Replica, to *kvdpb.Repli
 	return r.Release(ctx, to.Replica, func(ctx context.Context, index uint64) bool {
 		ctx, cancel := context.WithTimeout(ctx, m.cfg.scaled(releaseTimeout))
 		defer cancel()
-		return m.reaches(ctx, r.Shard(), to, index) == caughtUp
+		return m.peers.reaches(ctx, r.Shard(), to, index) == caughtUp
 	})
 }
 
 func (m *Manager) compact(id uint64, r *shard.Replica, revision int64) {
-	m.background(id, func(ctx context.Context) {
+	m.runner.background(id, func(ctx context.Context) {
 		if err := r.Compact(ctx, revision); err != nil {
 			m.log.Warn("could not log a compaction", zap.Uint64("shard", id), zap.Int64("revision", revision), zap.Error(err))
 		}
@@ -236,9 +236,7 @@ const (
 // when no local replica leads a raft group that another replica could lead, or when ctx ends. It
 // may be called repeatedly.
 func (m *Manager) Drain(ctx context.Context) error {
-	m.mu.Lock()
-	m.mu.closed = true
-	m.mu.Unlock()
+	m.runner.close()
 	given := map[uint64]bool{}
 	for {
 		again, err := m.drainOnce(ctx, given)
@@ -256,11 +254,11 @@ func (m *Manager) Drain(ctx context.Context) error {
 // later calls skip it.
 func (m *Manager) drainOnce(ctx context.Context, given map[uint64]bool) (again bool, err error) {
 	described := map[uint64]*kvdpb.Descriptor{}
-	for _, d := range m.cfg.Placement.Shards() {
+	for _, d := range m.placement.Shards() {
 		described[d.Shard] = d
 	}
 	owned := map[uint64]*shard.Replica{}
-	for id, l := range *m.replicas.Load() {
+	for id, l := range m.replicas.all() {
 		phase := l.Phase()
 		if given[id] || phase == shard.PhaseFollowing || phase == shard.PhaseUnfed || phase == shard.PhaseBroken {
 			continue
@@ -325,7 +323,7 @@ func (m *Manager) bestSuccessor(ctx context.Context, owner *shard.Replica, d *kv
 	var wg sync.WaitGroup
 	for i, r := range all {
 		wg.Go(func() {
-			if applied[i] = m.applies(ctx, owner.Shard(), r, index); applied[i] >= index {
+			if applied[i] = m.peers.applies(ctx, owner.Shard(), r, index); applied[i] >= index {
 				cancel() // one replica that has caught up is enough, so stop the other queries
 			}
 		})
@@ -338,21 +336,4 @@ func (m *Manager) bestSuccessor(ctx context.Context, owner *shard.Replica, d *kv
 		}
 	}
 	return all[best]
-}
-
-// applies waits until a replica reaches an index or ctx ends, and returns its applied index.
-func (m *Manager) applies(ctx context.Context, id uint64, r *kvdpb.Replica, index uint64) (applied uint64) {
-	delay := backoff.New(askRetryFirst, askRetryMax)
-	for {
-		status, err := m.cfg.Ask(ctx, r.Member, id)
-		if err != nil || status.GetReplica() != r.Replica {
-			return applied
-		}
-		if applied = status.GetAppliedIndex(); applied >= index {
-			return applied
-		}
-		if !delay.Wait(ctx) {
-			return applied
-		}
-	}
 }

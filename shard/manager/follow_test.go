@@ -16,7 +16,7 @@ import (
 // A physical compaction must not wait for a replica that has no store yet, such as during a move.
 func TestCompactionProgressIgnoresReplicaThatIsStarting(t *testing.T) {
 	m := &Manager{}
-	m.replicas.Store(&map[uint64]*local{2: {Replica: &shard.Replica{}}})
+	m.replicas.byShard.Store(&map[uint64]*local{2: {Replica: &shard.Replica{}}})
 	require.EqualValues(t, int64(math.MaxInt64), m.CollectedRevision())
 }
 
@@ -25,7 +25,7 @@ func TestCompactionProgressIgnoresReplicaThatIsStarting(t *testing.T) {
 func TestOwnershipMovesOffCorruptReplica(t *testing.T) {
 	p := &fakePlacement{sequencer: 10, corrupt: map[replicaID]bool{}}
 	dead := map[uint64]bool{}
-	m := &Manager{cfg: Config{Member: 10, Placement: p, Alive: func(member uint64) bool { return !dead[member] }, Leaves: none}}
+	m := assemble(Config{Member: 10, Placement: p, Alive: func(member uint64) bool { return !dead[member] }, Leaves: none}, nil)
 	d := &kvdpb.Descriptor{Shard: 2, Replicas: replicas(10, 20, 30), PreferredOwner: 10}
 	home := func() uint64 {
 		member, _ := m.home(d)
@@ -53,7 +53,7 @@ func TestOwnershipMovesOffCorruptReplica(t *testing.T) {
 func TestOwnershipIsNotTransferredToRemovedReplica(t *testing.T) {
 	all := replicas(10, 20, 30)
 	p := &fakePlacement{shards: []*kvdpb.Descriptor{{Shard: 2, Replicas: all}}}
-	m := &Manager{cfg: Config{Member: 10, Placement: p}}
+	m := assemble(Config{Member: 10, Placement: p}, nil)
 	require.True(t, m.stays(2, all[1]))
 	require.False(t, m.stays(2, &kvdpb.Replica{Member: 20, Replica: 99}), "another one has taken its place")
 	all[1].Leaving = true
@@ -65,7 +65,7 @@ func TestOwnershipIsNotTransferredToRemovedReplica(t *testing.T) {
 func TestOptionalOwnershipTransfersWaitWhileRaftIsOverloaded(t *testing.T) {
 	strained := true
 	p := &fakePlacement{sequencer: 20}
-	m := &Manager{cfg: Config{Member: 10, Placement: p, Alive: func(uint64) bool { return true }, Leaves: none, Strained: func() bool { return strained }}}
+	m := assemble(Config{Member: 10, Placement: p, Alive: func(uint64) bool { return true }, Leaves: none, Strained: func() bool { return strained }}, nil)
 	d := &kvdpb.Descriptor{Shard: 2, Replicas: replicas(10, 20, 30)}
 	r, err := shard.New(shard.Config{
 		Member: 10, Incarnation: 1, Shard: 2, Replica: 1, Descriptor: d, Dir: t.TempDir(), Engine: &mvcc.Engine{}, Workers: &shard.Workers{},
@@ -93,8 +93,8 @@ func none(uint64) bool { return false }
 func TestOwnershipIsNotTransferredToStoppingMember(t *testing.T) {
 	p := &fakePlacement{sequencer: 20}
 	dead, leaves := map[uint64]bool{}, map[uint64]bool{}
-	m := &Manager{cfg: Config{Member: 10, Placement: p, Alive: func(member uint64) bool { return !dead[member] },
-		Leaves: func(member uint64) bool { return leaves[member] }}}
+	m := assemble(Config{Member: 10, Placement: p, Alive: func(member uint64) bool { return !dead[member] },
+		Leaves: func(member uint64) bool { return leaves[member] }}, nil)
 	d := &kvdpb.Descriptor{Shard: 2, Replicas: replicas(10, 20, 30), PreferredOwner: 30}
 	successors := func() (all []uint64) {
 		for _, r := range m.successors(d) {
@@ -124,5 +124,5 @@ func TestOwnershipIsNotTransferredToStoppingMember(t *testing.T) {
 
 // A shard that a merge has removed has no descriptor, and therefore no successors.
 func TestShardRemovedByMergeHasNoCandidateOwners(t *testing.T) {
-	require.Empty(t, (&Manager{cfg: Config{Leaves: none}}).successors(nil))
+	require.Empty(t, assemble(Config{Leaves: none}, nil).successors(nil))
 }

@@ -87,7 +87,7 @@ func TestSplitWaitsForUnfinishedEarlierSplit(t *testing.T) {
 	require.NoError(t, err)
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	_, err = m.reserve(ctx, 2, nil)
+	_, err = m.splits.reserve(ctx, 2, nil)
 	require.ErrorContains(t, err, "still being split into shard 3")
 	require.NoError(t, m.Close(t.Context()))
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"time"
 
 	"go.uber.org/zap"
@@ -126,35 +127,56 @@ type mergeTime struct {
 	began, ready, froze time.Time
 }
 
-// merges lists the merges that involve this member.
-func (m *Manager) merges() []*kvdpb.Merge {
-	var all []*kvdpb.Merge
-	for _, d := range m.cfg.Placement.Shards() {
-		if d.Merge != nil && d.Merge.Left == d.Shard {
-			all = append(all, d.Merge)
-		}
-	}
-	return all
-}
+// merger runs this member's steps of merges, with one goroutine per merge.
+type merger struct {
+	placement placementView
+	replicas  *replicaTable
+	runner    *runner
+	log       *zap.Logger
+	// frozenTimeout is the constant of that name, adapted to the election timeout.
+	frozenTimeout time.Duration
 
-// mergeAll starts the next step of each merge that involves this member.
-func (m *Manager) mergeAll() {
-	all := m.merges()
-	for _, g := range all {
-		if v := m.mergeSituation(g); v.ownsLeft || v.ownsRight {
-			m.merge(g.Left)
-		}
+	mu struct {
+		sync.Mutex
+		// merges is indexed by the left shard.
+		merges perShard[mergeProgress]
 	}
 }
 
-// mergeSituation collects the local state of a merge. A shard without a running local replica has
+// mergeProgress is this member's state for the merges into one shard.
+type mergeProgress struct {
+	// running is set while a goroutine runs the merge's steps.
+	running bool
+	times   mergeTime
+}
+
+// advance starts the next step of each merge in which this member owns a shard.
+func (m *merger) advance() {
+	for _, d := range m.placement.Shards() {
+		if d.Merge == nil || d.Merge.Left != d.Shard {
+			continue
+		}
+		if v := m.situation(d.Merge); v.ownsLeft || v.ownsRight {
+			m.merge(d.Shard)
+		}
+	}
+}
+
+// forget drops the state of shards that no longer exist.
+func (m *merger) forget(all []*kvdpb.Descriptor) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.mu.merges.prune(all, func(_ uint64, p *mergeProgress) bool { return p.running })
+}
+
+// situation collects the local state of a merge. A shard without a running local replica has
 // the zero state.
-func (m *Manager) mergeSituation(g *kvdpb.Merge) mergeSituation {
+func (m *merger) situation(g *kvdpb.Merge) mergeSituation {
 	v := mergeSituation{merge: g}
-	if left, ok := m.Replica(g.Left); ok {
+	if left, ok := m.replicas.get(g.Left); ok {
 		v.ownsLeft, v.left = left.Serving(), left.Merge()
 	}
-	if right, ok := m.Replica(g.Right); ok {
+	if right, ok := m.replicas.get(g.Right); ok {
 		v.ownsRight, v.right = right.Serving(), right.Merge()
 	}
 	return v
@@ -162,27 +184,26 @@ func (m *Manager) mergeSituation(g *kvdpb.Merge) mergeSituation {
 
 // merge runs the steps of a merge in the background, unless they are already running. left is the
 // ID of the shard that takes over its right neighbor.
-func (m *Manager) merge(left uint64) {
+func (m *merger) merge(left uint64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	r := m.recordLocked(left)
-	if m.mu.closed || r.merging {
+	r := m.mu.merges.at(left)
+	if r.running {
 		return
 	}
-	r.merging = true
-	m.wg.Go(func() {
+	r.running = m.runner.spawn(func() {
 		for {
-			changed := m.next()
+			changed := m.runner.next()
 			acted, err := m.mergeOnce(left)
-			if err != nil && m.ctx.Err() == nil {
+			if err != nil && m.runner.ctx.Err() == nil {
 				m.log.Info("retrying a merge step", zap.Uint64("shard", left), zap.Error(err))
-				timeutil.Sleep(m.ctx, mergeRetry(err))
+				timeutil.Sleep(m.runner.ctx, mergeRetry(err))
 			}
 			m.mu.Lock()
 			// Also loop again if Wake was called during this step. Wake starts no second goroutine
 			// for a merge that already has one, so the change would otherwise be missed.
-			if again := acted || err != nil || changed != (<-chan struct{})(m.mu.changed); !again || m.ctx.Err() != nil {
-				r.merging = false
+			if again := acted || err != nil || m.runner.wokenSince(changed); !again || m.runner.ctx.Err() != nil {
+				r.running = false
 				m.mu.Unlock()
 				return
 			}
@@ -211,12 +232,12 @@ func mergeRetry(err error) time.Duration {
 
 // mergeOnce runs the next step of a merge. left is the ID of the shard that takes over its right
 // neighbor.
-func (m *Manager) mergeOnce(left uint64) (acted bool, err error) {
-	g := m.described(left).GetMerge()
+func (m *merger) mergeOnce(left uint64) (acted bool, err error) {
+	g := m.placement.described(left).GetMerge()
 	if g == nil || g.Left != left {
 		return false, nil
 	}
-	v := m.mergeSituation(g)
+	v := m.situation(g)
 	if !v.ownsLeft && !v.ownsRight {
 		return false, nil
 	}
@@ -228,19 +249,19 @@ func (m *Manager) mergeOnce(left uint64) (acted bool, err error) {
 	case g.Phase == kvdpb.Merge_COPYING:
 		// Use the shorter timeout, because the right shard is or may become frozen, which blocks
 		// its requests.
-		timeout = m.cfg.scaled(frozenTimeout)
+		timeout = m.frozenTimeout
 	}
-	ctx, cancel := context.WithTimeout(m.ctx, timeout)
+	ctx, cancel := context.WithTimeout(m.runner.ctx, timeout)
 	defer cancel()
 	if reason := m.abortReason(v, time.Now()); reason != "" {
-		return true, m.abortMerge(ctx, g, reason)
+		return true, m.abort(ctx, g, reason)
 	}
 	if step == "" {
 		return false, nil
 	}
-	err = m.mergeStep(ctx, g, step)
+	err = m.perform(ctx, g, step)
 	if errors.Is(err, shard.ErrTooLargeToMerge) || errors.Is(err, mvcc.ErrCorrupt) && g.Phase == kvdpb.Merge_COPYING {
-		return true, m.abortMerge(ctx, g, err.Error())
+		return true, m.abort(ctx, g, err.Error())
 	}
 	if err != nil {
 		return false, fmt.Errorf("%s, to merge shard %d into shard %d: %w", step, g.Right, g.Left, err)
@@ -254,7 +275,7 @@ func (m *Manager) mergeOnce(left uint64) (acted bool, err error) {
 }
 
 // abortReason returns why a merge should be aborted, or an empty string.
-func (m *Manager) abortReason(v mergeSituation, now time.Time) string {
+func (m *merger) abortReason(v mergeSituation, now time.Time) string {
 	if v.merge.Phase != kvdpb.Merge_COPYING {
 		return ""
 	}
@@ -262,7 +283,7 @@ func (m *Manager) abortReason(v mergeSituation, now time.Time) string {
 	ready := v.left.Absorbing == v.merge.Attempt && v.left.Ready
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	t := &m.recordLocked(v.merge.Left).merge
+	t := &m.mu.merges.at(v.merge.Left).times
 	if t.attempt != v.merge.Attempt {
 		*t = mergeTime{attempt: v.merge.Attempt, began: now}
 	}
@@ -274,8 +295,8 @@ func (m *Manager) abortReason(v mergeSituation, now time.Time) string {
 	}
 	switch {
 	case v.right.Surrendered:
-	case frozen && now.Sub(t.froze) > m.cfg.scaled(frozenTimeout):
-		return fmt.Sprintf("shard %d was not copied within %v", v.merge.Right, m.cfg.scaled(frozenTimeout))
+	case frozen && now.Sub(t.froze) > m.frozenTimeout:
+		return fmt.Sprintf("shard %d was not copied within %v", v.merge.Right, m.frozenTimeout)
 	case !frozen && !ready && now.Sub(t.began) > copyAheadTimeout:
 		return fmt.Sprintf("shard %d could not be copied while it was served within %v", v.merge.Right, copyAheadTimeout)
 	case !frozen && ready && now.Sub(t.ready) > mergeFreezeTimeout:
@@ -284,18 +305,18 @@ func (m *Manager) abortReason(v mergeSituation, now time.Time) string {
 	return ""
 }
 
-func (m *Manager) abortMerge(ctx context.Context, g *kvdpb.Merge, reason string) error {
+func (m *merger) abort(ctx context.Context, g *kvdpb.Merge, reason string) error {
 	m.log.Info("aborting a merge", zap.Uint64("left", g.Left), zap.Uint64("right", g.Right), zap.String("reason", reason))
-	return m.update(ctx, &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_AbortMerge{
+	return m.placement.update(ctx, &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_AbortMerge{
 		AbortMerge: &kvdpb.AbortMerge{Left: g.Left, Attempt: g.Attempt, Reason: reason}}})
 }
 
-// mergeStep executes a step. A step that writes to a shard's log fails if this member no longer
+// perform executes a step. A step that writes to a shard's log fails if this member no longer
 // owns the shard.
-func (m *Manager) mergeStep(ctx context.Context, g *kvdpb.Merge, step mergeStep) error {
-	left, _ := m.Replica(g.Left)
-	right, _ := m.Replica(g.Right)
-	desc := m.described(g.Right)
+func (m *merger) perform(ctx context.Context, g *kvdpb.Merge, step mergeStep) error {
+	left, _ := m.replicas.get(g.Left)
+	right, _ := m.replicas.get(g.Right)
+	desc := m.placement.described(g.Right)
 	if desc == nil || left == nil && step != mergeTellSurrendered {
 		return errors.New("a replica has gone")
 	}
@@ -305,7 +326,7 @@ func (m *Manager) mergeStep(ctx context.Context, g *kvdpb.Merge, step mergeStep)
 		if right != nil && left.Level() >= version.Level7 {
 			done.RightIndex, _ = right.Applied()
 		}
-		return m.update(ctx, &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_MergeDone{MergeDone: done}})
+		return m.placement.update(ctx, &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_MergeDone{MergeDone: done}})
 	case mergeAbsorb:
 		return left.Absorb(ctx, g.Attempt, g.Spared)
 	case mergeDiscard:
@@ -313,7 +334,7 @@ func (m *Manager) mergeStep(ctx context.Context, g *kvdpb.Merge, step mergeStep)
 	case mergeBegin:
 		return left.AbsorbBegin(ctx, g.Attempt, g.Generation, desc)
 	case mergeTellAborted:
-		return m.update(ctx, &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_MergeAborted{
+		return m.placement.update(ctx, &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_MergeAborted{
 			MergeAborted: &kvdpb.MergeAborted{Left: g.Left, Attempt: g.Attempt}}})
 	}
 	if right == nil {
@@ -329,7 +350,7 @@ func (m *Manager) mergeStep(ctx context.Context, g *kvdpb.Merge, step mergeStep)
 			return fmt.Errorf("shard %d: %w: it takes about %d MiB of the %d that a merge copies", g.Right, shard.ErrTooLargeToMerge, size>>20, MergeLimit>>20)
 		}
 		return left.CopyAhead(ctx, right, g.Attempt, MergeLimit, func() bool {
-			now := m.described(g.Left).GetMerge()
+			now := m.placement.described(g.Left).GetMerge()
 			return now.GetAttempt() == g.Attempt && now.GetPhase() == kvdpb.Merge_COPYING
 		})
 	case mergeFreeze:
@@ -339,7 +360,7 @@ func (m *Manager) mergeStep(ctx context.Context, g *kvdpb.Merge, step mergeStep)
 	case mergeSurrender:
 		return right.Surrender(ctx, g.Attempt)
 	case mergeTellSurrendered:
-		return m.update(ctx, &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_MergeSurrendered{
+		return m.placement.update(ctx, &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_MergeSurrendered{
 			MergeSurrendered: &kvdpb.MergeSurrendered{Left: g.Left, Attempt: g.Attempt, Spared: right.Merge().Spared}}})
 	case mergeUnfreeze:
 		return right.Unfreeze(ctx, g.Attempt)

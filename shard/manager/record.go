@@ -1,6 +1,7 @@
 package manager
 
 import (
+	"maps"
 	"time"
 
 	"github.com/kvd-io/kvd/multiraft"
@@ -14,17 +15,8 @@ type record struct {
 	// resignAgain is the earliest time at which this member, while impaired, tries again to
 	// transfer the shard's leadership away.
 	resignAgain time.Time
-	// busy, reshaping and merging mean that a step, a replica change or a merge step is running.
-	busy, reshaping, merging bool
-	// proposed is the last split of the shard that this process has started.
-	proposed proposal
-	// prepared is set once the parent's local store has been flushed for the split that creates
-	// this shard.
-	prepared bool
-	// merge records when this member first saw each phase of a merge into this shard.
-	merge mergeTime
-	// repaired counts how often this member's replica was replaced because it was corrupt.
-	repaired repairs
+	// reshaping means that a step of a replica change is running.
+	reshaping bool
 	// awayFrom is when this member, as the shard's owner, first saw that another member should own
 	// the shard. That is usually the sequencer's member.
 	awayFrom time.Time
@@ -38,50 +30,62 @@ type record struct {
 	event *multiraft.LeaderEvent
 }
 
-// recordLocked returns a shard's record, and creates it if necessary.
-func (m *Manager) recordLocked(id uint64) *record {
-	r := m.mu.records[id]
-	if r == nil {
-		r = &record{}
-		if m.mu.records == nil {
-			m.mu.records = map[uint64]*record{}
-		}
-		m.mu.records[id] = r
-	}
-	return r
-}
-
 // note calls change with a shard's record, under the lock.
 func (m *Manager) note(id uint64, change func(r *record)) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	change(m.recordLocked(id))
+	change(m.mu.records.at(id))
 }
 
 // remembered returns a copy of a shard's record.
 func (m *Manager) remembered(id uint64) record {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if r := m.mu.records[id]; r != nil {
-		return *r
-	}
-	return record{}
+	return m.mu.records.get(id)
 }
 
-// forget drops the records of shards that no longer exist.
+// forget drops the state of shards that no longer exist.
 func (m *Manager) forget(all []*kvdpb.Descriptor) {
+	m.splits.forget(all)
+	m.merges.forget(all)
+	m.repairs.forget(all)
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if len(m.mu.records) <= len(all) {
+	m.mu.records.prune(all, func(id uint64, r *record) bool { return r.reshaping || r.opening != nil || m.runner.busyShards()[id] })
+}
+
+// perShard holds a component's state for each shard. The zero value is empty. The component's lock
+// guards it.
+type perShard[T any] map[uint64]*T
+
+// at returns a shard's state, and creates it if necessary.
+func (p *perShard[T]) at(id uint64) *T {
+	if *p == nil {
+		*p = perShard[T]{}
+	}
+	if (*p)[id] == nil {
+		(*p)[id] = new(T)
+	}
+	return (*p)[id]
+}
+
+// get returns a copy of a shard's state, or the zero state.
+func (p *perShard[T]) get(id uint64) (state T) {
+	if found := (*p)[id]; found != nil {
+		state = *found
+	}
+	return state
+}
+
+// prune drops the state of the shards that are not in all, once there are more entries than shards.
+// It keeps the entries for which inUse, which may be nil, returns true.
+func (p *perShard[T]) prune(all []*kvdpb.Descriptor, inUse func(id uint64, state *T) bool) {
+	if len(*p) <= len(all) {
 		return
 	}
-	there := make(map[uint64]bool, len(all))
+	exists := make(map[uint64]bool, len(all))
 	for _, d := range all {
-		there[d.Shard] = true
+		exists[d.Shard] = true
 	}
-	for id, r := range m.mu.records {
-		if !there[id] && !r.busy && !r.reshaping && !r.merging && r.opening == nil {
-			delete(m.mu.records, id)
-		}
-	}
+	maps.DeleteFunc(*p, func(id uint64, state *T) bool { return !exists[id] && (inUse == nil || !inUse(id, state)) })
 }

@@ -10,7 +10,6 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/base/backoff"
 	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -157,20 +156,19 @@ func (m *Manager) reshapeAll(v situation) {
 func (m *Manager) reshape(id uint64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	r := m.recordLocked(id)
-	if m.mu.closed || r.reshaping {
+	r := m.mu.records.at(id)
+	if r.reshaping {
 		return
 	}
-	r.reshaping = true
-	m.wg.Go(func() {
-		ctx, cancel := context.WithTimeout(m.ctx, stepTimeout)
+	r.reshaping = m.runner.spawn(func() {
+		ctx, cancel := context.WithTimeout(m.runner.ctx, stepTimeout)
 		acted, err := m.reshapeOnce(ctx, id)
 		cancel()
-		if err != nil && m.ctx.Err() == nil {
+		if err != nil && m.runner.ctx.Err() == nil {
 			m.log.Info("retrying a replica change", zap.Uint64("shard", id), zap.Error(err))
 		}
 		if !acted || err != nil {
-			timeutil.Sleep(m.ctx, reshapePause)
+			timeutil.Sleep(m.runner.ctx, reshapePause)
 		}
 		m.note(id, func(r *record) { r.reshaping = false })
 		m.Wake()
@@ -183,7 +181,7 @@ func (m *Manager) reshapeOnce(ctx context.Context, id uint64) (acted bool, err e
 	if !ok || !r.Serving() {
 		return false, nil
 	}
-	d, err := m.current(ctx, id, r.ID())
+	d, err := m.placement.current(ctx, id, r.ID())
 	if d == nil || err != nil {
 		return false, err
 	}
@@ -193,16 +191,16 @@ func (m *Manager) reshapeOnce(ctx context.Context, id uint64) (acted bool, err e
 	}
 	p := unasked
 	home, _ := m.home(d)
-	sound := func(member uint64) bool { return m.cfg.Alive(member) && !m.cfg.Placement.Corrupt(id, member) }
+	sound := func(member uint64) bool { return m.cfg.Alive(member) && !m.placement.Corrupt(id, member) }
 	step, ok := decideChange(d, g, r.ID(), home, p, m.cfg.Alive, sound)
 	if ok && step.change == changeAsk {
-		p = m.ask(ctx, r, step.replica)
+		p = m.peers.ask(ctx, r, step.replica)
 		step, ok = decideChange(d, g, r.ID(), home, p, m.cfg.Alive, sound)
 	}
 	if m.Harmed(id) || ok && step.change == changeHandOver {
 		// A corrupt replica cannot send snapshots. So it transfers the ownership before any other
 		// step, and is not chosen as the successor while there is an intact one.
-		intact := func(member uint64) bool { return sound(member) && !m.reportsDamage(ctx, id, member) }
+		intact := func(member uint64) bool { return sound(member) && !m.peers.reportsDamage(ctx, id, member) }
 		if to := successor(d, g, r.ID(), home, intact); to != nil {
 			step, ok = reshapeStep{changeHandOver, to}, true
 		}
@@ -218,43 +216,6 @@ func (m *Manager) reshapeOnce(ctx context.Context, id uint64) (acted bool, err e
 	return true, nil
 }
 
-// ask reports whether another replica has caught up with the owner's current applied index.
-func (m *Manager) ask(ctx context.Context, owner *shard.Replica, r *kvdpb.Replica) progress {
-	applied, _ := owner.Applied()
-	ctx, cancel := context.WithTimeout(ctx, m.cfg.scaled(askTimeout))
-	defer cancel()
-	return m.reaches(ctx, owner.Shard(), r, applied)
-}
-
-// reaches waits until a replica has applied a raft index.
-func (m *Manager) reaches(ctx context.Context, id uint64, r *kvdpb.Replica, index uint64) progress {
-	delay := backoff.New(askRetryFirst, askRetryMax)
-	for {
-		status, err := m.cfg.Ask(ctx, r.Member, id)
-		switch {
-		case err != nil:
-			return behind // the member is down, or has not started its replica yet
-		case status.GetReplica() != r.Replica:
-			return behind // the member still runs its previous replica
-		case status.GetPhase() == string(shard.PhaseUnfed):
-			return unfed
-		case status.GetAppliedIndex() >= index:
-			return caughtUp
-		}
-		if !delay.Wait(ctx) {
-			return behind
-		}
-	}
-}
-
-const (
-	// askTimeout is how long a replica may take to reach the owner's applied index. After that, the
-	// owner asks again with a newer index.
-	askTimeout    = 2 * time.Second
-	askRetryFirst = time.Millisecond
-	askRetryMax   = 20 * time.Millisecond
-)
-
 func (m *Manager) change(
 	ctx context.Context, r *shard.Replica, d *kvdpb.Descriptor, g multiraft.Membership, step reshapeStep, sound func(member uint64) bool,
 ) error {
@@ -268,17 +229,17 @@ func (m *Manager) change(
 	case changePromote:
 		return m.cfg.Raft.AddReplica(ctx, id, to.Replica, to.Member, g.ConfigChangeID)
 	case changeTellPromoted:
-		return m.update(ctx, &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_PromoteReplica{
+		return m.placement.update(ctx, &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_PromoteReplica{
 			PromoteReplica: &kvdpb.PromoteReplica{Shard: id, Replica: to.Replica, Learner: to.Learner}}})
 	case changeLetGo:
 		applied, _ := r.Applied()
 		if err := m.canSpare(ctx, replicaID{id, r.ID()}, applied, g, to, sound); err != nil {
 			return err
 		}
-		return m.update(ctx, &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_RemoveReplica{
+		return m.placement.update(ctx, &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_RemoveReplica{
 			RemoveReplica: &kvdpb.RemoveReplica{Shard: id, Config: d.Config, Replica: to.Replica}}})
 	case changeGiveUp:
-		return m.update(ctx, &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_RemoveReplica{
+		return m.placement.update(ctx, &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_RemoveReplica{
 			RemoveReplica: &kvdpb.RemoveReplica{Shard: id, Config: d.Config, Replica: to.Replica}}})
 	case changeHandOver:
 		return m.giveTo(ctx, r, to)
@@ -294,7 +255,7 @@ func (m *Manager) change(
 		}
 		return m.cfg.Raft.RemoveReplica(ctx, id, to.Replica, g.ConfigChangeID)
 	case changeTellDropped:
-		return m.update(ctx, &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_DropReplica{
+		return m.placement.update(ctx, &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_DropReplica{
 			DropReplica: &kvdpb.DropReplica{Shard: id, Replica: to.Replica}}})
 	}
 	return fmt.Errorf("unknown change %q", step.change)
@@ -322,7 +283,7 @@ func (m *Manager) canSpare(
 			ready.Add(1)
 		default:
 			wg.Go(func() {
-				if m.reaches(ctx, owner.shard, &kvdpb.Replica{Replica: replica, Member: member}, applied) == caughtUp {
+				if m.peers.reaches(ctx, owner.shard, &kvdpb.Replica{Replica: replica, Member: member}, applied) == caughtUp {
 					ready.Add(1)
 				}
 			})

@@ -35,7 +35,7 @@ func (alwaysFit) Accepts(uint64) bool  { return true }
 // [Fitness]). It returns false if no other member would be a better owner.
 func (m *Manager) resign(r *shard.Replica, d *kvdpb.Descriptor) bool {
 	successors := slices.DeleteFunc(m.successors(d), func(h *kvdpb.Replica) bool {
-		return m.cfg.Placement.Corrupt(d.Shard, h.Member) || !m.cfg.Fitness.Relieves(h.Member)
+		return m.placement.Corrupt(d.Shard, h.Member) || !m.cfg.Fitness.Relieves(h.Member)
 	})
 	if len(successors) == 0 {
 		return false
@@ -53,10 +53,10 @@ func (m *Manager) resign(r *shard.Replica, d *kvdpb.Descriptor) bool {
 		return h.Member
 	}
 	slices.SortFunc(successors, func(a, b *kvdpb.Replica) int { return cmp.Compare(rank(a), rank(b)) })
-	m.background(d.Shard, func(ctx context.Context) {
+	m.runner.background(d.Shard, func(ctx context.Context) {
 		defer m.note(d.Shard, func(r *record) { r.resignAgain = time.Now().Add(m.cfg.scaled(handOverFirst)) })
 		for _, to := range successors {
-			if m.reportsDamage(ctx, d.Shard, to.Member) || m.ask(ctx, r, to) != caughtUp {
+			if m.peers.reportsDamage(ctx, d.Shard, to.Member) || m.peers.ask(ctx, r, to) != caughtUp {
 				continue
 			}
 			if err := r.Resign(ctx, to.Replica); err != nil {

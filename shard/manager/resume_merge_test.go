@@ -161,7 +161,7 @@ func (w *mergeWorld) log(l *mergeLog, member int, epoch uint64, do func()) bool 
 	})
 }
 
-// perform models Manager.mergeStep.
+// perform models merger.perform.
 func (w *mergeWorld) perform(member int, step mergeStep) {
 	l, r, attempt := &w.left, &w.right, w.merge.Attempt
 	leftEpoch, rightEpoch := l.epoch, r.epoch

@@ -328,7 +328,7 @@ func (w *world) start(member uint64, a action) {
 	})
 }
 
-// reached models Manager.ask: a running replica catches up if its group has an owner.
+// reached models peers.ask: a running replica catches up if its group has an owner.
 func (w *world) reached(id uint64, r *kvdpb.Replica) progress {
 	m := w.machines[r.Member]
 	if !m.up || m.running[id] != r.Replica {

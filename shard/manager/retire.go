@@ -3,7 +3,6 @@ package manager
 import (
 	"context"
 	"fmt"
-	"maps"
 	"time"
 
 	"go.uber.org/zap"
@@ -16,7 +15,7 @@ import (
 // shard never went live or was merged away. This member's copy of the placement state may be older
 // than the replica, so retire first reads that state again, linearizably.
 func (m *Manager) retire(ctx context.Context, a action) error {
-	d, err := m.current(ctx, a.shard, a.replica)
+	d, err := m.placement.current(ctx, a.shard, a.replica)
 	if err != nil || d != nil {
 		return err
 	}
@@ -26,14 +25,10 @@ func (m *Manager) retire(ctx context.Context, a action) error {
 	m.mu.Lock()
 	// Record the replica as present on disk, so that its removal is retried if it fails below.
 	m.mu.found[replicaID{a.shard, a.replica}] = true
-	if l := (*m.replicas.Load())[a.shard]; l != nil && l.replica == a.replica {
-		next := maps.Clone(*m.replicas.Load())
-		delete(next, a.shard)
-		m.replicas.Store(&next)
-	}
-	r := m.recordLocked(a.shard)
-	r.proposed, r.awayFrom = proposal{}, time.Time{}
+	m.replicas.remove(replicaID{a.shard, a.replica})
+	m.mu.records.at(a.shard).awayFrom = time.Time{}
 	m.mu.Unlock()
+	m.splits.setProposed(a.shard, proposal{})
 	m.cfg.Changed(a.shard)
 	if err := m.cfg.Raft.StopReplica(ctx, a.shard, a.replica); err != nil {
 		return err

@@ -11,47 +11,55 @@ import (
 )
 
 // seed creates the initial store (the seed) of a split's child shard from the keys that the parent
-// has split off, and reports it to the placement group.
-func (m *Manager) seed(ctx context.Context, a action) error {
-	child, err := m.current(ctx, a.shard, a.replica)
+// has split off, and reports it to the placement group. If the parent's data is corrupt, it calls
+// lose for the child instead.
+func (sp *splitter) seed(ctx context.Context, a action, lose func(action, *kvdpb.Descriptor, error) error) error {
+	child, err := sp.placement.current(ctx, a.shard, a.replica)
 	if child == nil || err != nil {
 		return err
 	}
-	parent, ok := m.Replica(child.Parent)
+	parent, ok := sp.replicas.get(child.Parent)
 	if !ok || parent.Pending().GetShard() != child.Shard {
 		return nil
 	}
-	if err := m.makeSeed(ctx, parent, a); errors.Is(err, mvcc.ErrCorrupt) {
-		r, failed := m.replica(a, child)
-		if failed == nil {
-			m.lose(replicaID{a.shard, a.replica}, r, err)
-		}
-		return failed
+	if err := sp.makeSeed(ctx, parent, a); errors.Is(err, mvcc.ErrCorrupt) {
+		return lose(a, child, err)
 	} else if err != nil {
 		return fmt.Errorf("make seed: %w", err)
 	}
 	// Open the store now, because the replica starts as soon as enough members have confirmed their
 	// stores.
-	m.cfg.Engine.OpenAhead(m.disk.store(a.shard, a.replica))
-	return m.confirm(ctx, a.shard)
+	sp.engine.OpenAhead(sp.disk.store(a.shard, a.replica))
+	return sp.confirm(ctx, a.shard)
 }
 
-func (m *Manager) makeSeed(ctx context.Context, parent *shard.Replica, a action) error {
+func (sp *splitter) makeSeed(ctx context.Context, parent *shard.Replica, a action) error {
 	select {
-	case m.seeding <- struct{}{}:
+	case sp.seeding <- struct{}{}:
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	defer func() { <-m.seeding }()
-	return parent.Seed(a.shard, m.disk.store(a.shard, a.replica))
+	defer func() { <-sp.seeding }()
+	return parent.Seed(a.shard, sp.disk.store(a.shard, a.replica))
 }
 
-func (m *Manager) confirm(ctx context.Context, id uint64) error {
-	err := m.update(ctx, &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_ConfirmSeed{
-		ConfirmSeed: &kvdpb.ConfirmSeed{Child: id, Member: m.cfg.Member},
+func (sp *splitter) confirm(ctx context.Context, id uint64) error {
+	err := sp.placement.update(ctx, &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_ConfirmSeed{
+		ConfirmSeed: &kvdpb.ConfirmSeed{Child: id, Member: sp.member},
 	}})
 	if err != nil {
 		return fmt.Errorf("confirm seed: %w", err)
 	}
 	return nil
+}
+
+// prepare flushes the parent's store ahead of a split. This is only an optimization: creating the
+// child's store flushes whatever is left, but requests wait during that time.
+func (sp *splitter) prepare(child uint64) {
+	if r, ok := sp.replicas.get(sp.placement.described(child).GetParent()); ok {
+		r.Flush()
+	}
+	sp.mu.Lock()
+	defer sp.mu.Unlock()
+	sp.mu.shards.at(child).prepared = true
 }

@@ -21,7 +21,11 @@ import (
 // Splits of one shard queue: a second one waits until the first is done on every
 // replica, or until ctx ends. CancelSplits ends the wait as well.
 func (m *Manager) Split(ctx context.Context, key []byte) (left, right *kvdpb.Descriptor, err error) {
-	parent := m.holder(key)
+	return m.splits.split(ctx, key)
+}
+
+func (sp *splitter) split(ctx context.Context, key []byte) (left, right *kvdpb.Descriptor, err error) {
+	parent := sp.placement.holder(key)
 	if parent == nil {
 		return nil, nil, status.Errorf(codes.NotFound, "kvd: no shard holds %s", keyspace.Format(key))
 	}
@@ -29,48 +33,48 @@ func (m *Manager) Split(ctx context.Context, key []byte) (left, right *kvdpb.Des
 		return nil, nil, status.Errorf(codes.FailedPrecondition, "kvd: shard %d already begins at %s",
 			parent.Shard, keyspace.Format(key))
 	}
-	r, ok := m.Replica(parent.Shard)
+	r, ok := sp.replicas.get(parent.Shard)
 	if !ok || !r.Serving() {
-		return nil, nil, m.notOwner(parent.Shard, r)
+		return nil, nil, sp.notOwner(parent.Shard, r)
 	}
 	var members []uint64
 	for _, replica := range parent.Replicas {
 		members = append(members, replica.Member)
 	}
-	if err := m.cfg.Room(ctx, members); err != nil {
+	if err := sp.room(ctx, members); err != nil {
 		return nil, nil, err
 	}
-	s := m.beginSplit(ctx, parent.Shard, key)
-	defer m.endSplit(s)
+	s := sp.beginSplit(ctx, parent.Shard, key)
+	defer sp.endSplit(s)
 	for {
 		// An earlier owner may have reserved a child shard for a split. Catch up with the placement
-		// group, so that m.reserve sees that reservation.
+		// group, so that sp.reserve sees that reservation.
 		_, epoch := r.Owner()
-		if err := m.cfg.Placement.Barrier(s.ctx); err != nil {
+		if err := sp.placement.Barrier(s.ctx); err != nil {
 			return nil, nil, s.reason(fmt.Errorf("reserve the new shard: %w", err))
 		}
-		config := m.described(parent.Shard).GetConfig()
-		release, err := m.reserve(s.ctx, parent.Shard, r)
+		config := sp.placement.described(parent.Shard).GetConfig()
+		release, err := sp.reserve(s.ctx, parent.Shard, r)
 		if err != nil {
 			return nil, nil, s.reason(err)
 		}
-		if now := m.holder(key); now.GetShard() != parent.Shard {
+		if now := sp.placement.holder(key); now.GetShard() != parent.Shard {
 			// Another split, which this call had to wait for, has moved the key to a different
 			// shard. Start again.
 			release()
-			m.endSplit(s)
-			return m.Split(ctx, key)
+			sp.endSplit(s)
+			return sp.split(ctx, key)
 		}
-		child, err := m.split(s, r, epoch)
+		child, err := sp.propose(s, r, epoch)
 		release()
 		if err == nil {
-			return m.awaitLive(ctx, parent.Shard, child.Shard)
+			return sp.awaitLive(ctx, parent.Shard, child.Shard)
 		}
 		// Retry only if the split has collided with a replica change. In that case the placement
 		// group rejected the split as busy, and the shard's set of replicas has changed since.
-		// m.reserve cannot prevent this, because the scheduler may start a new replica change right
-		// after m.reserve returns.
-		if !errors.As(err, &busyError{}) || m.cfg.Placement.Barrier(s.ctx) != nil || m.described(parent.Shard).GetConfig() == config {
+		// sp.reserve cannot prevent this, because the scheduler may start a new replica change
+		// right after sp.reserve returns.
+		if !errors.As(err, &busyError{}) || sp.placement.Barrier(s.ctx) != nil || sp.placement.described(parent.Shard).GetConfig() == config {
 			return nil, nil, s.reason(err)
 		}
 	}
@@ -81,35 +85,15 @@ type busyError struct{ error }
 
 func (e busyError) Unwrap() error { return e.error }
 
-func (m *Manager) notOwner(id uint64, r *shard.Replica) error {
+func (sp *splitter) notOwner(id uint64, r *shard.Replica) error {
 	if r == nil {
 		return &shard.NotOwnerError{Shard: id}
 	}
 	owner, epoch := r.Owner()
-	if owner == m.cfg.Member {
+	if owner == sp.member {
 		owner = 0
 	}
 	return &shard.NotOwnerError{Shard: id, Owner: owner, Epoch: epoch}
-}
-
-// holder returns the descriptor of the live shard that contains a key.
-func (m *Manager) holder(key []byte) *kvdpb.Descriptor {
-	for _, d := range m.cfg.Placement.Shards() {
-		if d.Phase == kvdpb.Descriptor_LIVE && (keyspace.Span{Start: d.Start, End: d.End}).Contains(key) {
-			return d
-		}
-	}
-	return nil
-}
-
-// described returns a shard's descriptor from placement, or nil if there is none.
-func (m *Manager) described(id uint64) *kvdpb.Descriptor {
-	for _, d := range m.cfg.Placement.Shards() {
-		if d.Shard == id {
-			return d
-		}
-	}
-	return nil
 }
 
 // reserve gives the caller exclusive use of a shard for a split. It waits until the shard has no
@@ -119,29 +103,25 @@ func (m *Manager) described(id uint64) *kvdpb.Descriptor {
 // reserve also waits until the placement group has dropped the child shard of any earlier, aborted
 // split. Otherwise BeginSplit would return that child again for the same key, and a delayed
 // AbortSplit could then remove it.
-func (m *Manager) reserve(ctx context.Context, id uint64, r *shard.Replica) (release func(), err error) {
+func (sp *splitter) reserve(ctx context.Context, id uint64, r *shard.Replica) (release func(), err error) {
 	for {
-		changed := m.next()
-		m.mu.Lock()
-		if m.mu.closed {
-			m.mu.Unlock()
-			return nil, shard.ErrClosed
+		changed := sp.runner.next()
+		claimed, err := sp.runner.claim(id, func() bool { return sp.splitting(id, r) == nil && !sp.reshaped(id) })
+		if err != nil {
+			return nil, err
 		}
-		if known := m.recordLocked(id); !known.busy && m.splitting(id, r) == nil && !m.reshaped(id) {
-			known.busy = true
-			m.mu.Unlock()
-			return func() { m.free(id) }, nil
+		if claimed {
+			return func() { sp.runner.free(id) }, nil
 		}
-		m.mu.Unlock()
 		select {
 		case <-changed:
-		case <-m.ctx.Done():
+		case <-sp.runner.ctx.Done():
 			return nil, shard.ErrClosed
 		case <-ctx.Done():
-			if m.reshaped(id) {
+			if sp.reshaped(id) {
 				return nil, status.Errorf(codes.Unavailable, "kvd: replicas of shard %d are being added or removed", id)
 			}
-			if p := m.splitting(id, r); p != nil {
+			if p := sp.splitting(id, r); p != nil {
 				return nil, status.Errorf(codes.Unavailable,
 					"kvd: shard %d is still being split into shard %d: not every new replica has its data yet (is a member down?)",
 					id, p.GetShard())
@@ -152,15 +132,15 @@ func (m *Manager) reserve(ctx context.Context, id uint64, r *shard.Replica) (rel
 }
 
 // reshaped reports whether replicas of a shard are being added or removed.
-func (m *Manager) reshaped(id uint64) bool {
-	d := m.described(id)
+func (sp *splitter) reshaped(id uint64) bool {
+	d := sp.placement.described(id)
 	return d != nil && d.Changing() != nil
 }
 
 // splitting returns the child of the shard's unfinished split, whether the child is only reserved
 // in the placement group or the split is already logged. It returns nil if there is none.
-func (m *Manager) splitting(id uint64, r *shard.Replica) *kvdpb.Descriptor {
-	for _, d := range m.cfg.Placement.Shards() {
+func (sp *splitter) splitting(id uint64, r *shard.Replica) *kvdpb.Descriptor {
+	for _, d := range sp.placement.Shards() {
 		if d.Parent == id && d.Phase == kvdpb.Descriptor_SEEDING {
 			return d
 		}
@@ -168,13 +148,13 @@ func (m *Manager) splitting(id uint64, r *shard.Replica) *kvdpb.Descriptor {
 	return r.Pending()
 }
 
-// split reserves the child shard in the placement group, and has the owner log the split. The split
-// is logged only in the given ownership epoch, because the owner of any later epoch may abort the
-// reservation.
-func (m *Manager) split(s *split, r *shard.Replica, epoch uint64) (*kvdpb.Descriptor, error) {
+// propose reserves the child shard in the placement group, and has the owner log the split. The
+// split is logged only in the given ownership epoch, because the owner of any later epoch may abort
+// the reservation.
+func (sp *splitter) propose(s *split, r *shard.Replica, epoch uint64) (*kvdpb.Descriptor, error) {
 	ctx := s.ctx
 	generation := r.Descriptor().GetGeneration()
-	res, err := m.cfg.Placement.Update(ctx, &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_BeginSplit{
+	res, err := sp.placement.Update(ctx, &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_BeginSplit{
 		BeginSplit: &kvdpb.BeginSplit{Parent: r.Shard(), Generation: generation, Key: s.key},
 	}})
 	if err != nil {
@@ -184,20 +164,20 @@ func (m *Manager) split(s *split, r *shard.Replica, epoch uint64) (*kvdpb.Descri
 		return nil, fmt.Errorf("reserve the new shard: %w", err)
 	}
 	child := res.GetDescriptor_()
-	m.note(r.Shard(), func(known *record) { known.proposed = proposal{child: child.Shard, epoch: epoch} })
+	sp.setProposed(r.Shard(), proposal{child: child.Shard, epoch: epoch})
 	// Flush the store now, to shorten the time for which the split blocks requests. The other
 	// replicas flush when they see the reservation.
 	r.Flush()
 	err = r.Split(ctx, child, child.Generation, func() error {
 		if _, now := r.Owner(); now != epoch {
-			return m.notOwner(r.Shard(), r)
+			return sp.notOwner(r.Shard(), r)
 		}
-		return m.passSplit(s)
+		return sp.passSplit(s)
 	})
 	if errors.Is(err, shard.ErrSplitAborted) {
 		// The split was not proposed and never will be. Forget the proposal, so that the manager's
 		// next step removes the reserved child shard.
-		m.note(r.Shard(), func(known *record) { known.proposed = proposal{} })
+		sp.setProposed(r.Shard(), proposal{})
 	}
 	if err != nil {
 		return nil, fmt.Errorf("split shard %d: %w", r.Shard(), err)
@@ -206,11 +186,11 @@ func (m *Manager) split(s *split, r *shard.Replica, epoch uint64) (*kvdpb.Descri
 }
 
 // awaitLive waits until the child shard of a split is in the range map and has a serving owner.
-func (m *Manager) awaitLive(ctx context.Context, parent, child uint64) (left, right *kvdpb.Descriptor, err error) {
+func (sp *splitter) awaitLive(ctx context.Context, parent, child uint64) (left, right *kvdpb.Descriptor, err error) {
 	for {
-		changed := m.next()
+		changed := sp.runner.next()
 		left, right = nil, nil
-		for _, d := range m.cfg.Placement.Shards() {
+		for _, d := range sp.placement.Shards() {
 			switch {
 			case d.Shard == parent:
 				left = d
@@ -218,12 +198,12 @@ func (m *Manager) awaitLive(ctx context.Context, parent, child uint64) (left, ri
 				right = d
 			}
 		}
-		if right != nil && left != nil && m.owned(child) {
+		if right != nil && left != nil && sp.owned(child) {
 			return left, right, nil
 		}
 		select {
 		case <-changed:
-		case <-m.ctx.Done():
+		case <-sp.runner.ctx.Done():
 			return nil, nil, shard.ErrClosed
 		case <-ctx.Done():
 			return nil, nil, fmt.Errorf("shard %d was split into shard %d, which is not serving yet: %w", parent, child, ctx.Err())
@@ -232,8 +212,8 @@ func (m *Manager) awaitLive(ctx context.Context, parent, child uint64) (left, ri
 }
 
 // owned reports whether the shard has a serving owner as far as this member knows.
-func (m *Manager) owned(id uint64) bool {
-	r, ok := m.Replica(id)
+func (sp *splitter) owned(id uint64) bool {
+	r, ok := sp.replicas.get(id)
 	if !ok {
 		return false
 	}
@@ -241,14 +221,5 @@ func (m *Manager) owned(id uint64) bool {
 		return true
 	}
 	owner, _ := r.Owner()
-	return owner != 0 && owner != m.cfg.Member
-}
-
-// prepare flushes the parent's store ahead of a split. This is only an optimization: creating the
-// child's store flushes whatever is left, but requests wait during that time.
-func (m *Manager) prepare(child uint64) {
-	if r, ok := m.Replica(m.described(child).GetParent()); ok {
-		r.Flush()
-	}
-	m.note(child, func(known *record) { known.prepared = true })
+	return owner != 0 && owner != sp.member
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 
 	"go.uber.org/zap"
@@ -36,7 +35,7 @@ func (m *Manager) start(ctx context.Context, a action) error {
 		return nil // already running: this start was decided before the shard's previous step ended
 	}
 	rc := multiraft.ReplicaConfig{Shard: a.shard, Replica: a.replica, QuickFirstElection: a.campaign}
-	desc := m.described(a.shard)
+	desc := m.placement.described(a.shard)
 	if desc == nil {
 		return nil // merged into its neighbor since the step was decided
 	}
@@ -45,7 +44,7 @@ func (m *Manager) start(ctx context.Context, a action) error {
 	}
 	if a.first {
 		var err error
-		if desc, err = m.current(ctx, a.shard, a.replica); desc == nil || err != nil {
+		if desc, err = m.placement.current(ctx, a.shard, a.replica); desc == nil || err != nil {
 			return err
 		}
 		if a.join {
@@ -112,8 +111,8 @@ func (m *Manager) replica(a action, desc *kvdpb.Descriptor) (*shard.Replica, err
 		OnPending:   func(uint64, *kvdpb.Descriptor) { m.Wake() },
 		OnSplitDone: func(uint64, uint64) { m.Wake() },
 		OnMerge:     func(uint64) { m.Wake() },
-		OnBroken:    func(_ uint64, err error) { m.harm(replicaID{a.shard, a.replica}, err) },
-		Spared:      m.spared,
+		OnBroken:    func(_ uint64, err error) { m.repairs.harm(replicaID{a.shard, a.replica}, err) },
+		Spared:      m.repairs.spared,
 		OnOwner: func(id uint64, here bool) {
 			m.cfg.Changed(id)
 			if here {
@@ -138,15 +137,42 @@ func (m *Manager) awaitCapacity(ctx context.Context) error {
 // its start.
 func (m *Manager) publish(id uint64, l *local) {
 	m.mu.Lock()
-	r := m.recordLocked(id)
-	r.prepared = false
-	next := maps.Clone(*m.replicas.Load())
-	next[id] = l
-	m.replicas.Store(&next)
+	r := m.mu.records.at(id)
+	m.replicas.add(id, l)
 	e := r.event
 	r.event = nil
 	m.mu.Unlock()
+	m.splits.started(id)
 	if e != nil && e.Replica == l.replica {
 		l.LeaderChanged(*e)
 	}
 }
+
+// lose handles a replica that cannot start because its data is corrupt or missing. It registers the
+// replica as broken, so that its status shows the error, and schedules its replacement. If the raft
+// log still exists, the replica keeps voting.
+func (m *Manager) lose(p replicaID, r *shard.Replica, err error) {
+	r.Break(err)
+	if m.cfg.Raft.HasReplica(p.shard, p.replica) {
+		rc := multiraft.ReplicaConfig{Shard: p.shard, Replica: p.replica, Broken: true}
+		if err := m.cfg.Raft.StartReplica(rc, func() multiraft.StateMachine { return r }); err != nil {
+			m.log.Warn("a damaged replica cannot vote", zap.Uint64("shard", p.shard), zap.Error(err))
+		}
+	}
+	m.publish(p.shard, &local{Replica: r, replica: p.replica})
+	m.log.Error("a replica cannot start: its data is damaged", zap.Uint64("shard", p.shard), zap.Uint64("replica", p.replica),
+		zap.String("dir", m.disk.store(p.shard, p.replica)), zap.Error(err))
+	m.repairs.harm(p, err)
+}
+
+// loseUnopened is like lose, for a replica that was not created yet.
+func (m *Manager) loseUnopened(a action, desc *kvdpb.Descriptor, cause error) error {
+	r, err := m.replica(a, desc)
+	if err == nil {
+		m.lose(replicaID{a.shard, a.replica}, r, cause)
+	}
+	return err
+}
+
+// errLost means that a replica's raft log or store is missing.
+var errLost = fmt.Errorf("%w: the raft log or the store of the replica is gone", mvcc.ErrCorrupt)
