@@ -12,6 +12,7 @@ import (
 	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/router/internal/link"
 	"github.com/kvd-io/kvd/shard"
 )
 
@@ -202,7 +203,7 @@ func (v survey) queryMember(ctx context.Context, member uint64, q *question) err
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeutil.ScaleTimeout(askTimeout, v.shardClient.cfg.Election))
 	defer cancel()
-	for part := range slices.Chunk(q.shards, maxResolve) {
+	for part := range slices.Chunk(q.shards, link.MaxResolve) {
 		resp, err := kvdpb.NewShardsClient(conn).Describe(ctx, &kvdpb.DescribeRequest{Shards: part, Brief: v.brief})
 		if err != nil {
 			return err

@@ -7,6 +7,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/router/internal/link"
 )
 
 // conn returns the gRPC connection to a member. A failure wraps errNoRoute, because nothing was
@@ -46,7 +47,7 @@ func callOwner[A interface{ GetFailure() []byte }](ctx context.Context, sc *shar
 			return none, ctx.Err()
 		}
 		// The call may or may not have reached the owner.
-		return none, fmt.Errorf("%w: %w", errConnectionLost, err)
+		return none, fmt.Errorf("%w: %w", link.ErrConnectionLost, err)
 	}
 	if err = failureOf(member, answer.GetFailure()); err == nil {
 		sc.answered(d.Shard, member)
@@ -54,15 +55,17 @@ func callOwner[A interface{ GetFailure() []byte }](ctx context.Context, sc *shar
 	return answer, err
 }
 
+// appendError encodes an error for the Failure field of a response.
+func appendError(b []byte, err error) []byte { return link.AppendError(b, err, clientError) }
+
 // failureOf decodes the Failure field of a member's response into an error. It returns nil if the
 // field is empty.
 func failureOf(member uint64, failure []byte) error {
 	if len(failure) == 0 {
 		return nil
 	}
-	in := frameReader{b: failure[1:]}
-	if err := in.error(failure[0]); err != nil && !in.bad {
+	if err := link.DecodeError(failure); err != nil {
 		return ownerContextError(err)
 	}
-	return fmt.Errorf("member %016x: %w", member, errFrame)
+	return fmt.Errorf("member %016x: %w", member, link.ErrFrame)
 }

@@ -22,8 +22,8 @@
 //
 // [Router.Do] (kv.go) finds the key span that a request touches. shardClient (flight.go) looks up
 // the shard for that span (routes.go) and calls its owner, either locally or over the link to the
-// owner's member (link.go), whose router passes the request on (served.go). After a failed attempt,
-// shardClient.nextTry decides whether to retry.
+// owner's member (package link), whose router passes the request on (served.go). After a failed
+// attempt, shardClient.nextTry decides whether to retry.
 //
 // Three components build on shardClient: reader (range.go) handles ranges and all other reads at a
 // single revision, staleReader (serializable.go) handles serializable ranges, and transactions
@@ -32,22 +32,9 @@
 //
 // # Frames and calls
 //
-// Frames travel on the request channel between members. The first byte of a frame is its type.
-//
-//	frame              content                             sender              handler
-//	-----              -------                             ------              -------
-//	frameRequest       a client's request, or a step of    a gateway           link.request,
-//	                   a cross-shard transaction                               then shard.Replica.Do
-//	frameReply         the response or an error            the queried member  link.reply
-//	frameCancel        the reply is no longer needed       a gateway           link.canceled
-//	frameResolve       a query for the resolved revisions  a gateway           link.resolve,
-//	                   of some shards                                          then shard.Replica.Resolve
-//	frameResolveReply  the result for some or all of them  the queried member  link.resolveReply
-//	frameFarewell      requests that have no reply were    a member that is    link.left
-//	                   not executed                        shutting down
-//
-// One goroutine writes all pending frames with a single system call. Handlers run on the reader's
-// goroutine.
+// Small requests travel as frames on the request channel between members. Package
+// router/internal/link encodes them, matches replies to requests, and drains a member that shuts
+// down. peerServer (served.go) executes the requests that arrive.
 //
 // Large or rare operations are gRPC calls on the peer port: the services Shards (key streams,
 // splits, replica state), Leases (client lease operations) and Histories (changes from a standby's

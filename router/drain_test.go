@@ -10,9 +10,9 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
-	"github.com/kvd-io/kvd/internal/base/monotime"
 	"github.com/kvd-io/kvd/multiraft/peer"
 	"github.com/kvd-io/kvd/mvcc/writers"
+	"github.com/kvd-io/kvd/router/internal/link"
 )
 
 // putAsync puts a key in the background, and returns a channel for the result.
@@ -29,24 +29,6 @@ func (w *world) written() int {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.writes
-}
-
-func inFlight(l *link) int {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return len(l.mu.calls)
-}
-
-func refuses(l *link) bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.mu.refuses
-}
-
-func serving(l *link) int {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return len(l.mu.served)
 }
 
 func eventually(t *testing.T, cond func() bool) {
@@ -70,22 +52,22 @@ func TestDrainFinishesAcceptedRequests(t *testing.T) {
 	w.edit(100, func(s *fakeShard) { s.hold = hold })
 	owner, gateway := w.member(1), w.member(2)
 	taken := putAsync(gateway.router, "taken")
-	eventually(t, func() bool { return serving(owner.router.links.to(2)) == 1 })
+	eventually(t, func() bool { return owner.router.links.To(2).Stats().Serving == 1 })
 	left := make(chan error, 1)
 	go func() { left <- owner.router.Farewell(context.Background()) }()
-	eventually(t, func() bool { return refuses(owner.router.links.to(2)) })
+	eventually(t, func() bool { return owner.router.links.To(2).Stats().Draining })
 	refused := putAsync(gateway.router, "refused")
 	eventually(t, func() bool { return gateway.router.shardClient.waits.waiting.Load() == 1 })
 	require.Empty(t, left)
 	close(hold)
 	require.NoError(t, <-taken)
 	require.NoError(t, <-left)
-	require.True(t, gateway.router.links.to(1).closed())
+	require.True(t, gateway.router.links.HasLeft(1))
 	w.setOwner(100, 3)
 	require.NoError(t, <-refused)
 	require.Equal(t, 2, w.written())
 	// A link that is created after the drain also rejects requests.
-	require.True(t, refuses(owner.router.links.to(3)))
+	require.True(t, owner.router.links.To(3).Stats().Draining)
 }
 
 // A draining member does not execute a request that arrives after it has sent its shutdown
@@ -96,7 +78,7 @@ func TestRequestArrivingAfterDrainIsRetried(t *testing.T) {
 	put(t, gateway.router, "a", "1")
 	late := make(chan func(), 1)
 	gateway.keepFrames(func(to uint64, frame []byte) bool {
-		if to == 1 && frame[0] == frameRequest {
+		if to == 1 && frame[0] == link.FrameRequest {
 			late <- func() { owner.router.HandleFrame(2, frame) }
 			return true
 		}
@@ -107,7 +89,7 @@ func TestRequestArrivingAfterDrainIsRetried(t *testing.T) {
 	w.leave(t, 1, 3)
 	require.NoError(t, <-done)
 	owner.deliver(arrive)
-	eventually(t, func() bool { return owner.router.links.to(2).idle() && len(owner.link.queue) == 0 })
+	eventually(t, func() bool { return owner.router.links.To(2).Idle() && len(owner.link.queue) == 0 })
 	require.Equal(t, 2, w.written())
 }
 
@@ -118,7 +100,7 @@ func TestWriteOutcomeIsUnknownIfReplyIsLostBeforeOwnerShutsDown(t *testing.T) {
 	owner, gateway := w.member(1), w.member(2)
 	var lost atomic.Int64
 	owner.keepFrames(func(to uint64, frame []byte) bool {
-		if to != 2 || frame[0] != frameReply {
+		if to != 2 || frame[0] != link.FrameReply {
 			return false
 		}
 		lost.Add(1)
@@ -129,8 +111,8 @@ func TestWriteOutcomeIsUnknownIfReplyIsLostBeforeOwnerShutsDown(t *testing.T) {
 	owner.keepFrames(nil)
 	gateway.router.PeerAccepted(1, peer.ChannelRequest)
 	w.leave(t, 1, 3)
-	eventually(t, func() bool { return gateway.router.links.to(1).closed() })
-	require.Equal(t, 1, inFlight(gateway.router.links.to(1)))
+	eventually(t, func() bool { return gateway.router.links.HasLeft(1) })
+	require.Equal(t, 1, gateway.router.links.To(1).Stats().InFlight)
 	gateway.router.PeerDown(1, peer.ChannelRequest)
 	requireStatus(t, rpctypes.ErrGRPCTimeoutDueToConnectionLost, <-done)
 	require.Equal(t, 1, w.written(), "a write that was carried out was sent again")
@@ -143,21 +125,25 @@ func TestUndeliveredWriteIsRetried(t *testing.T) {
 	owner, gateway := w.member(1), w.member(2)
 	kept := make(chan []byte, 2)
 	gateway.keepFrames(func(_ uint64, frame []byte) bool {
-		if frame[0] == frameRequest {
+		if frame[0] == link.FrameRequest {
 			kept <- frame
 		}
-		return frame[0] == frameRequest
+		return frame[0] == link.FrameRequest
 	})
 	returned, head := putAsync(gateway.router, "a"), <-kept
 	taken, frame := putAsync(gateway.router, "b"), <-kept
 	gateway.keepFrames(nil)
 	// An undelivered reply must be ignored. It carries a call ID of the peer, which may equal a
 	// call ID of this member.
-	gateway.router.Undelivered(1, append([]byte{frameReply}, frame[1:]...))
+	gateway.router.Undelivered(1, append([]byte{link.FrameReply}, frame[1:]...))
 	gateway.router.Undelivered(1, frame[:5])
-	gateway.router.Undelivered(1, append(appendWriter(nil, &writers.Writer{User: "ann"}), head[:9]...))
+	request, err := link.DecodeRequestFrame(head)
+	require.NoError(t, err)
+	request.Writer = writers.Writer{User: "ann"}
+	written := link.AppendRequestFrame(nil, &request)
+	gateway.router.Undelivered(1, written[:len(written)-len(head)+9]) // the writer, the kind and the ID
 	require.NoError(t, <-returned)
-	require.Equal(t, 1, inFlight(gateway.router.links.to(1)))
+	require.Equal(t, 1, gateway.router.links.To(1).Stats().InFlight)
 	owner.deliver(func() { owner.router.HandleFrame(2, frame) })
 	require.NoError(t, <-taken)
 	require.Equal(t, 2, w.written())
@@ -168,18 +154,15 @@ func TestUndeliveredWriteIsRetried(t *testing.T) {
 func TestMemberDoesNotAnnounceShutdownToPeerAfterDroppingAReply(t *testing.T) {
 	w := newWorld(t, 3)
 	owner, gateway := w.member(1), w.member(2)
-	l := owner.router.links.to(2)
-	for range maxLateReplies {
-		l.replies <- struct{}{}
-	}
-	owner.setDown(2, true)
+	l := owner.router.links.To(2)
+	owner.failSends(peer.ErrFrameTooLarge)
 	done := putAsync(gateway.router, "a")
-	eventually(t, func() bool { return w.written() == 1 && l.idle() })
-	owner.setDown(2, false)
+	eventually(t, func() bool { return w.written() == 1 && l.Idle() })
+	owner.failSends(nil)
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	require.ErrorContains(t, owner.router.Farewell(ctx), "dropped")
-	require.False(t, gateway.router.links.to(1).closed())
+	require.False(t, gateway.router.links.HasLeft(1))
 	gateway.router.PeerDown(1, peer.ChannelRequest)
 	requireStatus(t, rpctypes.ErrGRPCTimeoutDueToConnectionLost, <-done)
 	require.Equal(t, 1, w.written())
@@ -192,13 +175,13 @@ func TestDrainWaitsForRunningRequestEvenIfItsConnectionBroke(t *testing.T) {
 	hold := make(chan struct{})
 	w.edit(100, func(s *fakeShard) { s.hold, s.ignoreCancel = hold, true })
 	done := putAsync(gateway.router, "a")
-	eventually(t, func() bool { return serving(owner.router.links.to(2)) == 1 })
+	eventually(t, func() bool { return owner.router.links.To(2).Stats().Serving == 1 })
 	// The owner sees the connection break; the gateway does not yet.
 	owner.router.PeerDown(2, peer.ChannelRequest)
 	left := make(chan error, 1)
 	go func() { left <- owner.router.Farewell(context.Background()) }()
-	eventually(t, func() bool { return refuses(owner.router.links.to(2)) })
-	require.False(t, owner.router.links.to(2).idle())
+	eventually(t, func() bool { return owner.router.links.To(2).Stats().Draining })
+	require.False(t, owner.router.links.To(2).Idle())
 	require.Empty(t, left)
 	close(hold)
 	require.NoError(t, <-done)
@@ -211,14 +194,14 @@ func TestDrainWaitsForRunningRequestEvenIfItsConnectionBroke(t *testing.T) {
 func TestResolvedRevisionQueryFindsNewOwnerAfterDrain(t *testing.T) {
 	w, gateway := newGatewayWithLearnedOwner(t)
 	w.leave(t, 2, 1)
-	eventually(t, func() bool { return gateway.router.links.hasLeft(2) })
-	// Keep the link closed for the rest of the test, even on a slow machine.
-	gateway.router.links.to(2).closedUntil.Store(monotime.After(time.Hour))
+	eventually(t, func() bool { return gateway.router.links.HasLeft(2) })
 	eventually(t, func() bool {
+		// Keep the link closed, even on a slow machine.
+		gateway.router.HandleFrame(2, []byte{link.FrameFarewell})
 		all, err := resolveAll(context.Background(), gateway.router.shardClient, w.rev, []uint64{100})
 		return err == nil && len(all) == 1
 	})
-	require.True(t, gateway.router.links.hasLeft(2), "it was not the member that has left who answered")
+	require.True(t, gateway.router.links.HasLeft(2), "it was not the member that has left who answered")
 }
 
 // A drain gives up on a stuck request when its context expires.
@@ -228,11 +211,11 @@ func TestDrainTimesOutIfRequestIsStuck(t *testing.T) {
 	w.edit(100, func(s *fakeShard) { s.hold = hold })
 	owner, gateway := w.member(1), w.member(2)
 	done := putAsync(gateway.router, "a")
-	eventually(t, func() bool { return serving(owner.router.links.to(2)) == 1 })
+	eventually(t, func() bool { return owner.router.links.To(2).Stats().Serving == 1 })
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Millisecond)
 	defer cancel()
 	require.ErrorIs(t, owner.router.Farewell(ctx), context.DeadlineExceeded)
-	require.False(t, gateway.router.links.to(1).closed())
+	require.False(t, gateway.router.links.HasLeft(1))
 	close(hold)
 	require.NoError(t, <-done)
 }

@@ -11,22 +11,16 @@ import (
 
 	"github.com/kvd-io/kvd/multiraft/peer"
 	"github.com/kvd-io/kvd/mvcc"
+	"github.com/kvd-io/kvd/router/internal/link"
 	"github.com/kvd-io/kvd/shard"
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
 var (
-	// errConnectionLost means that the connection broke while the request was in flight.
-	errConnectionLost = errors.New("the connection to the owner was lost")
 	// errNoRoute means that the range map or the shard's owner is not known yet.
 	errNoRoute = errors.New("no owner is known")
-	// errTooLarge means that the response is too large for the request channel, the connection on
-	// which members exchange small requests and replies.
-	errTooLarge = errors.New("the response is too large for the request channel")
 	// errTimeout means that the server-side request timeout has expired.
 	errTimeout = errors.New("request timeout")
-	// errNoReplica means that the queried member has no running replica of the shard.
-	errNoReplica = errors.New("the member has no replica of the shard")
 	// errClosed means that the router was closed.
 	errClosed = errors.New("router is closed")
 )
@@ -55,12 +49,12 @@ func judge(err error) verdict {
 	var ambiguous *shard.AmbiguousError
 	var notServing *ownership.ErrNotServing
 	switch {
-	case errors.As(err, &ambiguous), errors.Is(err, errConnectionLost):
+	case errors.As(err, &ambiguous), errors.Is(err, link.ErrConnectionLost):
 		return unknown
 	case errors.As(err, &wrongRange), errors.As(err, &notOwner):
 		return stale
 	case errors.Is(err, shard.ErrSpanMoving), errors.Is(err, shard.ErrClosed), errors.Is(err, errNoRoute),
-		errors.Is(err, errNoReplica), errors.Is(err, peer.ErrNotConnected), errors.As(err, &notServing),
+		errors.Is(err, link.ErrNoReplica), errors.Is(err, peer.ErrNotConnected), errors.As(err, &notServing),
 		errors.Is(err, ownership.ErrNoSequencer):
 		return later
 	}
@@ -93,7 +87,7 @@ func clientError(err error) error {
 		return context.Canceled
 	case errors.Is(err, context.DeadlineExceeded):
 		return context.DeadlineExceeded
-	case errors.Is(err, errConnectionLost):
+	case errors.Is(err, link.ErrConnectionLost):
 		return rpctypes.ErrGRPCTimeoutDueToConnectionLost
 	case ambiguous:
 		return rpctypes.ErrGRPCTimeoutDueToLeaderFail
@@ -121,7 +115,7 @@ func clientError(err error) error {
 func timeoutError(err error) error {
 	var ambiguous *shard.AmbiguousError
 	switch {
-	case errors.Is(err, errConnectionLost):
+	case errors.Is(err, link.ErrConnectionLost):
 		return rpctypes.ErrGRPCTimeoutDueToConnectionLost
 	case errors.As(err, &ambiguous):
 		return rpctypes.ErrGRPCTimeoutDueToLeaderFail

@@ -30,6 +30,7 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/router/internal/link"
 	"github.com/kvd-io/kvd/shard"
 	"github.com/kvd-io/kvd/shard/eval"
 	"github.com/kvd-io/kvd/shard/ownership"
@@ -110,6 +111,8 @@ type fakeMember struct {
 
 	link struct {
 		sync.Mutex
+		// failure, if set, is the result of every send.
+		failure error
 		// down holds the members to which sends fail.
 		down map[uint64]bool
 		// lose, if set, selects frames to drop. Dropping a frame breaks the connection.
@@ -242,8 +245,11 @@ func (m *fakeMember) deliver(f func()) {
 // Send implements Mesh.
 func (m *fakeMember) Send(to uint64, _ peer.Channel, frame []byte) error {
 	m.link.Lock()
-	down, lose, keep := m.link.down[to], m.link.lose, m.link.keep
+	down, lose, keep, failure := m.link.down[to], m.link.lose, m.link.keep, m.link.failure
 	m.link.Unlock()
+	if failure != nil {
+		return failure
+	}
 	if down {
 		return peer.ErrNotConnected
 	}
@@ -258,6 +264,12 @@ func (m *fakeMember) Send(to uint64, _ peer.Channel, frame []byte) error {
 	}
 	other.deliver(func() { other.router.HandleFrame(m.id, frame) })
 	return nil
+}
+
+func (m *fakeMember) failSends(err error) {
+	m.link.Lock()
+	defer m.link.Unlock()
+	m.link.failure = err
 }
 
 func (m *fakeMember) connected(to uint64) bool {
@@ -448,7 +460,7 @@ func (r *fakeReplica) Owner() (member, epoch uint64) {
 }
 
 func (r *fakeReplica) Lease(context.Context, *kvdpb.LeaseCall) (*kvdpb.LeaseAnswer, error) {
-	return nil, errNoReplica
+	return nil, link.ErrNoReplica
 }
 
 func (r *fakeReplica) Status() *kvdpb.ReplicaStatus {

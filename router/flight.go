@@ -16,6 +16,7 @@ import (
 	"github.com/kvd-io/kvd/internal/request/tracing"
 	"github.com/kvd-io/kvd/multiraft/peer"
 	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/router/internal/link"
 	"github.com/kvd-io/kvd/shard"
 	"github.com/kvd-io/kvd/version"
 )
@@ -28,7 +29,7 @@ type shardClient struct {
 	ctx    context.Context
 	routes *routes
 	waits  *shardWaits
-	links  *links
+	links  *link.Set
 	flight sync.Pool
 }
 
@@ -47,11 +48,11 @@ const ownerGrace = 500 * time.Millisecond
 // Flights are pooled. A flight belongs to one goroutine from takeFlight until putFlight, and so
 // does any key span that points into its buffer.
 //
-// For each attempt, that goroutine passes the flight's [call] to a local replica or to the [link]
-// to another member, which completes the call. If the goroutine stops waiting while the call may
-// still be completed, it gives the flight a new call.
+// For each attempt, that goroutine passes the flight's [link.Call] to a local replica or to the
+// [link.Link] to another member, which completes the call. If the goroutine stops waiting while the
+// call may still be completed, it gives the flight a new call.
 type flight struct {
-	call  *call
+	call  *link.Call
 	timer *time.Timer
 	buf   []byte
 	began time.Time
@@ -66,7 +67,7 @@ type flight struct {
 }
 
 func newFlight() *flight {
-	f := &flight{call: newCall(), timer: time.NewTimer(time.Hour)}
+	f := &flight{call: link.NewCall(), timer: time.NewTimer(time.Hour)}
 	f.timer.Stop()
 	return f
 }
@@ -84,13 +85,13 @@ func (sc *shardClient) putFlight(f *flight) {
 		f.ticking = false
 	}
 	f.waited = queue{}
-	f.call.res, f.call.partial, f.call.err = result{}, nil, nil
+	f.call.Res, f.call.Partial, f.call.Err = link.Result{}, nil, nil
 	if invariants.Enabled {
 		// Detect use after release. If a replica or a connection to another member still delivers a
 		// result for the old request, it panics.
-		invariants.RecycleChan(f.call.done)
+		invariants.RecycleChan(f.call.Done)
 		invariants.Poison(f.buf)
-		f.call = newCall()
+		f.call = link.NewCall()
 	}
 	sc.flight.Put(invariants.Recycle(f))
 }
@@ -244,7 +245,7 @@ func (sc *shardClient) target(d *kvdpb.Descriptor, attempt int) (Replica, uint64
 	case own.member == sc.cfg.Member:
 		// This member is recorded as the owner, but ask another member anyway. The local replica
 		// may have been removed, or may lag and wrongly believe that it is still the owner.
-	case own.member != 0 && attempt%2 == 0 && !sc.links.hasLeft(own.member) && (attempt == 0 || sc.cfg.Connected(own.member)):
+	case own.member != 0 && attempt%2 == 0 && !sc.links.HasLeft(own.member) && (attempt == 0 || sc.cfg.Connected(own.member)):
 		return nil, own.member, nil
 	}
 	// The owner is unknown or may be unreachable, so try the members with other replicas, a
@@ -272,7 +273,7 @@ func (sc *shardClient) others(d *kvdpb.Descriptor, owner uint64) []uint64 {
 	var there, lost []uint64
 	for _, c := range d.Replicas {
 		switch {
-		case c.Member == sc.cfg.Member || c.Member == owner || c.NonVoting || sc.links.hasLeft(c.Member):
+		case c.Member == sc.cfg.Member || c.Member == owner || c.NonVoting || sc.links.HasLeft(c.Member):
 		case sc.cfg.Connected(c.Member):
 			there = append(there, c.Member)
 		default:
@@ -293,66 +294,66 @@ func ownerNext(attempt int) int { return attempt | 1 }
 func (sc *shardClient) tryLocal(ctx context.Context, f *flight, q *op, rep Replica) (result, error) {
 	c := f.call
 	// The replica may keep the request after it has responded, so requests are not pooled.
-	req := &shard.Request{Ctx: ctx, Done: c.onDone, Auth: sc.auth(ctx)}
+	req := &shard.Request{Ctx: ctx, Done: c.OnDone, Auth: sc.auth(ctx)}
 	q.fill(req)
 	if q.write {
 		req.Writer = auth.Writer(ctx)
 	}
 	rep.Do(req)
 	select {
-	case <-c.done:
-		return c.res, c.err
+	case <-c.Done:
+		return result{Result: c.Res}, c.Err
 	default:
 	}
 	if err := sc.await(ctx, f); err != nil {
 		// The replica may still write its result to f.call, so use a new call for later attempts.
-		f.call = newCall()
+		f.call = link.NewCall()
 		return result{}, err
 	}
-	return c.res, c.err
+	return result{Result: c.Res}, c.Err
 }
 
 func (sc *shardClient) tryRemote(ctx context.Context, f *flight, q *op, shardID, member uint64) (result, error) {
-	frame := requestFrame{op: q.kind, confirm: q.confirm, shard: shardID, readRev: q.readRev, stamp: q.stamp, auth: sc.auth(ctx), body: q.body()}
+	frame := link.RequestFrame{Op: q.kind, Confirm: q.confirm, Shard: shardID, ReadRev: q.readRev, Stamp: q.stamp, Auth: sc.auth(ctx), Body: q.body()}
 	if q.write && sc.level() >= version.Level3 {
-		frame.writer = auth.Writer(ctx)
+		frame.Writer = auth.Writer(ctx)
 	}
 	// When the request times out, the gateway normally sends the owner a cancellation. The timeout
 	// in the request frame is only a fallback.
-	frame.timeout = max(sc.remaining(ctx, f), 0) + ownerGrace
+	frame.Timeout = max(sc.remaining(ctx, f), 0) + ownerGrace
 	if tracing.Sampled(ctx) {
-		frame.parent = tracing.AppendParent(nil, ctx)
+		frame.Parent = tracing.AppendParent(nil, ctx)
 	}
-	err := sc.exchange(ctx, f, member, len(frame.body), func(b []byte, id uint64) []byte {
-		frame.id = id
-		return appendRequestFrame(b, &frame)
+	err := sc.exchange(ctx, f, member, len(frame.Body), func(b []byte, id uint64) []byte {
+		frame.ID = id
+		return link.AppendRequestFrame(b, &frame)
 	})
 	if errors.Is(err, peer.ErrFrameTooLarge) {
-		return result{}, fmt.Errorf("request of %d bytes to member %016x: %w", len(frame.body), member, err)
+		return result{}, fmt.Errorf("request of %d bytes to member %016x: %w", len(frame.Body), member, err)
 	}
 	if err != nil {
 		return result{}, err
 	}
-	return f.call.res, nil
+	return result{Result: f.call.Res}, nil
 }
 
 // exchange sends a request frame to a member, and waits until the reply or an error has completed
 // f.call.
 func (sc *shardClient) exchange(ctx context.Context, f *flight, member uint64, size int, encode func(b []byte, id uint64) []byte) error {
-	l := sc.links.to(member)
-	id, err := l.send(f.call, size, encode)
+	l := sc.links.To(member)
+	id, err := l.Send(f.call, size, encode)
 	if err != nil {
 		return err
 	}
 	if err := sc.await(ctx, f); err != nil {
-		if l.cancel(id) {
+		if l.Cancel(id) {
 			return err
 		}
 		// It was too late to cancel, because another goroutine is already completing the call. Wait
 		// for its result.
-		<-f.call.done
+		<-f.call.Done
 	}
-	return ownerContextError(f.call.err)
+	return ownerContextError(f.call.Err)
 }
 
 // level returns the cluster compatibility level that this member has applied.
@@ -379,7 +380,7 @@ func ownerContextError(err error) error {
 		return errTimeout
 	case codes.Canceled:
 		// The owner canceled the request because it lost its connection to this member.
-		return errConnectionLost
+		return link.ErrConnectionLost
 	}
 	return err
 }
@@ -401,7 +402,7 @@ func (sc *shardClient) await(ctx context.Context, f *flight) error {
 		f.timer.Reset(sc.cfg.RequestTimeout)
 	}
 	select {
-	case <-f.call.done:
+	case <-f.call.Done:
 		return nil
 	case <-ctx.Done():
 		return ctx.Err()

@@ -10,6 +10,7 @@ import (
 
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/router/internal/link"
 )
 
 // Response is the result of a KV request. It holds either a message whose header contains only the
@@ -77,7 +78,7 @@ func typed[M proto.Message](ctx context.Context, r *Router, req proto.Message, i
 	if m, ok := res.Message.(M); ok {
 		return m, nil
 	}
-	raw := result{body: res.Body, revision: res.Revision}
+	raw := result{Result: link.Result{Body: res.Body, Revision: res.Revision}}
 	if err := raw.decode(into); err != nil {
 		return none, clientError(err)
 	}
@@ -86,7 +87,7 @@ func typed[M proto.Message](ctx context.Context, r *Router, req proto.Message, i
 
 func (r *Router) doPut(ctx context.Context, req *pb.PutRequest, raw []byte) (Response, error) {
 	f := r.shardClient.takeFlight()
-	q := op{kind: opPut, put: req, raw: raw, write: true}
+	q := op{kind: link.OpPut, put: req, raw: raw, write: true}
 	q.span, f.buf = pointSpan(f.buf, req.Key)
 	res, err := r.shardClient.askOwnerIn(ctx, f, &q)
 	r.shardClient.putFlight(f)
@@ -96,14 +97,14 @@ func (r *Router) doPut(ctx context.Context, req *pb.PutRequest, raw []byte) (Res
 func (r *Router) doDelete(ctx context.Context, req *pb.DeleteRangeRequest, raw []byte) (Response, error) {
 	f := r.shardClient.takeFlight()
 	defer r.shardClient.putFlight(f)
-	q := op{kind: opDelete, del: req, raw: raw, write: true}
+	q := op{kind: link.OpDelete, del: req, raw: raw, write: true}
 	if len(req.RangeEnd) == 0 {
 		q.span, f.buf = pointSpan(f.buf, req.Key)
 	} else {
 		q.span = keyspace.UserSpan(req.Key, req.RangeEnd)
 	}
 	res, err := r.shardClient.askOwnerIn(ctx, f, &q)
-	if errors.Is(err, errSplit) || errors.Is(err, errTooLarge) {
+	if errors.Is(err, errSplit) || errors.Is(err, link.ErrTooLarge) {
 		return r.txns.deleteAcross(ctx, req)
 	}
 	return res.response(), err
@@ -133,7 +134,7 @@ func (r *Router) doTxn(ctx context.Context, req *pb.TxnRequest, raw []byte) (Res
 	}
 	f := r.shardClient.takeFlight()
 	defer r.shardClient.putFlight(f)
-	q := op{kind: opTxn, txn: req, raw: raw, write: h.writes}
+	q := op{kind: link.OpTxn, txn: req, raw: raw, write: h.writes}
 	q.span, f.buf = h.span(f.buf)
 	res, err := r.shardClient.askOwnerIn(ctx, f, &q)
 	if errors.Is(err, errSplit) && q.write {
@@ -141,7 +142,7 @@ func (r *Router) doTxn(ctx context.Context, req *pb.TxnRequest, raw []byte) (Res
 			return res, err
 		}
 	}
-	if errors.Is(err, errSplit) || errors.Is(err, errTooLarge) {
+	if errors.Is(err, errSplit) || errors.Is(err, link.ErrTooLarge) {
 		return r.txns.doAcross(ctx, req)
 	}
 	return res.response(), err

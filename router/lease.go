@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/router/internal/link"
 )
 
 // Lease sends a client lease operation to the owner of the shard that holds the encoded key. It
@@ -77,7 +78,7 @@ func (s *leaseServer) Call(ctx context.Context, call *kvdpb.LeaseCall) (*kvdpb.L
 		return nil, status.Error(codes.InvalidArgument, "kvd: no step about a lease")
 	}
 	var answer *kvdpb.LeaseAnswer
-	err := errNoReplica
+	err := link.ErrNoReplica
 	if rep, ok := s.replicas.Replica(call.Shard); ok {
 		answer, err = rep.Lease(ctx, call)
 	}

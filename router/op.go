@@ -5,11 +5,11 @@ import (
 	"fmt"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"google.golang.org/grpc/mem"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/router/internal/link"
 	"github.com/kvd-io/kvd/router/wire"
 	"github.com/kvd-io/kvd/shard"
 	"github.com/kvd-io/kvd/shard/ownership"
@@ -17,7 +17,7 @@ import (
 
 // op is a single-shard request, for a local or remote owner.
 type op struct {
-	kind opKind
+	kind link.OpKind
 	// Exactly one of the following request fields is set, depending on kind.
 	rng *pb.RangeRequest
 	put *pb.PutRequest
@@ -41,13 +41,13 @@ type op struct {
 
 func (q *op) message() proto.Message {
 	switch q.kind {
-	case opRange:
+	case link.OpRange:
 		return q.rng
-	case opPut:
+	case link.OpPut:
 		return q.put
-	case opDelete:
+	case link.OpDelete:
 		return q.del
-	case opPart:
+	case link.OpPart:
 		return q.part
 	}
 	return q.txn
@@ -59,7 +59,7 @@ func (q *op) body() []byte {
 		return q.raw
 	}
 	m := q.message()
-	if q.kind == opPart {
+	if q.kind == link.OpPart {
 		// Marshalling a message without required fields does not fail.
 		b, _ := proto.Marshal(m)
 		return b
@@ -102,16 +102,9 @@ func subRange(req *pb.RangeRequest, span keyspace.Span) *pb.RangeRequest {
 	}
 }
 
-// result is a shard's response. A local owner fills msg with the response message, whose header has
-// the revision. A remote owner fills body with the encoded message, without a header. Both are
-// empty if the request only asked the owner to confirm that all writes up to a revision are
-// applied.
+// result is a shard's response, with its origin.
 type result struct {
-	msg        proto.Message
-	body       mem.Buffer
-	revision   int64
-	applied    uint64
-	generation uint64
+	link.Result
 	// desc describes the shard that responded, and owner is the ID of its owner's member.
 	desc  *kvdpb.Descriptor
 	owner uint64
@@ -119,7 +112,7 @@ type result struct {
 
 // rangeResponse returns the result as a decoded RangeResponse.
 func (res *result) rangeResponse() (*pb.RangeResponse, error) {
-	if m, ok := res.msg.(*pb.RangeResponse); ok {
+	if m, ok := res.Msg.(*pb.RangeResponse); ok {
 		return m, nil
 	}
 	m := &pb.RangeResponse{}
@@ -128,16 +121,16 @@ func (res *result) rangeResponse() (*pb.RangeResponse, error) {
 
 // decode decodes the body into m, and frees it.
 func (res *result) decode(m proto.Message) error {
-	if res.body == nil {
-		return errFrame
+	if res.Body == nil {
+		return link.ErrFrame
 	}
-	b := bytes.Clone(res.body.ReadOnlyData())
-	res.body.Free()
-	res.body = nil
+	b := bytes.Clone(res.Body.ReadOnlyData())
+	res.Body.Free()
+	res.Body = nil
 	if err := wire.Unmarshal(b, m); err != nil {
 		return err
 	}
-	setRevision(m, res.revision)
+	setRevision(m, res.Revision)
 	return nil
 }
 
@@ -157,20 +150,20 @@ func setRevision(m proto.Message, rev int64) {
 }
 
 func (res result) response() Response {
-	return Response{Message: res.msg, Body: res.body, Revision: res.revision, Shard: res.desc, Owner: res.owner}
+	return Response{Message: res.Msg, Body: res.Body, Revision: res.Revision, Shard: res.desc, Owner: res.owner}
 }
 
 func (res *result) partReply() (*kvdpb.PartReply, error) {
-	if m, ok := res.msg.(*kvdpb.PartReply); ok {
+	if m, ok := res.Msg.(*kvdpb.PartReply); ok {
 		return m, nil
 	}
-	if res.body == nil {
-		return nil, errFrame
+	if res.Body == nil {
+		return nil, link.ErrFrame
 	}
 	m := &kvdpb.PartReply{}
-	b := bytes.Clone(res.body.ReadOnlyData())
-	res.body.Free()
-	res.body = nil
+	b := bytes.Clone(res.Body.ReadOnlyData())
+	res.Body.Free()
+	res.Body = nil
 	if err := proto.Unmarshal(b, m); err != nil {
 		return nil, fmt.Errorf("decode the reply to a step of a transaction: %w", err)
 	}

@@ -94,6 +94,7 @@ func TestHashKVSucceedsWhenCachedShardOwnerIsDead(t *testing.T) {
 	require.True(t, asked.router.shardClient.routes.learnOwner(100, lost, 1000))
 	asked.router.cfg.Connected = func(member uint64) bool { return member == 1 }
 	asked.router.cfg.Mesh = meshWithout{asked.router.cfg.Mesh, lost}
+	asked.setDown(lost, true)
 	got, err := asked.router.HashKV(t.Context(), 0)
 	require.NoError(t, err)
 	require.Equal(t, want, got)
@@ -102,13 +103,6 @@ func TestHashKVSucceedsWhenCachedShardOwnerIsDead(t *testing.T) {
 type meshWithout struct {
 	Mesh
 	lost uint64
-}
-
-func (m meshWithout) Send(to uint64, ch peer.Channel, frame []byte) error {
-	if to == m.lost {
-		return peer.ErrNotConnected
-	}
-	return m.Mesh.Send(to, ch, frame)
 }
 
 func (m meshWithout) Conn(to uint64) (*grpc.ClientConn, error) {

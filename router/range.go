@@ -14,6 +14,7 @@ import (
 	"github.com/kvd-io/kvd/internal/admission/memlimit"
 	"github.com/kvd-io/kvd/internal/base/invariants"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
+	"github.com/kvd-io/kvd/router/internal/link"
 	"github.com/kvd-io/kvd/shard/eval"
 	"github.com/kvd-io/kvd/shard/ownership"
 )
@@ -53,16 +54,16 @@ func (r *reader) doRange(ctx context.Context, req *pb.RangeRequest, raw []byte) 
 	}
 	if len(req.RangeEnd) == 0 {
 		f := r.shardClient.takeFlight()
-		q := op{kind: opRange, rng: req, raw: raw}
+		q := op{kind: link.OpRange, rng: req, raw: raw}
 		q.span, f.buf = pointSpan(f.buf, req.Key)
 		res, err := r.shardClient.askOwnerIn(ctx, f, &q)
 		r.shardClient.putFlight(f)
-		if errors.Is(err, errTooLarge) {
+		if errors.Is(err, link.ErrTooLarge) {
 			return r.doRangeAcross(ctx, req, true)
 		}
 		return res.response(), err
 	}
-	q := op{kind: opRange, rng: req, raw: raw, span: keyspace.UserSpan(req.Key, req.RangeEnd)}
+	q := op{kind: link.OpRange, rng: req, raw: raw, span: keyspace.UserSpan(req.Key, req.RangeEnd)}
 	if q.span.Empty() {
 		return r.emptyRange(ctx, req)
 	}
@@ -70,8 +71,8 @@ func (r *reader) doRange(ctx context.Context, req *pb.RangeRequest, raw []byte) 
 		return r.doRangeAcross(ctx, req, false)
 	}
 	res, err := r.readPiece(ctx, &q)
-	if errors.Is(err, errSplit) || errors.Is(err, errTooLarge) {
-		return r.doRangeAcross(ctx, req, errors.Is(err, errTooLarge))
+	if errors.Is(err, errSplit) || errors.Is(err, link.ErrTooLarge) {
+		return r.doRangeAcross(ctx, req, errors.Is(err, link.ErrTooLarge))
 	}
 	return res.response(), err
 }
@@ -107,8 +108,8 @@ func (r *reader) emptyRange(ctx context.Context, req *pb.RangeRequest) (Response
 // keys of the remaining shards. Any other range reads all shards in parallel, and then sorts and
 // limits the combined results.
 //
-// stream is set if an attempt has already failed with errTooLarge. The range is then streamed at
-// once, so that the owner does not read and discard it a second time.
+// stream is set if an attempt has already failed with link.ErrTooLarge. The range is then streamed
+// at once, so that the owner does not read and discard it a second time.
 func (r *reader) rangeAcross(ctx context.Context, req *pb.RangeRequest, stream bool) (*pb.RangeResponse, error) {
 	read := r.rangeAt
 	if stream {
@@ -293,21 +294,21 @@ func (r *reader) gather(ctx context.Context, req *pb.RangeRequest, span keyspace
 // split since, it calls [reader.gather] to read the span from the new shards.
 func (r *reader) gatherPiece(ctx context.Context, req *pb.RangeRequest, span keyspace.Span, p readPoint) ([]*pb.RangeResponse, error) {
 	sub := subRange(req, span)
-	q := op{kind: opRange, rng: sub, span: span, readRev: p.at, stamp: p.stamp}
+	q := op{kind: link.OpRange, rng: sub, span: span, readRev: p.at, stamp: p.stamp}
 	res, err := r.readPiece(ctx, &q)
 	switch {
 	case errors.Is(err, errSplit):
 		return r.gather(ctx, req, span, p)
-	case errors.Is(err, errTooLarge):
+	case errors.Is(err, link.ErrTooLarge):
 		m, err := r.readBulk(ctx, sub, p)
 		return []*pb.RangeResponse{m}, err
 	case err != nil:
 		return nil, err
 	}
-	if t := memlimit.Of(ctx); t != nil && res.body != nil {
-		n := int64(res.body.Len())
+	if t := memlimit.Of(ctx); t != nil && res.Body != nil {
+		n := int64(res.Body.Len())
 		if err := t.Take(memlimit.Size{Sent: n, Kept: 2 * n}); err != nil {
-			freeBody(res.body)
+			freeBody(res.Body)
 			return nil, err
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/router/internal/link"
 	"github.com/kvd-io/kvd/router/wire"
 )
 
@@ -180,18 +181,18 @@ func (r *reader) confirmed(ctx context.Context, spec scanSpec, p readPoint) (sca
 	if spec.desc {
 		spec.span = pieces[len(pieces)-1].span
 	}
-	confirm := op{kind: opRange, rng: subRange(&pb.RangeRequest{}, spec.span), span: spec.span, confirm: true, readRev: p.at, stamp: p.stamp}
+	confirm := op{kind: link.OpRange, rng: subRange(&pb.RangeRequest{}, spec.span), span: spec.span, confirm: true, readRev: p.at, stamp: p.stamp}
 	res, err := r.shardClient.askOwner(ctx, &confirm)
 	if err != nil {
 		return spec, nil, 0, err
 	}
-	freeBody(res.body)
+	freeBody(res.Body)
 	spec.shard, spec.at = res.desc.Shard, p.at
-	spec.generation, spec.applied = res.generation, res.applied
+	spec.generation, spec.applied = res.Generation, res.Applied
 	rep, here := r.cfg.Replicas.Replica(spec.shard)
 	switch {
 	case res.owner == r.cfg.Member && !here:
-		return spec, nil, 0, errNoReplica
+		return spec, nil, 0, link.ErrNoReplica
 	case res.owner == r.cfg.Member, here && r.caughtUp(ctx, rep, spec):
 		return spec, rep, 0, nil
 	}

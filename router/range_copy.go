@@ -8,6 +8,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc/mem"
 
+	"github.com/kvd-io/kvd/router/internal/link"
 	"github.com/kvd-io/kvd/shard/eval"
 )
 
@@ -23,13 +24,13 @@ const (
 // readPiece reads a range within one shard. If the range may be large and the owner is remote, it
 // reads the local replica. Otherwise it reads from the owner.
 //
-// The error errTooLarge tells the caller to stream the range instead. readPiece returns it if the
-// response is large. It also returns it, whatever the size, if the range should be streamed from
-// another member in this member's zone.
+// The error link.ErrTooLarge tells the caller to stream the range instead. readPiece returns it if
+// the response is large. It also returns it, whatever the size, if the range should be streamed
+// from another member in this member's zone.
 func (r *reader) readPiece(ctx context.Context, q *op) (result, error) {
 	rep, near := r.copyFor(q)
 	if near {
-		return result{}, errTooLarge
+		return result{}, link.ErrTooLarge
 	}
 	if rep != nil {
 		res, err := r.readCopy(ctx, q, rep)
@@ -87,18 +88,18 @@ func (r *reader) readCopy(ctx context.Context, q *op, rep Replica) (result, erro
 	if err != nil {
 		return result{}, err
 	}
-	freeBody(res.body)
+	freeBody(res.Body)
 	at := q.readRev
 	switch {
 	case at > 0:
 	case q.rng.Revision > 0:
 		at = q.rng.Revision
 	default:
-		at = res.revision
+		at = res.Revision
 	}
 	wait, cancel := context.WithTimeout(ctx, copyWait)
 	defer cancel()
-	view, err := rep.View(wait, res.generation, res.applied, at)
+	view, err := rep.View(wait, res.Generation, res.Applied, at)
 	if err != nil {
 		return result{}, errors.Join(ErrStaleView, err)
 	}
@@ -110,8 +111,8 @@ func (r *reader) readCopy(ctx context.Context, q *op, rep Replica) (result, erro
 	if err != nil {
 		return result{}, r.copies.unreadable(rep.Status().GetShard(), err)
 	}
-	m.Header = &pb.ResponseHeader{Revision: res.revision}
-	return result{msg: m, revision: res.revision, desc: res.desc, owner: res.owner}, nil
+	m.Header = &pb.ResponseHeader{Revision: res.Revision}
+	return result{Result: link.Result{Msg: m, Revision: res.Revision}, desc: res.desc, owner: res.owner}, nil
 }
 
 func freeBody(b mem.Buffer) {

@@ -8,9 +8,8 @@ import (
 	"sync"
 	"time"
 
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
-
 	"github.com/kvd-io/kvd/multiraft/peer"
+	"github.com/kvd-io/kvd/router/internal/link"
 	"github.com/kvd-io/kvd/shard"
 )
 
@@ -19,8 +18,8 @@ import (
 // shard, from any goroutine, with revision 0 if the query for that shard failed. It returns when
 // all shards have a result or ctx ends. Retrying is up to the caller.
 func (r *Router) Resolve(ctx context.Context, rev int64, shards []uint64, answer func(shard.Resolved)) {
-	resolveEach(ctx, r.shardClient, rev, shards, func(a resolved) {
-		if a.err != nil {
+	resolveEach(ctx, r.shardClient, rev, shards, func(a link.Resolved) {
+		if a.Err != nil {
 			a.Resolved = shard.Resolved{Shard: a.Shard}
 		}
 		answer(a.Resolved)
@@ -32,11 +31,11 @@ func (r *Router) Resolve(ctx context.Context, rev int64, shards []uint64, answer
 func resolveAll(ctx context.Context, sc *shardClient, rev int64, shards []uint64) ([]shard.Resolved, error) {
 	var all []shard.Resolved
 	var errs []error
-	resolveEach(ctx, sc, rev, shards, func(a resolved) {
-		if a.err == nil {
+	resolveEach(ctx, sc, rev, shards, func(a link.Resolved) {
+		if a.Err == nil {
 			all = append(all, a.Resolved)
 		} else {
-			errs = append(errs, fmt.Errorf("shard %d: %w", a.Shard, a.err))
+			errs = append(errs, fmt.Errorf("shard %d: %w", a.Shard, a.Err))
 		}
 	})
 	return all, errors.Join(errs...)
@@ -44,7 +43,7 @@ func resolveAll(ctx context.Context, sc *shardClient, rev int64, shards []uint64
 
 // resolveEach queries the resolved revisions of shards, and calls answer with each shard's result.
 // The calls are never concurrent.
-func resolveEach(ctx context.Context, sc *shardClient, rev int64, shards []uint64, answer func(resolved)) {
+func resolveEach(ctx context.Context, sc *shardClient, rev int64, shards []uint64, answer func(link.Resolved)) {
 	g := &resolveQuery{sc: sc, ctx: ctx, rev: rev, answer: answer, open: make(map[uint64]int, len(shards)), running: 1, over: make(chan struct{})}
 	for _, id := range shards {
 		g.open[id] = 0
@@ -56,7 +55,7 @@ func resolveEach(ctx context.Context, sc *shardClient, rev int64, shards []uint6
 	// runs an earlier kvd release. If that member's replica has no descriptor yet, its response
 	// lacks the shard ID and cannot be matched to the shard.
 	for id := range g.open {
-		answer(resolved{Resolved: shard.Resolved{Shard: id}, err: errNoReplica})
+		answer(link.Resolved{Resolved: shard.Resolved{Shard: id}, Err: link.ErrNoReplica})
 	}
 }
 
@@ -73,7 +72,7 @@ type resolveQuery struct {
 	sc     *shardClient
 	ctx    context.Context
 	rev    int64
-	answer func(resolved)
+	answer func(link.Resolved)
 
 	mu sync.Mutex
 	// open maps each shard that has no result yet to the number of its current attempt.
@@ -107,7 +106,7 @@ func (g *resolveQuery) ask(shards []uint64, attempt int) {
 		}
 		switch {
 		case err != nil:
-			g.take([]resolved{{Resolved: shard.Resolved{Shard: id}, err: err}}, attempt)
+			g.take([]link.Resolved{{Resolved: shard.Resolved{Shard: id}, Err: err}}, attempt)
 		case rep != nil:
 			local = append(local, askedReplica{id, rep})
 		default:
@@ -115,11 +114,11 @@ func (g *resolveQuery) ask(shards []uint64, attempt int) {
 		}
 	}
 	for member, ids := range remote {
-		for some := range slices.Chunk(ids, maxResolve) {
-			g.run(func() { g.askMember(member, some, func(as []resolved) { g.take(as, attempt) }) })
+		for some := range slices.Chunk(ids, link.MaxResolve) {
+			g.run(func() { g.askMember(member, some, func(as []link.Resolved) { g.take(as, attempt) }) })
 		}
 	}
-	resolveLocal(g.ctx, g.rev, local, func(a resolved) { g.take([]resolved{a}, attempt) })
+	resolveLocal(g.ctx, g.rev, local, func(a link.Resolved) { g.take([]link.Resolved{a}, attempt) })
 }
 
 // run calls f on a new goroutine, unless the query has finished.
@@ -146,7 +145,7 @@ func (g *resolveQuery) leave() {
 
 // take delivers the results of an attempt to the caller. It retries the shards that failed, if
 // another member may be able to serve them.
-func (g *resolveQuery) take(answers []resolved, attempt int) {
+func (g *resolveQuery) take(answers []link.Resolved, attempt int) {
 	var again map[int][]uint64
 	g.mu.Lock()
 	for _, a := range answers {
@@ -174,12 +173,12 @@ func (g *resolveQuery) take(answers []resolved, attempt int) {
 
 // nextAttempt updates the routes from a failed result. It returns the number of the next attempt,
 // or 0 if there is no reason to try another member.
-func (g *resolveQuery) nextAttempt(a resolved, attempt int) (next int) {
+func (g *resolveQuery) nextAttempt(a link.Resolved, attempt int) (next int) {
 	switch {
-	case a.err == nil:
-	case g.sc.learnFrom(a.err):
+	case a.Err == nil:
+	case g.sc.learnFrom(a.Err):
 		return ownerNext(attempt) + 1
-	case errors.Is(a.err, errNoReplica), errors.Is(a.err, errConnectionLost), errors.Is(a.err, peer.ErrNotConnected):
+	case errors.Is(a.Err, link.ErrNoReplica), errors.Is(a.Err, link.ErrConnectionLost), errors.Is(a.Err, peer.ErrNotConnected):
 		return attempt + 1
 	}
 	return 0
@@ -191,13 +190,13 @@ const maxResolving = 1024
 
 // resolveLocal queries the resolved revisions of local replicas concurrently, and returns when all
 // have responded.
-func resolveLocal(ctx context.Context, rev int64, reps []askedReplica, answer func(resolved)) {
+func resolveLocal(ctx context.Context, rev int64, reps []askedReplica, answer func(link.Resolved)) {
 	one := func(rep askedReplica) {
 		res, err := rep.Resolve(ctx, rev)
 		if err != nil {
 			res.Shard = rep.shard
 		}
-		answer(resolved{Resolved: res, err: err})
+		answer(link.Resolved{Resolved: res, Err: err})
 	}
 	if len(reps) == 1 {
 		one(reps[0])
@@ -217,70 +216,52 @@ func resolveLocal(ctx context.Context, rev int64, reps []askedReplica, answer fu
 
 // askMember asks another member for the resolved revisions of shards that it owns, and passes the
 // results to take.
-func (g *resolveQuery) askMember(member uint64, ids []uint64, take func([]resolved)) {
+func (g *resolveQuery) askMember(member uint64, ids []uint64, take func([]link.Resolved)) {
 	f := g.sc.takeFlight()
-	f.call.partial = func(answers []resolved) {
+	f.call.Partial = func(answers []link.Resolved) {
 		for i := range answers {
-			if answers[i].err == nil {
+			if answers[i].Err == nil {
 				g.sc.answered(answers[i].Shard, member)
 			}
 		}
 		take(answers)
 	}
-	q := resolveFrame{timeout: max(g.sc.remaining(g.ctx, f), 0) + ownerGrace, rev: g.rev, shards: ids}
+	q := link.ResolveFrame{Timeout: max(g.sc.remaining(g.ctx, f), 0) + ownerGrace, Rev: g.rev, Shards: ids}
 	err := g.sc.exchange(g.ctx, f, member, 10*len(ids), func(b []byte, id uint64) []byte {
-		q.id = id
-		return appendResolveFrame(b, &q)
+		q.ID = id
+		return link.AppendResolveFrame(b, &q)
 	})
 	g.sc.putFlight(f)
 	if err == nil {
 		return
 	}
-	failed := make([]resolved, len(ids))
+	failed := make([]link.Resolved, len(ids))
 	for i, id := range ids {
-		failed[i] = resolved{Resolved: shard.Resolved{Shard: id}, err: err}
+		failed[i] = link.Resolved{Resolved: shard.Resolved{Shard: id}, Err: err}
 	}
 	take(failed)
 }
 
 // resolve handles a peer's query for the resolved revisions of local shards.
-func (l *link) resolve(frame []byte) error {
-	q, err := decodeResolveFrame(frame)
+func (p *peerServer) resolve(l *link.Link, frame []byte) error {
+	q, err := link.DecodeResolveFrame(frame)
 	if err != nil {
 		return err
 	}
 	var reps []askedReplica
-	var without []resolved
-	for _, id := range q.shards {
-		if rep, ok := l.cfg.Replicas.Replica(id); ok {
+	var without []link.Resolved
+	for _, id := range q.Shards {
+		if rep, ok := p.cfg.Replicas.Replica(id); ok {
 			reps = append(reps, askedReplica{id, rep})
 		} else {
-			without = append(without, resolved{Resolved: shard.Resolved{Shard: id}, err: errNoReplica})
+			without = append(without, link.Resolved{Resolved: shard.Resolved{Shard: id}, Err: link.ErrNoReplica})
 		}
 	}
-	s := &served{l: l, id: q.id}
-	if q.timeout > 0 {
-		s.ctx.deadline = time.Now().Add(q.timeout)
+	s := &served{server: p, l: l, id: q.ID}
+	s.ctx.SetTimeout(q.Timeout)
+	if err := l.RunQuery(q.ID, &s.ctx, func() { s.resolve(q.Rev, reps, without) }); err != nil {
+		s.answer(nil, err)
 	}
-	l.mu.Lock()
-	full := len(l.mu.served) >= maxServed
-	if !full {
-		l.mu.served[q.id] = s
-	}
-	l.mu.Unlock()
-	if full {
-		s.answer(nil, rpctypes.ErrGRPCRequestTooManyRequests)
-		return nil
-	}
-	l.tasks.run(func(context.Context) {
-		s.resolve(q.rev, reps, without)
-		l.mu.Lock()
-		if l.mu.served[q.id] == s {
-			delete(l.mu.served, q.id)
-		}
-		l.mu.Unlock()
-		s.ctx.cancel()
-	})
 	return nil
 }
 
@@ -289,11 +270,11 @@ const resolveFlush = 500 * time.Microsecond
 
 // resolve sends each replica's result as soon as it is available, so that a blocked shard does not
 // delay the others.
-func (s *served) resolve(rev int64, reps []askedReplica, batch []resolved) {
-	answers := make(chan resolved)
+func (s *served) resolve(rev int64, reps []askedReplica, batch []link.Resolved) {
+	answers := make(chan link.Resolved)
 	left := len(reps)
 	if left > 0 {
-		go resolveLocal(&s.ctx, rev, reps, func(a resolved) { answers <- a })
+		go resolveLocal(&s.ctx, rev, reps, func(a link.Resolved) { answers <- a })
 	}
 	flush := time.NewTimer(resolveFlush)
 	defer flush.Stop()
@@ -304,11 +285,11 @@ func (s *served) resolve(rev int64, reps []askedReplica, batch []resolved) {
 			left--
 		case <-flush.C:
 			if len(batch) > 0 {
-				s.send(func(b []byte) []byte { return appendResolveReply(b, s.id, batch, true) })
+				s.l.Reply(func(b []byte) []byte { return link.AppendResolveReply(b, s.id, batch, true, clientError) })
 				batch = batch[:0]
 			}
 			flush.Reset(resolveFlush)
 		}
 	}
-	s.send(func(b []byte) []byte { return appendResolveReply(b, s.id, batch, false) })
+	s.l.Reply(func(b []byte) []byte { return link.AppendResolveReply(b, s.id, batch, false, clientError) })
 }

@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/router/internal/link"
 	"github.com/kvd-io/kvd/shard"
 )
 
@@ -23,8 +24,8 @@ func (emptyReplica) Resolve(context.Context, int64) (shard.Resolved, error) {
 // The error of an empty replica must carry its shard ID. Otherwise the query would drop the result
 // and would not try another member.
 func TestErrorFromReplicaWithoutDescriptorIncludesShardID(t *testing.T) {
-	var got resolved
-	resolveLocal(t.Context(), 1, []askedReplica{{7, emptyReplica{}}}, func(a resolved) { got = a })
-	require.Error(t, got.err)
+	var got link.Resolved
+	resolveLocal(t.Context(), 1, []askedReplica{{7, emptyReplica{}}}, func(a link.Resolved) { got = a })
+	require.Error(t, got.Err)
 	require.EqualValues(t, 7, got.Shard)
 }

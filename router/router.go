@@ -1,16 +1,27 @@
 package router
 
 import (
+	"context"
+
 	"go.uber.org/zap"
 
+	"github.com/kvd-io/kvd/internal/net/peerframe"
 	"github.com/kvd-io/kvd/multiraft/peer"
+	"github.com/kvd-io/kvd/router/internal/link"
+)
+
+// The range of the frame kinds that [Router.HandleFrame] accepts.
+const (
+	FirstFrameKind = peerframe.FirstRouter
+	LastFrameKind  = peerframe.LastRouter
 )
 
 // Router routes requests to shards. It is safe for concurrent use.
 type Router struct {
-	cfg   Config
-	tasks *tasks
-	links *links
+	cfg    Config
+	tasks  *tasks
+	links  *link.Set
+	server peerServer
 	// shardClient delivers single-shard requests. The components below build on it, and none of
 	// them refers back to the Router.
 	shardClient *shardClient
@@ -27,7 +38,8 @@ func New(cfg Config) (*Router, error) {
 		return nil, err
 	}
 	r := &Router{cfg: cfg, tasks: newTasks()}
-	r.links = newLinks(&r.cfg, r.tasks)
+	r.links = link.NewSet(cfg.Mesh, r.tasks.run)
+	r.server = peerServer{cfg: &r.cfg, tasks: r.tasks}
 	r.shardClient = &shardClient{cfg: &r.cfg, ctx: r.tasks.ctx, routes: newRoutes(cfg.Placement.Map), waits: newShardWaits(), links: r.links}
 	r.shardClient.flight.New = func() any { return newFlight() }
 	r.stale = &staleReader{cfg: &r.cfg, shardClient: r.shardClient, table: newResolvedTable()}
@@ -39,11 +51,16 @@ func New(cfg Config) (*Router, error) {
 	return r, nil
 }
 
+// Farewell drains this member: it rejects new requests from other members, finishes those in
+// progress, and then notifies the other members. Call it after handing over all shards and before
+// closing the peer connections.
+func (r *Router) Farewell(ctx context.Context) error { return r.links.Drain(ctx) }
+
 // Close stops the router's background tasks. Requests in flight fail.
 func (r *Router) Close() {
 	r.tasks.stop()
-	for _, l := range r.links.all() {
-		l.lost()
+	for _, l := range r.links.All() {
+		l.Lost()
 	}
 	r.tasks.wg.Wait()
 }
@@ -54,23 +71,15 @@ func (r *Router) HandleFrame(from uint64, frame []byte) {
 	if len(frame) == 0 {
 		return
 	}
-	l := r.links.to(from)
+	l := r.links.To(from)
 	var err error
 	switch frame[0] {
-	case frameRequest, frameWritten:
-		err = l.request(frame)
-	case frameReply:
-		err = l.reply(frame)
-	case frameCancel:
-		err = l.canceled(frame)
-	case frameResolve:
-		err = l.resolve(frame)
-	case frameResolveReply:
-		err = l.resolveReply(frame)
-	case frameFarewell:
-		l.left()
+	case link.FrameRequest, link.FrameWritten:
+		err = r.server.request(l, frame)
+	case link.FrameResolve:
+		err = r.server.resolve(l, frame)
 	default:
-		err = errFrame
+		err = l.Handle(frame)
 	}
 	if err != nil {
 		r.cfg.Logger.Warn("dropped a frame of another member", zap.Uint64("member", from), zap.Uint8("kind", frame[0]), zap.Error(err))
@@ -79,8 +88,8 @@ func (r *Router) HandleFrame(from uint64, frame []byte) {
 
 // PeerDown must be called when a connection with a member was lost.
 func (r *Router) PeerDown(member uint64, ch peer.Channel) {
-	if l := r.links.all()[member]; l != nil && ch == peer.ChannelRequest {
-		l.lost()
+	if l := r.links.All()[member]; l != nil && ch == peer.ChannelRequest {
+		l.Lost()
 	}
 }
 
@@ -88,19 +97,16 @@ func (r *Router) PeerDown(member uint64, ch peer.Channel) {
 // that member's handler. head holds the first bytes of the frame. If the frame was a request, the
 // request is retried.
 func (r *Router) Undelivered(member uint64, head []byte) {
-	l := r.links.all()[member]
-	if id, ok := callID(head); ok && l != nil {
-		if c := l.take(id); c != nil {
-			c.finish(errNoReplica)
-		}
+	if l := r.links.All()[member]; l != nil {
+		l.Undelivered(head)
 	}
 }
 
 // PeerAccepted must be called when a member's connection is accepted, before that member can see
 // that the connection is established.
 func (r *Router) PeerAccepted(member uint64, ch peer.Channel) {
-	if l := r.links.all()[member]; l != nil && ch == peer.ChannelRequest {
-		l.accepted()
+	if l := r.links.All()[member]; l != nil && ch == peer.ChannelRequest {
+		l.Accepted()
 	}
 }
 

@@ -19,6 +19,7 @@ import (
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/router/internal/link"
 	"github.com/kvd-io/kvd/router/wire"
 	"github.com/kvd-io/kvd/shard"
 )
@@ -78,9 +79,9 @@ func TestGatewayForwardsMessagesWithoutReencoding(t *testing.T) {
 	gateway := w.member(2)
 	var seen []byte
 	gateway.loseFrames(func(_ uint64, frame []byte) bool {
-		f, err := decodeRequestFrame(frame)
+		f, err := link.DecodeRequestFrame(frame)
 		require.NoError(t, err)
-		seen = append([]byte(nil), f.body...)
+		seen = append([]byte(nil), f.Body...)
 		return false
 	})
 	// The fields are in an unusual order, so re-encoding would change the bytes.
@@ -268,35 +269,30 @@ func TestClientCancellationPropagatesToRemoteOwner(t *testing.T) {
 
 func TestForwardedRequestsAreRejectedWhenTooManyAreInFlight(t *testing.T) {
 	w := newWorld(t, 2)
-	l := w.member(2).router.links.to(1)
-	l.mu.Lock()
-	for i := range maxCalls {
-		l.mu.calls[uint64(i)] = newCall()
+	gateway := w.member(2)
+	requireRejected := func() {
+		t.Helper()
+		_, err := gateway.router.Put(context.Background(), &pb.PutRequest{Key: []byte("a")})
+		requireStatus(t, rpctypes.ErrGRPCRequestTooManyRequests, err)
 	}
-	l.mu.Unlock()
-	_, err := w.member(2).router.Put(context.Background(), &pb.PutRequest{Key: []byte("a")})
-	requireStatus(t, rpctypes.ErrGRPCRequestTooManyRequests, err)
-	l.mu.Lock()
-	clear(l.mu.calls)
-	l.mu.bytes = maxCallBytes
-	l.mu.Unlock()
-	_, err = w.member(2).router.Put(context.Background(), &pb.PutRequest{Key: []byte("a")})
-	requireStatus(t, rpctypes.ErrGRPCRequestTooManyRequests, err)
-	l.mu.Lock()
-	l.mu.bytes = 0
-	l.mu.Unlock()
+	l := gateway.router.links.To(1)
+	for _, full := range []struct{ calls, size int }{{link.MaxCalls, 0}, {1, link.MaxCallBytes}} {
+		for range full.calls {
+			// The owner ignores an empty frame, so the call stays in flight.
+			_, err := l.Send(link.NewCall(), full.size, func(b []byte, _ uint64) []byte { return b })
+			require.NoError(t, err)
+		}
+		requireRejected()
+		l.Lost()
+	}
 
-	back := w.member(1).router.links.to(2)
-	back.mu.Lock()
-	for i := range maxServed {
-		back.mu.served[uint64(i)] = &served{}
+	back, ctx := w.member(1).router.links.To(2), &link.Context{}
+	for id := range uint64(link.MaxServed) {
+		_, err := back.Begin(id, ctx)
+		require.NoError(t, err)
 	}
-	back.mu.Unlock()
-	_, err = w.member(2).router.Put(context.Background(), &pb.PutRequest{Key: []byte("a")})
-	requireStatus(t, rpctypes.ErrGRPCRequestTooManyRequests, err)
-	back.mu.Lock()
-	clear(back.mu.served)
-	back.mu.Unlock()
+	requireRejected()
+	back.End(0, ctx, func() {})
 	put(t, w.member(2).router, "a", "v")
 }
 
@@ -652,11 +648,11 @@ func TestInternalErrorsBecomeEtcdErrors(t *testing.T) {
 	for _, row := range []struct{ err, want error }{
 		{errors.Join(ErrStaleView, remote), rpctypes.ErrGRPCLeaderChanged},
 		{fmt.Errorf("hash of shard 3: %w", shard.ErrSpanMoving), rpctypes.ErrGRPCLeaderChanged},
-		{errNoReplica, rpctypes.ErrGRPCLeaderChanged},
+		{link.ErrNoReplica, rpctypes.ErrGRPCLeaderChanged},
 		{&shard.NotOwnerError{Shard: 3}, rpctypes.ErrGRPCLeaderChanged},
 		{endOf(remote), rpctypes.ErrGRPCTimeout},
 		{endOf(fmt.Errorf("shard 3: %w", context.DeadlineExceeded)), rpctypes.ErrGRPCTimeout},
-		{endOf(errConnectionLost), rpctypes.ErrGRPCTimeoutDueToConnectionLost},
+		{endOf(link.ErrConnectionLost), rpctypes.ErrGRPCTimeoutDueToConnectionLost},
 		{fmt.Errorf("shard 3: %w", errNoRoute), rpctypes.ErrGRPCNoLeader},
 		{fmt.Errorf("shard 3: %w", mvcc.ErrCompacted), rpctypes.ErrGRPCCompacted},
 	} {
@@ -679,10 +675,7 @@ func TestClosingRouterFailsRequestsInFlight(t *testing.T) {
 		}()
 	}
 	require.Eventually(t, func() bool {
-		l := w.member(2).router.links.to(1)
-		l.mu.Lock()
-		defer l.mu.Unlock()
-		return len(l.mu.calls) == 1
+		return w.member(2).router.links.To(1).Stats().InFlight == 1
 	}, time.Minute, time.Millisecond)
 	w.member(2).router.Close()
 	err := <-done

@@ -5,16 +5,18 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/kvd-io/kvd/router/internal/link"
 )
 
 // admit registers a tenant's forwarded request with admission control, which may later make the
 // request wait. size is the request's size in bytes.
 func (s *served) admit(replica Replica, m proto.Message, size int) {
-	if s.l.cfg.Bulk == nil || s.kind == opDelete || s.kind == opPart {
+	if s.server.cfg.Bulk == nil || s.kind == link.OpDelete || s.kind == link.OpPart {
 		return
 	}
-	s.replica, s.admitted = replica, s.l.cfg.Bulk(m, size)
-	s.limit.Next, s.ctx.room = s.admitted, &s.limit
+	s.replica, s.admitted = replica, s.server.cfg.Bulk(m, size)
+	s.limit.Next, s.ctx.Limit = s.admitted, &s.limit
 }
 
 // runsAgain tells admission control that an attempt of the request has ended with err. If admission
@@ -25,7 +27,7 @@ func (s *served) runsAgain(err error) bool {
 		return false
 	}
 	s.limit.Reset()
-	s.l.tasks.run(func(closed context.Context) {
+	s.server.tasks.run(func(closed context.Context) {
 		ctx, cancel := context.WithCancel(closed)
 		defer cancel()
 		defer context.AfterFunc(&s.ctx, cancel)()

@@ -14,6 +14,7 @@ import (
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/router/internal/link"
 	"github.com/kvd-io/kvd/router/wire"
 )
 
@@ -38,7 +39,7 @@ type copies struct {
 func serveCopy[T any](c *copies, shard uint64, read func(Replica) (T, error)) (none T, err error) {
 	rep, ok := c.cfg.Replicas.Replica(shard)
 	if !ok {
-		return none, status.Error(codes.Aborted, errNoReplica.Error())
+		return none, status.Error(codes.Aborted, link.ErrNoReplica.Error())
 	}
 	answer, err := read(rep)
 	if errors.Is(err, ErrStaleView) {
@@ -101,7 +102,7 @@ func (c *copies) Hash(ctx context.Context, req *kvdpb.HashRequest) (*kvdpb.HashR
 
 // Describe implements kvdpb.ShardsServer.
 func (c *copies) Describe(_ context.Context, req *kvdpb.DescribeRequest) (*kvdpb.DescribeResponse, error) {
-	if len(req.Shards) > maxResolve {
+	if len(req.Shards) > link.MaxResolve {
 		return nil, status.Errorf(codes.InvalidArgument, "kvd: %d shards in one question", len(req.Shards))
 	}
 	resp := &kvdpb.DescribeResponse{NoRoom: c.cfg.NoRoom()}

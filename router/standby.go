@@ -10,14 +10,15 @@ import (
 	"github.com/kvd-io/kvd/internal/store/extension"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/router/internal/link"
 )
 
 // writeSource writes events from a standby's source cluster to a local replica. It returns
-// errNoReplica if rep is nil or cannot take such events.
+// link.ErrNoReplica if rep is nil or cannot take such events.
 func writeSource(ctx context.Context, rep Replica, req *kvdpb.HistoryRequest) (*kvdpb.HistoryAnswer, error) {
 	w, ok := rep.(extension.StandbyWriter)
 	if !ok {
-		return nil, errNoReplica
+		return nil, link.ErrNoReplica
 	}
 	return w.History(ctx, req)
 }

@@ -29,8 +29,9 @@ type LinkStats struct {
 // Stats returns the statistics of all links, in no particular order.
 func (r *Router) Stats() []LinkStats {
 	var all []LinkStats
-	for _, l := range r.links.all() {
-		all = append(all, l.stats())
+	for member, l := range r.links.All() {
+		s := l.Stats()
+		all = append(all, LinkStats{Member: member, Calls: s.Calls, InFlight: s.InFlight, Serving: s.Serving})
 	}
 	return all
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/kvd-io/kvd/internal/admission/memlimit"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/router/internal/link"
 	"github.com/kvd-io/kvd/shard/eval"
 )
 
@@ -83,7 +84,7 @@ func (x *transactions) deleteAcross(ctx context.Context, req *pb.DeleteRangeRequ
 // sendStep sends a step of a cross-shard transaction to the owner of the shard that contains span.
 // If once is set, a step that may have been executed is not retried.
 func (x *transactions) sendStep(ctx context.Context, span keyspace.Span, m *kvdpb.PartRequest, once bool) (*kvdpb.PartReply, error) {
-	res, err := x.shardClient.askOwner(ctx, &op{kind: opPart, part: m, span: span, write: once})
+	res, err := x.shardClient.askOwner(ctx, &op{kind: link.OpPart, part: m, span: span, write: once})
 	if err != nil {
 		return nil, err
 	}

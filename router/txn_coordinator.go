@@ -12,6 +12,7 @@ import (
 
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/router/internal/link"
 	"github.com/kvd-io/kvd/shard"
 	"github.com/kvd-io/kvd/shard/eval"
 	"github.com/kvd-io/kvd/shard/shardstate"
@@ -227,7 +228,7 @@ func (a *coordinator) latch(ctx context.Context) error {
 			return err
 		}
 		if len(reply.GetValues()) != len(p.reads)+len(p.heads) {
-			return errFrame
+			return link.ErrFrame
 		}
 		for i, v := range reply.GetValues() {
 			if i < len(p.reads) {

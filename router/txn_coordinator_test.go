@@ -8,6 +8,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/kvd-io/kvd/mvcc/keyspace"
+	"github.com/kvd-io/kvd/router/internal/link"
 	"github.com/kvd-io/kvd/shard"
 	"github.com/kvd-io/kvd/shard/ownership"
 )
@@ -71,7 +72,7 @@ func TestCrossShardTransactionIsDividedByShardInKeyOrder(t *testing.T) {
 // Before the commit, routing and latch errors cause a retry. Timeouts and auth errors do not.
 func TestTxnCoordinatorRetriesRoutingAndLatchErrorsButNotTimeouts(t *testing.T) {
 	var aborted *errAgain
-	for _, err := range []error{errSplit, shard.ErrLatchLost, shard.ErrSpanMoving, errConnectionLost, errNoRoute, &shard.NotOwnerError{}} {
+	for _, err := range []error{errSplit, shard.ErrLatchLost, shard.ErrSpanMoving, link.ErrConnectionLost, errNoRoute, &shard.NotOwnerError{}} {
 		require.ErrorAs(t, again(err), &aborted)
 		require.ErrorIs(t, again(err), err)
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/kvd-io/kvd/multiraft/peer"
 	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/router/internal/link"
 	"github.com/kvd-io/kvd/shard/eval"
 	"github.com/kvd-io/kvd/version"
 )
@@ -24,9 +25,9 @@ func (x *transactions) tryParallel(ctx context.Context, f *flight, q *op) (_ Res
 	}
 	res, err := x.shardClient.try(ctx, f, q, first, 0)
 	if err == nil {
-		return Response{Message: res.msg, Body: res.body, Revision: res.revision}, true, nil
+		return Response{Message: res.Msg, Body: res.Body, Revision: res.Revision}, true, nil
 	}
-	if v := judge(err); v == stale || v == later || errors.Is(err, errTooLarge) || errors.Is(err, peer.ErrFrameTooLarge) {
+	if v := judge(err); v == stale || v == later || errors.Is(err, link.ErrTooLarge) || errors.Is(err, peer.ErrFrameTooLarge) {
 		x.shardClient.learnFrom(err)
 		return Response{}, false, nil
 	}

@@ -9,6 +9,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/router/internal/link"
 	"github.com/kvd-io/kvd/shard"
 	"github.com/kvd-io/kvd/version"
 )
@@ -30,7 +31,7 @@ func TestFastCommitFallsBackToTwoPhaseCommitOnlyIfNothingWasWritten(t *testing.T
 		{name: "committed", level: version.Level6, revision: parallel},
 		{name: "refused", level: version.Level6, refusal: &shard.WrongRangeError{}, offers: 1, revision: anchored},
 		{name: "owner gone", level: version.Level6, refusal: &shard.NotOwnerError{}, offers: 1, revision: anchored},
-		{name: "response too large", level: version.Level6, refusal: errTooLarge, offers: 1, revision: anchored},
+		{name: "response too large", level: version.Level6, refusal: link.ErrTooLarge, offers: 1, revision: anchored},
 		{name: "outcome unknown", level: version.Level6, refusal: &shard.AmbiguousError{Cause: shard.ErrClosed}, offers: 1,
 			err: rpctypes.ErrGRPCTimeoutDueToLeaderFail},
 		{name: "two owners", level: version.Level6, otherOwner: true, revision: anchored},

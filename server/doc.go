@@ -26,7 +26,7 @@
 //  3. The member's shards are released to other replicas.
 //  4. The sequencer is released, after the shards of all members that are stopping at the same
 //     time. The shards are then released again, because a handover may have been in flight.
-//  5. The router sends a final message to each of the other members (router/drain.go). Each
+//  5. The router sends a final message to each of the other members (Router.Farewell). Each
 //     of them then knows that its unanswered requests were not executed.
 //  6. The replicas, Raft log, mesh, storage engine and data directory are closed.
 //

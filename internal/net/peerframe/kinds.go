@@ -9,7 +9,7 @@ const (
 	SequencerLeave  = 0x03 // reports the progress of the sender's shutdown
 	SequencerTake   = 0x04 // asks the receiver to lead the placement group
 
-	// Frames of the router. Their layouts are in router/frame.go.
+	// Frames of the router. Their layouts are in router/internal/link/frame.go.
 	RouterRequest           = 0x10 // a client request or a step of a cross-shard transaction
 	RouterReply             = 0x11 // carries the response or an error
 	RouterCancel            = 0x12 // tells the receiver that the reply is no longer needed

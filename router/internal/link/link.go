@@ -1,4 +1,4 @@
-package router
+package link
 
 import (
 	"context"
@@ -13,67 +13,32 @@ import (
 	"github.com/kvd-io/kvd/internal/base/invariants"
 	"github.com/kvd-io/kvd/internal/net/buffers"
 	"github.com/kvd-io/kvd/multiraft/peer"
-	"github.com/kvd-io/kvd/shard"
 )
 
 const (
-	// maxCalls and maxCallBytes limit the number and size of a gateway's calls in flight to one
+	// MaxCalls and MaxCallBytes limit the number and size of a gateway's calls in flight to one
 	// member.
-	maxCalls     = 1 << 15
-	maxCallBytes = 128 << 20
-	// maxServed limits the requests that a member executes concurrently for one gateway.
-	maxServed = 1 << 16
+	MaxCalls     = 1 << 15
+	MaxCallBytes = 128 << 20
+	// MaxServed limits the requests that a member executes concurrently for one gateway.
+	MaxServed = 1 << 16
 )
 
-// call receives the result of one attempt of a request. Exactly one goroutine delivers that result.
-// For a local attempt, the replica that accepted the request delivers it. For a remote attempt, the
-// goroutine that removes the call from [link]'s table of pending calls delivers it.
-type call struct {
-	// done receives one value once the result (res or err) is set.
-	done chan struct{}
-	res  result
-	err  error
-	// partial, if set, receives the results of a query for resolved revisions as they arrive.
-	partial func([]resolved)
-
-	// onDone is the method value c.finishLocal, created once to save an allocation per request.
-	onDone func(*shard.Reply, error)
-	bytes  int
-}
-
-func newCall() *call {
-	c := &call{done: make(chan struct{}, 1)}
-	c.onDone = c.finishLocal
-	return c
-}
-
-func (c *call) finishLocal(rep *shard.Reply, err error) {
-	if err == nil {
-		c.res = result{msg: response(rep), revision: rep.Revision, applied: rep.Applied, generation: rep.Generation}
-	}
-	c.finish(err)
-}
-
-func (c *call) finish(err error) {
-	c.err = err
-	c.done <- struct{}{}
-}
-
-// link tracks the requests in flight between this member and one peer, in both directions.
-type link struct {
+// Link tracks the requests in flight between this member and one peer, in both directions.
+type Link struct {
 	member uint64
-	cfg    *Config
-	tasks  *tasks
+	mesh   Mesh
+	spawn  SpawnFunc
 	// first is the first call ID of this link.
 	first uint64
 
 	mu struct {
 		sync.Mutex
 		next  uint64
-		calls map[uint64]*call
+		calls map[uint64]*Call
 		bytes int
-		// served holds the peer's requests that this member is executing.
-		served map[uint64]*served
+		// served holds the contexts of the peer's requests that this member is executing.
+		served map[uint64]*Context
 		// session is a context that ends when a connection to the peer is lost. hangUp is its
 		// cancel function.
 		session context.Context
@@ -103,11 +68,11 @@ const maxLateReplies = 256
 
 // newLink creates a link whose call IDs start at first. The IDs must not collide with those used
 // before this member restarted, because replies to those calls may still arrive.
-func newLink(member, first uint64, cfg *Config, t *tasks) *link {
-	l := &link{member: member, cfg: cfg, tasks: t, first: first, replies: make(chan struct{}, maxLateReplies)}
+func newLink(member, first uint64, mesh Mesh, spawn SpawnFunc) *Link {
+	l := &Link{member: member, mesh: mesh, spawn: spawn, first: first, replies: make(chan struct{}, maxLateReplies)}
 	l.mu.next, l.mu.firstOnConn = first, first
-	l.mu.calls = make(map[uint64]*call)
-	l.mu.served = make(map[uint64]*served)
+	l.mu.calls = make(map[uint64]*Call)
+	l.mu.served = make(map[uint64]*Context)
 	l.mu.session, l.mu.hangUp = context.WithCancel(context.Background())
 	return l
 }
@@ -129,17 +94,17 @@ func putFrame(b *[]byte) {
 	}
 }
 
-// send registers a call and sends the frame that encode builds for the call's ID. After an error,
+// Send registers a call and sends the frame that encode builds for the call's ID. After an error,
 // nothing was sent and the call is not registered.
-func (l *link) send(c *call, size int, encode func(b []byte, id uint64) []byte) (id uint64, err error) {
+func (l *Link) Send(c *Call, size int, encode func(b []byte, id uint64) []byte) (id uint64, err error) {
 	if l.closed() {
 		return 0, fmt.Errorf("member %016x stops: %w", l.member, peer.ErrNotConnected)
 	}
 	c.bytes = size
 	l.mu.Lock()
-	if len(l.mu.calls) >= maxCalls || (l.mu.bytes+size > maxCallBytes && l.mu.bytes > 0) {
+	if len(l.mu.calls) >= MaxCalls || (l.mu.bytes+size > MaxCallBytes && l.mu.bytes > 0) {
 		l.mu.Unlock()
-		return 0, fmt.Errorf("%w: %d requests in flight to member %016x", peer.ErrBacklog, maxCalls, l.member)
+		return 0, fmt.Errorf("%w: %d requests in flight to member %016x", peer.ErrBacklog, MaxCalls, l.member)
 	}
 	id = l.mu.next
 	l.mu.next++
@@ -149,23 +114,23 @@ func (l *link) send(c *call, size int, encode func(b []byte, id uint64) []byte) 
 
 	b := frames.Get().(*[]byte)
 	*b = encode((*b)[:0], id)
-	err = l.cfg.Mesh.Send(l.member, peer.ChannelRequest, *b)
+	err = l.mesh.Send(l.member, peer.ChannelRequest, *b)
 	putFrame(b)
 	if err == nil {
 		return id, nil
 	}
 	if l.take(id) == nil {
 		// The call is no longer pending, because the connection was lost at the same time. The
-		// handler for that (link.lost) will signal c.done. Consume the signal, so that the call can
+		// handler for that (Link.Lost) will signal c.Done. Consume the signal, so that the call can
 		// be reused.
-		<-c.done
+		<-c.Done
 	}
 	return 0, err
 }
 
 // take removes and returns a pending call, or returns nil. The caller becomes responsible for
 // completing the call.
-func (l *link) take(id uint64) *call {
+func (l *Link) take(id uint64) *Call {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	c := l.mu.calls[id]
@@ -176,67 +141,94 @@ func (l *link) take(id uint64) *call {
 	return c
 }
 
-// cancel abandons a call and notifies the peer. It returns false if another goroutine has already
+// Cancel abandons a call and notifies the peer. It returns false if another goroutine has already
 // removed the call in order to complete it.
-func (l *link) cancel(id uint64) (ok bool) {
+func (l *Link) Cancel(id uint64) (ok bool) {
 	if l.take(id) == nil {
 		return false
 	}
 	var b [9]byte
 	// Ignore the error. If the cancel frame is not sent, the owner stops its work anyway when the
 	// connection is lost or the deadline passes.
-	_ = l.cfg.Mesh.Send(l.member, peer.ChannelRequest, appendCancelFrame(b[:0], id))
+	_ = l.mesh.Send(l.member, peer.ChannelRequest, appendCancelFrame(b[:0], id))
 	return true
 }
 
-// lost handles a lost connection: it fails the outgoing calls and cancels the incoming requests. An
+// Lost handles a lost connection: it fails the outgoing calls and cancels the incoming requests. An
 // incoming request stays in l.mu.served until its replica has finished with it.
-func (l *link) lost() {
+func (l *Link) Lost() {
 	l.gone()
 	l.mu.Lock()
 	calls, work := l.mu.calls, slices.Collect(maps.Values(l.mu.served))
 	l.mu.hangUp()
 	l.mu.session, l.mu.hangUp = context.WithCancel(context.Background())
-	l.mu.calls = make(map[uint64]*call)
+	l.mu.calls = make(map[uint64]*Call)
 	l.mu.bytes = 0
 	l.mu.Unlock()
 	for _, c := range calls {
-		c.finish(errConnectionLost)
+		c.finish(ErrConnectionLost)
 	}
-	for _, s := range work {
-		s.ctx.cancel()
+	for _, ctx := range work {
+		ctx.cancel()
 	}
 }
 
-// reply completes the call that a reply frame belongs to. It copies the body out of the frame.
-func (l *link) reply(frame []byte) error {
-	f, err := decodeReplyFrame(frame)
+// Undelivered fails the call whose frame begins with head, with an error that allows a retry. The
+// frame must not have reached the peer's handler.
+func (l *Link) Undelivered(head []byte) {
+	if id, ok := callID(head); ok {
+		if c := l.take(id); c != nil {
+			c.finish(ErrNoReplica)
+		}
+	}
+}
+
+// Handle processes a reply, a cancellation or a farewell. The frame must not be empty.
+func (l *Link) Handle(frame []byte) error {
+	switch frame[0] {
+	case FrameReply:
+		return l.handleReply(frame)
+	case FrameResolveReply:
+		return l.handleResolveReply(frame)
+	case FrameCancel:
+		return l.canceled(frame)
+	case FrameFarewell:
+		l.left()
+		return nil
+	}
+	return ErrFrame
+}
+
+// handleReply completes the call that a reply frame belongs to. It copies the body out of the
+// frame.
+func (l *Link) handleReply(frame []byte) error {
+	f, err := DecodeReplyFrame(frame)
 	if err != nil {
 		return err
 	}
-	c := l.take(f.id)
+	c := l.take(f.ID)
 	if c == nil {
 		return nil // the request was canceled, so drop its reply
 	}
-	if f.err == nil {
-		c.res = result{revision: f.revision, applied: f.applied, generation: f.generation, body: mem.Copy(f.body, buffers.Pool)}
+	if f.Err == nil {
+		c.Res = Result{Revision: f.Revision, Applied: f.Applied, Generation: f.Generation, Body: mem.Copy(f.Body, buffers.Pool)}
 	}
-	c.finish(f.err)
+	c.finish(f.Err)
 	return nil
 }
 
-// resolveReply handles a reply to a query for resolved revisions, and passes its results to the
-// waiting call. A query may get several replies, and the last reply completes the call.
-func (l *link) resolveReply(frame []byte) error {
+// handleResolveReply handles a reply to a query for resolved revisions, and passes its results to
+// the waiting call. A query may get several replies, and the last reply completes the call.
+func (l *Link) handleResolveReply(frame []byte) error {
 	id, answers, more, err := decodeResolveReply(frame)
 	if err != nil {
 		return err
 	}
 	l.mu.Lock()
 	c := l.mu.calls[id]
-	var take func([]resolved)
+	var take func([]Resolved)
 	if c != nil {
-		take = c.partial
+		take = c.Partial
 	}
 	l.mu.Unlock()
 	if take == nil {
@@ -252,8 +244,19 @@ func (l *link) resolveReply(frame []byte) error {
 	return nil
 }
 
-func (l *link) stats() LinkStats {
+// Stats is the state of a link.
+type Stats struct {
+	// Calls is the total number of calls sent to the peer, and InFlight the number that await a
+	// reply. Serving is the number of the peer's requests that this member is executing.
+	Calls             uint64
+	InFlight, Serving int
+	// Draining is set once the link rejects the peer's new requests.
+	Draining bool
+}
+
+// Stats returns the link's current state.
+func (l *Link) Stats() Stats {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return LinkStats{Member: l.member, Calls: l.mu.next - l.first, InFlight: len(l.mu.calls), Serving: len(l.mu.served)}
+	return Stats{Calls: l.mu.next - l.first, InFlight: len(l.mu.calls), Serving: len(l.mu.served), Draining: l.mu.refuses}
 }

@@ -1,4 +1,4 @@
-package router
+package link
 
 import (
 	"context"
@@ -23,9 +23,9 @@ import (
 // The gateway must never retry an executed request this way. Suppose that the farewell arrives on
 // connection C, and that the member has executed request X:
 //
-//   - The gateway retries X only if it sent X after accepting C (link.firstOnConn).
+//   - The gateway retries X only if it sent X after accepting C (Link.firstOnConn).
 //   - The member sends the farewell only after it has replied to X, even if connections broke in
-//     between (link.idle), and only if it has dropped no reply (link.dropped).
+//     between (Link.Idle), and only if it has dropped no reply (Link.dropped).
 //   - The reply was thus sent after C had replaced the previous connection: on C, and before the
 //     farewell.
 //   - A connection preserves the order of frames, so the gateway has received the reply and X is no
@@ -45,16 +45,12 @@ const (
 	peerShutdownLinger = 100 * time.Millisecond
 )
 
-// Farewell drains this member: it rejects new requests from other members, finishes those in
-// progress, and then notifies the other members. Call it after handing over all shards and before
-// closing the peer connections.
-func (r *Router) Farewell(ctx context.Context) error { return r.links.drain(ctx) }
-
-func (ls *links) drain(ctx context.Context) error {
+// Drain rejects new requests, waits for the replies to the accepted ones, and sends the farewell.
+func (ls *Set) Drain(ctx context.Context) error {
 	ls.mu.Lock()
 	ls.mu.draining = true
 	ls.mu.Unlock()
-	all := ls.all()
+	all := ls.All()
 	for _, l := range all {
 		l.mu.Lock()
 		l.mu.refuses = true
@@ -65,13 +61,13 @@ func (ls *links) drain(ctx context.Context) error {
 	var errs []error
 	told := false
 	for _, l := range all {
-		for !l.idle() && ctx.Err() == nil {
+		for !l.Idle() && ctx.Err() == nil {
 			select {
 			case <-tick.C:
 			case <-ctx.Done():
 			}
 		}
-		if !l.idle() {
+		if !l.Idle() {
 			errs = append(errs, fmt.Errorf("requests of member %016x are under way: %w", l.member, ctx.Err()))
 			continue
 		}
@@ -79,7 +75,7 @@ func (ls *links) drain(ctx context.Context) error {
 			errs = append(errs, fmt.Errorf("an answer to member %016x was dropped", l.member))
 			continue
 		}
-		switch err := l.cfg.Mesh.Send(l.member, peer.ChannelRequest, []byte{frameFarewell}); {
+		switch err := l.mesh.Send(l.member, peer.ChannelRequest, []byte{FrameFarewell}); {
 		case err == nil:
 			told = true
 		case !errors.Is(err, peer.ErrNotConnected):
@@ -97,9 +93,9 @@ func (ls *links) drain(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// idle reports whether this member has sent a reply to every request that it accepted from the
+// Idle reports whether this member has sent a reply to every request that it accepted from the
 // peer.
-func (l *link) idle() bool {
+func (l *Link) Idle() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	// These two checks cannot miss a reply that is about to be sent. A finished request is added to
@@ -107,9 +103,9 @@ func (l *link) idle() bool {
 	return len(l.mu.served) == 0 && l.unsent.Load() == 0
 }
 
-// accepted records that the peer has opened a new connection, and remembers which requests were
+// Accepted records that the peer has opened a new connection, and remembers which requests were
 // sent before that. Replies to those requests may have been lost with the previous connection.
-func (l *link) accepted() {
+func (l *Link) Accepted() {
 	l.mu.Lock()
 	l.mu.firstOnConn = l.mu.next
 	l.mu.Unlock()
@@ -121,9 +117,9 @@ func (l *link) accepted() {
 // It fails the unanswered requests that the peer certainly did not execute, with a retryable error.
 // These are the requests that were sent after this member accepted the peer's current connection.
 // An older request may have been executed, so it stays pending until the connections close.
-func (l *link) left() {
+func (l *Link) left() {
 	l.closedUntil.Store(monotime.After(maxPeerShutdown))
-	var calls []*call
+	var calls []*Call
 	l.mu.Lock()
 	for id, c := range l.mu.calls {
 		// Select the requests that were sent since the peer's current connection was accepted.
@@ -136,27 +132,27 @@ func (l *link) left() {
 	}
 	l.mu.Unlock()
 	for _, c := range calls {
-		c.finish(errNoReplica)
+		c.finish(ErrNoReplica)
 	}
 }
 
 // gone is called when a connection to the peer closes. If the peer has announced its shutdown, gone
 // shortens the time for which sends to the peer are blocked, so that the peer is reachable soon
 // after it restarts.
-func (l *link) gone() {
+func (l *Link) gone() {
 	if until := l.closedUntil.Load(); until != 0 {
 		l.closedUntil.CompareAndSwap(until, min(until, monotime.After(peerShutdownLinger)))
 	}
 }
 
-// hasLeft reports whether a member has recently announced its shutdown.
-func (ls *links) hasLeft(member uint64) bool {
-	l := ls.all()[member]
+// HasLeft reports whether a member has recently announced its shutdown.
+func (ls *Set) HasLeft(member uint64) bool {
+	l := ls.All()[member]
 	return l != nil && l.closed()
 }
 
 // closed reports whether sends are blocked because the peer has announced its shutdown.
-func (l *link) closed() bool {
+func (l *Link) closed() bool {
 	until := l.closedUntil.Load()
 	if until == 0 {
 		return false

@@ -1,4 +1,4 @@
-package router
+package link
 
 import (
 	"encoding/binary"
@@ -14,7 +14,7 @@ type frameReader struct {
 
 func (r *frameReader) err(what string) error {
 	if r.bad {
-		return fmt.Errorf("%w: %s", errFrame, what)
+		return fmt.Errorf("%w: %s", ErrFrame, what)
 	}
 	return nil
 }

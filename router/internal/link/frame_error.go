@@ -1,4 +1,4 @@
-package router
+package link
 
 import (
 	"encoding/binary"
@@ -12,6 +12,18 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard"
 	"github.com/kvd-io/kvd/shard/ownership"
+)
+
+var (
+	// ErrConnectionLost means that the connection broke while the request was in flight.
+	ErrConnectionLost = errors.New("the connection to the owner was lost")
+	// ErrTooLarge means that the response is too large for the request channel, the connection on
+	// which members exchange small requests and replies.
+	ErrTooLarge = errors.New("the response is too large for the request channel")
+	// ErrNoReplica means that the queried member has no running replica of the shard.
+	ErrNoReplica = errors.New("the member has no replica of the shard")
+	// ErrFrame means that a frame cannot be decoded.
+	ErrFrame = errors.New("malformed frame")
 )
 
 // The first byte of a reply is its status: success, or the kind of error that follows.
@@ -32,14 +44,17 @@ const (
 
 const (
 	// maxErrorText limits the length of an encoded error message. maxDescriptors limits the shard
-	// descriptors in one error. maxResolve limits the shards in one query for resolved revisions.
+	// descriptors in one error. MaxResolve limits the shards in one query for resolved revisions.
 	maxErrorText   = 4 << 10
 	maxDescriptors = 1 << 10
-	maxResolve     = 1 << 16
+	MaxResolve     = 1 << 16
 )
 
-// appendError encodes an error as a status byte other than replyOK, followed by the error's fields.
-func appendError(b []byte, err error) []byte {
+// StatusFunc converts an error that has no encoding of its own to the gRPC error for the client.
+type StatusFunc func(error) error
+
+// AppendError encodes an error as a status byte other than replyOK, followed by the error's fields.
+func AppendError(b []byte, err error, toStatus StatusFunc) []byte {
 	var notOwner *shard.NotOwnerError
 	var wrongRange *shard.WrongRangeError
 	var ambiguous *shard.AmbiguousError
@@ -64,9 +79,9 @@ func appendError(b []byte, err error) []byte {
 		return append(b, replyMoving)
 	case errors.Is(err, shard.ErrClosed):
 		return append(b, replyClosed)
-	case errors.Is(err, errNoReplica):
+	case errors.Is(err, ErrNoReplica):
 		return append(b, replyNoReplica)
-	case errors.Is(err, errTooLarge):
+	case errors.Is(err, ErrTooLarge):
 		return append(b, replyTooLarge)
 	case errors.Is(err, ownership.ErrNoSequencer):
 		return append(b, replyNoSequencer)
@@ -75,7 +90,7 @@ func appendError(b []byte, err error) []byte {
 	}
 	st := status.FromContextError(err)
 	if st.Code() == codes.Unknown {
-		st, _ = status.FromError(clientError(err))
+		st, _ = status.FromError(toStatus(err))
 	}
 	b = binary.AppendUvarint(append(b, replyStatus), uint64(st.Code()))
 	return appendText(b, st.Message())
@@ -95,6 +110,15 @@ func appendDescriptors(b []byte, ds []*kvdpb.Descriptor) []byte {
 		b = append(binary.AppendUvarint(b, uint64(len(p))), p...)
 	}
 	return b
+}
+
+// DecodeError decodes the output of AppendError. It returns nil if b is malformed.
+func DecodeError(b []byte) error {
+	r := frameReader{b: b}
+	if err := r.error(r.byte()); !r.bad {
+		return err
+	}
+	return nil
 }
 
 // error decodes the error that follows the given status byte.
@@ -127,9 +151,9 @@ func (r *frameReader) error(st byte) error {
 	case replyClosed:
 		return shard.ErrClosed
 	case replyNoReplica:
-		return errNoReplica
+		return ErrNoReplica
 	case replyTooLarge:
-		return errTooLarge
+		return ErrTooLarge
 	case replyNotServing:
 		return &ownership.ErrNotServing{SeqEpoch: r.uvarint()}
 	case replyNoSequencer:
