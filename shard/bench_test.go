@@ -3,9 +3,11 @@ package shard
 import (
 	"context"
 	"fmt"
+	"math/rand/v2"
 	"sync"
 	"testing"
 
+	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/kvd-io/kvd/internal/base/process"
@@ -100,4 +102,36 @@ func benchReplica(b *testing.B) *Replica {
 	g.lead(n)
 	until(b, "serving", n.replica.Serving)
 	return n.replica
+}
+
+// BenchmarkPutOfManyKeys measures puts of existing keys that were flushed to disk long ago.
+func BenchmarkPutOfManyKeys(b *testing.B) {
+	const n = 50_000
+	for _, known := range []int{n / 10, n} {
+		b.Run(fmt.Sprintf("known=%d", known), func(b *testing.B) {
+			seq := newFakeSequencer()
+			g := newFakeGroup(b)
+			node := g.addNode(seq, func(cfg *Config) { cfg.Limits.Heads = known * 5 / 4 })
+			g.lead(node)
+			until(b, "serving", node.replica.Serving)
+			r := node.replica
+			value := make([]byte, 256)
+			put := func(i int) *Request {
+				return &Request{Ctx: context.Background(), Put: &pb.PutRequest{Key: fmt.Appendf(nil, "key-%010d", i), Value: value}}
+			}
+			done := make(chan error, 1000)
+			for i := range n {
+				req := put(i)
+				req.Done = func(_ *Reply, err error) { done <- err }
+				r.Do(req)
+				if i >= cap(done) {
+					require.NoError(b, <-done)
+				}
+			}
+			for range cap(done) {
+				require.NoError(b, <-done)
+			}
+			benchmarkClients(b, r, 100, func(int) *Request { return put(rand.IntN(n)) })
+		})
+	}
 }

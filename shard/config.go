@@ -17,6 +17,7 @@ import (
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/shard/internal/keycache"
 	"github.com/kvd-io/kvd/shard/ownership"
 	"github.com/kvd-io/kvd/version"
 )
@@ -164,7 +165,7 @@ func (c *Config) fill() error {
 	c.waits.fill(c.Election)
 	c.crossShard, _ = c.Txns.(crossshard.Member)
 	if c.Heads == nil {
-		c.Heads = NewHeads(int64(c.Limits.Heads) * (headBytes + usualKey))
+		c.Heads = keycache.ForKeys(c.Limits.Heads)
 	}
 	if c.Logger == nil {
 		c.Logger = zap.NewNop()

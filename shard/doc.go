@@ -39,10 +39,10 @@
 //     Requests that wait for its keys commit with it (txn_chain.go).
 //   - A step of any other cross-shard transaction goes to txnParts (txn_parts.go).
 //
-// keyHeads and keySnapshots cache what single-key writes and reads need from the store. When a
-// tenure ends, the log decides the outcome of the writes still in flight (tenure_claimed.go).
-// Splits are in split.go and merges in the files named after them. The rules for both logs of a
-// merge are in shardstate/merge.go.
+// keycache.Heads and keycache.Snapshots cache what single-key writes and reads need from the store.
+// When a tenure ends, the log decides the outcome of the writes still in flight
+// (tenure_claimed.go). Splits are in split.go and merges in the files named after them. The rules
+// for both logs of a merge are in shardstate/merge.go.
 //
 // # Guarantees
 //
@@ -68,11 +68,11 @@
 // # Lock order
 //
 // tenure.freezing comes first, then pipeline.turn (the committer may hold several). A slot of
-// keySnapshots comes before the store. The other locks (driver.mu, pipeline.mu, latch.Manager,
-// readLease.mu, readings.mu, the stripes of Heads, committer.mu, Workers) are never held together,
-// with two exceptions: Workers may be entered while holding pipeline.mu, and pipeline.mu may be
-// taken while holding committer.mu. No callback (Request.Done, latch.Waiter, Sink) runs under a
-// lock.
+// keycache.Snapshots comes before the store. The other locks (driver.mu, pipeline.mu,
+// latch.Manager, readLease.mu, readings.mu, the stripes of Heads, committer.mu, Workers) are never
+// held together, with two exceptions: Workers may be entered while holding pipeline.mu, and
+// pipeline.mu may be taken while holding committer.mu. No callback (Request.Done, latch.Waiter,
+// Sink) runs under a lock.
 //
 // # How the invariants are checked
 //

@@ -85,7 +85,7 @@ func (w *holder) Applied() {
 		w.checkLatched()
 		w.t.checkNothingPrepared()
 	}
-	w.t.heads.applied(w.out.Txn.Revision, w.out.Txn.Effects)
+	w.t.heads.Applied(w.out.Txn.Revision, w.out.Txn.Effects)
 	w.t.latches.Release(&w.guard)
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/shard/eval"
+	"github.com/kvd-io/kvd/shard/internal/keycache"
 	"github.com/kvd-io/kvd/shard/latch"
 	"github.com/kvd-io/kvd/shard/ownership"
 )
@@ -161,7 +162,7 @@ func (r *read) look() {
 		return
 	}
 	if slot := r.borrowSnapshot(); slot != nil {
-		reply, err := r.evaluate(slot.sn)
+		reply, err := r.evaluate(slot.Snapshot)
 		slot.Unlock()
 		r.done(reply, err)
 		return
@@ -175,11 +176,11 @@ func (r *read) look() {
 // borrowSnapshot returns a shared, already open snapshot that has the current value of the read's
 // key. It returns nil if there is no such snapshot. It also returns nil unless the request reads
 // one key at the newest revision.
-func (r *read) borrowSnapshot() *snapshotSlot {
+func (r *read) borrowSnapshot() *keycache.Slot {
 	if len(r.spans) != 1 || r.req.Range == nil || r.req.ReadRev != 0 || r.req.Range.Revision != 0 || !r.spans[0].IsKey() {
 		return nil
 	}
-	return r.t.snapshots.borrow(r.t.heads.get(r.spans[0].Start))
+	return r.t.borrowSnapshot(r.t.heads.Get(r.spans[0].Start))
 }
 
 // evaluate computes the response from a snapshot.

@@ -9,11 +9,12 @@ import (
 
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
+	"github.com/kvd-io/kvd/shard/internal/keycache"
 )
 
 // latchedReader reads the newest state of keys that its request has latched. It uses cached key
-// metadata ([keyHeads]) if possible, and otherwise a snapshot that it opens on first use. It does
-// not matter when that snapshot is taken: all earlier writes of the keys have applied, and the
+// metadata ([keycache.Heads]) if possible, and otherwise a snapshot that it opens on first use. It
+// does not matter when that snapshot is taken: all earlier writes of the keys have applied, and the
 // latches block later writes.
 type latchedReader struct {
 	t  *tenure
@@ -37,20 +38,20 @@ func (r *latchedReader) close() {
 }
 
 func (r *latchedReader) Head(key []byte) (mvcc.Head, error) {
-	s := r.t.heads.get(key)
-	if s.known {
-		return s.head, nil
+	s := r.t.heads.Get(key)
+	if s.Known {
+		return s.Head, nil
 	}
 	var h mvcc.Head
 	var err error
 	if slot := r.borrow(s); slot != nil {
-		h, err = slot.sn.Head(key)
+		h, err = slot.Snapshot.Head(key)
 		slot.Unlock()
 	} else {
 		h, err = r.snapshot().Head(key)
 	}
 	if err == nil {
-		r.t.heads.put(key, h)
+		r.t.heads.Put(key, h)
 	}
 	return h, err
 }
@@ -59,26 +60,26 @@ func (r *latchedReader) Get(key []byte, rev int64) (*mvccpb.KeyValue, error) {
 	if rev != 0 {
 		return r.snapshot().Get(key, rev)
 	}
-	s := r.t.heads.get(key)
-	if s.known && !s.head.Exists {
+	s := r.t.heads.Get(key)
+	if s.Known && !s.Head.Exists {
 		// The cache shows that the key does not exist, so skip the read. Comparing an absent key is
 		// the most common compare.
 		return nil, nil
 	}
 	if slot := r.borrow(s); slot != nil {
 		defer slot.Unlock()
-		return slot.sn.Get(key, 0)
+		return slot.Snapshot.Get(key, 0)
 	}
 	return r.snapshot().Get(key, 0)
 }
 
-// borrow returns one of the snapshots that single-key reads share (see [keySnapshots]). It returns
-// nil if none is usable, or if the reader has already opened its own snapshot.
-func (r *latchedReader) borrow(s headState) *snapshotSlot {
+// borrow returns one of the snapshots that single-key reads share (see [keycache.Snapshots]). It
+// returns nil if none is usable, or if the reader has already opened its own snapshot.
+func (r *latchedReader) borrow(s keycache.State) *keycache.Slot {
 	if r.sn != nil {
 		return nil
 	}
-	return r.t.snapshots.borrow(s)
+	return r.t.borrowSnapshot(s)
 }
 
 func (r *latchedReader) Range(ctx context.Context, span keyspace.Span, o mvcc.RangeOptions, fn func(*mvccpb.KeyValue) bool) error {

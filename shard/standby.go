@@ -83,7 +83,7 @@ type standbyWrite struct {
 // Applied implements pipeline.Sender.
 func (w *standbyWrite) Applied() {
 	for i := range w.out.Foreign {
-		w.t.heads.applied(w.out.Foreign[i].Revision, w.out.Foreign[i].Effects)
+		w.t.heads.Applied(w.out.Foreign[i].Revision, w.out.Foreign[i].Effects)
 	}
 	w.t.latches.Release(&w.guard)
 }

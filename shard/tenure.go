@@ -11,6 +11,7 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard/command"
+	"github.com/kvd-io/kvd/shard/internal/keycache"
 	"github.com/kvd-io/kvd/shard/internal/pipeline"
 	"github.com/kvd-io/kvd/shard/latch"
 	"github.com/kvd-io/kvd/shard/ownership"
@@ -55,8 +56,8 @@ type tenure struct {
 	freezing sync.Mutex
 
 	latches   *latch.Manager
-	heads     *keyHeads
-	snapshots keySnapshots
+	heads     *keycache.Heads
+	snapshots keycache.Snapshots
 	readLease readLease
 	readings  readings
 	pipeline  *pipeline.Pipeline
@@ -92,7 +93,7 @@ func newTenure(r *Replica, o ownership.State) *tenure {
 		epoch:    o.Epoch,
 		claim:    o,
 		latches:  latch.New(),
-		heads:    newHeads(r.cfg.Heads),
+		heads:    keycache.NewHeads(r.cfg.Heads),
 	}
 	span := r.fsm.Span
 	if r.fsm.Frozen != nil {
@@ -101,8 +102,7 @@ func newTenure(r *Replica, o ownership.State) *tenure {
 	}
 	t.served.Store(&span)
 	t.ctx, t.cancel = context.WithCancel(context.Background())
-	t.snapshots.t = t
-	t.snapshots.current.Store(newSnapshotRound(1))
+	t.snapshots.Init(t.heads, t.store)
 	t.readLease.t = t
 	t.readings.t = t
 	t.leaseLog.t = t
@@ -158,7 +158,7 @@ func (t *tenure) End() {
 	t.pipeline.Stop()
 	t.latches.Close()
 	t.parts.close()
-	t.snapshots.close()
+	t.snapshots.Close()
 	t.r.notifyChange()
 	if before == phaseServing {
 		t.counters.ended.Add(1)

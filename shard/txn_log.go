@@ -94,9 +94,9 @@ func (x *txnParts) decisionApplied(d *decision) {
 	if p != nil {
 		if d.revision != 0 {
 			effects, _ := shardstate.EffectsOf(p.prepared.GetEffects())
-			x.t.heads.applied(d.revision, effects)
+			x.t.heads.Applied(d.revision, effects)
 			for _, txn := range p.stagedTxns() {
-				x.t.heads.applied(txn.Revision, txn.Effects)
+				x.t.heads.Applied(txn.Revision, txn.Effects)
 			}
 		}
 		if invariants.Enabled {

@@ -171,7 +171,7 @@ func (c *writeChain) Applied() {
 		t.checkNothingPrepared()
 	}
 	for _, w := range c.out.Chain {
-		t.heads.applied(w.Txn.Revision, w.Txn.Effects)
+		t.heads.Applied(w.Txn.Revision, w.Txn.Effects)
 	}
 	t.latches.Release(&c.head.guard)
 }

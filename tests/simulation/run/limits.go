@@ -74,7 +74,7 @@ var limits = []limit{
 	{"shard", "defaultBatchWrites", "int", 2, 8},
 	{"shard", "defaultBatchBytes maxChainReadBytes", "int", 256, 8 << 10},
 	{"shard", "surveyRows", "int", 32, 256},
-	{"shard", "roundKeys", "int64", 1, 16},
+	{"shard/internal/keycache", "roundKeys", "int64", 1, 16},
 	{"shard", "maxAttachments maxKeyPage", "int", 1, 4},
 	{"shard", "maxGroupBytes", "int", 64, 1 << 10},
 	{"shard", "maxForgotten", "int", 1, 16},

@@ -1,14 +1,11 @@
-package shard
+package keycache
 
 import (
-	"context"
 	"fmt"
 	"maps"
-	"math/rand/v2"
 	"testing"
 
 	"github.com/stretchr/testify/require"
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"pgregory.net/rapid"
 
 	"github.com/kvd-io/kvd/mvcc"
@@ -16,9 +13,9 @@ import (
 
 // twinHeads pairs a shard's cache with a reference map that never evicts.
 type twinHeads struct {
-	*keyHeads
+	*Heads
 	keys map[string]mvcc.Head
-	// began has the state of the keys at the start of each snapshot round (see keySnapshots).
+	// began has the state of the keys at the start of each snapshot round (see Snapshots).
 	began map[uint64]map[string]mvcc.Head
 }
 
@@ -32,10 +29,10 @@ func (h *twinHeads) note() {
 // cache reports as unchanged has not changed since the current snapshot round began.
 func TestKeyMetadataCacheMatchesReferenceMap(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		room := NewHeads(int64(rapid.IntRange(1, 6).Draw(t, "keys") * (headBytes + 1)))
+		room := New(int64(rapid.IntRange(1, 6).Draw(t, "keys") * (headBytes + 1)))
 		all := make([]*twinHeads, 2)
 		for i := range all {
-			all[i] = &twinHeads{keyHeads: newHeads(room), keys: map[string]mvcc.Head{}, began: map[uint64]map[string]mvcc.Head{1: {}}}
+			all[i] = &twinHeads{Heads: NewHeads(room), keys: map[string]mvcc.Head{}, began: map[uint64]map[string]mvcc.Head{1: {}}}
 		}
 		// One key is too large for a small cache.
 		keys := []string{"a", "b", "c", "d", "e", "f", "g", fmt.Sprintf("%0200d", 1)}
@@ -62,12 +59,12 @@ func TestKeyMetadataCacheMatchesReferenceMap(t *testing.T) {
 					effects = append(effects, e)
 					h.keys[k] = mvcc.Head{Create: rev, Mod: rev, Version: e.Version, Exists: true}
 				}
-				h.applied(rev, effects)
+				h.Applied(rev, effects)
 				note()
 			},
 			"looked up": func(t *rapid.T) {
 				h, k := all[one.Draw(t, "shard")], key.Draw(t, "key")
-				h.put([]byte(k), h.keys[k])
+				h.Put([]byte(k), h.keys[k])
 				note()
 			},
 			"round of age": func(t *rapid.T) {
@@ -82,9 +79,9 @@ func TestKeyMetadataCacheMatchesReferenceMap(t *testing.T) {
 				require.Len(t, stripe.index, len(stripe.slots)-len(stripe.free))
 				for i, h := range all {
 					for _, k := range keys {
-						got := h.get([]byte(k))
-						if got.known {
-							require.Equal(t, h.keys[k], got.head, "%s of shard %d", k, i)
+						got := h.Get([]byte(k))
+						if got.Known {
+							require.Equal(t, h.keys[k], got.Head, "%s of shard %d", k, i)
 						}
 						if got.unchanged {
 							require.Equal(t, h.keys[k], h.began[got.round][k], "%s of shard %d in round %d", k, i, got.round)
@@ -96,36 +93,36 @@ func TestKeyMetadataCacheMatchesReferenceMap(t *testing.T) {
 	})
 }
 
-// A snapshot round (see keySnapshots) ends when many keys have changed. Those keys count as
+// A snapshot round (see Snapshots) ends when many keys have changed. Those keys count as
 // unchanged in the next round.
 func TestKeyCacheResetsChangeTrackingWhenTooManyKeysChange(t *testing.T) {
-	h := newHeads(NewHeads(8 << 20))
+	h := NewHeads(New(8 << 20))
 	for i := range int64(roundKeys + 1) {
-		h.applied(i+1, []mvcc.Effect{{Key: fmt.Appendf(nil, "%d", i), Version: 1}})
+		h.Applied(i+1, []mvcc.Effect{{Key: fmt.Appendf(nil, "%d", i), Version: 1}})
 	}
 	require.Equal(t, uint64(2), h.round.Load())
-	require.True(t, h.get([]byte("1")).unchanged)
-	h.applied(roundKeys+2, []mvcc.Effect{{Key: []byte("1"), Version: 2}})
-	require.False(t, h.get([]byte("1")).unchanged)
+	require.True(t, h.Get([]byte("1")).unchanged)
+	h.Applied(roundKeys+2, []mvcc.Effect{{Key: []byte("1"), Version: 2}})
+	require.False(t, h.Get([]byte("1")).unchanged)
 }
 
 // The cache's capacity shifts to the shards that receive writes.
 func TestBusyShardEvictsIdleShardsKeysFromSharedCache(t *testing.T) {
-	room := NewHeads(1 << 20)
-	known := func(h *keyHeads) (n int) {
+	room := New(1 << 20)
+	known := func(h *Heads) (n int) {
 		for i := range 20000 {
-			if h.get(fmt.Appendf(nil, "%d", i)).known {
+			if h.Get(fmt.Appendf(nil, "%d", i)).Known {
 				n++
 			}
 		}
 		return n
 	}
-	write := func(h *keyHeads) {
+	write := func(h *Heads) {
 		for i := range 20000 {
-			h.applied(1, []mvcc.Effect{{Key: fmt.Appendf(nil, "%d", i), Version: 1}})
+			h.Applied(1, []mvcc.Effect{{Key: fmt.Appendf(nil, "%d", i), Version: 1}})
 		}
 	}
-	first, second := newHeads(room), newHeads(room)
+	first, second := NewHeads(room), NewHeads(room)
 	write(first)
 	before := known(first)
 	require.Greater(t, before, 6000)
@@ -133,36 +130,4 @@ func TestBusyShardEvictsIdleShardsKeysFromSharedCache(t *testing.T) {
 	write(second)
 	require.Greater(t, known(second), before*9/10)
 	require.Less(t, known(first), before/10)
-}
-
-// BenchmarkPutOfManyKeys measures puts of existing keys that were flushed to disk long ago.
-func BenchmarkPutOfManyKeys(b *testing.B) {
-	const n = 50_000
-	for _, known := range []int{n / 10, n} {
-		b.Run(fmt.Sprintf("known=%d", known), func(b *testing.B) {
-			seq := newFakeSequencer()
-			g := newFakeGroup(b)
-			node := g.addNode(seq, func(cfg *Config) { cfg.Limits.Heads = known * 5 / 4 })
-			g.lead(node)
-			until(b, "serving", node.replica.Serving)
-			r := node.replica
-			value := make([]byte, 256)
-			put := func(i int) *Request {
-				return &Request{Ctx: context.Background(), Put: &pb.PutRequest{Key: fmt.Appendf(nil, "key-%010d", i), Value: value}}
-			}
-			done := make(chan error, 1000)
-			for i := range n {
-				req := put(i)
-				req.Done = func(_ *Reply, err error) { done <- err }
-				r.Do(req)
-				if i >= cap(done) {
-					require.NoError(b, <-done)
-				}
-			}
-			for range cap(done) {
-				require.NoError(b, <-done)
-			}
-			benchmarkClients(b, r, 100, func(int) *Request { return put(rand.IntN(n)) })
-		})
-	}
 }

@@ -1,4 +1,4 @@
-package shard
+package keycache
 
 import (
 	"math/rand/v2"
@@ -10,50 +10,58 @@ import (
 	"github.com/kvd-io/kvd/mvcc"
 )
 
-// keySnapshots serves reads of single keys from shared snapshots that are kept open, because
+// Snapshots serves reads of single keys from shared snapshots that are kept open, because
 // opening a snapshot costs more than the read itself. The period during which one set of snapshots
 // is in use is called a round.
 //
 // A round's snapshots are taken after the round began. A key that has not changed since then (see
-// keyHeads) has its current value in all of them. A write that is being applied may be in a
+// Heads) has its current value in all of them. A write that is being applied may be in a
 // snapshot before its key is marked as changed. The snapshot's revision then includes the write,
 // and as with any snapshot, the read is served at that revision if it is above the requested one.
 //
 // A round ends when too many keys have changed, or after roundAge, so that its snapshots do not
 // retain much memory or disk space.
-type keySnapshots struct {
-	t       *tenure
+type Snapshots struct {
+	heads   *Heads
+	store   func() *mvcc.Store
 	current atomic.Pointer[snapshotRound]
 }
 
-// snapshotRound is one set of open snapshots that single-key reads share (see [keySnapshots]). Each
+// snapshotRound is one set of open snapshots that single-key reads share (see [Snapshots]). Each
 // snapshot is used by one reader at a time.
 type snapshotRound struct {
 	number uint64
-	slots  []snapshotSlot
+	slots  []Slot
 	aging  sync.Once
 }
 
-type snapshotSlot struct {
+// Slot is a shared snapshot. Its lock gives one reader the use of it.
+type Slot struct {
 	sync.Mutex
-	sn     *mvcc.Snapshot
-	closed bool
-	_      [40]byte // keeps the slots' locks on different cache lines
+	Snapshot *mvcc.Snapshot
+	closed   bool
+	_        [40]byte // keeps the slots' locks on different cache lines
 }
 
 // roundAge is how long a set of shared snapshots stays open before it is replaced.
 const roundAge = time.Second
 
 func newSnapshotRound(number uint64) *snapshotRound {
-	return &snapshotRound{number: number, slots: make([]snapshotSlot, runtime.GOMAXPROCS(0))}
+	return &snapshotRound{number: number, slots: make([]Slot, runtime.GOMAXPROCS(0))}
 }
 
-// borrow locks and returns a shared snapshot that has a key's current value, or returns nil if
+// Init prepares v for the shard whose changes heads tracks. store returns the shard's store.
+func (v *Snapshots) Init(heads *Heads, store func() *mvcc.Store) {
+	v.heads, v.store = heads, store
+	v.current.Store(newSnapshotRound(heads.round.Load()))
+}
+
+// Borrow locks and returns a shared snapshot that has a key's current value, or returns nil if
 // there is none. s is the result of looking the key up in the key metadata cache. The caller must
 // unlock the result.
-func (v *keySnapshots) borrow(s headState) *snapshotSlot {
+func (v *Snapshots) Borrow(s State) *Slot {
 	w := v.current.Load()
-	if !s.unchanged || w == nil || v.t.Over() {
+	if !s.unchanged || w == nil {
 		return nil
 	}
 	if w.number != s.round {
@@ -70,11 +78,11 @@ func (v *keySnapshots) borrow(s headState) *snapshotSlot {
 			slot.Unlock()
 			return nil
 		}
-		if slot.sn == nil {
-			slot.sn = v.t.store().NewSnapshot()
+		if slot.Snapshot == nil {
+			slot.Snapshot = v.store().NewSnapshot()
 			w.aging.Do(func() { time.AfterFunc(roundAge, func() { v.expire(w.number) }) })
 		}
-		if slot.sn.Err() != nil {
+		if slot.Snapshot.Err() != nil {
 			slot.Unlock()
 			return nil
 		}
@@ -85,14 +93,14 @@ func (v *keySnapshots) borrow(s headState) *snapshotSlot {
 
 // expire replaces the set of shared snapshots with the given number by a new set. It is called once
 // the set has been open for roundAge.
-func (v *keySnapshots) expire(number uint64) {
-	v.t.heads.endRound(number)
+func (v *Snapshots) expire(number uint64) {
+	v.heads.endRound(number)
 	v.follow(number + 1)
 }
 
 // follow closes the current set of shared snapshots, and replaces it by an empty set with the given
 // number. It does nothing if the current set already has that number or a higher one.
-func (v *keySnapshots) follow(number uint64) {
+func (v *Snapshots) follow(number uint64) {
 	w := v.current.Load()
 	if w == nil || w.number >= number {
 		return
@@ -102,8 +110,8 @@ func (v *keySnapshots) follow(number uint64) {
 	}
 }
 
-// close closes the shared snapshots permanently. Afterward, borrow returns nil.
-func (v *keySnapshots) close() {
+// Close closes the shared snapshots permanently. Afterward, Borrow returns nil.
+func (v *Snapshots) Close() {
 	if w := v.current.Swap(nil); w != nil {
 		w.close()
 	}
@@ -114,9 +122,9 @@ func (w *snapshotRound) close() {
 		s := &w.slots[i]
 		s.Lock()
 		s.closed = true
-		if s.sn != nil {
-			s.sn.Close()
-			s.sn = nil
+		if s.Snapshot != nil {
+			s.Snapshot.Close()
+			s.Snapshot = nil
 		}
 		s.Unlock()
 	}

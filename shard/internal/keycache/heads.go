@@ -1,4 +1,4 @@
-package shard
+package keycache
 
 import (
 	"hash/maphash"
@@ -9,9 +9,9 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-// Heads caches key metadata for the owners of all shards of a member. It grows on demand up to a
+// Cache caches key metadata for the owners of all shards of a member. It grows on demand up to a
 // limit, and evicts with the clock algorithm across shards.
-type Heads struct {
+type Cache struct {
 	seed    maphash.Seed
 	stripes []headStripe
 }
@@ -30,14 +30,14 @@ type headStripe struct {
 }
 
 type headKey struct {
-	of  *keyHeads
+	of  *Heads
 	key string
 }
 
 type headSlot struct {
 	headKey
 	head mvcc.Head
-	// round is the number of the set of shared snapshots (see [keySnapshots]) that was in use when
+	// round is the number of the set of shared snapshots (see [Snapshots]) that was in use when
 	// the key last changed.
 	round uint64
 	used  bool
@@ -55,13 +55,13 @@ const (
 	maxStripes  = 64
 )
 
-// NewHeads returns a cache of about the given size.
-func NewHeads(bytes int64) *Heads {
+// New returns a cache of about the given size.
+func New(bytes int64) *Cache {
 	n := 1
 	for n < maxStripes && int64(n)*stripeBytes < bytes {
 		n *= 2
 	}
-	m := &Heads{seed: maphash.MakeSeed(), stripes: make([]headStripe, n)}
+	m := &Cache{seed: maphash.MakeSeed(), stripes: make([]headStripe, n)}
 	for i := range m.stripes {
 		m.stripes[i].index = make(map[headKey]int32)
 		m.stripes[i].limit = int(bytes / int64(n))
@@ -69,71 +69,75 @@ func NewHeads(bytes int64) *Heads {
 	return m
 }
 
+// ForKeys returns a cache for about n keys.
+func ForKeys(n int) *Cache { return New(int64(n) * (headBytes + usualKey)) }
+
 // lock returns the stripe of a key, locked.
-func (m *Heads) lock(key []byte) *headStripe {
+func (m *Cache) lock(key []byte) *headStripe {
 	s := &m.stripes[maphash.Bytes(m.seed, key)&uint64(len(m.stripes)-1)]
 	s.Lock()
 	return s
 }
 
-// keyHeads caches the metadata of a shard's recently used keys, so that a put usually reads nothing
+// Heads caches the metadata of a shard's recently used keys, so that a put usually reads nothing
 // from the store. It holds only the newest version of each key.
 //
-// The cache is never stale, for two reasons. It belongs to one period of ownership ([tenure]),
+// The cache is never stale, for two reasons. It belongs to one period of ownership,
 // during which only this owner's writes apply. And a key is added or changed only while it is
 // latched, when a request is evaluated or applied.
 //
 // The cache also tells reads whether they can use the store snapshots that they share (see
-// [keySnapshots]). It marks each key that has changed since those snapshots were opened. Reads use
+// [Snapshots]). It marks each key that has changed since those snapshots were opened. Reads use
 // the snapshots for all other keys, including keys that are not cached. Evicting a marked key
 // therefore replaces the snapshots. The period in which one set of snapshots is used is a round.
-type keyHeads struct {
-	in *Heads
-	// round is the number of the set of snapshots that reads currently share (see [keySnapshots]).
+type Heads struct {
+	in *Cache
+	// round is the number of the set of snapshots that reads currently share (see [Snapshots]).
 	// changed counts the keys that were written since that set came into use.
 	round   atomic.Uint64
 	changed atomic.Int64
 }
 
 // roundKeys is the number of changed keys after which the shared snapshots are replaced (see
-// [keySnapshots]). A read of a changed key cannot use them, and must open its own snapshot.
+// [Snapshots]). A read of a changed key cannot use them, and must open its own snapshot.
 const roundKeys = 4096
 
-// headState is the result of looking up a key in the cache.
-type headState struct {
-	head mvcc.Head
-	// known is set if the field head is valid, and so describes the key's newest version. That
+// State is the result of looking up a key in the cache.
+type State struct {
+	Head mvcc.Head
+	// Known is set if the field Head is valid, and so describes the key's newest version. That
 	// includes the case that the key does not exist.
-	known bool
+	Known bool
 	// unchanged is set if the key has not been written since the current set of shared snapshots
 	// came into use, so that those snapshots have its current value. The field round holds the
-	// number of that set (see [keySnapshots]).
+	// number of that set (see [Snapshots]).
 	unchanged bool
 	round     uint64
 }
 
-func newHeads(in *Heads) *keyHeads {
-	h := &keyHeads{in: in}
+// NewHeads returns an empty part of a cache, for one period of a shard's ownership.
+func NewHeads(in *Cache) *Heads {
+	h := &Heads{in: in}
 	h.round.Store(1)
 	return h
 }
 
-// get looks up a key in the cache.
-func (h *keyHeads) get(key []byte) headState {
+// Get looks up a key in the cache.
+func (h *Heads) Get(key []byte) State {
 	m := h.in.lock(key)
 	defer m.Unlock()
 	i, ok := m.index[headKey{h, string(key)}]
 	if !ok {
-		return headState{unchanged: true, round: h.round.Load()}
+		return State{unchanged: true, round: h.round.Load()}
 	}
 	s := &m.slots[i]
 	s.used = true
 	round := h.round.Load()
-	return headState{head: s.head, known: true, unchanged: s.round != round, round: round}
+	return State{Head: s.head, Known: true, unchanged: s.round != round, round: round}
 }
 
-// put caches the metadata of a key that was read from the store.
-func (h *keyHeads) put(key []byte, head mvcc.Head) {
+// Put caches the metadata of a key that was read from the store.
+func (h *Heads) Put(key []byte, head mvcc.Head) {
 	m := h.in.lock(key)
 	defer m.Unlock()
 	if s := m.slotLocked(h, key); s != nil {
@@ -143,7 +147,7 @@ func (h *keyHeads) put(key []byte, head mvcc.Head) {
 
 // slotLocked returns a key's slot, allocating one if necessary. It returns nil if the key is too
 // large to cache.
-func (m *headStripe) slotLocked(h *keyHeads, key []byte) *headSlot {
+func (m *headStripe) slotLocked(h *Heads, key []byte) *headSlot {
 	if i, ok := m.index[headKey{h, string(key)}]; ok {
 		return &m.slots[i]
 	}
@@ -189,10 +193,10 @@ func (m *headStripe) forgetLocked() {
 	}
 }
 
-// applied updates the cache with the effects of an applied write, before the write's latches are
+// Applied updates the cache with the effects of an applied write, before the write's latches are
 // released. A deletion updates only keys that are already cached, so that a large range delete does
 // not evict all other keys.
-func (h *keyHeads) applied(rev int64, effects []mvcc.Effect) {
+func (h *Heads) Applied(rev int64, effects []mvcc.Effect) {
 	unmarked := false
 	// Process bulk deletes before the other effects, because they remove only keys that existed
 	// before this revision.
@@ -214,7 +218,7 @@ func (h *keyHeads) applied(rev int64, effects []mvcc.Effect) {
 
 // deleted marks the cached keys of span as nonexistent after a bulk delete. If lease is not zero,
 // only the keys attached to that lease are affected.
-func (h *keyHeads) deleted(span keyspace.Span, lease int64) {
+func (h *Heads) deleted(span keyspace.Span, lease int64) {
 	start, end := string(span.Start), string(span.End)
 	for i := range h.in.stripes {
 		m := &h.in.stripes[i]
@@ -231,7 +235,7 @@ func (h *keyHeads) deleted(span keyspace.Span, lease int64) {
 // change updates the cache with one key's change at revision rev, and marks the key as changed so
 // that reads do not use an older shared snapshot for it. It returns false if the key is not in the
 // cache afterward, and therefore could not be marked.
-func (h *keyHeads) change(rev int64, e *mvcc.Effect) bool {
+func (h *Heads) change(rev int64, e *mvcc.Effect) bool {
 	m := h.in.lock(e.Key)
 	defer m.Unlock()
 	if e.Tombstone {
@@ -255,9 +259,9 @@ func (h *keyHeads) change(rev int64, e *mvcc.Effect) bool {
 }
 
 // mark records that a key has changed since the current shared snapshots came into use (see
-// [keySnapshots]). It is harmless if those snapshots are replaced concurrently. The store already
+// [Snapshots]). It is harmless if those snapshots are replaced concurrently. The store already
 // has the change, so every later snapshot includes it.
-func (h *keyHeads) mark(s *headSlot) {
+func (h *Heads) mark(s *headSlot) {
 	round := h.round.Load()
 	if s.round == round {
 		return
@@ -269,8 +273,8 @@ func (h *keyHeads) mark(s *headSlot) {
 }
 
 // endRound declares the set of shared snapshots with the given number outdated, so that reads
-// switch to a new set (see [keySnapshots]). It does nothing if that set is already outdated.
-func (h *keyHeads) endRound(round uint64) {
+// switch to a new set (see [Snapshots]). It does nothing if that set is already outdated.
+func (h *Heads) endRound(round uint64) {
 	if h.round.CompareAndSwap(round, round+1) {
 		h.changed.Store(0)
 	}
