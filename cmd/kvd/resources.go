@@ -18,12 +18,9 @@ import (
 // memory instead, if that is less.
 const minMemoryLimit = 256 << 20
 
-// prepareProcess tunes malloc, the garbage collector and the store for the available memory.
+// prepareProcess tunes the garbage collector and the store for the available memory.
 // Explicit settings and environment variables take precedence. It also applies --memory-mlock.
 func prepareProcess(environ []string, cfg *config.Config) error {
-	if tuneMalloc(environ) {
-		go trimMalloc()
-	}
 	if lookup(environ, "GOGC") == "" {
 		tuneGC(heapGrowth)
 		cfg.Logger.Info("configured the garbage collector", zap.Int("gogc", gcPercent))
