@@ -14,9 +14,9 @@ import (
 // often. sysmon takes processors away from threads that are in system calls. While there is work,
 // it sleeps for 20 us between checks, which the default timer slack extends to 70 us. On a lightly
 // loaded member these checks are a large share of the work, and each one interrupts other threads.
-// With more slack, a single client's put uses 20% less CPU and is 10% faster. The cost is up to 0.5
-// ms: a timer may fire that much later, and a thread that waits for a slow disk keeps its processor
-// that much longer.
+// With more slack, a member that serves 200 puts per second uses 16% to 24% less CPU time. The cost
+// is up to 0.5 ms: a timer may fire that much later, and a thread that waits for a slow disk keeps
+// its processor that much longer.
 //
 // A thread can set only its own slack, and new threads inherit it. sysmon starts before any program
 // code runs, so it has the slack that the process started with. That is why calmMonitor re-executes
