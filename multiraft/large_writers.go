@@ -16,7 +16,7 @@ import (
 // A step worker does nothing else while it writes and syncs large entries, so a tenant with large
 // writes would delay the small writes of all tenants on its worker. Its groups therefore run on
 // spare workers for as long as they write large entries. All other groups stay on few workers,
-// where they share their syncs. During large writes, the process also uses short time slices.
+// where they share their syncs.
 
 const (
 	// largeWriteBytes is the size from which the entries of one step count as a large write.
@@ -85,7 +85,6 @@ func (w *largeWriters) run() {
 		if len(shards) > 0 {
 			notify.Wake(w.wake) // check again, until they have all moved back
 		}
-		process.UseShortSlices(len(shards) > 0)
 		w.move(shards)
 		timeutil.Sleep(ctx, moveInterval)
 	}
