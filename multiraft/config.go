@@ -128,8 +128,9 @@ type Config struct {
 	// then, it rejects copies of files. They could occupy all snapshot connections of a sender that
 	// also has to send the cluster state.
 	Joined <-chan struct{}
-	// Throttled, if not nil, reports whether a tenant is being throttled in favor of another one.
-	// That tenant's large log writes then slow down. It must be cheap.
+	// Throttled is ignored.
+	//
+	// Deprecated: Tenants are throttled before their writes reach the log.
 	Throttled func(tenant uint32) bool
 	// LogMemtableBytes is the memtable size of the Pebble database that stores the Raft log. A
 	// restart has to write the memtable's contents to disk again. Zero means MaxLogMemtable.

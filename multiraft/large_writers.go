@@ -9,7 +9,6 @@ import (
 	"github.com/lni/dragonboat/v4/raftpb"
 
 	"github.com/kvd-io/kvd/internal/base/notify"
-	"github.com/kvd-io/kvd/internal/base/process"
 	"github.com/kvd-io/kvd/internal/base/timeutil"
 )
 
@@ -95,15 +94,4 @@ func (w *largeWriters) move(shards []uint64) {
 	w.moving.Lock()
 	defer w.moving.Unlock()
 	w.h.engine.UseSpareWorkers(w.h.ctx, shards)
-}
-
-// yields reports whether a group's large write should slow down for other tenants. On a regular
-// worker it must not, because the small writes of other groups would wait for it.
-func (w *largeWriters) yields(shard uint64) bool {
-	if throttled := w.h.cfg.Throttled; throttled == nil || !w.h.engine.OnSpareWorker(shard) || !throttled(uint32(clusterOf(shard))) {
-		return false
-	}
-	// Admission control does this only on the host that the busy tenant's clients use.
-	process.WantSpareProcs()
-	return true
 }

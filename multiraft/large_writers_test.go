@@ -50,17 +50,6 @@ func TestBlockedSpareWorkerDoesNotDelayOtherClusters(t *testing.T) {
 	})
 }
 
-func TestOnlyThrottledGroupsOnSpareWorkersYield(t *testing.T) {
-	c := newTestCluster(t, 1, func(cfg *Config) {
-		cfg.Throttled = func(tenant uint32) bool { return uint64(tenant) == clusterOf(busyShard) }
-	})
-	w := c.nodes[0].host.largeWriters
-	require.False(t, w.yields(busyShard))
-	w.move([]uint64{busyShard, quietShard})
-	require.True(t, w.yields(busyShard))
-	require.False(t, w.yields(quietShard))
-}
-
 func TestReplicaDoesNotStopDuringAMove(t *testing.T) {
 	c, h := hostWithThreeClusters(t)
 	r := h.replica(busyShard)

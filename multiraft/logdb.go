@@ -21,7 +21,6 @@ func (f *logFactory) Create(_ config.NodeHostConfig, busy config.LogDBCallback, 
 	opts := cfg.logs()
 	opts.Used, opts.NoSync, opts.Logger = f.h.stamp.Complete, cfg.UnsafeNoFsync, cfg.Logger.Named("raftlog")
 	opts.Lineage = cfg.Mesh.Lineage()
-	opts.Yields = f.h.largeWriters.yields
 	opts.Busy = func(b bool) { busy(config.LogDBInfo{Busy: b}) }
 	store, err := logstore.Open(opts)
 	if err != nil {

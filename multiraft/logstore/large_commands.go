@@ -87,19 +87,19 @@ func (s *Store) commandsToFile(updates []raftpb.Update) (cmds [][]byte) {
 	return cmds
 }
 
-// file writes the large commands of the updates to the spool, and returns their locations in order.
+// file writes large commands to the spool, and returns their locations in order.
 // It returns nil if the spool is full.
-func (s *Store) file(updates []raftpb.Update, cmds [][]byte) (_ []filed, paused time.Duration, _ error) {
+func (s *Store) file(cmds [][]byte) ([]filed, error) {
 	if len(cmds) == 0 {
-		return nil, 0, nil
+		return nil, nil
 	}
 	s.commits.Begin()
 	defer s.commits.End()
-	all, paused, err := s.spool.write(cmds, s.mayYield(updates))
+	all, err := s.spool.write(cmds)
 	if err != nil {
-		return nil, 0, fmt.Errorf("logstore: writing: %w", err)
+		return nil, fmt.Errorf("logstore: writing: %w", err)
 	}
-	return all, paused, nil
+	return all, nil
 }
 
 // putFiledLocked adds to a batch the two rows of an entry whose command is in a separate command

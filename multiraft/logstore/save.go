@@ -32,11 +32,10 @@ func (s *Store) SaveRaftState(updates []raftpb.Update, worker uint64) error {
 
 func (s *Store) saveAll(updates []raftpb.Update, large [][]byte, worker uint64) error {
 	began := time.Now()
-	places, paused, err := s.file(updates, large)
+	places, err := s.file(large)
 	if err != nil {
 		return err
 	}
-	began = began.Add(paused) // pauses are not part of the disk's latency
 	w := write{places: places, slow: s.syncer.slow()}
 	for i := range updates {
 		u := &updates[i]

@@ -10,7 +10,6 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
@@ -57,10 +56,6 @@ type spool struct {
 		current *spoolFile
 		out     vfs.File
 		spares  []*spoolFile
-		// idleSince is when the last write ended.
-		idleSince time.Time
-		// fullSyncs keeps steppedWrite.fullSyncs for later writes.
-		fullSyncs bool
 	}
 }
 
@@ -130,36 +125,31 @@ func (p *spool) claim(at place) (*spoolFile, error) {
 }
 
 // write appends and syncs the commands, and returns their locations. If the spool is full, it
-// writes nothing and returns nil. If yield is set, the write may pause (see spool_yield.go).
-func (p *spool) write(cmds [][]byte, yield bool) (_ []filed, paused time.Duration, _ error) {
+// writes nothing and returns nil.
+func (p *spool) write(cmds [][]byte) ([]filed, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.fullLocked() {
-		return nil, 0, nil
+		return nil, nil
 	}
-	steps := steppedWrite{fullSyncs: p.mu.fullSyncs}
-	if yield {
-		steps.allowed = min(time.Since(p.mu.idleSince)/idleDivisor, maxPauses)
-	}
-	defer func() { p.mu.idleSince, p.mu.fullSyncs = time.Now(), steps.fullSyncs }()
 	all := make([]filed, len(cmds))
 	for i, cmd := range cmds {
 		size := int64(len(cmd))
 		if f := p.mu.current; f == nil || f.used+size > p.fileBytes {
 			if err := p.turnLocked(); err != nil {
-				return nil, 0, err
+				return nil, err
 			}
 		}
 		f := p.mu.current
-		if err := steps.writeAt(p.mu.out, cmd, f.used); err != nil {
-			return nil, 0, err
+		if _, err := p.mu.out.WriteAt(cmd, f.used); err != nil {
+			return nil, err
 		}
 		all[i] = filed{in: f, place: place{file: f.number, at: uint64(f.used), length: uint32(size), sum: crc32.Checksum(cmd, castagnoli)}}
 		f.used += (size + pageBytes - 1) &^ (pageBytes - 1)
 		f.live.Add(size)
 		p.written.Add(uint64(size))
 	}
-	return all, steps.paused, p.mu.out.SyncData()
+	return all, p.mu.out.SyncData()
 }
 
 // fullLocked reports whether the spool has reached its size limit.

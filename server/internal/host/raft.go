@@ -30,7 +30,6 @@ func (h *Host) openRaft(context.Context) (err error) {
 	cfg.Room, cfg.AwaitSpace = h.Disks.awaitStartupSpace, h.Disks.awaitSpace
 	cfg.OpenLogTables, cfg.AwaitDescriptor = h.Descriptors.LogTables, h.Descriptors.Crowded
 	cfg.Disks, cfg.CopyRate, cfg.Joined = h.disksForCopies, h.copyRate, h.Roster.Confirmed()
-	cfg.Throttled = h.Admission.Throttled
 	files, err := h.newFileWatch(cfg)
 	if err != nil {
 		return fmt.Errorf("open raft log: %w", err)
