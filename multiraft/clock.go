@@ -105,9 +105,7 @@ func (c *clock) due(phase time.Duration, now uint64) (d due) {
 				r.quiescence.BeforeLeaderTick()
 			}
 			d.ticks = append(d.ticks, r.inside.Load())
-			if !c.h.engine.OnSpareWorker(r.shard) {
-				d.workers |= 1 << (r.shard % c.h.cfg.stepWorkers)
-			}
+			d.workers |= 1 << (r.shard % c.h.cfg.stepWorkers)
 		}
 		if !step.State.Quiescent() && turn%election == 0 {
 			d.wakes = append(d.wakes, r.shard)
@@ -156,7 +154,7 @@ func (r *replica) role(l *leadership) quiesce.Role {
 // stepped tells the overload detector that one of Dragonboat's step workers has processed its
 // ticks. Each step worker calls it in each iteration of its loop. Workers are numbered from 1.
 func (c *clock) stepped(worker uint64) {
-	if worker <= c.h.cfg.stepWorkers && c.overload.Pending(worker-1) {
+	if c.overload.Pending(worker - 1) {
 		c.overload.Stepped(worker-1, time.Since(c.began), c.h.cfg.tick())
 	}
 }

@@ -185,9 +185,6 @@ func stepWorkersFor(cores int) uint64 {
 	return uint64(min(max(cores/coresPerStepWorker, 1), quiesce.MaxWorkers))
 }
 
-// allStepWorkers includes one spare worker for each regular one (see largeWriters).
-func (c *Config) allStepWorkers() uint64 { return 2 * c.stepWorkers }
-
 func applyWorkersFor(cores int) uint64 {
 	return uint64(min(applyWorkersPerCore*max(cores, 2), maxApplyWorkers))
 }

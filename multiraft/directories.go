@@ -174,8 +174,8 @@ func (h *Host) prepareDirs() error {
 		if err := h.cfg.checkDirectories(); err != nil {
 			return err
 		}
-		if h.stamp.StepWorkers != h.cfg.allStepWorkers() {
-			h.stamp.StepWorkers = h.cfg.allStepWorkers()
+		if h.stamp.StepWorkers != h.cfg.stepWorkers {
+			h.stamp.StepWorkers = h.cfg.stepWorkers
 			if err := writeStamp(h.cfg.Dir, h.stamp); err != nil {
 				return err
 			}

@@ -42,8 +42,6 @@ type Host struct {
 	compactor *compactor
 	failover  *failover
 	restarts  restartQueue
-	// largeWriters moves the groups that write large entries to spare step workers.
-	largeWriters *largeWriters
 	// ctx is canceled when Close begins, which ends all blocking calls and background loops.
 	ctx    context.Context
 	cancel context.CancelFunc
@@ -95,7 +93,6 @@ func NewHost(cfg Config) (h *Host, err error) {
 	h.clock = &clock{h: h, began: time.Now()}
 	h.compactor = newCompactor(h)
 	h.failover = newFailover(h)
-	h.largeWriters = newLargeWriters(h)
 	h.filters = h.newFilters()
 	h.events = newDispatcher(h.noteLeader, h.cfg.OnLeader, h.cfg.OnReplica)
 	files := &retryingFS{FS: cfg.files, host: h}
@@ -107,7 +104,7 @@ func NewHost(cfg Config) (h *Host, err error) {
 		}
 		return nil, err
 	}
-	for _, loop := range []func(){h.clock.run, h.compactor.run, h.copier.run, h.failover.run, h.largeWriters.run, h.flushPeriodically} {
+	for _, loop := range []func(){h.clock.run, h.compactor.run, h.copier.run, h.failover.run, h.flushPeriodically} {
 		h.loops.Go(loop)
 	}
 	for range scheduleWorkers {
@@ -169,10 +166,6 @@ func openNodeHost(cfg config.NodeHostConfig) (nh *dragonboat.NodeHost, engine *i
 		// Dragonboat returns neither a node host nor an error if it has recovered from a panic
 		// whose value was not an error. It has already logged that panic.
 		return nil, nil, errors.New("multiraft: opening the raft log failed")
-	}
-	if err := engine.ReserveSpareWorkers(); err != nil {
-		nh.Close()
-		return nil, nil, fmt.Errorf("multiraft: %w", err)
 	}
 	return nh, engine, nil
 }

@@ -57,7 +57,6 @@ func (l *logDB) SaveRaftState(updates []raftpb.Update, worker uint64) error {
 	l.h.clock.stepped(worker)
 	for i := range updates {
 		u := &updates[i]
-		l.h.largeWriters.note(u)
 		if r := l.h.replica(u.ShardID); r != nil && r.id == u.ReplicaID {
 			if u.Commit != 0 {
 				r.commit.Store(u.Commit)

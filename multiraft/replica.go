@@ -302,8 +302,6 @@ func (r *replica) requestStop() error {
 		return err
 	}
 	defer r.host.leave()
-	r.host.largeWriters.moving.RLock()
-	defer r.host.largeWriters.moving.RUnlock()
 	if err := r.host.nh.StopReplica(r.shard, r.id); err != nil && !errors.Is(err, dragonboat.ErrShardNotFound) {
 		return translate(err)
 	}

@@ -35,7 +35,7 @@ type stamp struct {
 
 func (c *Config) stamp() stamp {
 	return stamp{Format: stampFormat, MemberID: fmt.Sprintf("%016x", c.MemberID), DeploymentID: fmt.Sprintf("%016x", c.DeploymentID),
-		StepWorkers: c.allStepWorkers(), LogFormat: logstore.Format, SeparateWAL: c.WALDir != ""}
+		StepWorkers: c.stepWorkers, LogFormat: logstore.Format, SeparateWAL: c.WALDir != ""}
 }
 
 // readStamp reads the directory's raft.json, checks that its settings match the wanted settings,

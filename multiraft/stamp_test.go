@@ -76,7 +76,7 @@ func TestNumberOfStepWorkersMayChangeAcrossRestarts(t *testing.T) {
 		// there.
 		b, err := os.ReadFile(filepath.Join(c.nodes[0].dir, stampFile))
 		require.NoError(t, err)
-		require.Contains(t, string(b), fmt.Sprintf(`"step_workers": %d`, 2*workers))
+		require.Contains(t, string(b), fmt.Sprintf(`"step_workers": %d`, workers))
 	}
 }
 

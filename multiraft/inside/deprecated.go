@@ -1,6 +1,10 @@
 package inside
 
-import "github.com/lni/dragonboat/v4"
+import (
+	"context"
+
+	"github.com/lni/dragonboat/v4"
+)
 
 // Waker returns Engine.Wake for a node host, or nil if this version of Dragonboat is not supported.
 //
@@ -12,3 +16,18 @@ func Waker(nh *dragonboat.NodeHost) func(shard uint64) {
 	}
 	return e.Wake
 }
+
+// ReserveSpareWorkers does nothing.
+//
+// Deprecated: Every group stays on the step worker that Dragonboat assigns.
+func (e *Engine) ReserveSpareWorkers() error { return nil }
+
+// UseSpareWorkers does nothing.
+//
+// Deprecated: Every group stays on the step worker that Dragonboat assigns.
+func (e *Engine) UseSpareWorkers(context.Context, []uint64) {}
+
+// OnSpareWorker returns false.
+//
+// Deprecated: Every group stays on the step worker that Dragonboat assigns.
+func (e *Engine) OnSpareWorker(uint64) bool { return false }

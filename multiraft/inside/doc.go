@@ -19,12 +19,11 @@
 //	              knows that a leader is needed instead of when a timer expires
 //	reads.go      discards the reads that a sole voter would wait for forever
 //	steps.go      makes several proposals share one step, so that Raft cannot drop only some of them
-//	partition.go  moves groups between step workers: Dragonboat assigns them by their IDs
 //	breakers.go   moves the circuit breakers from the wall clock to the monotonic clock
 //	hostname.go   removes the host name from paths and a flag file, because containers change it
 //
 // The tests need running groups, so they are in package multiraft: the tests of settings, the
-// clock, waking, restarts, campaigns, failover, reads, large writers and the host name. The
+// clock, waking, restarts, campaigns, failover, reads and the host name. The
 // simulator's scenario snapshot-and-clock tests the circuit breakers.
 //
 // The package must never decide when to act. It provides mechanisms, and each caller explains why

@@ -28,7 +28,6 @@ type Engine struct {
 	steps, applies []unsafe.Pointer
 	changes        changes
 	breakers       breakers
-	partition      partition
 }
 
 var errOtherVersion = errors.New("this version of Dragonboat is not supported by kvd")
