@@ -3,7 +3,9 @@ package multiraft
 import (
 	"path/filepath"
 	"runtime"
+	"runtime/pprof"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -35,7 +37,6 @@ func TestReplicaOpensDespiteBusyApplyWorker(t *testing.T) {
 	const heartbeat = 8 * time.Second
 	c := newTestCluster(t, 1, func(cfg *Config) { cfg.Heartbeat, cfg.Election = heartbeat, 10*heartbeat })
 	n := c.nodes[0]
-	require.Nil(t, inside.MonitorTokens(n.host.nh), "the monitor is dismissed")
 	m := &slow{memory: &memory{disk: &disk{path: filepath.Join(t.TempDir(), "slow")}}, applying: make(chan struct{}), goOn: make(chan struct{})}
 	initial := map[uint64]uint64{n.id: n.id}
 	rc := ReplicaConfig{Shard: 1, Replica: n.id, Initial: initial, QuickFirstElection: true}
@@ -56,4 +57,13 @@ func TestReplicaOpensDespiteBusyApplyWorker(t *testing.T) {
 		eventually(t, "the replica is open", func() bool { return n.host.replica(shard).ready.Load() })
 		require.Less(t, time.Since(began), heartbeat/2)
 	}
+}
+
+func TestOnlyDragonboatsEventLoopKeepsRunning(t *testing.T) {
+	newTestCluster(t, 1, func(*Config) {})
+	var stacks strings.Builder
+	require.NoError(t, pprof.Lookup("goroutine").WriteTo(&stacks, 1))
+	require.Contains(t, stacks.String(), "handleListenerEvents")
+	require.NotContains(t, stacks.String(), "nodeMonitorMain")
+	require.NotContains(t, stacks.String(), "tickWorkerMain")
 }

@@ -1,8 +1,6 @@
 package inside
 
 import (
-	"reflect"
-	"time"
 	"unsafe"
 
 	"github.com/lni/dragonboat/v4"
@@ -16,20 +14,6 @@ func sendTickMessage(nh *dragonboat.NodeHost, nodes []unsafe.Pointer, tick uint6
 
 //go:linkname setAllStepReady github.com/lni/dragonboat/v4.(*engine).setAllStepReady
 func setAllStepReady(engine unsafe.Pointer, nodes []unsafe.Pointer)
-
-// never is the tick interval that disables Dragonboat's own tick goroutine. That goroutine reads
-// the interval only once, when it starts.
-const never = 200 * 365 * 24 * time.Hour
-
-// setTickInterval replaces the placeholder interval (never) with the real one, once Dragonboat's
-// tick goroutine has started. Dragonboat needs the real interval to convert timeouts to ticks.
-func setTickInterval(nh *dragonboat.NodeHost, tick uint64) error {
-	interval, err := field(reflect.ValueOf(nh), "nhConfig", "RTTMillisecond")
-	if err == nil {
-		store(interval.Addr().Interface().(*uint64), tick)
-	}
-	return err
-}
 
 // Tick delivers one Raft tick to the given replicas. number is the sequence number of the tick,
 // which Dragonboat uses to time out requests.

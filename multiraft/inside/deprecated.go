@@ -31,3 +31,8 @@ func (e *Engine) UseSpareWorkers(context.Context, []uint64) {}
 //
 // Deprecated: Every group stays on the step worker that Dragonboat assigns.
 func (e *Engine) OnSpareWorker(uint64) bool { return false }
+
+// MonitorTokens returns nil.
+//
+// Deprecated: Open ends Dragonboat's monitor goroutine, so no channel wakes it.
+func MonitorTokens(*dragonboat.NodeHost) chan<- struct{} { return nil }

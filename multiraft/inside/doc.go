@@ -13,8 +13,7 @@
 //	engine.go     notifies an apply worker of a new replica again, since it may miss the first call,
 //	              and keeps a worker from scanning all its groups after a spurious wakeup
 //	starts.go     notifies workers of many starts at once: they list all replicas on each notification
-//	monitor.go    stops Dragonboat's monitor, which also lists all replicas and stops the wrong ones
-//	open.go       detects that the clock and monitor have started, which only their stacks show
+//	open.go       ends Dragonboat's clock, and its monitor, which can stop the wrong replica
 //	messages.go   sends raft's internal messages to a local replica, so that elections start when kvd
 //	              knows that a leader is needed instead of when a timer expires
 //	reads.go      discards the reads that a sole voter would wait for forever

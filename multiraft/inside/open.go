@@ -1,36 +1,35 @@
 package inside
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
-	"runtime"
-	"time"
+	"reflect"
+	"sync"
 
 	"github.com/lni/dragonboat/v4"
 	"github.com/lni/dragonboat/v4/config"
+	"github.com/lni/dragonboat/v4/raftio"
+	"github.com/lni/goutils/syncutil"
 )
 
-// startTimeout limits how long Open waits for Dragonboat's tick and monitor goroutines to start.
-const startTimeout = time.Minute
-
-// Open creates a Dragonboat node host whose own tick and monitor goroutines are disabled. Its
-// replicas get ticks only from [Engine.Tick], and each tick counts as cfg.RTTMillisecond
-// milliseconds.
+// Open creates a Dragonboat node host, and ends its tick and monitor goroutines. Its replicas get
+// ticks only from [Engine.Tick], and each tick counts as cfg.RTTMillisecond milliseconds. The
+// transport must not deliver snapshots before Open returns.
+//
+// The monitor would stop the replicas that have applied their own removal, so the handler of the
+// NodeDeleted event must do that. The monitor lists all replicas whenever one starts or stops. And
+// if it runs late, it mistakes a restarted replica for the stopped one, and silently stops it.
 func Open(cfg config.NodeHostConfig) (*dragonboat.NodeHost, *Engine, error) {
-	tick := cfg.RTTMillisecond
-	cfg.RTTMillisecond = uint64(never.Milliseconds())
-	before := backgroundGoroutines()
+	if cfg.RaftEventListener == nil {
+		cfg.RaftEventListener = noListener{} // makes Dragonboat start its event loop
+	}
 	nh, err := dragonboat.NewNodeHost(cfg)
 	if nh == nil {
 		return nil, nil, err
 	}
 	e, err := engineOf(nh)
 	if err == nil {
-		err = awaitParked(before)
-	}
-	if err == nil {
-		err = errors.Join(setTickInterval(nh, tick), dismissMonitor(nh))
+		err = endClockAndMonitor(nh)
 	}
 	if err != nil {
 		nh.Close()
@@ -39,59 +38,60 @@ func Open(cfg config.NodeHostConfig) (*dragonboat.NodeHost, *Engine, error) {
 	return nh, e, nil
 }
 
-// clockAndMonitor holds the function names that identify Dragonboat's tick goroutine and monitor
-// goroutine in a stack dump.
-var clockAndMonitor = [][]byte{[]byte("(*NodeHost).tickWorkerMain("), []byte("(*NodeHost).nodeMonitorMain(")}
-
-// awaitParked waits until the tick goroutine and the monitor goroutine of a new Dragonboat node
-// host have read their initial values and are blocked. It polls the goroutine stacks, because
-// nothing else shows that state. The argument lists the goroutines of older node hosts, which are
-// ignored.
-func awaitParked(before map[string]bool) error {
-	look := time.NewTicker(time.Millisecond)
-	defer look.Stop()
-	for began := time.Now(); time.Since(began) < startTimeout; <-look.C {
-		waiting := 0
-		for goroutine, waits := range backgroundGoroutines() {
-			if _, older := before[goroutine]; waits && !older {
-				waiting++
-			}
-		}
-		if waiting == len(clockAndMonitor) {
-			return nil
-		}
+// endClockAndMonitor ends two of the three goroutines that share a new node host's stop signal. The
+// third is the event loop, which must continue. So the event loop itself sends the signal, waits
+// for the other two to exit, and installs a new signal. No other goroutine uses the fields then.
+func endClockAndMonitor(nh *dragonboat.NodeHost) error {
+	var (
+		stopper              **syncutil.Stopper
+		running              *sync.WaitGroup
+		stop, publishersStop *chan struct{}
+		listener             *raftio.ISystemEventListener
+	)
+	events, err := field(reflect.ValueOf(nh), "events", "sys", "events")
+	if err = errors.Join(err,
+		locate(&stopper, nh, "stopper"),
+		locate(&running, nh, "stopper", "wg"),
+		locate(&stop, nh, "stopper", "shouldStopC"),
+		locate(&publishersStop, nh, "events", "sys", "stopc"),
+		locate(&listener, nh, "events", "sys", "ul"),
+	); err != nil {
+		return err
 	}
-	return fmt.Errorf("%w: its clock and its monitor were not found", errOtherVersion)
+	original, done := *listener, make(chan struct{})
+	*listener = shutdownHook{original, func() {
+		defer close(done)
+		running.Done() // Stop must not wait for the event loop
+		(*stopper).Stop()
+		running.Add(1)
+		*stop = make(chan struct{})
+		*publishersStop, *listener = *stop, original
+	}}
+	events.Send(reflect.Zero(events.Type().Elem())) // the zero event is NodeHostShuttingDown
+	<-done
+	return nil
 }
 
-// store assigns v to *to without the race detector seeing the write. It is used for fields that
-// Dragonboat's goroutines have read earlier. awaitParked ensures that those reads have finished,
-// but the race detector cannot see that ordering and would report a race.
-//
-//go:norace
-//go:noinline
-func store[T any](to *T, v T) { *to = v }
-
-// backgroundGoroutines finds the Dragonboat tick and monitor goroutines that the calling goroutine
-// has started. It maps each goroutine's ID to whether it is blocked in a select.
-func backgroundGoroutines() map[string]bool {
-	var dump []byte
-	for size := 256 << 10; dump == nil; size *= 4 {
-		buf := make([]byte, size)
-		if n := runtime.Stack(buf, true); n < size {
-			dump = buf[:n]
-		}
+// locate sets *to to the address of a nested field of the node host.
+func locate[T any](to **T, nh *dragonboat.NodeHost, names ...string) error {
+	v, err := field(reflect.ValueOf(nh), names...)
+	if err != nil {
+		return err
 	}
-	// Each stack begins like "goroutine 7 [select]:". The caller's stack comes first.
-	number := func(stack []byte) string { return string(bytes.SplitN(stack, []byte(" "), 3)[1]) }
-	creator, found := []byte(" in goroutine "+number(dump)+"\n"), map[string]bool{}
-	for stack := range bytes.SplitSeq(dump, []byte("\n\n")) {
-		for _, function := range clockAndMonitor {
-			if bytes.Contains(stack, function) && bytes.Contains(stack, creator) {
-				head, _, _ := bytes.Cut(stack, []byte("\n"))
-				found[number(stack)] = bytes.Contains(head, []byte("[select"))
-			}
-		}
+	if *to, _ = v.Addr().Interface().(*T); *to == nil {
+		return fmt.Errorf("%w: its field %v has the type %v", errOtherVersion, names, v.Type())
 	}
-	return found
+	return nil
 }
+
+// shutdownHook is a listener that runs a function in Dragonboat's event loop.
+type shutdownHook struct {
+	raftio.ISystemEventListener
+	run func()
+}
+
+func (h shutdownHook) NodeHostShuttingDown() { h.run() }
+
+type noListener struct{}
+
+func (noListener) LeaderUpdated(raftio.LeaderInfo) {}
