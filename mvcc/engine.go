@@ -32,8 +32,9 @@ type EngineOptions struct {
 	// per store. Other stores are not affected. It may be called from any goroutine and must not
 	// block. See Store.Damage.
 	OnDamage func(dir string, err error)
-	// Contended, if set, reports whether requests need the CPUs and the disk urgently. Flushes and
-	// compactions then slow down, unless they are falling behind. It must be cheap.
+	// Contended is ignored.
+	//
+	// Deprecated: Flushes and compactions no longer pause for requests.
 	Contended func() bool
 	// OpenTables bounds the sstables that all stores together keep open; 0 means
 	// DefaultOpenTables.

@@ -63,7 +63,6 @@ func (g *generation) erase(ctx context.Context) error {
 		return err
 	}
 	defer g.slots.hurry()()
-	defer g.flushYield.hurry()()
 	if err := s.flushWithin(ctx, g); err != nil {
 		return err
 	}

@@ -84,7 +84,6 @@ type generation struct {
 	writes, flushed atomic.Uint64
 	// unflushed is the number of bytes written since the last flush began.
 	unflushed    atomic.Int64
-	flushYield   flushYield
 	memtableSize memtableSize
 	// written is the number of bytes written since the database was opened.
 	written atomic.Int64
@@ -107,12 +106,9 @@ func (s *Store) openGeneration(name string) (*generation, error) {
 	g.newestCache = newNewestCache(&s.engine.newestCacheBudget)
 	opts := s.engine.pebbleOptions(s)
 	g.slots = opts.Experimental.CompactionScheduler.(*dbSlots)
-	opts.EventListener.FlushBegin = func(i pebble.FlushInfo) {
-		g.clearUnflushed()
-		g.flushYield.begin(i, g.memtableSize.limit())
-	}
+	opts.EventListener.FlushBegin = func(pebble.FlushInfo) { g.clearUnflushed() }
 	dir := fs.PathJoin(s.dir, name)
-	checked := &rewriteCheckFS{FS: storeFS{yieldingFS{opts.FS, g}, s, dir}, dir: dir}
+	checked := &rewriteCheckFS{FS: storeFS{opts.FS, s, dir}, dir: dir}
 	opts.EventListener.BlobFileRewriteBegin = checked.begin
 	g.files = inventory.New(checked, []string{dir}, tableSuffix, valuesSuffix)
 	opts.FS = g.files

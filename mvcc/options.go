@@ -80,7 +80,6 @@ func (e *Engine) deepTableBytes(dir string, blobBytes int64) int64 {
 // pebbleOptions returns the options of one database of a store.
 func (e *Engine) pebbleOptions(s *Store) *pebble.Options {
 	slots := e.scheduler.forDB()
-	slots.contended = e.opts.Contended
 	o := &pebble.Options{
 		Cache:                       e.cache,
 		FileCache:                   e.files,

@@ -168,7 +168,6 @@ func (g *generation) reclaimNow(ctx context.Context, e effort) (err error) {
 		}()
 	}
 	defer g.slots.hurry()()
-	defer g.flushYield.hurry()()
 
 	rows, bytes, drops := w.rows.Load(), w.bytes.Load(), w.drops.Load()
 	if rows > 0 || drops > 0 {

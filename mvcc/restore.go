@@ -120,7 +120,6 @@ func (s *Store) buildGeneration(name string, r io.Reader, stop <-chan struct{}) 
 			err = errors.Join(err, g.close())
 		}
 	}()
-	defer g.flushYield.hurry()()
 	t, err := g.newTables()
 	if err != nil {
 		return nil, err

@@ -229,10 +229,6 @@ type dbSlots struct {
 	// The cache is needed because Pebble asks for the value separation policy while it holds a lock
 	// under which its metrics cannot be read. valueBytes is not guarded by slots.mu.
 	valueBytes atomic.Int64
-	// contended is EngineOptions.Contended. layers is an upper bound on the number of level 0
-	// sublevels, and resumed is the time (monotime) at which a compaction last started or woke up.
-	contended       func() bool
-	layers, resumed atomic.Int64
 	// calls counts the scheduler's calls into the Pebble database that are in progress.
 	calls  int
 	idle   sync.Cond
@@ -267,7 +263,6 @@ func (d *dbSlots) Register(_ int, db pebble.DBForCompaction) {
 // flushed notes that a memtable was flushed. It is called under pebble's locks.
 func (d *dbSlots) flushed() {
 	d.pacer.flushed.Store(monotime.Now())
-	d.layers.Add(1)
 	if !d.reconsider() {
 		d.pacer.reset()
 	}
@@ -336,7 +331,6 @@ func (d *dbSlots) due(waiting bool, w pebble.WaitingCompaction) bool {
 	if waiting {
 		m = d.pacer.metrics()
 		d.noteValueBytes(m)
-		d.layers.Store(int64(m.Levels[0].Sublevels))
 	}
 	d.slots.mu.Lock()
 	busy := (d.busy || d.hurried > 0) && waiting
@@ -387,6 +381,12 @@ func (d *dbSlots) TrySchedule() (bool, pebble.CompactionGrantHandle) {
 
 // UpdateGetAllowedWithoutPermission implements pebble.CompactionScheduler.
 func (d *dbSlots) UpdateGetAllowedWithoutPermission() { d.slots.wake() }
+
+// Started implements pebble.CompactionGrantHandle.
+func (d *dbSlots) Started() {}
+
+// MeasureCPU implements pebble.CompactionGrantHandle.
+func (d *dbSlots) MeasureCPU(pebble.CompactionGoroutineKind) {}
 
 // CumulativeStats implements pebble.CompactionGrantHandle.
 func (d *dbSlots) CumulativeStats(pebble.CompactionGrantHandleStats) {}

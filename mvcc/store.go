@@ -272,7 +272,6 @@ func (s *Store) flushWithin(ctx context.Context, g *generation) error {
 	if g.flushed.Load() >= writes {
 		return nil
 	}
-	defer g.flushYield.hurry()()
 	done, err := g.db.AsyncFlush()
 	if err != nil {
 		return diskError("flush", err)

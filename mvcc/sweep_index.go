@@ -215,7 +215,6 @@ func (g *generation) replaceIndex() error {
 	p := &g.sweepPass
 	r := p.renewal
 	part := pebble.KeyRange{Start: r.from, End: appendIndexStart(nil, r.last+1)}
-	defer g.flushYield.hurry()()
 	_, err := g.db.IngestAndExcise(context.Background(), r.tables.paths, nil, nil, part)
 	if err != nil {
 		return diskError("renew revision index", err)

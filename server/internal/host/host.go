@@ -159,7 +159,7 @@ func (h *Host) openEngine(context.Context) error {
 	engine, err := mvcc.NewEngine(mvcc.EngineOptions{
 		CacheBytes: h.Config.BlockCacheBytes, MemtableBudget: space.MemtableShare(h.Config.DataDir, h.Config.MemtableBytes),
 		FS: h.Disks.storeFS(h.Descriptors), OpenTables: h.Descriptors.Tables,
-		Logger: h.Log.Named("mvcc"), OnFailure: h.Fail, OnDamage: h.residents.storeCorrupt, Contended: h.Admission.Protecting,
+		Logger: h.Log.Named("mvcc"), OnFailure: h.Fail, OnDamage: h.residents.storeCorrupt,
 	})
 	if err != nil {
 		return fmt.Errorf("open storage engine: %w", err)
