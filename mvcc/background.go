@@ -49,11 +49,7 @@ func (k *background) run() {
 		k.throttle.begin(time.Now())
 		for busy := true; busy; {
 			busy = false
-			stores, now := k.engine.stores(), time.Now()
-			for _, s := range stores {
-				s.resizeMemtables(now)
-			}
-			for _, s := range stores {
+			for _, s := range k.engine.stores() {
 				if s.flushedRecently(round) {
 					s.freeSpareMemtable(time.Now())
 				}

@@ -171,7 +171,7 @@ func (b *Batch) Commit() error {
 	}
 	g.counters.apply(b.changes)
 	g.changed.Add(b.puts + b.deletes)
-	if err := g.writer.Apply(b.b); err != nil {
+	if err := g.db.Apply(b.b, pebble.NoSync); err != nil {
 		err = diskError("commit", err)
 		b.store.fail(err)
 		return err

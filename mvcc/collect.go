@@ -170,7 +170,7 @@ func (c *collector) commit() error {
 		return err
 	}
 	size := c.batch.Len()
-	if err := g.writer.Apply(c.batch); err != nil {
+	if err := g.db.Apply(c.batch, pebble.NoSync); err != nil {
 		err = diskError("commit collection", err)
 		g.store.fail(err)
 		return err

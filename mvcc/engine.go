@@ -69,8 +69,6 @@ type Engine struct {
 	scheduler *compactionSlots
 	// checkpoints numbers the checkpoints that are sent to other members.
 	checkpoints atomic.Uint64
-	// borrowed is the sum of the bytes by which busy stores have enlarged their memtables.
-	borrowed atomic.Int64
 	// unflushed is the sum of the stores' bytes that are in memtables.
 	unflushed         atomic.Int64
 	failOnce          sync.Once

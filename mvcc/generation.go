@@ -13,7 +13,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/kvd-io/kvd/internal/disk/inventory"
-	"github.com/kvd-io/kvd/internal/disk/pebblemem"
 )
 
 // generation is a store's Pebble database and the related in-memory state. ReadSnapshot replaces
@@ -22,9 +21,7 @@ type generation struct {
 	store *Store
 	name  string
 	db    *pebble.DB
-	// writer must be used for all writes to db.
-	writer *pebblemem.Resizer
-	files  *inventory.FS
+	files *inventory.FS
 	// slots schedules the database's Pebble compactions. Reads are reported to it, because frequent
 	// reads make a compaction start earlier.
 	slots       *dbSlots
@@ -83,8 +80,7 @@ type generation struct {
 	// flushed to disk.
 	writes, flushed atomic.Uint64
 	// unflushed is the number of bytes written since the last flush began.
-	unflushed    atomic.Int64
-	memtableSize memtableSize
+	unflushed atomic.Int64
 	// written is the number of bytes written since the database was opened.
 	written atomic.Int64
 	garbage garbage
@@ -113,7 +109,6 @@ func (s *Store) openGeneration(name string) (*generation, error) {
 	g.files = inventory.New(checked, []string{dir}, tableSuffix, valuesSuffix)
 	opts.FS = g.files
 	opts.MemTableSize = s.engine.memtableBytesOf(dir)
-	g.memtableSize.initial = int64(opts.MemTableSize)
 	charges := blobChargesIn(fs, dir)
 	g.deepTableBytes = s.engine.deepTableBytes(dir, charges.private+charges.shared)
 	for i := 2; i < len(opts.TargetFileSizes); i++ { // skip index 0 (level 0) and index 1 (Pebble's base level)
@@ -124,7 +119,7 @@ func (s *Store) openGeneration(name string) (*generation, error) {
 	if err != nil {
 		return nil, err
 	}
-	g.db, g.writer = db, pebblemem.NewResizer(db, unusedRowBefore(metaKey))
+	g.db = db
 	if err := g.load(); err != nil {
 		return nil, errors.Join(err, db.Close())
 	}
@@ -232,7 +227,6 @@ func (g *generation) close() error {
 	g.endPass()
 	g.newestCache.clear()
 	g.clearUnflushed()
-	g.store.engine.borrowed.Add(-g.memtableSize.borrowed.Swap(0))
 	if err := g.db.Close(); err != nil {
 		return fmt.Errorf("mvcc: close database %s: %w", g.name, err)
 	}

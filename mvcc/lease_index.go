@@ -92,7 +92,7 @@ func (s *Store) trimLeased(keep func(sn *Snapshot, lease int64, key []byte) (boo
 	// Closing a batch cannot fail in a way that matters.
 	defer func() { _ = b.Close() }()
 	commit := func() error {
-		if err := sn.g.writer.Apply(b); err != nil {
+		if err := sn.g.db.Apply(b, pebble.NoSync); err != nil {
 			return diskError("commit", err)
 		}
 		sn.g.wrote(b.Len())

@@ -21,7 +21,7 @@ func (g *generation) markScattered(tables []pebble.SSTableInfo) error {
 			return diskError("mark a table for compaction", err)
 		}
 	}
-	return diskError("mark tables for compaction", g.writer.Apply(b))
+	return diskError("mark tables for compaction", g.db.Apply(b, pebble.NoSync))
 }
 
 // unusedRowBefore returns a row key that is never stored. If row is a version of a key, the result

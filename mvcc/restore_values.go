@@ -41,7 +41,7 @@ func (l *valueLoader) flush() (err error) {
 		return err
 	}
 	defer l.close()
-	if err := l.g.writer.Apply(l.batch); err != nil {
+	if err := l.g.db.Apply(l.batch, pebble.NoSync); err != nil {
 		return diskError("write large values", err)
 	}
 	l.flushed, err = l.g.db.AsyncFlush()

@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"slices"
 
+	"github.com/cockroachdb/pebble/v2"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"github.com/kvd-io/kvd/mvcc/keyspace"
@@ -375,7 +376,7 @@ func (g *generation) saveCounts() error {
 		return diskError("write counts", err)
 	}
 	size := b.Len()
-	if err := g.writer.Apply(b); err != nil {
+	if err := g.db.Apply(b, pebble.NoSync); err != nil {
 		err = diskError("commit counts", err)
 		g.store.fail(err)
 		return err

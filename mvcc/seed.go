@@ -203,7 +203,7 @@ func (s *Store) trimRows(keep keyspace.Span, last int64, local map[string][]byte
 			return diskError("write counts", err)
 		}
 	}
-	if err := g.writer.Apply(b); err != nil {
+	if err := g.db.Apply(b, pebble.NoSync); err != nil {
 		return diskError("commit", err)
 	}
 	g.wrote(b.Len())

@@ -64,3 +64,8 @@ func CloseLogWriter(db *pebble.DB) error {
 	*writer = nil
 	return err
 }
+
+// field returns a pointer to the private field of db at the given offset.
+func field[T any](db *pebble.DB, offset uintptr) *T {
+	return (*T)(unsafe.Add(unsafe.Pointer(db), offset))
+}
