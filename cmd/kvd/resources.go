@@ -9,6 +9,7 @@ import (
 	"go.uber.org/zap"
 	"golang.org/x/sys/unix"
 
+	"github.com/kvd-io/kvd/internal/admission/pressure"
 	"github.com/kvd-io/kvd/internal/base/process"
 	"github.com/kvd-io/kvd/server/config"
 )
@@ -28,7 +29,7 @@ func prepareProcess(environ []string, cfg *config.Config) error {
 	if lookup(environ, "GOMAXPROCS") == "" {
 		process.AllowSpareProcs()
 	}
-	total := usableMemory("/")
+	total := pressure.Memory()
 	if total > 0 {
 		fitStore(total, cfg)
 	}

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/kvd-io/kvd/internal/admission/pressure"
 	"github.com/kvd-io/kvd/internal/base/process"
 )
 
@@ -83,7 +84,7 @@ type queue struct {
 
 // NewHost returns a Host whose limits suit the given number of CPUs. Zero means all CPUs.
 func NewHost(cpus int) *Host {
-	h, all := &Host{origin: time.Now(), writers: map[*Tenant]time.Duration{}}, int64(cmp.Or(cpus, process.CPUs()))
+	h, all := &Host{origin: time.Now(), writers: map[*Tenant]time.Duration{}}, int64(cmp.Or(cpus, pressure.WholeCPUs()))
 	// Normally, allow two reads per CPU (the field wide), so that the CPUs stay busy while some
 	// reads wait for a disk or a peer. The lower limit for throttled tenants (narrow) leaves some
 	// CPUs free.

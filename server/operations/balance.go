@@ -1,6 +1,7 @@
 package operations
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"sync"
@@ -11,6 +12,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvd-io/kvd/internal/admission/pressure"
 	"github.com/kvd-io/kvd/internal/base/process"
 	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/internal/net/poll"
@@ -211,7 +213,8 @@ func cpuShare(before, now timedReport) float64 {
 	if !follows(before, now) || now.report.Cpus == 0 || now.report.CpuMicros == 0 {
 		return -1
 	}
-	return float64(now.report.CpuMicros-before.report.CpuMicros) / float64(past.Microseconds()) / float64(now.report.Cpus)
+	used := time.Duration(now.report.CpuMicros-before.report.CpuMicros) * time.Microsecond
+	return pressure.CPUShare(used, past, cmp.Or(now.report.CpuLimit, float64(now.report.Cpus)))
 }
 
 // requestRates are requests per second.
@@ -260,7 +263,8 @@ func (b *Balancer) ask(ctx context.Context, members []*kvdpb.Member, splitBytes 
 func (b *Balancer) Report(ctx context.Context, req *kvdpb.LoadRequest) (*kvdpb.LoadReport, error) {
 	report := &kvdpb.LoadReport{Incarnation: b.o.cfg.Incarnation}
 	if !b.o.cfg.Tenant {
-		report.CpuMicros, report.Cpus = process.CPUTime().Microseconds(), uint32(process.CPUs())
+		report.CpuMicros, report.Cpus = process.CPUTime().Microseconds(), uint32(pressure.WholeCPUs())
+		report.CpuLimit = pressure.CPUs()
 	}
 	b.o.cfg.Manager.Each(func(r *shard.Replica) bool {
 		if !r.Serving() {

@@ -35,6 +35,9 @@ func TestRequestRatesAreComputedFromTwoLoadReports(t *testing.T) {
 		require.InDelta(t, c.writes, rates.writes, 1e-9, c.name)
 		require.InDelta(t, 3*c.writes, rates.reads, 1e-9, c.name)
 	}
+	limited := report(2*time.Second, 1, 2e6, 0)
+	limited.report.CpuLimit = 0.5
+	require.InDelta(t, 1, cpuShare(report(0, 1, 1e6, 0), limited), 1e-9, "a container with half a CPU")
 }
 
 func TestBalancerExecutesTransferAndMergeDecisions(t *testing.T) {

@@ -6,6 +6,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/kvd-io/kvd/internal/admission/pressure"
 	"github.com/kvd-io/kvd/internal/base/process"
 	"github.com/kvd-io/kvd/internal/disk/fsid"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -45,7 +46,7 @@ func (c *Condition) Report(ctx context.Context, req *kvdpb.ReportRequest) (*kvdp
 	}
 	r.Work = c.cfg.Work()
 	r.Work.AtMicros = time.Since(c.began).Microseconds()
-	r.Work.CpuMicros, r.Work.Cpus, r.Work.MemoryBytes = process.CPUTime().Microseconds(), uint32(process.CPUs()), process.Memory()
+	r.Work.CpuMicros, r.Work.Cpus, r.Work.MemoryBytes = process.CPUTime().Microseconds(), uint32(pressure.WholeCPUs()), process.Memory()
 	for _, p := range c.cfg.Peers() {
 		if p.RTT > 0 && p.Connected {
 			r.RoundTrips = append(r.RoundTrips, &kvdpb.RoundTrip{MemberId: p.Member, Micros: p.RTT.Microseconds()})

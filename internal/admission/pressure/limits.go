@@ -1,6 +1,7 @@
-package main
+package pressure
 
 import (
+	"fmt"
 	"math"
 	"os"
 	"path"
@@ -9,8 +10,10 @@ import (
 	"strings"
 )
 
-// usableMemory returns the machine's memory in bytes, or the cgroup's limit if that is lower. It
-// returns 0 if neither can be read.
+// Memory returns the machine's memory in bytes, or the cgroup's limit if that is lower. It returns
+// 0 if neither can be read.
+func Memory() int64 { return usableMemory("/") }
+
 func usableMemory(root string) int64 {
 	total := min(machineMemory(root), groupMemory(root))
 	if total == math.MaxInt64 {
@@ -36,38 +39,55 @@ func machineMemory(root string) int64 {
 // of them may have a limit, for example one from systemd and one from a container engine.
 func groupMemory(root string) int64 {
 	lowest := int64(math.MaxInt64)
-	for _, h := range hierarchies(root) {
-		// Walk up to the mount point. Ancestors above it are not visible to this process.
-		for dir := h.group; ; dir = path.Dir(dir) {
-			for _, name := range h.limits {
-				lowest = min(lowest, readLimit(path.Join(root, h.mount, dir, name)))
-			}
-			if dir == "/" {
-				break
-			}
+	for _, dir := range groupDirs(root, "memory") {
+		// The last file is that of cgroup v1. memory.high counts as a limit too: a cgroup above it
+		// is not killed, but is throttled until it has released memory.
+		for _, name := range []string{"memory.max", "memory.high", "memory.limit_in_bytes"} {
+			lowest = min(lowest, readLimit(path.Join(dir, name)))
 		}
 	}
 	return lowest
 }
 
-// hierarchy is a mounted cgroup hierarchy that can limit this process's memory.
+// groupCPUs returns the lowest CPU quota of the cgroups in dirs, or infinity if they have none.
+func groupCPUs(dirs []string) float64 {
+	lowest := math.Inf(1)
+	for _, dir := range dirs {
+		text := firstLine(dir + "/cpu.max")
+		if text == "" { // cgroup v1
+			text = firstLine(dir+"/cpu.cfs_quota_us") + " " + firstLine(dir+"/cpu.cfs_period_us")
+		}
+		var quota, period int64 // "max" and -1 mean no quota
+		if _, err := fmt.Sscan(text, &quota, &period); err == nil && quota > 0 && period > 0 {
+			lowest = min(lowest, float64(quota)/float64(period))
+		}
+	}
+	return lowest
+}
+
+// groupDirs returns the directories of the cgroups in which a controller can limit this process.
+// The process's own cgroup comes before its ancestors.
+func groupDirs(root, controller string) (dirs []string) {
+	for _, h := range hierarchies(root, controller) {
+		// Walk up to the mount point. Ancestors above it are not visible to this process.
+		for dir := h.group; ; dir = path.Dir(dir) {
+			if dirs = append(dirs, path.Join(root, h.mount, dir)); dir == "/" {
+				break
+			}
+		}
+	}
+	return dirs
+}
+
+// hierarchy is a mounted cgroup hierarchy.
 type hierarchy struct {
 	// mount is the mount point, and group is the path of this process's cgroup below it.
 	mount, group string
-	// limits are the names of the files that hold a cgroup's memory limits.
-	limits []string
 }
 
-// The files that hold the memory limits in cgroup v2 (unified) and v1 (legacy). memory.high counts
-// as a limit too: a cgroup above it is not killed, but is throttled until it has released memory.
-var (
-	unifiedLimits = []string{"memory.max", "memory.high"}
-	legacyLimits  = []string{"memory.limit_in_bytes"}
-)
-
-// hierarchies finds where the process's control groups are mounted.
-func hierarchies(root string) []hierarchy {
-	unified, legacy := ownGroups(lines(root + "proc/self/cgroup"))
+// hierarchies finds the mounts of cgroup v2 (unified) and of a controller of cgroup v1 (legacy).
+func hierarchies(root, controller string) []hierarchy {
+	unified, legacy := ownGroups(lines(root+"proc/self/cgroup"), controller)
 	var found []hierarchy
 	for _, line := range lines(root + "proc/self/mountinfo") {
 		// Example line: 36 35 98:0 /root /mount/point rw,noatime master:1 - type source rw,memory
@@ -79,28 +99,28 @@ func hierarchies(root string) []hierarchy {
 		mounted, mount := unescape(left[3]), unescape(left[4])
 		switch {
 		case right[0] == "cgroup2":
-			found = append(found, hierarchy{mount, below(mounted, unified), unifiedLimits})
-		case right[0] == "cgroup" && slices.Contains(strings.Split(right[2], ","), "memory"):
-			found = append(found, hierarchy{mount, below(mounted, legacy), legacyLimits})
+			found = append(found, hierarchy{mount, below(mounted, unified)})
+		case right[0] == "cgroup" && slices.Contains(strings.Split(right[2], ","), controller):
+			found = append(found, hierarchy{mount, below(mounted, legacy)})
 		}
 	}
 	if len(found) == 0 {
 		// If /proc has no information, try the usual mount points.
-		found = []hierarchy{{"/sys/fs/cgroup", "/", unifiedLimits}, {"/sys/fs/cgroup/memory", "/", legacyLimits}}
+		found = []hierarchy{{"/sys/fs/cgroup", "/"}, {"/sys/fs/cgroup/" + controller, "/"}}
 	}
 	return found
 }
 
-// ownGroups returns the process's cgroup v2 path and its cgroup v1 memory controller path, from
+// ownGroups returns the process's cgroup v2 path and its path for a cgroup v1 controller, from
 // lines like "0::/system.slice/kvd.service" and "4:memory:/system.slice".
-func ownGroups(lines []string) (unified, legacy string) {
+func ownGroups(lines []string, controller string) (unified, legacy string) {
 	for _, line := range lines {
 		fields := strings.SplitN(line, ":", 3)
 		switch {
 		case len(fields) < 3:
 		case fields[0] == "0" && fields[1] == "":
 			unified = fields[2]
-		case slices.Contains(strings.Split(fields[1], ","), "memory"):
+		case slices.Contains(strings.Split(fields[1], ","), controller):
 			legacy = fields[2]
 		}
 	}
@@ -144,4 +164,12 @@ func lines(file string) []string {
 		return nil
 	}
 	return strings.Split(string(content), "\n")
+}
+
+// firstLine returns the first line of a file, or "" if it cannot be read.
+func firstLine(file string) string {
+	if all := lines(file); len(all) > 0 {
+		return all[0]
+	}
+	return ""
 }
