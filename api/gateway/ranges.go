@@ -13,7 +13,6 @@ import (
 	"google.golang.org/genproto/googleapis/api/httpbody"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/kvd-io/kvd/internal/base/process"
 	"github.com/kvd-io/kvd/internal/net/buffers"
 )
 
@@ -124,13 +123,11 @@ func (w *jsonWriter) bytes(name string, v []byte) {
 	w.raw(`"`)
 }
 
-// flush writes the collected text, and lets other tenants' requests run if they are competing.
+// flush writes the collected text.
 func (w *jsonWriter) flush() {
 	if !w.failed {
 		_, err := w.to.Write(w.text)
 		w.failed = err != nil
 	}
-	if w.text = w.text[:0]; process.HasSpareProcs() {
-		process.Yield()
-	}
+	w.text = w.text[:0]
 }

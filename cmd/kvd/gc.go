@@ -5,7 +5,6 @@ import (
 	"runtime/debug"
 	"runtime/metrics"
 
-	"github.com/kvd-io/kvd/internal/base/process"
 	"github.com/kvd-io/kvd/internal/disk/pebblemem"
 )
 
@@ -65,11 +64,6 @@ func (t *gcTuner) adjust() {
 		store = pebblemem.BufferBytes()
 	}
 	percent := percentWithStore(live, store, t.growth)
-	if live > 0 && process.HasSpareProcs() {
-		// Tenants are competing for the CPUs. Large requests cause many collections per second, and
-		// each one delays the small requests, so collect less often.
-		percent = max(percent, int(largeGrowth*100/live))
-	}
 	if d := percent - t.percent; d*d*100 < t.percent*t.percent {
 		return
 	}

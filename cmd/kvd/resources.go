@@ -10,7 +10,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/kvd-io/kvd/internal/admission/pressure"
-	"github.com/kvd-io/kvd/internal/base/process"
 	"github.com/kvd-io/kvd/server/config"
 )
 
@@ -25,9 +24,6 @@ func prepareProcess(environ []string, cfg *config.Config) error {
 	if lookup(environ, "GOGC") == "" {
 		tuneGC(heapGrowth)
 		cfg.Logger.Info("configured the garbage collector", zap.Int("gogc", gcPercent))
-	}
-	if lookup(environ, "GOMAXPROCS") == "" {
-		process.AllowSpareProcs()
 	}
 	total := pressure.Memory()
 	if total > 0 {

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/kvd-io/kvd/internal/admission/pressure"
-	"github.com/kvd-io/kvd/internal/base/process"
 )
 
 const (
@@ -91,11 +90,6 @@ func NewHost(cpus int) *Host {
 	most := max(all-max(all/4, 1), 1)
 	for _, s := range []Stage{LargeRead, JSONRead, ForwardedRead, ForwardedWrite, Scan} {
 		h.queues[s] = queue{narrow: most, wide: 2 * all, expiry: turnExpiry, perTenant: true}
-	}
-	if process.CanSpareProcs() {
-		// These reads yield their CPUs to small requests, so a small host need not keep one free.
-		// LargeRead gets one more slot, because its requests may wait for a peer.
-		h.queues[ForwardedRead].narrow, h.queues[LargeRead].narrow = all-all/4, all-all/4+1
 	}
 	h.queues[LargeWrite] = queue{narrow: most * narrowBytes, wide: max(wideWriteBytes, 2*all*narrowBytes),
 		reduced: 2 * all * narrowBytes, expiry: turnExpiry, perTenant: true}
@@ -262,9 +256,6 @@ func (h *Host) grantLocked(s Stage) {
 		q.rotation = append(slices.Delete(q.rotation, i, i+1), t)
 		turn := t.waiting[s].Front().Value.(*Turn)
 		turn.dequeueLocked()
-		if throttled(t) && s != Concurrency && (t.queued > 0 || t.cost[s] > 0) { // not for one request
-			process.WantSpareProcs()
-		}
 		if s == LargeWrite {
 			t.admitWriteLocked(now, turn.cost, throttled(t))
 		}
