@@ -9,21 +9,33 @@ import (
 	"time"
 
 	"go.uber.org/zap"
+
+	"github.com/kvd-io/kvd/internal/admission/pacer"
 )
 
 // idleCheckInterval is how often idle stores are checked for background work.
 const idleCheckInterval = 250 * time.Millisecond
 
+// maintenancePace returns the pace of maintenance whose backlog has the given age. Its share under
+// pressure grows with that age. Otherwise a busy member might never finish the work, and the
+// backlog would cost more than doing it.
+func maintenancePace(backlog time.Duration) pacer.Pace {
+	const least, most, fullSpeedAfter = 1.0 / 6, 0.8, 3 * time.Minute
+	busy := min(least+(most-least)*float64(backlog)/float64(fullSpeedAfter), most)
+	return pacer.Pace{Idle: most, Busy: busy, MinRest: time.Millisecond, MaxRest: 500 * time.Millisecond}
+}
+
 // background runs an engine's maintenance, one step of one store at a time. It garbage-collects
 // history, updates and saves the counters of live keys, and flushes early when the memtables of all
 // stores exceed their budget. Two more goroutines reclaim disk space and look for lost files.
 type background struct {
-	engine   *Engine
-	throttle throttle
-	poke     chan struct{}
-	ctx      context.Context
-	cancel   context.CancelFunc
-	wg       sync.WaitGroup
+	engine *Engine
+	// busySince is when the current backlog of work began.
+	busySince time.Time
+	poke      chan struct{}
+	ctx       context.Context
+	cancel    context.CancelFunc
+	wg        sync.WaitGroup
 }
 
 func newKeeper(e *Engine) *background {
@@ -46,7 +58,7 @@ func (k *background) stop() {
 
 func (k *background) run() {
 	for round := 0; k.rest(idleCheckInterval); round++ {
-		k.throttle.begin(time.Now())
+		k.busySince = time.Now()
 		for busy := true; busy; {
 			busy = false
 			for _, s := range k.engine.stores() {
@@ -70,12 +82,9 @@ func (k *background) work(s *Store) (more, ok bool) {
 	for again := true; again && s.needsWork(); again = s.hasGCGroup() {
 		began := time.Now()
 		more = k.step(s)
-		now := time.Now()
-		rest := k.throttle.rest(now, now.Sub(began))
-		if !k.rest(rest) {
+		if !k.rest(maintenancePace(time.Since(k.busySince)).Rest(time.Since(began))) {
 			return more, false
 		}
-		k.throttle.rested(time.Since(now) - rest)
 	}
 	return more, true
 }

@@ -40,6 +40,7 @@ var layers = [][]string{
 	// The helpers.
 	{"internal/disk", "internal/net", "internal/store"},
 	{"internal/admission/*"},
+	{"internal/admission/pressure"},
 	{"internal/request", "internal/testutil", "internal/lint"},
 	{"internal/base"},
 	{"proto"},

@@ -10,6 +10,7 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
 
+	"github.com/kvd-io/kvd/internal/admission/pacer"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard"
 )
@@ -17,14 +18,15 @@ import (
 const (
 	// DefaultPeriod is how often each shard is compared if no period is configured.
 	DefaultPeriod = 10 * time.Minute
-	// By default, the pause after a comparison is at least restShare times its duration.
-	restShare = 50
 	// compareTimeout limits one comparison. A replica may lag, and a large shard takes seconds to
 	// read.
 	compareTimeout = 2 * time.Minute
 	// raiseTimeout limits one attempt to raise an alarm.
 	raiseTimeout = 10 * time.Second
 )
+
+// checkPace applies unless a period is configured.
+var checkPace = pacer.Pace{Idle: 0.02}
 
 // Replicas are this member's replicas.
 type Replicas interface {
@@ -131,14 +133,14 @@ func (c *Checker) run() {
 		began := time.Now()
 		if p := c.cfg.Placement; p != nil && p.Serving() {
 			c.checkState()
-			if c.paced && !c.sleep(restShare*time.Since(began)) {
+			if c.paced && !checkPace.Wait(c.ctx, time.Since(began)) {
 				return
 			}
 		}
 		for _, id := range c.owned() {
 			start := time.Now()
 			c.check(id)
-			if c.paced && !c.sleep(restShare*time.Since(start)) {
+			if c.paced && !checkPace.Wait(c.ctx, time.Since(start)) {
 				return
 			}
 		}

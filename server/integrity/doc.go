@@ -30,7 +30,7 @@
 // # Pacing
 //
 // Shards are checked one at a time, each once per period ([DefaultPeriod] by default). If no period
-// is configured, the pauses are long enough that checking takes at most 1/[restShare] of the time.
+// is configured, the pauses are long enough that checking takes at most 2% of the time.
 //
 // # What it must never do
 //

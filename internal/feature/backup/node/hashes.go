@@ -7,17 +7,16 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/kvd-io/kvd/internal/admission/pacer"
 	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-const (
-	// hashEvery is the minimum interval between two hashes of the cluster's data. Computing a hash
-	// reads all keys, so the interval is also at least hashShare times as long as the last hash
-	// took.
-	hashEvery = time.Minute
-	hashShare = 500
-)
+// hashEvery is the minimum interval between two hashes of the cluster's data.
+const hashEvery = time.Minute
+
+// hashPace makes hashes rarer in a large cluster, because each one reads all keys.
+var hashPace = pacer.Pace{Idle: 0.002, MinRest: hashEvery}
 
 // hashes collects hashes of the cluster's data, computed by the cluster at revisions where log
 // files end. They are stored in the backup, so that verification can find errors that file
@@ -58,7 +57,7 @@ func (h *hashes) run(ctx context.Context, a *Archiver) error {
 		}
 		began := time.Now()
 		sum, err := a.cfg.Hash(ctx, revision)
-		delay = max(hashEvery, hashShare*time.Since(began))
+		delay = hashPace.Rest(time.Since(began))
 		if err != nil {
 			a.log.Debug("no hash of the state goes with the continuous backup", zap.Int64("revision", revision), zap.Error(err))
 			continue

@@ -10,20 +10,19 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/kvd-io/kvd/internal/admission/pacer"
 	"github.com/kvd-io/kvd/internal/base/notify"
 	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-const (
-	// The archiver pauses between two listings of all leases, so that it spends at most 1/listShare
-	// of its time on them. The pause never exceeds maxListPause.
-	listShare    = 20
-	maxListPause = time.Minute
-	// maxPendingLeases limits the number of lease changes that are kept in memory until they can be
-	// stored.
-	maxPendingLeases = 1 << 20
-)
+// maxPendingLeases limits the number of lease changes that are kept in memory until they can be
+// stored.
+const maxPendingLeases = 1 << 20
+
+// listPace spaces out the listings of all leases. It ignores pressure, because the backup would
+// lag.
+var listPace = pacer.Pace{Idle: 0.05, MinRest: requestPause, MaxRest: time.Minute}
 
 // leaseJournal holds the changes to leases that are not stored yet. The member that writes the
 // backup finds them by listing all leases, also while the storage is unavailable. It lists them
@@ -61,7 +60,7 @@ func (j *leaseJournal) run(ctx context.Context, a *Archiver) {
 	for {
 		began := time.Now()
 		j.observe(ctx, a)
-		rest := max(requestPause, min(listShare*time.Since(began), maxListPause))
+		rest := listPace.Rest(time.Since(began))
 		if !timeutil.Sleep(ctx, rest) {
 			return
 		}
@@ -75,7 +74,7 @@ func (j *leaseJournal) run(ctx context.Context, a *Archiver) {
 }
 
 // announce records that a lease has changed. The leases are then listed again as soon as the rate
-// limit (listShare) allows.
+// limit (listPace) allows.
 func (j *leaseJournal) announce() {
 	j.mu.Lock()
 	defer j.mu.Unlock()
