@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/kvd-io/kvd/backup/archive/seal"
+	"github.com/kvd-io/kvd/backup/archive/store"
 	"github.com/kvd-io/kvd/backup/etcdfile"
-	"github.com/kvd-io/kvd/internal/store/damage"
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -103,7 +103,7 @@ func (v *verifier) tolerate(err error) bool {
 		v.failures = append(v.failures, fmt.Errorf("stopped verifying timeline %s after %d problems", v.c.Line, maxFailures))
 		return false
 	}
-	return v.ctx.Err() == nil && !damage.IsOutage(err) && !errors.Is(err, seal.ErrNoKey) && !errors.Is(err, seal.ErrOtherKey)
+	return v.ctx.Err() == nil && !store.IsOutage(err) && !errors.Is(err, seal.ErrNoKey) && !errors.Is(err, seal.ErrOtherKey)
 }
 
 // readRemaining checks the log files that the replay has not reached.

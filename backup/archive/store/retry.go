@@ -52,7 +52,7 @@ type exhausted struct{ error }
 
 func (e exhausted) Unwrap() error { return e.error }
 
-// Transient makes damage.IsOutage classify the error as a temporary outage.
+// Transient makes IsOutage classify the error as a temporary outage.
 func (exhausted) Transient() bool { return true }
 
 // retry calls fn until it succeeds, fails with a permanent error, or has used up the given number

@@ -10,8 +10,6 @@ import (
 
 	"github.com/minio/minio-go/v7/pkg/credentials"
 	"github.com/stretchr/testify/require"
-
-	"github.com/kvd-io/kvd/internal/store/damage"
 )
 
 func TestS3ListingResetsRetryCountAfterProgress(t *testing.T) {
@@ -54,7 +52,7 @@ func TestTemporaryS3AndSTSFailuresAreClassifiedAsRetryable(t *testing.T) {
 	m := newMockS3(t)
 	m.fail(slices.Repeat([]string{"503"}, fewAttempts)...)
 	_, err := m.open(t, "")
-	require.True(t, damage.IsOutage(err), err)
+	require.True(t, IsOutage(err), err)
 	for code, want := range map[string]bool{"IDPCommunicationError": true, "AccessDenied": false} {
 		var err credentials.ErrorResponse
 		err.STSError.Code = code

@@ -2,6 +2,7 @@ package store
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"io/fs"
@@ -68,3 +69,7 @@ func checkName(name string) error {
 	}
 	return nil
 }
+
+// IsOutage reports whether an error means that the storage is unavailable, and so says nothing
+// about a file. A later attempt may succeed.
+func IsOutage(err error) bool { return errors.As(err, new(interface{ Transient() bool })) }

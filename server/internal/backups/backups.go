@@ -22,8 +22,8 @@ import (
 
 // Backups saves snapshots and writes the continuous backup.
 type Backups struct {
+	*backupnode.Backups
 	Saver      *backup.Saver
-	Archiver   *backupnode.Archiver
 	c          *cluster.Cluster
 	quorumLost atomic.Bool
 }
@@ -43,8 +43,17 @@ func Open(c *cluster.Cluster) (*Backups, error) {
 	}
 	saver.Register(c.Mesh.Registrar())
 	b.Saver = saver
-	if b.openArchiver(); c.Tenant == nil {
-		c.Host.FlushBackup = admin{Backups: b}.flushForTenant
+	b.Backups = backupnode.Open(backupnode.Cluster{
+		Member: c.Identity.Member, Placement: c.Placement, Router: c.Router, Hub: c.Hub, Leases: c.Leases, Saver: saver,
+		Alive: c.Alive, Conn: c.Conn, Peers: c.Mesh.Registrar(), DataDir: c.Config.DataDir, RequestTimeout: c.Config.RequestTimeout(),
+		TenantPorts: c.Config.Tenants.Ports(), TenantPort: c.Config.Tenants.Port, Log: c.Log,
+		Tenant: c.Tenant, HostCluster: c.HostCluster, AwaitBase: c.Host.Snapshots.Acquire,
+		FlushHost: func(ctx context.Context) error { return c.Host.FlushBackup(ctx) },
+	})
+	c.BeforeForget(b.ArchiveHistory)
+	c.OnLeasesChanged(b.Archiver.LeasesChanged)
+	if c.Tenant == nil {
+		c.Host.FlushBackup = b.FlushForTenant
 	}
 	return b, nil
 }
@@ -55,7 +64,7 @@ func (b *Backups) alone() bool { return b.quorumLost.Load() && b.c.Placement.Seq
 
 // Feature returns the API and the background work of the continuous backup.
 func (b *Backups) Feature() feature.Feature {
-	f := backupservice.New(admin{Backups: b})
+	f := backupservice.New(b.Admin())
 	f.Periodic, f.OnQuorum = []feature.Loop{b.Archiver.Run}, b.quorumLost.Store
 	return f
 }

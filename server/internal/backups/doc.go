@@ -1,4 +1,3 @@
-// Package backups saves snapshots and writes the continuous backup of one cluster. It connects
-// packages backup and archiver with the cluster, and never reads a replica that has diverged. Its
-// API is declared in internal/feature/backup/service.
+// Package backups connects package backup and internal/feature/backup with one cluster. It holds
+// only the wiring, and hides replicas that have diverged.
 package backups

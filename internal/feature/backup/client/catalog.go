@@ -18,7 +18,6 @@ import (
 	"github.com/kvd-io/kvd/backup/archive/target"
 	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/internal/feature/backup/timelines"
-	"github.com/kvd-io/kvd/internal/store/damage"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -145,7 +144,7 @@ func (v view) LostState(err error) error {
 func openStore(ctx context.Context, where target.Target, note Printer) (store.Store, error) {
 	for began := time.Now(); ; {
 		files, err := store.Open(ctx, where)
-		if !damage.IsOutage(err) || time.Since(began) > openTimeout {
+		if !store.IsOutage(err) || time.Since(began) > openTimeout {
 			return files, err
 		}
 		if note("The storage is unavailable; retrying: %v", err); !timeutil.Sleep(ctx, time.Second) {

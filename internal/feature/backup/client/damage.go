@@ -9,7 +9,7 @@ import (
 
 	"github.com/kvd-io/kvd/backup/archive"
 	"github.com/kvd-io/kvd/backup/archive/store"
-	"github.com/kvd-io/kvd/internal/store/damage"
+	"github.com/kvd-io/kvd/internal/feature/backup/damage"
 )
 
 // markedFile identifies a backup file that a member has marked as corrupt. Its path is relative to

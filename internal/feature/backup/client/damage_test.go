@@ -10,7 +10,7 @@ import (
 
 	"github.com/kvd-io/kvd/backup/archive"
 	"github.com/kvd-io/kvd/backup/archive/store"
-	"github.com/kvd-io/kvd/internal/store/damage"
+	"github.com/kvd-io/kvd/internal/feature/backup/damage"
 )
 
 func TestTimeIsNotListedAsRestorableIfItsBackupFileIsCorrupt(t *testing.T) {

@@ -16,7 +16,6 @@ import (
 	"github.com/kvd-io/kvd/backup/archive/store"
 	tenantclient "github.com/kvd-io/kvd/internal/feature/tenant/client"
 	"github.com/kvd-io/kvd/internal/feature/tenant/tenantspec"
-	"github.com/kvd-io/kvd/internal/store/damage"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -175,7 +174,7 @@ func (p *tenantPlan) unrestorable(err error) bool {
 
 // storageFailed reports whether the storage did not return a file.
 func storageFailed(err error) bool {
-	return errors.As(err, &readError{}) || errors.As(err, new(*os.PathError)) || damage.IsOutage(err)
+	return errors.As(err, &readError{}) || errors.As(err, new(*os.PathError)) || store.IsOutage(err)
 }
 
 // ownBackup returns the request that starts the tenant's own continuous backup, or nil if none is

@@ -25,7 +25,7 @@ import (
 	"github.com/kvd-io/kvd/backup/archive/store/storetest"
 	"github.com/kvd-io/kvd/backup/archive/target"
 	"github.com/kvd-io/kvd/backup/etcdfile"
-	"github.com/kvd-io/kvd/internal/store/damage"
+	"github.com/kvd-io/kvd/internal/feature/backup/damage"
 	"github.com/kvd-io/kvd/lease"
 	"github.com/kvd-io/kvd/placement/authstate"
 	"github.com/kvd-io/kvd/placement/clusterstate"

@@ -11,7 +11,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/kvd-io/kvd/backup/archive"
-	"github.com/kvd-io/kvd/internal/store/damage"
+	"github.com/kvd-io/kvd/internal/feature/backup/damage"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 )
 

@@ -16,7 +16,7 @@ import (
 	"github.com/kvd-io/kvd/backup/archive"
 	"github.com/kvd-io/kvd/backup/archive/store/storetest"
 	"github.com/kvd-io/kvd/internal/base/timeutil"
-	"github.com/kvd-io/kvd/internal/store/damage"
+	"github.com/kvd-io/kvd/internal/feature/backup/damage"
 	"github.com/kvd-io/kvd/lease"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"

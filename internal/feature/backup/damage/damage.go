@@ -2,7 +2,6 @@ package damage
 
 import (
 	"crypto/sha256"
-	"errors"
 	"fmt"
 	"strings"
 	"time"
@@ -27,10 +26,6 @@ func Truncated(name string, size int64) bool {
 	}
 	return size < MinBaseBytes || strings.HasSuffix(name, ".db") && size%sectorBytes != sha256.Size
 }
-
-// IsOutage reports whether an error means that the storage is unavailable, and so says nothing
-// about a file. A later attempt may succeed.
-func IsOutage(err error) bool { return errors.As(err, new(interface{ Transient() bool })) }
 
 // Marker is an empty file that records that another file is corrupt.
 type Marker struct {

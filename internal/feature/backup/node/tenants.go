@@ -1,4 +1,4 @@
-package backups
+package node
 
 import (
 	"context"
@@ -22,7 +22,7 @@ import (
 // target, with the same encryption keys and retention period. This does not affect a backup that a
 // tenant has configured for itself.
 
-// backupConfiguration implements archiver.Config.Configuration. The function that it returns
+// backupConfiguration implements Config.Configuration. The function that it returns
 // provides the cluster's current settings, rate limits and tenants for the backup.
 func (b *Backups) backupConfiguration() func() *kvdpb.ArchiveConfig {
 	var mu sync.Mutex
@@ -50,7 +50,7 @@ func (b *Backups) backupConfiguration() func() *kvdpb.ArchiveConfig {
 func (b *Backups) recordOf(t *kvdpb.Tenant) *kvdpb.ArchiveTenant {
 	return &kvdpb.ArchiveTenant{
 		Name: t.Name, ClusterId: t.ClusterId, ClientCa: t.ClientCa, Limits: t.Limits,
-		Port: uint32(b.c.Config.Tenants.Port(t.Port)), PortPosition: t.Port,
+		Port: uint32(b.c.TenantPort(t.Port)), PortPosition: t.Port,
 	}
 }
 
@@ -71,7 +71,7 @@ func (b *Backups) configurationOf(v *clusterstate.View, own *kvdpb.Tenant) *kvdp
 			config.Tenants = append(config.Tenants, b.recordOf(t))
 		}
 	}
-	for position := uint32(1); v.LastTenant() > 0 && position <= uint32(b.c.Config.Tenants.Ports()); position++ {
+	for position := uint32(1); v.LastTenant() > 0 && position <= uint32(b.c.TenantPorts); position++ {
 		if t := holders[position]; t == nil && v.TenantPortWasUsed(position) || t != nil && t.State != kvdpb.Tenant_SERVING {
 			config.RetiredPorts = append(config.RetiredPorts, position)
 		}
@@ -80,7 +80,7 @@ func (b *Backups) configurationOf(v *clusterstate.View, own *kvdpb.Tenant) *kvdp
 }
 
 // includedSettings returns the settings for this tenant's part of the host cluster's backup. It
-// implements archiver.Included.Settings.
+// implements Included.Settings.
 func (b *Backups) includedSettings() *kvdpb.ClusterSettings {
 	return tenantBackupSettings(b.c.HostCluster.View().Settings, b.c.Tenant())
 }
@@ -115,13 +115,13 @@ func (b *Backups) updateIncluded(ctx context.Context, progress *kvdpb.NoteBackup
 }
 
 // noteIncluded records the progress of this tenant's part of the host cluster's backup. It
-// implements archiver.Included.Note.
+// implements Included.Note.
 func (b *Backups) noteIncluded(ctx context.Context, stored, storing int64) (int64, error) {
 	noted, err := b.updateIncluded(ctx, &kvdpb.NoteBackup{Stored: stored, Storing: storing})
 	return noted.GetStoring(), err
 }
 
-// claimIncluded implements archiver.Included.Claim. It ignores the requested backup ID and always
+// claimIncluded implements Included.Claim. It ignores the requested backup ID and always
 // returns the host cluster's.
 func (b *Backups) claimIncluded(ctx context.Context, _ uint64, lines uint32) (*kvdpb.NoteBackup, error) {
 	b.awaitInclusion(ctx)

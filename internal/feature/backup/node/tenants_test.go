@@ -1,4 +1,4 @@
-package backups
+package node
 
 import (
 	"testing"

@@ -1,4 +1,4 @@
-package backups
+package node
 
 import (
 	"cmp"
@@ -12,32 +12,73 @@ import (
 	"strings"
 	"time"
 
+	"go.uber.org/zap"
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvd-io/kvd/backup"
 	"github.com/kvd-io/kvd/backup/archive"
 	"github.com/kvd-io/kvd/backup/archive/store"
 	"github.com/kvd-io/kvd/backup/archive/target"
 	"github.com/kvd-io/kvd/internal/disk/durable"
-	backupnode "github.com/kvd-io/kvd/internal/feature/backup/node"
 	"github.com/kvd-io/kvd/lease"
+	"github.com/kvd-io/kvd/placement"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/router"
 	"github.com/kvd-io/kvd/version"
+	"github.com/kvd-io/kvd/watch"
 )
 
-func (b *Backups) openArchiver() {
-	var included *backupnode.Included
+// Cluster is what the continuous backup uses of one cluster on this member.
+type Cluster struct {
+	Member    uint64
+	Placement *placement.Node
+	Router    *router.Router
+	Hub       *watch.Hub
+	Leases    *lease.Manager
+	Saver     *backup.Saver
+	Alive     func(member uint64) bool
+	Conn      func(member uint64) (grpc.ClientConnInterface, error)
+	// Peers registers services on the peer port.
+	Peers          grpc.ServiceRegistrar
+	DataDir        string
+	RequestTimeout time.Duration
+	// TenantPorts is the number of ports in --tenant-ports. TenantPort returns one of them.
+	TenantPorts int
+	TenantPort  func(position uint32) int
+	Log         *zap.Logger
+
+	// Tenant returns the tenant's record. It is nil in the host cluster, which ignores the
+	// remaining fields.
+	Tenant      func() *kvdpb.Tenant
+	HostCluster *placement.Node
+	// FlushHost calls the host cluster's FlushForTenant.
+	FlushHost func(context.Context) error
+	// AwaitBase is Config.AwaitBase.
+	AwaitBase func(context.Context) (done func(), err error)
+}
+
+// Backups runs the continuous backup of one cluster on this member, and serves its API.
+type Backups struct {
+	Archiver *Archiver
+	c        Cluster
+}
+
+// Open creates the archiver and registers its peer service. Call it before the cluster starts.
+func Open(c Cluster) *Backups {
+	b := &Backups{c: c}
+	var included *Included
 	var awaitBase func(context.Context) (func(), error)
 	var hostIncarnation func() uint64
 	if b.c.Tenant != nil {
-		awaitBase = b.c.Host.Snapshots.Acquire
-		included = &backupnode.Included{Settings: b.includedSettings, Note: b.noteIncluded, Claim: b.claimIncluded, Register: b.fromLevel7(b.updateIncluded)}
+		awaitBase = b.c.AwaitBase
+		included = &Included{Settings: b.includedSettings, Note: b.noteIncluded, Claim: b.claimIncluded, Register: b.fromLevel7(b.updateIncluded)}
 		hostIncarnation = func() uint64 { return b.c.HostCluster.View().Incarnation }
 	}
-	b.Archiver = backupnode.New(backupnode.Config{
-		Member: b.c.Identity.Member, View: b.c.Placement.View, Changed: b.c.Placement.Changed,
+	b.Archiver = New(Config{
+		Member: b.c.Member, View: b.c.Placement.View, Changed: b.c.Placement.Changed,
 		Sequencer: b.c.Placement.SequencerMember, Alive: b.c.Alive, Conn: b.c.Conn,
 		Current: func(ctx context.Context) (int64, error) {
 			g, err := b.c.Placement.Current(ctx)
@@ -45,7 +86,7 @@ func (b *Backups) openArchiver() {
 		},
 		Oldest: b.oldestKept, Note: b.c.Placement.NoteBackup, Claim: b.claimBackup,
 		Register: b.fromLevel7(b.update), HostIncarnation: hostIncarnation,
-		Watch: backupnode.FromHub(b.c.Hub, b.oldestKept), Save: b.saveBase, AwaitBase: awaitBase, Hash: b.stateHash,
+		Watch: FromHub(b.c.Hub, b.oldestKept), Save: b.saveBase, AwaitBase: awaitBase, Hash: b.stateHash,
 		Moments: b.momentsOf, Newest: b.newestMoment,
 		Leases: func(ctx context.Context) ([]lease.Info, error) {
 			all, _, err := b.c.Leases.List(ctx)
@@ -53,13 +94,15 @@ func (b *Backups) openArchiver() {
 		},
 		Configuration: b.backupConfiguration(), Included: included, Open: b.openArchive, Logger: b.c.Log.Named("archiver"),
 	})
-	b.c.BeforeForget(b.archiveHistory)
-	b.c.OnLeasesChanged(b.Archiver.LeasesChanged)
-	kvdpb.RegisterArchiversServer(b.c.Mesh.Registrar(), peerServer{Backups: b})
+	kvdpb.RegisterArchiversServer(c.Peers, peerServer{Backups: b})
+	return b
 }
 
+// Admin returns the API of the continuous backup.
+func (b *Backups) Admin() kvdpb.BackupAdminServer { return admin{Backups: b} }
+
 // claimBackup records the backup's ID and its number of timelines in the cluster state. It
-// implements backupnode.Config.Claim.
+// implements Config.Claim.
 func (b *Backups) claimBackup(ctx context.Context, id uint64, lines uint32) (*kvdpb.NoteBackup, error) {
 	if b.c.Placement.View().Level() < version.Level5 {
 		return nil, nil
@@ -76,7 +119,7 @@ func (b *Backups) update(ctx context.Context, progress *kvdpb.NoteBackup) (*kvdp
 	return cmp.Or(res.GetBackup(), &kvdpb.NoteBackup{}), err
 }
 
-// fromLevel7 turns a recorder into an backupnode.Config.Register.
+// fromLevel7 turns a recorder into a Config.Register.
 func (b *Backups) fromLevel7(record recorder) recorder {
 	return func(ctx context.Context, progress *kvdpb.NoteBackup) (*kvdpb.NoteBackup, error) {
 		if err := b.c.Placement.Barrier(ctx); err != nil || b.c.Placement.View().Incarnation == 0 {
@@ -87,12 +130,12 @@ func (b *Backups) fromLevel7(record recorder) recorder {
 	}
 }
 
-// archiveHistory waits until the continuous backup has stored the history below a revision. It runs
+// ArchiveHistory waits until the continuous backup has stored the history below a revision. It runs
 // before a physical compaction discards that history, which would leave a gap in the backup.
-func (b *Backups) archiveHistory(ctx context.Context, revision int64) error {
+func (b *Backups) ArchiveHistory(ctx context.Context, revision int64) error {
 	v := b.c.Placement.View()
 	if stored, held := v.BackupStored(); held && stored < revision && v.HistoryFloor() < revision {
-		wait, cancel := context.WithTimeout(ctx, b.c.Config.RequestTimeout())
+		wait, cancel := context.WithTimeout(ctx, b.c.RequestTimeout)
 		defer cancel()
 		if err := b.Archiver.AwaitStored(wait, revision); err != nil {
 			return status.Errorf(codes.FailedPrecondition, "kvd: revision %d is compacted, but its history was not discarded: %v "+
@@ -121,12 +164,12 @@ func momentOf(m clusterstate.Moment) archive.Moment {
 	return archive.Moment{Revision: m.Revision, Time: time.UnixMilli(m.UnixMillis)}
 }
 
-func (b *Backups) saveBase(ctx context.Context) (*backupnode.Snapshot, error) {
-	f, err := b.Saver.Save(ctx)
+func (b *Backups) saveBase(ctx context.Context) (*Snapshot, error) {
+	f, err := b.c.Saver.Save(ctx)
 	if err != nil {
 		return nil, err
 	}
-	return &backupnode.Snapshot{
+	return &Snapshot{
 		Revision: f.Revision, Size: f.Size, Alone: f.Alone, Close: f.Close,
 		WriteTo: func(ctx context.Context, w io.Writer) error { return f.WriteTo(ctx, w) },
 	}, nil
@@ -145,7 +188,7 @@ func (b *Backups) stateHash(ctx context.Context, revision int64) (uint32, error)
 // be lost together with the data.
 func (b *Backups) openArchive(ctx context.Context, t target.Target) (store.Store, error) {
 	if t.Directory != "" {
-		data, err := filepath.Abs(b.c.Config.DataDir)
+		data, err := filepath.Abs(b.c.DataDir)
 		if err != nil {
 			return nil, err
 		}

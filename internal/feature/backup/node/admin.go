@@ -1,4 +1,4 @@
-package backups
+package node
 
 import (
 	"cmp"
@@ -140,11 +140,10 @@ func (a admin) flush(ctx context.Context, included bool, grace time.Duration) (*
 		func(r *kvdpb.ArchiverReport) bool { return r.Flushed && r.BaseRevision > 0 })
 }
 
-// flushForTenant implements host.Host.FlushBackup: it waits until the host cluster's backup has
-// stored all pending changes. Unlike flush, it does not wait for a base snapshot, which a tenant
-// does not need from the host cluster.
-func (a admin) flushForTenant(ctx context.Context) error {
-	_, err := a.awaitWriter(ctx, &kvdpb.ArchiverReportRequest{Flush: true}, snapshotGrace, (*kvdpb.ArchiverReport).GetFlushed)
+// FlushForTenant waits until the host cluster's backup has stored all pending changes. Unlike
+// flush, it does not wait for a base snapshot, which a tenant does not need from the host cluster.
+func (b *Backups) FlushForTenant(ctx context.Context) error {
+	_, err := admin{Backups: b}.awaitWriter(ctx, &kvdpb.ArchiverReportRequest{Flush: true}, snapshotGrace, (*kvdpb.ArchiverReport).GetFlushed)
 	if status.Code(err) == codes.Unimplemented {
 		return nil // an older release cannot flush on request, but stores the changes within seconds anyway
 	}
@@ -202,7 +201,7 @@ func (a admin) storeLog(ctx context.Context, included bool) error {
 func (a admin) storeRecord(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, recordTimeout)
 	defer cancel()
-	if err := a.c.Host.FlushBackup(ctx); err != nil {
+	if err := a.c.FlushHost(ctx); err != nil {
 		return refused("the snapshot is stored, but the host cluster's backup may lack the tenant's port, client CA and limits (%s): "+
 			"run `kvctl backup status` for the host cluster", status.Convert(err).Message())
 	}
@@ -260,7 +259,7 @@ func (a admin) askAll(ctx context.Context, req *kvdpb.ArchiverReportRequest) []r
 		r := &replies[i]
 		r.member = m.Name
 		switch {
-		case m.Id == a.c.Identity.Member:
+		case m.Id == a.c.Member:
 			all.Go(func() { r.ArchiverReport, r.err = peerServer{Backups: a.Backups}.Report(ctx, req) })
 		case !m.Learner && a.c.Alive(m.Id):
 			all.Go(func() {
