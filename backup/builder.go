@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"sort"
 
 	"go.uber.org/zap"
@@ -28,6 +29,11 @@ const (
 	// and memtables while a restore builds the shard stores.
 	importCache     = 8 << 20
 	importMemtables = 64 << 20
+	// The file is in revision order, so all open stores fill at once. Each needs storeMemtable
+	// bytes, or its flushes become tiny. To bound the memory, one pass over the file builds at most
+	// storesPerPass stores.
+	storeMemtable = 4 << 20
+	storesPerPass = 64
 )
 
 // builder builds the data directory of one member.
@@ -98,17 +104,34 @@ func (b *builder) makeWAL() error {
 }
 
 // stores builds the stores of this member's replicas.
-func (b *builder) stores(ctx context.Context, dir string) (err error) {
+func (b *builder) stores(ctx context.Context, dir string) error {
+	if err := b.readLeases(ctx); err != nil {
+		return err
+	}
+	var mine []int
+	for i, d := range b.cluster.Init.Shards {
+		if d.ReplicaOn(b.member) != nil {
+			mine = append(mine, i)
+		}
+	}
+	for some := range slices.Chunk(mine, storesPerPass) {
+		if err := b.pass(ctx, dir, some); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// pass reads the file once, and builds the stores of the shards with the given indexes.
+func (b *builder) pass(ctx context.Context, dir string, indexes []int) (err error) {
 	engine, err := mvcc.NewEngine(mvcc.EngineOptions{
-		CacheBytes: importCache, MemtableBudget: importMemtables, NoBackground: true, Logger: b.cfg.Logger.Named("mvcc"),
+		CacheBytes: importCache, MemtableBudget: max(importMemtables, int64(len(indexes))*storeMemtable),
+		NoBackground: true, Logger: b.cfg.Logger.Named("mvcc"),
 	})
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, engine.Close()) }()
-	if err := b.readLeases(ctx); err != nil {
-		return err
-	}
 	shards := b.cluster.Init.Shards
 	imports := make([]*mvcc.Import, len(shards))
 	defer func() {
@@ -118,12 +141,9 @@ func (b *builder) stores(ctx context.Context, dir string) (err error) {
 			}
 		}
 	}()
-	for i, d := range shards {
-		mine := d.ReplicaOn(b.member)
-		if mine == nil {
-			continue
-		}
-		if imports[i], err = engine.NewImport(manager.StoreDir(dir, d.Shard, mine.Replica)); err != nil {
+	for _, i := range indexes {
+		d := shards[i]
+		if imports[i], err = engine.NewImport(manager.StoreDir(dir, d.Shard, d.ReplicaOn(b.member).Replica)); err != nil {
 			return err
 		}
 	}

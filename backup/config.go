@@ -47,6 +47,8 @@ type Config struct {
 	// Alone reports whether this member has lost the quorum, in which case it saves only its own
 	// replicas. It may be nil.
 	Alone func() bool
+	// SpareBytes returns the disk space that temporary files may still use. Nil means no limit.
+	SpareBytes func() int64
 	// Alarms returns the active alarms. It may be nil.
 	Alarms func() []*etcdserverpb.AlarmMember
 	// ClusterVersion is the etcd cluster version to record in the file, such as "3.7.0".

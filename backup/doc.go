@@ -17,7 +17,8 @@
 //  4. The shards are read one at a time in key order, and the rows are sorted by revision on disk
 //     (extsort), because etcd's file is ordered by revision. The versions that survived a
 //     compaction are scattered over the key space and are not in any revision index. If a replica
-//     stops while it is being read, the save continues from another replica at the same key.
+//     stops while it is being read, the save continues from another replica at the same key, also
+//     if the shard has been split or merged since.
 //  5. The pins are released. The sorted rows, which are all history from the compaction revision C
 //     on, are encoded as a bbolt file while the client reads it (etcdfile.Stream).
 //
@@ -29,9 +30,11 @@
 // (etcdfile.FirstPage), so it can be sent in the meantime. Nothing else can be sent early, because
 // the start of a bbolt file records its root page and its length.
 //
-// Memory use is that of the sort buffers (see extsort). The sorted rows are the only temporary data
-// on disk, and are smaller than the file. Each save keeps them in its own directory, which is
-// removed when the save ends, or at the next start.
+// Memory use is that of the sort buffers (see extsort), because a remote replica sends nothing
+// until its turn. The sorted rows are the only temporary data on disk. The save fails before they
+// reach the disk reserve (Config.SpareBytes).
+//
+// A Scan passes the rows of step 4 on without sorting them, for the continuous backup.
 //
 // # Saving without quorum
 //

@@ -3,9 +3,6 @@ package backup
 import (
 	"context"
 	"encoding/binary"
-	"errors"
-	"fmt"
-	"os"
 
 	"github.com/kvd-io/kvd/backup/etcdfile"
 	"github.com/kvd-io/kvd/backup/extsort"
@@ -28,7 +25,6 @@ import (
 // Memory is bounded: everything is sorted on disk.
 type leaseCollector struct {
 	sorter *extsort.Sorter
-	dir    string
 	// recent caches the IDs of leases that were recently recorded as having keys. It avoids most
 	// duplicate entries in the sorter.
 	recent map[int64]struct{}
@@ -39,7 +35,7 @@ const (
 	goneTTL = 5
 	// leaseBuffer is the memory limit for sorting leases, in bytes. recentLeases is the maximum
 	// number of lease IDs in the cache leaseCollector.recent.
-	leaseBuffer  = 1 << 20
+	leaseBuffer  = 8 << 20
 	recentLeases = 16 << 10
 )
 
@@ -51,14 +47,11 @@ const (
 	noteRevoking
 )
 
-func newLeaseCollector(dir string) (*leaseCollector, error) {
-	if err := os.Mkdir(dir, 0o700); err != nil {
-		return nil, fmt.Errorf("backup: %w", err)
-	}
+func newLeaseCollector(dir string, space extsort.Space) *leaseCollector {
 	return &leaseCollector{
-		sorter: extsort.New(extsort.Options{Dir: dir, Bytes: leaseBuffer, MergeBytes: leaseBuffer}), dir: dir,
+		sorter: extsort.New(extsort.Options{Dir: dir, Bytes: leaseBuffer, MergeBytes: mergeBytes, Space: space}),
 		recent: make(map[int64]struct{}),
-	}, nil
+	}
 }
 
 func (b *leaseCollector) note(id int64, kind byte, ttl int64) error {
@@ -132,4 +125,4 @@ func (b *leaseCollector) each(ctx context.Context, fn func(etcdfile.Lease) error
 }
 
 // close removes the temporary files.
-func (b *leaseCollector) close() error { return errors.Join(b.sorter.Close(), os.Remove(b.dir)) }
+func (b *leaseCollector) close() error { return b.sorter.Close() }

@@ -18,8 +18,7 @@ import (
 
 // The saved leases are consistent with the saved keys, even if leases change during the save.
 func TestSnapshotIncludesLeaseOfEveryAttachedKey(t *testing.T) {
-	b, err := newLeaseCollector(filepath.Join(t.TempDir(), "leases"))
-	require.NoError(t, err)
+	b := newLeaseCollector(t.TempDir(), nil)
 	record := func(id, ttl int64, revoking bool) {
 		require.NoError(t, b.record(&kvdpb.LeaseRecord{Id: id, Ttl: ttl, RemainingMs: 1, Revoking: revoking}))
 	}

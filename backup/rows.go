@@ -76,6 +76,16 @@ func takeItem(b []byte, it *item) (rest []byte, err error) {
 	return b[k+v:], nil
 }
 
+// eachItem calls fn with each item that appendItem has added to b.
+func eachItem(b []byte, fn func(*item) error) (err error) {
+	for it := new(item); len(b) > 0 && err == nil; {
+		if b, err = takeItem(b, it); err == nil {
+			err = fn(it)
+		}
+	}
+	return err
+}
+
 // filter selects the key versions (rows) that belong in a snapshot. It keeps all rows above the
 // compaction revision. For each key, it also keeps the version that was current at the compaction
 // revision. It skips rows that arrive twice after a failover to another replica.

@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -13,17 +14,11 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvd-io/kvd/backup/etcdfile"
-	"github.com/kvd-io/kvd/mvcc/keyspace"
-	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-const (
-	// maxFiles limits the snapshots that are being built or sent. Only one is built at a time,
-	// because building needs the most memory.
-	maxFiles = 8
-	// maxReopens limits how many times the read of one shard may fail over to another replica.
-	maxReopens = 16
-)
+// maxFiles limits the snapshots that are being built or sent. Only one is built at a time, because
+// building needs the most memory.
+const maxFiles = 8
 
 // Saver saves snapshots on one member. It is safe for concurrent use.
 type Saver struct {
@@ -52,7 +47,6 @@ type File struct {
 	// Alone is set if the snapshot was saved without quorum, from this member's replicas only.
 	Alone   bool
 	defect  string
-	dir     string
 	release func()
 
 	// mu makes Close wait for a running WriteTo, which reads the temporary files in spool. stream
@@ -91,7 +85,7 @@ func (f *File) Close() error {
 		return nil
 	}
 	f.stream = nil
-	err := errors.Join(f.spool.close(), os.RemoveAll(f.dir))
+	err := f.spool.close()
 	f.release()
 	return err
 }
@@ -154,23 +148,18 @@ func (s *Saver) build(ctx context.Context, p *pinned) (*File, error) {
 	}
 	defer func() { <-s.building }()
 	began := time.Now()
-	if err := os.MkdirAll(s.cfg.Dir, 0o700); err != nil {
-		return nil, fmt.Errorf("backup: %w", err)
+	if err := cmp.Or(s.checkSpace(ctx, p), s.makeDir()); err != nil {
+		return nil, err
 	}
-	dir, err := os.MkdirTemp(s.cfg.Dir, "save-")
-	if err != nil {
-		return nil, fmt.Errorf("backup: %w", err)
-	}
-	to, err := newSpool(dir, p.revision, p.compact)
-	if err != nil {
-		return nil, errors.Join(err, os.RemoveAll(dir))
-	}
-	f := &File{Revision: p.revision, Alone: p.alone, defect: p.defect, spool: to, dir: dir}
-	if err = s.spoolShards(ctx, p, to); err == nil {
+	to := newSpool(s.cfg.Dir, spareSpace(s.cfg.SpareBytes), p.revision, p.compact)
+	f := &File{Revision: p.revision, Alone: p.alone, defect: p.defect, spool: to}
+	r := storeReader{Saver: s, pinned: p, leases: to.leases, row: func(_ uint64, it *item) error { return to.add(it) }}
+	err := r.read(ctx)
+	if err == nil {
 		f.stream, err = etcdfile.NewStream(ctx, to, s.contents(p))
 	}
 	if err != nil {
-		return nil, errors.Join(err, to.close(), os.RemoveAll(dir))
+		return nil, errors.Join(err, to.close())
 	}
 	f.Size = f.stream.Size()
 	s.cfg.Logger.Info("built a snapshot", zap.Int64("revision", p.revision), zap.Int64("compact-revision", p.compact),
@@ -178,96 +167,11 @@ func (s *Saver) build(ctx context.Context, p *pinned) (*File, error) {
 	return f, nil
 }
 
-// spoolShards copies the rows and leases of all shards to temporary files on disk (the spool).
-func (s *Saver) spoolShards(ctx context.Context, p *pinned, into *spool) error {
-	for i := range p.sources {
-		if err := s.spoolShard(ctx, p, i, into); err != nil {
-			return fmt.Errorf("save shard %d: %w", p.requests[i].shard, err)
-		}
-		p.sources[i].close()
-		p.sources[i] = nil
+func (s *Saver) makeDir() error {
+	if err := os.MkdirAll(s.cfg.Dir, 0o700); err != nil {
+		return fmt.Errorf("backup: %w", err)
 	}
 	return nil
-}
-
-// spoolShard copies the rows and leases of shard i to the spool. If the replica that it reads
-// becomes unavailable, it fails over to another replica.
-func (s *Saver) spoolShard(ctx context.Context, p *pinned, i int, into *spool) error {
-	f := filter{compact: p.compact, upto: p.revision}
-	to := &sink{
-		lease: into.leases.record,
-		row: func(it *item) error {
-			ok, err := f.take(it)
-			if !ok || err != nil {
-				return err
-			}
-			if f.newest && it.lease != 0 {
-				if err := into.leases.attached(it.lease); err != nil {
-					return err
-				}
-			}
-			return into.add(it)
-		},
-	}
-	for attempt := 0; ; attempt++ {
-		err := p.sources[i].read(ctx, f.key, p.compact, to)
-		// A snapshot without quorum (p.alone) never fails over to another replica, because that
-		// replica may have applied a different set of transactions.
-		if err == nil || ctx.Err() != nil || p.alone || !errors.Is(err, errSourceLost) || attempt == maxReopens {
-			return err
-		}
-		s.cfg.Logger.Warn("a replica became unavailable during a snapshot; continuing with another replica",
-			zap.Uint64("shard", p.requests[i].shard), zap.Error(err))
-		span := p.sources[i].span()
-		p.sources[i].close()
-		p.sources[i] = nil
-		if len(f.key) > 0 {
-			span.Start = f.key
-		}
-		if p.sources[i], err = s.reopen(ctx, p, i, span); err != nil {
-			return err
-		}
-	}
-}
-
-// reopen finds another replica from which to read the rest of a shard, after the first replica has
-// failed. The new replica must cover the unread key range, and still have the required history.
-func (s *Saver) reopen(ctx context.Context, p *pinned, i int, rest keyspace.Span) (source, error) {
-	attempt, cancel := context.WithTimeout(ctx, attemptTimeout)
-	defer cancel()
-	w := p.requests[i]
-	d := s.cfg.Cluster.View().Map.Lookup(rest.Start)
-	if d == nil || d.Shard != w.shard {
-		return nil, fmt.Errorf("shard %d was merged during the snapshot; save it again", w.shard)
-	}
-	// Accept a replica with any version (generation) of the shard's descriptor. All replicas apply
-	// the same Raft log, so the required Raft index is valid for each of them.
-	w.generation = 0
-	var errs []error
-	for _, r := range d.Replicas {
-		src, err := s.openAt(ctx, attempt, r, w, rest.Start)
-		switch {
-		case err != nil:
-		case src.compacted() > p.compact:
-			err = fmt.Errorf("member %x has compacted revision %d", r.Member, p.compact)
-		case !src.span().ContainsSpan(rest):
-			err = fmt.Errorf("member %x has %s, and %s is wanted", r.Member, src.span(), rest)
-		default:
-			return src, nil
-		}
-		if src != nil {
-			src.close()
-		}
-		errs = append(errs, err)
-	}
-	return nil, fmt.Errorf("no replica of shard %d can continue the snapshot: %w", w.shard, errors.Join(errs...))
-}
-
-func (s *Saver) openAt(ctx, attempt context.Context, r *kvdpb.Replica, w pinRequest, start []byte) (source, error) {
-	if r.Member == s.cfg.Member {
-		return s.openLocal(attempt, w)
-	}
-	return s.openBounded(ctx, attempt, r.Member, w, start)
 }
 
 func (s *Saver) contents(p *pinned) *etcdfile.Contents {

@@ -4,7 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
+	"sync/atomic"
 
+	"github.com/klauspost/compress/s2"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -18,6 +21,8 @@ import (
 const (
 	// chunkBytes is the approximate size of one message.
 	chunkBytes = 256 << 10
+	// maxCompressedChunk limits what a receiver decompresses. Larger chunks are sent as they are.
+	maxCompressedChunk = 16 << 20
 	// chunkLeases is how many leases one message carries.
 	chunkLeases = 4096
 	// maxServedPins limits how many of this member's replicas other members can hold open (pinned)
@@ -35,10 +40,21 @@ type rowServer struct {
 	kvdpb.UnimplementedBackupServer
 	saver *Saver
 	slots chan struct{}
+	// paused maps the ticket of each paused stream to the channel that resumes it.
+	paused  sync.Map
+	tickets atomic.Uint64
 }
 
 // Rows implements kvdpb.BackupServer.
 func (r *rowServer) Rows(req *kvdpb.RowsRequest, stream grpc.ServerStreamingServer[kvdpb.RowsChunk]) error {
+	if req.Resume != 0 {
+		resume, ok := r.paused.LoadAndDelete(req.Resume)
+		if !ok {
+			return status.Error(codes.Aborted, "kvd: the stream of rows has ended")
+		}
+		close(resume.(chan struct{}))
+		return nil
+	}
 	if req.Revision < 1 || (len(req.Start) > 0 && !keyspace.Valid(req.Start)) {
 		return status.Error(codes.InvalidArgument, "kvd: rows of no revision")
 	}
@@ -54,11 +70,36 @@ func (r *rowServer) Rows(req *kvdpb.RowsRequest, stream grpc.ServerStreamingServ
 		return status.Error(codes.Aborted, fmt.Sprintf("kvd: %v", err))
 	}
 	defer src.close()
-	span := src.span()
-	if err := stream.Send(&kvdpb.RowsChunk{Start: span.Start, End: span.End, CompactRevision: src.compacted()}); err != nil {
+	if err := r.sendHead(src, req.Pause, stream); err != nil {
 		return err
 	}
-	return sendAll(ctx, src, req.Start, max(src.compacted(), min(req.CompactRevision, req.Revision)), stream.Send)
+	return sendAll(ctx, src, req.Start, max(src.compacted(), min(req.CompactRevision, req.Revision)), func(c *kvdpb.RowsChunk) error {
+		if req.Compress && len(c.Rows) <= maxCompressedChunk {
+			c.CompressedRows, c.Rows = s2.Encode(nil, c.Rows), nil
+		}
+		return stream.Send(c)
+	})
+}
+
+// sendHead sends the first chunk. If pause is set, it then waits until the stream is resumed.
+func (r *rowServer) sendHead(src source, pause bool, stream grpc.ServerStreamingServer[kvdpb.RowsChunk]) error {
+	head := &kvdpb.RowsChunk{Start: src.span().Start, End: src.span().End, CompactRevision: src.compacted()}
+	if !pause {
+		return stream.Send(head)
+	}
+	resume := make(chan struct{})
+	head.Ticket = r.tickets.Add(1)
+	r.paused.Store(head.Ticket, resume)
+	defer r.paused.Delete(head.Ticket)
+	if err := stream.Send(head); err != nil {
+		return err
+	}
+	select {
+	case <-resume:
+		return nil
+	case <-stream.Context().Done():
+		return stream.Context().Err()
+	}
 }
 
 // sendAll sends the leases and key versions of src in chunks. It begins at the given start key, and
@@ -76,6 +117,7 @@ func sendAll(ctx context.Context, src source, start []byte, compact int64, send 
 		return err
 	}
 	err := src.read(ctx, start, compact, &sink{
+		blocks: true,
 		lease: func(l *kvdpb.LeaseRecord) error {
 			leases = append(leases, &kvdpb.LeaseRecord{Id: l.GetId(), Ttl: l.GetTtl(), Revoking: l.GetRevoking()})
 			if len(leases) < chunkLeases {

@@ -2,11 +2,13 @@ package backup
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 
+	"github.com/klauspost/compress/s2"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -36,6 +38,8 @@ type sink struct {
 	lease func(*kvdpb.LeaseRecord) error
 	// row receives rows in key order, with the newest version of each key first.
 	row func(*item) error
+	// blocks is set if row may wait for a long time, for example for a backup's storage.
+	blocks bool
 }
 
 // errSourceLost means that a source became unavailable before it was fully read. The save can
@@ -85,13 +89,55 @@ func (l *localSource) close() { l.pin.Close() }
 
 func (l *localSource) read(ctx context.Context, start []byte, compact int64, to *sink) error {
 	err := l.pin.Leases(to.lease)
-	if err == nil {
+	if err == nil && to.blocks && len(l.pending) == 0 {
+		err = l.rowsInBatches(ctx, start, compact, to)
+	} else if err == nil {
 		err = l.rows(ctx, start, compact, to)
 	}
 	if errors.Is(err, mvcc.ErrClosed) {
 		return errors.Join(errSourceLost, err)
 	}
 	return err
+}
+
+// batchBytes is how much rowsInBatches reads at once. The versions of one key may extend a batch to
+// maxBatchBytes.
+const (
+	batchBytes    = 1 << 20
+	maxBatchBytes = 16 << 20
+)
+
+var errBatchFull = errors.New("the batch is full")
+
+// rowsInBatches is like rows, but closes its iterator before it passes rows on. An open iterator
+// retains memtables, and keeps the replica from stopping.
+func (l *localSource) rowsInBatches(ctx context.Context, start []byte, compact int64, to *sink) error {
+	var batch, key []byte
+	flush := func() error {
+		rows := batch
+		batch = batch[:0]
+		return eachItem(rows, to.row)
+	}
+	collect := &sink{row: func(it *item) error {
+		if !bytes.Equal(it.key, key) {
+			if key = append(key[:0], it.key...); len(batch) >= batchBytes {
+				return errBatchFull
+			}
+		}
+		if batch = appendItem(batch, it); len(batch) >= maxBatchBytes {
+			return flush()
+		}
+		return nil
+	}}
+	for ; ; start = bytes.Clone(key) {
+		err := l.rows(ctx, start, compact, collect)
+		if err != nil && !errors.Is(err, errBatchFull) {
+			return err
+		}
+		if failure := flush(); failure != nil || err == nil {
+			return failure
+		}
+	}
 }
 
 func (l *localSource) rows(ctx context.Context, start []byte, compact int64, to *sink) error {
@@ -134,6 +180,7 @@ type remoteSource struct {
 	}
 	cancel context.CancelFunc
 	head   *kvdpb.RowsChunk
+	client kvdpb.BackupClient
 }
 
 // openRemote opens a stream that reads another member's replica, beginning at the key start. It
@@ -146,8 +193,10 @@ func (s *Saver) openRemote(ctx context.Context, member uint64, w pinRequest, sta
 	// Do not defer cancel, because the stream must stay open after this function returns. The
 	// returned source keeps the cancel function.
 	ctx, cancel := context.WithCancel(ctx)
-	stream, err := kvdpb.NewBackupClient(conn).Rows(ctx, &kvdpb.RowsRequest{
+	client := kvdpb.NewBackupClient(conn)
+	stream, err := client.Rows(ctx, &kvdpb.RowsRequest{
 		Shard: w.shard, Generation: w.generation, Applied: w.applied, Revision: w.revision, Start: start, CompactRevision: w.compact,
+		Pause: true, Compress: true,
 	})
 	if err != nil {
 		cancel()
@@ -161,7 +210,7 @@ func (s *Saver) openRemote(ctx context.Context, member uint64, w pinRequest, sta
 		cancel()
 		return nil, err
 	}
-	return &remoteSource{stream: stream, cancel: cancel, head: head}, nil
+	return &remoteSource{stream: stream, cancel: cancel, head: head, client: client}, nil
 }
 
 func (r *remoteSource) span() keyspace.Span {
@@ -175,7 +224,10 @@ func (r *remoteSource) close() { r.cancel() }
 func (r *remoteSource) read(ctx context.Context, _ []byte, _ int64, to *sink) error {
 	stop := context.AfterFunc(ctx, r.cancel)
 	defer stop()
-	var it item
+	if err := r.resume(ctx); err != nil {
+		return errors.Join(errSourceLost, err)
+	}
+	var buffer []byte
 	for {
 		chunk, err := r.stream.Recv()
 		switch {
@@ -196,13 +248,35 @@ func (r *remoteSource) read(ctx context.Context, _ []byte, _ int64, to *sink) er
 				return err
 			}
 		}
-		for rest := chunk.Rows; len(rest) > 0; {
-			if rest, err = takeItem(rest, &it); err != nil {
-				return err
+		rows := chunk.Rows
+		if len(chunk.CompressedRows) > 0 {
+			if size, err := s2.DecodedLen(chunk.CompressedRows); err != nil || size > maxCompressedChunk {
+				return errBadRows
 			}
-			if err := to.row(&it); err != nil {
-				return err
+			if buffer, err = s2.Decode(buffer[:cap(buffer)], chunk.CompressedRows); err != nil {
+				return errors.Join(errBadRows, err)
 			}
+			rows = buffer
+		}
+		if err := eachItem(rows, to.row); err != nil {
+			return err
 		}
 	}
+}
+
+// resume makes the other member start sending, unless it runs an older release that never paused.
+func (r *remoteSource) resume(ctx context.Context) error {
+	if r.head.Ticket == 0 {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, pinTimeout)
+	defer cancel()
+	call, err := r.client.Rows(ctx, &kvdpb.RowsRequest{Resume: r.head.Ticket})
+	if err != nil {
+		return err
+	}
+	if _, err := call.Recv(); !errors.Is(err, io.EOF) {
+		return cmp.Or(err, errBadRows)
+	}
+	return nil
 }

@@ -3,7 +3,6 @@ package backup
 import (
 	"context"
 	"errors"
-	"path/filepath"
 
 	"github.com/kvd-io/kvd/backup/etcdfile"
 	"github.com/kvd-io/kvd/backup/extsort"
@@ -22,15 +21,11 @@ type spool struct {
 	revision, newest int64
 }
 
-func newSpool(dir string, revision, compact int64) (*spool, error) {
-	leases, err := newLeaseCollector(filepath.Join(dir, "leases"))
-	if err != nil {
-		return nil, err
-	}
+func newSpool(dir string, space extsort.Space, revision, compact int64) *spool {
 	return &spool{
-		rows: extsort.New(extsort.Options{Dir: dir, MergeBytes: mergeBytes}), leases: leases,
+		rows: extsort.New(extsort.Options{Dir: dir, MergeBytes: mergeBytes, Space: space}), leases: newLeaseCollector(dir, space),
 		revision: revision, newest: max(compact, 1),
-	}, nil
+	}
 }
 
 func (s *spool) add(it *item) error {

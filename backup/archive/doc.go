@@ -9,7 +9,7 @@
 // backup, because the cluster was restarted from an older disk image or with --force-new-cluster.
 //
 //	ID-NUMBER/log/FROM-TO-TIME-RUN.kvdlog   the changes of revisions FROM to TO
-//	ID-NUMBER/base/REVISION-TIME-RUN.db     a base: a snapshot in etcd's format; .db.age if encrypted
+//	ID-NUMBER/base/REVISION-TIME-RUN.db     a base: a snapshot of the store; .db.age if encrypted
 //	ID-NUMBER/damaged/TIME-SIZE-NAME        an empty marker of a file that is known to be corrupt
 //	ID-NUMBER/mark-...                      empty markers; see package backupadmin/timelines
 //	kvd-tenants/NAME-CLUSTER/ID-NUMBER/...  the same for each tenant, with the host cluster's ID
@@ -38,6 +38,24 @@
 //
 // A payload is one ArchiveFrame, compressed with zstd: first the head, then any number of blocks,
 // then the end.
+//
+// # Bases
+//
+// A base is a snapshot in etcd's format, encrypted as a whole, or from level 8 a compressed base:
+//
+//	header    one line of text that begins with "kvdbase01"
+//	sections  the rows (baserows.go) in key order, cut at each shard and every 64 MiB
+//	leases    a section with the ID and the TTL of each lease, if there are any
+//	index     a section with one ArchiveIndex, which has the SHA-256 of every other section
+//	padding   zeros
+//	footer    the index's offset and length (8 bytes each), and the SHA-256 from the index to here
+//
+// A section consists of frames as in a log file, and is encrypted on its own, so a reader can seek
+// to a key range. A base is one file, so it appears and expires atomically.
+//
+// Both formats have the same file names on purpose. An older reader that overlooked a base could
+// pick the wrong timeline or report success without having checked the base. Instead, it sees the
+// right periods, fails to open the file, and uses an earlier base or reports the error.
 //
 // # Guarantees
 //

@@ -10,6 +10,7 @@ import (
 	"github.com/kvd-io/kvd/backup/archive/seal"
 	"github.com/kvd-io/kvd/backup/archive/store"
 	"github.com/kvd-io/kvd/backup/etcdfile"
+	"github.com/kvd-io/kvd/internal/disk/scratch"
 	"github.com/kvd-io/kvd/internal/store/extension"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
@@ -52,9 +53,9 @@ func asFileError(name string, err error) error {
 	return err
 }
 
-// openBase opens a base snapshot and verifies its checksum. A snapshot that is remote or encrypted
-// is first copied to a temporary file in dir.
-func openBase(ctx context.Context, from Place, line Line, b Base, dir string) (*etcdfile.Reader, error) {
+// openEtcdBase opens a base snapshot in etcd's format and verifies its checksum. A snapshot that is
+// remote or encrypted is first copied to a temporary file in dir.
+func openEtcdBase(ctx context.Context, from Place, line Line, b Base, dir string) (*etcdfile.Reader, error) {
 	name := line.Prefix() + b.Name()
 	content, err := from.Get(ctx, name)
 	if err != nil {
@@ -69,7 +70,10 @@ func openBase(ctx context.Context, from Place, line Line, b Base, dir string) (*
 	}
 	f, local := content.(*os.File)
 	if !local || b.Sealed {
-		if f, err = os.CreateTemp(dir, "kvd-base-"); err != nil {
+		if err = scratch.Dir(dir).Allow(b.Size); err == nil {
+			f, err = os.CreateTemp(dir, "kvd-base-")
+		}
+		if err != nil {
 			return nil, fmt.Errorf("cannot create a temporary copy of %s; set TMPDIR to a writable directory: %w", name, err)
 		}
 		defer func() { _, _ = f.Close(), os.Remove(f.Name()) }() // the reader keeps the file open

@@ -15,6 +15,7 @@ import (
 
 	"github.com/kvd-io/kvd/backup/etcdfile"
 	"github.com/kvd-io/kvd/backup/extsort"
+	"github.com/kvd-io/kvd/internal/disk/scratch"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -32,7 +33,7 @@ type Past struct {
 
 // ReadPast reads from the backup the keys that w selects, as they were at w.Revision. It needs disk
 // space in dir for the history of those keys since the base snapshot, and for a copy of the
-// snapshot if it is remote.
+// snapshot if it has etcd's format and is remote.
 func ReadPast(ctx context.Context, w Wanted, dir string) (_ *Past, err error) {
 	p := &Past{}
 	if p.dir, err = os.MkdirTemp(dir, "kvd-past-"); err != nil {
@@ -46,8 +47,8 @@ func ReadPast(ctx context.Context, w Wanted, dir string) (_ *Past, err error) {
 	if p.file, err = os.CreateTemp(p.dir, "keys-"); err != nil {
 		return nil, err
 	}
-	_, err = w.read(ctx, p.dir, func(files plan, base *etcdfile.Reader) error {
-		sorter := extsort.New(extsort.Options{Dir: p.dir})
+	_, err = w.read(ctx, p.dir, func(files plan, base *baseReader) error {
+		sorter := extsort.New(extsort.Options{Dir: p.dir, Space: scratch.Dir(p.dir)})
 		err := w.sort(ctx, files, base, sorter)
 		if err == nil {
 			err = p.fill(ctx, sorter)
@@ -57,8 +58,8 @@ func ReadPast(ctx context.Context, w Wanted, dir string) (_ *Past, err error) {
 	return p, err
 }
 
-// sort adds every version of the selected keys, up to w.Revision, to the given sorter.
-func (w *Wanted) sort(ctx context.Context, files plan, base *etcdfile.Reader, into *extsort.Sorter) error {
+// sort adds the versions of the selected keys, up to w.Revision, to the given sorter.
+func (w *Wanted) sort(ctx context.Context, files plan, base *baseReader, into *extsort.Sorter) error {
 	add := func(rev etcdfile.Revision, kv *etcdfile.KeyValue) error {
 		if len(kv.Key) == 0 || !w.has(rev, kv) {
 			return nil
@@ -74,7 +75,7 @@ func (w *Wanted) sort(ctx context.Context, files plan, base *etcdfile.Reader, in
 		}
 		return into.Add(kv.Key, value)
 	}
-	if err := base.Rows(ctx, add); err != nil {
+	if err := base.state(ctx, w.Prefix, w.Revision, add); err != nil {
 		return err
 	}
 	logs := slices.DeleteFunc(files.logs, Log.Empty)

@@ -2,14 +2,10 @@ package archive
 
 import (
 	"bufio"
-	"bytes"
-	"encoding/binary"
 	"errors"
 	"fmt"
-	"hash/crc32"
 	"io"
 
-	"github.com/klauspost/compress/zstd"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/kvd-io/kvd/backup/archive/seal"
@@ -30,7 +26,7 @@ var ErrDamaged = errors.New("the file is damaged")
 type Reader struct {
 	*partReader
 	keys    *seal.Identities
-	decoder *zstd.Decoder
+	decoder *frameDecoder
 	// part is the section of the log file that is being read, or nil between parts. frames reads
 	// the part's content.
 	part    *part
@@ -47,7 +43,7 @@ func NewReader(content io.Reader, name string, keys *seal.Identities) (*Reader, 
 	if err != nil {
 		return nil, err
 	}
-	return &Reader{partReader: newPartReader(content, name), keys: keys, decoder: decoder}, nil
+	return &Reader{partReader: newPartReader(content, name), keys: keys, decoder: &frameDecoder{zstd: decoder}}, nil
 }
 
 // Next returns the next frame of the log file. Each part of the file consists of a head frame, any
@@ -122,25 +118,9 @@ func (r *Reader) open(content io.Reader) (io.Reader, error) {
 
 // frame reads the log file's next length-prefixed record (frame).
 func (r *Reader) frame() (*kvdpb.ArchiveFrame, error) {
-	var head [frameHeader]byte
-	if _, err := io.ReadFull(r.frames, head[:]); err != nil {
-		return nil, r.damaged("a part has no end: %v", err)
-	}
-	size := binary.BigEndian.Uint32(head[:])
-	if size > maxFrame {
-		return nil, r.damaged("a frame of %d bytes", size)
-	}
-	// The length may be corrupt, so allocate only for the bytes that are there.
-	var payload bytes.Buffer
-	if _, err := io.CopyN(&payload, r.frames, int64(size)); err != nil {
-		return nil, r.damaged("a frame is cut short: %v", err)
-	}
-	if crc32.Checksum(payload.Bytes(), castagnoli) != binary.BigEndian.Uint32(head[4:]) {
-		return nil, r.damaged("the checksum of a frame does not match")
-	}
-	plain, err := r.decoder.DecodeAll(payload.Bytes(), nil)
+	plain, err := r.decoder.next(r.frames)
 	if err != nil {
-		return nil, r.damaged("a frame cannot be decompressed: %v", err)
+		return nil, r.damaged("%v", err)
 	}
 	f := &kvdpb.ArchiveFrame{}
 	if err := proto.Unmarshal(plain, f); err != nil {

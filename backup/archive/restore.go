@@ -11,6 +11,7 @@ import (
 
 	"github.com/kvd-io/kvd/backup/etcdfile"
 	"github.com/kvd-io/kvd/internal/disk/durable"
+	"github.com/kvd-io/kvd/internal/disk/scratch"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/version"
 )
@@ -36,7 +37,7 @@ type Restored struct {
 
 // Restore atomically writes a snapshot file that kvd or etcd can restore. The file has the state at
 // the requested revision, and the history since the backup's base snapshot. The output directory
-// needs free space for twice the file's size, plus the base snapshot if that is remote.
+// needs free space for up to twice the file's size.
 func Restore(ctx context.Context, r Restoring) (_ Restored, err error) {
 	dir, err := os.MkdirTemp(filepath.Dir(r.Output), ".restore-")
 	if err != nil {
@@ -44,19 +45,25 @@ func Restore(ctx context.Context, r Restoring) (_ Restored, err error) {
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
 	var done Restored
-	skipped, err := r.read(ctx, dir, func(p plan, base *etcdfile.Reader) (err error) {
+	skipped, err := r.read(ctx, dir, func(p plan, base *baseReader) (err error) {
+		space := scratch.Dir(filepath.Dir(r.Output))
+		if len(r.Prefix) == 0 && p.base.Revision <= r.Revision {
+			if err := space.Allow(base.size()); err != nil {
+				return err
+			}
+		}
 		path := filepath.Join(dir, "db")
 		w, err := etcdfile.Create(path)
 		if err != nil {
 			return err
 		}
-		defer func() { err = errors.Join(err, w.Close(), os.Remove(path)) }()
-		f := &restoredFile{Restoring: &r, w: w, leases: newLeases()}
+		defer func() { err = errors.Join(err, w.Close()) }()
+		f := &restoredFile{Restoring: &r, w: w, space: space, leases: newLeases()}
 		if err := f.fill(ctx, p, base); err != nil {
 			return err
 		}
 		done = f.done
-		done.Bytes, err = finish(ctx, w, filepath.Join(dir, "snapshot"), r.Output)
+		done.Bytes, err = finish(ctx, w, path, r.Output)
 		return err
 	})
 	if err != nil {
@@ -75,6 +82,9 @@ func (r *Restored) warn(text string) {
 	r.Warnings += text
 }
 
+// spaceCheckBytes is how much a restore writes between two checks of the free disk space.
+const spaceCheckBytes = 4 << 20
+
 // restoredFile is a snapshot file that is being written.
 type restoredFile struct {
 	*Restoring
@@ -84,20 +94,20 @@ type restoredFile struct {
 	done   Restored
 	row    []byte
 	value  []byte
+	// unchecked counts the bytes written since the free space was checked.
+	space     scratch.Dir
+	unchecked int
 }
 
-func (f *restoredFile) fill(ctx context.Context, p plan, reader *etcdfile.Reader) error {
-	contents, err := reader.Contents(ctx)
-	if err != nil {
-		return err
-	}
-	if err := reader.Leases(ctx, func(l etcdfile.Lease) error {
+func (f *restoredFile) fill(ctx context.Context, p plan, reader *baseReader) (err error) {
+	contents := reader.contents
+	if err := reader.leases(ctx, func(l etcdfile.Lease) error {
 		f.leases.known[l.ID] = &granted{ttl: l.TTL}
 		return nil
 	}); err != nil {
 		return err
 	}
-	if err := reader.Rows(ctx, f.add); err != nil {
+	if err := reader.byRevision(ctx, f.Prefix, f.add); err != nil {
 		return err
 	}
 	observed := newObservations(p.base, f.Revision, f.At)
@@ -145,18 +155,24 @@ func (f *restoredFile) add(rev etcdfile.Revision, kv *etcdfile.KeyValue) error {
 	f.leases.row(rev, kv)
 	f.row = etcdfile.AppendRevision(f.row[:0], rev)
 	f.value = etcdfile.AppendKeyValue(f.value[:0], kv)
+	if f.unchecked += len(f.row) + len(f.value); f.unchecked >= spaceCheckBytes {
+		if err := f.space.Allow(2 * spaceCheckBytes); err != nil {
+			return err
+		}
+		f.unchecked = 0
+	}
 	return f.w.Row(f.row, f.value)
 }
 
-// finish writes the database and its checksum to the temporary file at the path part, syncs that
+// finish appends the checksum to the database that w has written at the path part, syncs that
 // file, and renames it to output. It returns the file's size.
 func finish(ctx context.Context, w *etcdfile.Writer, part, output string) (int64, error) {
-	f, err := os.OpenFile(part, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
+	f, err := os.OpenFile(part, os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {
 		return 0, err
 	}
 	sum := sha256.New()
-	err = w.WriteTo(ctx, io.MultiWriter(f, sum))
+	err = w.WriteTo(ctx, sum)
 	if err == nil {
 		_, err = f.Write(sum.Sum(nil))
 	}

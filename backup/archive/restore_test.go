@@ -17,7 +17,7 @@ import (
 // TestRandomHistoriesAreRestoredByRevisionAndByTime stores random histories in overlapping files,
 // as concurrent writers would, and restores them by revision and by time.
 func TestRandomHistoriesAreRestoredByRevisionAndByTime(t *testing.T) {
-	for seed := range uint64(4) {
+	for seed := range uint64(8) {
 		rng := rand.New(rand.NewPCG(seed, 1))
 		m, line := newModel(), Line{Cluster: cluster}
 		s := &storetest.Memory{}
@@ -30,7 +30,14 @@ func TestRandomHistoriesAreRestoredByRevisionAndByTime(t *testing.T) {
 		}
 		last := m.revision()
 		first := 2 + rng.Int64N(30)
-		m.base(t, s, line, first-1, first)
+		base := func(compressed bool, compact, revision int64) {
+			if compressed {
+				m.compressedBase(t, s, line, compact, revision)
+			} else {
+				m.base(t, s, line, compact, revision)
+			}
+		}
+		base(seed&2 != 0, first-1, first)
 		for writer := range uint32(2) {
 			for from := first + 1; from <= last; {
 				to := min(from+rng.Int64N(20), last)
@@ -39,7 +46,7 @@ func TestRandomHistoriesAreRestoredByRevisionAndByTime(t *testing.T) {
 			}
 		}
 		second := first + rng.Int64N(last-first)
-		m.base(t, s, line, first, second)
+		base(seed&4 != 0, first, second)
 		c := only(t, s)
 		require.Equal(t, last, c.Newest())
 		for range 5 {

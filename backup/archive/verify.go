@@ -4,14 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"time"
 
 	"github.com/kvd-io/kvd/backup/archive/seal"
 	"github.com/kvd-io/kvd/backup/archive/store"
 	"github.com/kvd-io/kvd/backup/etcdfile"
-	"github.com/kvd-io/kvd/mvcc"
-	"github.com/kvd-io/kvd/mvcc/keyspace"
+	"github.com/kvd-io/kvd/internal/disk/scratch"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -30,43 +30,46 @@ type Verified struct {
 	Sum  uint32
 }
 
-// Verify checks a timeline by reading it as a restore would and replaying its changes in memory. It
+// Verify checks a timeline by reading it as a restore would and replaying its changes. It
 // checks that:
 //   - every file is intact;
 //   - every change is consistent with the key's previous version;
 //   - the replayed state matches each base snapshot, and each hash that the cluster reported.
 //
 // Gaps are returned in the result, not as an error. After a corrupt or missing file, Verify checks
-// the remaining files and resumes the replay at the next base snapshot. dir holds temporary copies
-// of remote or encrypted snapshots.
+// the remaining files and resumes the replay at the next base snapshot. dir holds a small record
+// per key and change, and a copy of a remote or encrypted snapshot in etcd's format.
 func Verify(ctx context.Context, from Place, c *Catalog, dir string) (Verified, error) {
 	v := &verifier{ctx: ctx, from: from, c: c, dir: dir, sums: map[int64]uint32{}, read: map[Log]bool{}}
 	if len(c.Bases) == 0 {
 		return v.found, errNoBase
 	}
 	v.found.Gaps = c.Gaps()
+	defer func() { v.audit.close() }()
 	for i, b := range c.Bases {
-		if v.found.To < b.Revision {
-			v.state = nil // the log has a gap before this base snapshot
-		}
-		if !v.tolerate(v.base(b)) {
+		next, err := v.base(b)
+		if !v.tolerate(err) || !v.advance(b, next) {
 			return v.found, errors.Join(v.failures...)
 		}
 		to, at := c.Reach(b.Revision+1), endOfTime
 		if i+1 < len(c.Bases) && to >= c.Bases[i+1].Revision {
 			to, at = c.Bases[i+1].Revision, c.Bases[i+1].Time
 		}
-		if v.state != nil && !v.tolerate(v.follow(b, to, at)) {
+		if v.audit != nil && !v.tolerate(v.follow(b, to, at)) {
 			return v.found, errors.Join(v.failures...)
 		}
 		v.found.To = to
+	}
+	end, err := v.settle()
+	if !v.tolerate(err) {
+		return v.found, errors.Join(v.failures...)
 	}
 	if len(v.failures) > 0 {
 		v.readRemaining()
 		return v.found, errors.Join(v.failures...)
 	}
 	v.found.Files += len(v.read)
-	v.found.Keys, v.found.Sum = v.state.live.Len(), v.state.sum
+	v.found.Keys, v.found.Sum = end.keys, end.sum
 	return v.found, nil
 }
 
@@ -75,8 +78,8 @@ type verifier struct {
 	from Place
 	c    *Catalog
 	dir  string
-	// state is the replayed state. It is nil after a gap or a bad file.
-	state *state
+	// audit holds the last base and the changes after it. It is nil after a gap or a bad log file.
+	audit *audit
 	// sums maps revisions to the hash of the replayed keys. It has an entry for the revision of
 	// each base snapshot, and for the last revision of each section of a log file.
 	sums  map[int64]uint32
@@ -90,8 +93,8 @@ type verifier struct {
 const maxFailures = 100
 
 // tolerate records err as a verification failure, and reports whether to continue with the other
-// files. Verification stops after too many failures, a storage outage, a missing decryption key, or
-// cancellation.
+// files. Verification stops after too many failures, a storage outage, a missing decryption key, a
+// full disk, or cancellation.
 func (v *verifier) tolerate(err error) bool {
 	if err == nil {
 		return true
@@ -103,7 +106,7 @@ func (v *verifier) tolerate(err error) bool {
 		v.failures = append(v.failures, fmt.Errorf("stopped verifying timeline %s after %d problems", v.c.Line, maxFailures))
 		return false
 	}
-	return v.ctx.Err() == nil && !store.IsOutage(err) && !errors.Is(err, seal.ErrNoKey) && !errors.Is(err, seal.ErrOtherKey)
+	return v.ctx.Err() == nil && !scratch.IsFull(err) && !store.IsOutage(err) && !errors.Is(err, seal.ErrNoKey) && !errors.Is(err, seal.ErrOtherKey)
 }
 
 // readRemaining checks the log files that the replay has not reached.
@@ -115,49 +118,77 @@ func (v *verifier) readRemaining() {
 	}
 }
 
-// base checks the base snapshot b, and compares it with the state replayed so far, if there is one.
-// The replay then continues from b.
-func (v *verifier) base(b Base) error {
+// base reads a base snapshot into a new audit.
+func (v *verifier) base(b Base) (*audit, error) {
 	r, err := openBase(v.ctx, v.from, v.c.Line, b, v.dir)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	defer func() { _ = r.Close() }() // ignore the error: the file was only read
 	v.found.Files++
-	if _, err := r.Contents(v.ctx); err != nil {
-		return fmt.Errorf("%s: %w", b.Name(), err)
+	if err := r.leases(v.ctx, func(etcdfile.Lease) error { return nil }); err != nil {
+		return nil, fmt.Errorf("%s: %w", b.Name(), err)
 	}
-	if err := r.Leases(v.ctx, func(etcdfile.Lease) error { return nil }); err != nil {
-		return fmt.Errorf("%s: %w", b.Name(), err)
+	a := newAudit(b, v.dir)
+	if err := r.state(v.ctx, nil, math.MaxInt64, a.add); err != nil {
+		a.close()
+		return nil, err
 	}
-	s := newState()
-	if err := r.Rows(v.ctx, func(rev etcdfile.Revision, kv *etcdfile.KeyValue) error {
-		s.set(rev, kv)
-		return nil
-	}); err != nil {
-		return err
+	return a, nil
+}
+
+// advance makes the audit of the base b the current one, and reports whether to continue. If next
+// is nil because b is unusable, the current audit continues, unless the log has a gap before b.
+func (v *verifier) advance(b Base, next *audit) bool {
+	gap := v.found.To < b.Revision
+	if next == nil && !gap {
+		return true
 	}
-	switch {
-	case v.state == nil:
-		v.found.From, v.found.To = b.Revision, b.Revision
-	case v.state.sum != s.sum || v.state.live.Len() != s.live.Len():
-		err = fmt.Errorf("%w: at revision %d the log leads to another state than %s has", ErrDamaged, b.Revision, b.Name())
-	default:
+	end, err := v.settle()
+	if v.audit = next; gap || end == nil {
+		v.found.From = b.Revision
+	} else {
+		next.expected = end
+	}
+	return v.tolerate(err)
+}
+
+// settle ends the current audit, if there is one. It compares the hashes, and returns the final
+// state.
+func (v *verifier) settle() (*total, error) {
+	a := v.audit
+	if v.audit = nil; a == nil {
+		return nil, nil
+	}
+	defer a.close()
+	totals, err := a.totals(v.ctx)
+	if err != nil {
+		return nil, err
+	}
+	if a.expected != nil && *a.expected != totals[0] {
+		err = fmt.Errorf("%w: at revision %d the log leads to another state than %s has", ErrDamaged, a.base.Revision, a.base.Name())
+	} else if a.expected != nil {
 		v.found.Hashes++
 	}
-	v.state, v.sums[b.Revision] = s, s.sum
-	return err
+	for i, revision := range a.checkpoints {
+		v.sums[revision] = totals[i].sum
+	}
+	for _, h := range a.reported {
+		if sum, known := v.sums[h.Revision]; known && sum != h.Sum {
+			return nil, errors.Join(err,
+				fmt.Errorf("%w: at revision %d the state has the hash %08x, but the cluster reported %08x", ErrDamaged, h.Revision, sum, h.Sum))
+		} else if known {
+			v.found.Hashes++
+		}
+	}
+	return &totals[len(totals)-1], err
 }
 
 func (v *verifier) follow(b Base, to int64, at time.Time) error {
 	observed := newObservations(b, to, at)
 	err := follow(v.ctx, v.from, v.c.Line, v.c.logsFor(b, to, at), b.Revision, to, listener{row: func(rev etcdfile.Revision, kv *etcdfile.KeyValue) error {
 		v.found.Changes++
-		if err := v.state.check(rev, kv); err != nil {
-			return err
-		}
-		v.state.set(rev, kv)
-		return nil
+		return v.audit.add(rev, kv)
 	}, frame: func(l Log, frame *kvdpb.ArchiveFrame) error {
 		v.read[l] = true
 		observed.frame(l, frame)
@@ -166,67 +197,13 @@ func (v *verifier) follow(b Base, to int64, at time.Time) error {
 				return fmt.Errorf("%s: %w", l.Name(), err)
 			}
 		}
-		for _, h := range frame.GetBlock().GetHashes() {
-			sum, ok := v.sums[h.Revision]
-			if !ok {
-				continue
-			}
-			if sum != h.Sum {
-				return fmt.Errorf("%w: at revision %d the state has the hash %08x, but the cluster reported %08x", ErrDamaged, h.Revision, sum, h.Sum)
-			}
-			v.found.Hashes++
-		}
+		v.audit.reported = append(v.audit.reported, frame.GetBlock().GetHashes()...)
 		return nil
-	}, reached: func(revision int64) { v.sums[revision] = v.state.sum }})
+	}, reached: v.audit.reached})
 	if err != nil {
-		v.state = nil
+		_, earlier := v.settle()
+		v.tolerate(earlier)
 		return err
 	}
 	return observed.check()
-}
-
-// state holds the metadata and hash of all keys at a revision, but not their values.
-type state struct {
-	live *etcdfile.KeyMap[entry]
-	sum  uint32
-	key  []byte
-}
-
-type entry struct {
-	create, version int64
-	sum             uint32
-}
-
-func newState() *state { return &state{live: etcdfile.NewKeyMap[entry]()} }
-
-func (s *state) set(rev etcdfile.Revision, kv *etcdfile.KeyValue) {
-	if len(kv.Key) == 0 {
-		return
-	}
-	if old, ok := s.live.Get(kv.Key); ok {
-		s.sum -= old.sum
-	}
-	if rev.Tombstone {
-		s.live.Delete(kv.Key)
-		return
-	}
-	s.key = keyspace.AppendUser(s.key[:0], kv.Key)
-	sum := mvcc.StateSum(&mvcc.Version{Key: s.key, Value: kv.Value, Revision: rev.Main, Create: kv.Create, Version: kv.Version, Lease: kv.Lease})
-	s.sum += sum
-	s.live.Set(kv.Key, entry{kv.Create, kv.Version, sum})
-}
-
-// check verifies that a change is consistent with the state. A lost change shows up as a wrong
-// version or create revision, or as a delete of a key that does not exist.
-func (s *state) check(rev etcdfile.Revision, kv *etcdfile.KeyValue) error {
-	old, ok := s.live.Get(kv.Key)
-	switch {
-	case rev.Tombstone && !ok:
-		return fmt.Errorf("%w: revision %d deletes %q, which is not there", ErrDamaged, rev.Main, kv.Key)
-	case rev.Tombstone:
-		return nil
-	case ok && (kv.Create != old.create || kv.Version != old.version+1), !ok && (kv.Create != rev.Main || kv.Version != 1):
-		return fmt.Errorf("%w: revision %d puts version %d of %q, which does not follow on version %d", ErrDamaged, rev.Main, kv.Version, kv.Key, old.version)
-	}
-	return nil
 }

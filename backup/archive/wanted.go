@@ -26,7 +26,7 @@ type Wanted struct {
 // read chooses the files that are needed to restore w, opens the base snapshot, and passes both to
 // fn. If a file turns out to be corrupt or missing, read calls fn again with a choice that avoids
 // the file. It returns the errors of the files that were avoided.
-func (w *Wanted) read(ctx context.Context, dir string, fn func(plan, *etcdfile.Reader) error) ([]error, error) {
+func (w *Wanted) read(ctx context.Context, dir string, fn func(plan, *baseReader) error) ([]error, error) {
 	return avoidingBadFiles(w.Catalog, func(c *Catalog) (err error) {
 		p, err := c.plan(w.Revision, w.At)
 		if err != nil {
@@ -37,15 +37,9 @@ func (w *Wanted) read(ctx context.Context, dir string, fn func(plan, *etcdfile.R
 			return err
 		}
 		defer func() { err = errors.Join(err, reader.Close()) }()
-		if p.base.Revision > w.Revision {
-			contents, err := reader.Contents(ctx)
-			if err != nil {
-				return err
-			}
-			if contents.CompactRevision > w.Revision {
-				_, _, err := c.BaseFor(w.Revision)
-				return fmt.Errorf("cannot restore revision %d: %w", w.Revision, err)
-			}
+		if p.base.Revision > w.Revision && reader.contents.CompactRevision > w.Revision {
+			_, _, err := c.BaseFor(w.Revision)
+			return fmt.Errorf("cannot restore revision %d: %w", w.Revision, err)
 		}
 		return fn(p, reader)
 	})

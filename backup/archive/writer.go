@@ -2,7 +2,6 @@ package archive
 
 import (
 	"bytes"
-	"encoding/binary"
 	"fmt"
 	"hash/crc32"
 	"io"
@@ -80,13 +79,10 @@ func (w *Writer) frame(f *kvdpb.ArchiveFrame) error {
 	if err != nil {
 		return err
 	}
-	b := w.encoder.EncodeAll(plain, make([]byte, frameHeader, frameHeader+len(plain)/2))
-	payload := b[frameHeader:]
-	if len(payload) > maxFrame {
-		return fmt.Errorf("a change of %d bytes is too large for the backup", len(payload))
+	b, err := encodeFrame(w.encoder, make([]byte, 0, frameHeader+len(plain)/2), plain)
+	if err != nil {
+		return err
 	}
-	binary.BigEndian.PutUint32(b, uint32(len(payload)))
-	binary.BigEndian.PutUint32(b[4:], crc32.Checksum(payload, castagnoli))
 	_, err = w.content.Write(b)
 	return err
 }

@@ -1,8 +1,15 @@
 package etcdfile
 
 import (
+	"bytes"
 	"context"
+	"crypto/sha256"
+	"errors"
 	"hash/crc32"
+	"os"
+
+	"github.com/kvd-io/kvd/backup/extsort"
+	"github.com/kvd-io/kvd/internal/disk/scratch"
 )
 
 // Status is the output of `snapshot status`, with the same fields as etcdutl's.
@@ -46,16 +53,35 @@ func (r *Reader) Status(ctx context.Context) (Status, error) {
 		}
 	}
 	s.Hash = h.Sum32()
-	live := NewKeySet()
-	err = r.Rows(ctx, func(rev Revision, kv *KeyValue) error {
-		s.Revision = rev.Main
-		if rev.Tombstone {
-			live.Remove(kv.Key)
-		} else {
-			live.Add(kv.Key)
+	s.TotalKey, s.Revision, err = r.countKeys(ctx)
+	return s, err
+}
+
+// countBytes is the memory in which countKeys sorts.
+const countBytes = 64 << 20
+
+// countKeys returns the number of keys that exist at the last revision, and that revision. To bound
+// its memory, it sorts the keys' hashes, if necessary in the system's temporary directory.
+func (r *Reader) countKeys(ctx context.Context) (keys int, revision int64, err error) {
+	sorter := extsort.New(extsort.Options{Bytes: countBytes, Space: scratch.Dir(os.TempDir()), MemoryFallback: true})
+	defer func() { err = errors.Join(err, sorter.Close()) }()
+	if err := r.Rows(ctx, func(rev Revision, kv *KeyValue) error {
+		id, exists := sha256.Sum256(kv.Key), []byte{1}
+		if revision = rev.Main; rev.Tombstone {
+			exists = nil
 		}
+		return sorter.Add(id[:len(id)/2], exists)
+	}); err != nil {
+		return 0, 0, err
+	}
+	var current []byte
+	counted := 0
+	err = sorter.SortSizes(ctx, func(id []byte, exists int) error {
+		if !bytes.Equal(id, current) {
+			current, counted = append(current[:0], id...), 0
+		}
+		keys, counted = keys+exists-counted, exists
 		return nil
 	})
-	s.TotalKey = live.keys.Len()
-	return s, err
+	return keys, revision, err
 }

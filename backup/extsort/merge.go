@@ -3,6 +3,7 @@ package extsort
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"container/heap"
 	"context"
 	"encoding/binary"
@@ -10,6 +11,8 @@ import (
 	"fmt"
 	"io"
 	"slices"
+
+	"github.com/klauspost/compress/s2"
 )
 
 const (
@@ -125,9 +128,22 @@ func (r *runReader) next() error {
 }
 
 // readValue reads the current row's value. Values are read sequentially, so the caller must call it
-// for every row or for none.
-func (r *runReader) readValue(buffer []byte) ([]byte, error) {
-	return r.values.read(buffer, r.valueLen)
+// for every row or for none. packed is a buffer for the compressed value.
+func (r *runReader) readValue(buffer []byte, packed *[]byte) ([]byte, error) {
+	if r.valueLen < minCompressed {
+		return r.values.read(buffer, r.valueLen)
+	}
+	size, err := binary.ReadUvarint(&r.values)
+	if err != nil || size > uint64(s2.MaxEncodedLen(r.valueLen)) {
+		return nil, readError(cmp.Or(err, s2.ErrCorrupt))
+	}
+	if *packed, err = r.values.read(*packed, int(size)); err != nil {
+		return nil, err
+	}
+	if n, err := s2.DecodedLen(*packed); err != nil || n != r.valueLen {
+		return nil, readError(s2.ErrCorrupt)
+	}
+	return s2.Decode(buffer[:cap(buffer)], *packed)
 }
 
 // runHeap is a min-heap of run readers, ordered by the key of each reader's current row.

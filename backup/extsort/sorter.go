@@ -9,19 +9,30 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
 	"slices"
+
+	"github.com/klauspost/compress/s2"
 )
 
 // Options configure a Sorter.
 type Options struct {
-	// Dir is the directory for the sorter's temporary file. It must exist, and must not be shared.
+	// Dir is the directory for the sorter's temporary file. Empty means the system's default.
 	Dir string
 	// Bytes limits the memory for buffered rows. 0 means DefaultBytes.
 	Bytes int
 	// MergeBytes is the total memory for read buffers while the sorted rows are merged. 0 means
 	// DefaultMergeBytes.
 	MergeBytes int
+	// Space limits the temporary file. It may be nil.
+	Space Space
+	// MemoryFallback keeps all rows in memory if no file can be created in Dir.
+	MemoryFallback bool
+}
+
+// Space decides whether a temporary file may grow.
+type Space interface {
+	// Allow returns an error if that many more bytes must not be written.
+	Allow(bytes int64) error
 }
 
 // Defaults of Options.
@@ -36,6 +47,9 @@ const (
 	maxBuffer = 256 << 10
 	// rowOverhead is the memory that a row takes in addition to its bytes.
 	rowOverhead = 32
+	// minCompressed is the size from which a value is compressed. Such a value is preceded by its
+	// compressed size.
+	minCompressed = 512
 )
 
 // Sorter takes rows in any order and returns them sorted by key. It is not safe for concurrent use.
@@ -54,6 +68,10 @@ type Sorter struct {
 	// first batch is written.
 	file *os.File
 	runs []run
+	// linked is set if the file could not be removed while it is open.
+	linked bool
+	// onDisk is set once the rows have outgrown the buffer, or unbounded if they stay in it anyway.
+	onDisk, unbounded bool
 }
 
 // buffer holds rows in memory.
@@ -70,6 +88,24 @@ func (b *buffer) key(r row) []byte { return b.arena[r.at : r.at+r.key] }
 
 func (b *buffer) value(r row) []byte { return b.arena[r.at+r.key : r.at+r.key+r.value] }
 
+func (b *buffer) sort() {
+	slices.SortFunc(b.rows, func(x, y row) int { return cmp.Or(bytes.Compare(b.key(x), b.key(y)), x.number-y.number) })
+}
+
+// each calls fn with the rows in key order.
+func (b *buffer) each(ctx context.Context, fn func(key, value []byte) error) error {
+	b.sort()
+	for n, r := range b.rows {
+		if n%checkEvery == 0 && ctx.Err() != nil {
+			return ctx.Err()
+		}
+		if err := fn(b.key(r), b.value(r)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // run is one sorted batch of rows in the temporary file. It starts with an index, which holds each
 // row's key length, value length and key. The values follow the index, so that a merge can list
 // keys without reading values.
@@ -84,18 +120,40 @@ func New(o Options) *Sorter {
 // Add adds a row; the bytes are copied. A write error may be reported only by a later call.
 func (s *Sorter) Add(key, value []byte) error {
 	b, limit := &s.filling, s.opts.Bytes/2
-	if len(b.arena)+(len(b.rows)+1)*rowOverhead+len(key)+len(value) > limit {
+	if len(b.arena)+(len(b.rows)+1)*rowOverhead+len(key)+len(value) > limit && s.canSpill() {
 		if err := s.startSpill(); err != nil {
 			return err
 		}
 	}
-	if b.arena == nil || len(b.arena) == 0 && cap(b.arena) > 2*limit {
-		// Allocate the full size at once, because growing the slice with append would take twice
-		// the memory.
-		b.arena = make([]byte, 0, limit)
+	if len(b.arena) > maxBuffer && cap(b.arena) < limit || len(b.arena) == 0 && cap(b.arena) > 2*limit {
+		// Unless there are few rows, allocate the full size at once, because growing the slice with
+		// append would take twice the memory.
+		b.arena = append(make([]byte, 0, limit), b.arena...)
 	}
 	b.rows = append(b.rows, row{at: len(b.arena), key: len(key), value: len(value), number: len(b.rows)})
 	b.arena = append(append(b.arena, key...), value...)
+	return nil
+}
+
+// canSpill reports whether a full buffer is written to the file. The first call decides.
+func (s *Sorter) canSpill() bool {
+	if !s.onDisk && !s.unbounded {
+		s.unbounded = s.opts.MemoryFallback && s.create() != nil
+		s.onDisk = !s.unbounded
+	}
+	return s.onDisk
+}
+
+// create creates the temporary file if there is none. The file is unlinked at once, so that not
+// even a crash leaves it behind.
+func (s *Sorter) create() (err error) {
+	if s.file != nil {
+		return nil
+	}
+	if s.file, err = os.CreateTemp(s.opts.Dir, "kvd-sort-"); err != nil {
+		return fmt.Errorf("extsort: create file: %w", err)
+	}
+	s.linked = os.Remove(s.file.Name()) != nil
 	return nil
 }
 
@@ -128,14 +186,15 @@ func (s *Sorter) spillAll() error {
 
 // spill sorts the rows of a buffer, and appends them to the temporary file as one sorted run.
 func (s *Sorter) spill(b *buffer) error {
-	if s.file == nil {
-		f, err := os.OpenFile(filepath.Join(s.opts.Dir, "runs"), os.O_CREATE|os.O_EXCL|os.O_RDWR, 0o600)
-		if err != nil {
-			return fmt.Errorf("extsort: create file: %w", err)
+	if s.opts.Space != nil {
+		if err := s.opts.Space.Allow(int64(len(b.arena) + len(b.rows)*rowOverhead)); err != nil {
+			return err
 		}
-		s.file = f
 	}
-	slices.SortFunc(b.rows, func(x, y row) int { return cmp.Or(bytes.Compare(b.key(x), b.key(y)), x.number-y.number) })
+	if err := s.create(); err != nil {
+		return err
+	}
+	b.sort()
 	var at int64
 	if len(s.runs) > 0 {
 		at = s.runs[len(s.runs)-1].end
@@ -151,8 +210,15 @@ func (s *Sorter) spill(b *buffer) error {
 		write(b.key(r))
 	}
 	written.values = at
+	var packed []byte
 	for _, r := range b.rows {
-		write(b.value(r))
+		if r.value < minCompressed {
+			write(b.value(r))
+			continue
+		}
+		packed = s2.Encode(packed[:cap(packed)], b.value(r))
+		write(binary.AppendUvarint(w.AvailableBuffer(), uint64(len(packed))))
+		write(packed)
 	}
 	written.end = at
 	if err := w.Flush(); err != nil {
@@ -165,9 +231,12 @@ func (s *Sorter) spill(b *buffer) error {
 // Sort calls fn with all rows in order. The bytes are valid only during the call. Sort may be
 // called again, but nothing may be added afterward.
 func (s *Sorter) Sort(ctx context.Context, fn func(key, value []byte) error) error {
-	var value []byte
+	if !s.onDisk {
+		return s.filling.each(ctx, fn)
+	}
+	var value, packed []byte
 	return s.merge(ctx, func(r *runReader) (err error) {
-		if value, err = r.readValue(value); err != nil {
+		if value, err = r.readValue(value, &packed); err != nil {
 			return err
 		}
 		return fn(r.key, value)
@@ -176,6 +245,9 @@ func (s *Sorter) Sort(ctx context.Context, fn func(key, value []byte) error) err
 
 // SortSizes is like Sort, but passes only the length of each value, and reads no values.
 func (s *Sorter) SortSizes(ctx context.Context, fn func(key []byte, size int) error) error {
+	if !s.onDisk {
+		return s.filling.each(ctx, func(key, value []byte) error { return fn(key, len(value)) })
+	}
 	return s.merge(ctx, func(r *runReader) error { return fn(r.key, r.valueLen) })
 }
 
@@ -186,6 +258,9 @@ func (s *Sorter) Close() error {
 	s.filling, s.spilling, s.runs, s.file = buffer{}, buffer{}, nil, nil
 	if f == nil {
 		return nil
+	}
+	if !s.linked {
+		return f.Close()
 	}
 	return errors.Join(f.Close(), os.Remove(f.Name()))
 }

@@ -24,7 +24,7 @@ func TestSortMatchesInMemorySort(t *testing.T) {
 		var want []pair
 		for i := range rapid.IntRange(0, 120).Draw(rt, "rows") {
 			key := rapid.SliceOfN(rapid.ByteRange('a', 'c'), 0, 3).Draw(rt, "key")
-			value := bytes.Repeat([]byte{byte(i)}, rapid.IntRange(0, 4).Draw(rt, "length"))
+			value := bytes.Repeat([]byte{byte(i)}, rapid.SampledFrom([]int{0, 1, 2, 3, 4, minCompressed - 1, minCompressed}).Draw(rt, "length"))
 			want = append(want, pair{key, value})
 			require.NoError(rt, s.Add(key, value))
 		}
@@ -75,6 +75,7 @@ func TestSortHandlesRowLargerThanBuffer(t *testing.T) {
 		return nil
 	}))
 	require.Equal(t, []int{5, 1 << 20}, got)
+	require.Less(t, s.runs[1].end, int64(1<<10), "the value is compressed")
 	require.NoError(t, s.Close())
 }
 
@@ -100,5 +101,19 @@ func TestFailedBackgroundWriteIsReturnedByAddAndSort(t *testing.T) {
 	require.NoError(t, s.Add([]byte("b"), nil))
 	require.ErrorIs(t, s.Add([]byte("c"), nil), os.ErrNotExist)
 	require.ErrorIs(t, s.Sort(t.Context(), func(_, _ []byte) error { return nil }), os.ErrNotExist)
+	require.NoError(t, s.Close())
+}
+
+func TestSortFallsBackToMemoryWithoutTemporaryDirectory(t *testing.T) {
+	s := New(Options{Dir: t.TempDir() + "/missing", Bytes: 100, MemoryFallback: true})
+	for _, key := range []byte("dbca") {
+		require.NoError(t, s.Add([]byte{key}, nil))
+	}
+	var got []byte
+	require.NoError(t, s.Sort(t.Context(), func(key, _ []byte) error {
+		got = append(got, key...)
+		return nil
+	}))
+	require.Equal(t, "abcd", string(got))
 	require.NoError(t, s.Close())
 }

@@ -25,7 +25,9 @@ func testStorageAway(t *testing.T, w *seaweed) {
 		return string(out), err
 	}
 	require.EventuallyWithT(t, func(c *assert) {
-		out, err := run("backup", "start", place, "--keep", "7d")
+		out, err := run("cluster", "settings", "set", "backup-format", "compressed")
+		require.NoError(c, err, out)
+		out, err = run("backup", "start", place, "--keep", "7d")
 		require.NoError(c, err, out)
 	}, testcluster.Timeout, time.Second)
 	cli := testcluster.Client(t, c)

@@ -17,11 +17,6 @@ import (
 )
 
 const (
-	// minPartBytes is the part size of a multipart upload, and so how much of a file is held in
-	// memory at once. Larger parts are used if the file would otherwise need more than maxParts
-	// parts.
-	minPartBytes = 16 << 20
-	maxParts     = 10000
 	// callTimeout limits one S3 request. An upload gets one extra second for every slowBytes bytes
 	// that it sends.
 	callTimeout = time.Minute
@@ -92,9 +87,6 @@ func md5Of(content []byte) string {
 	return base64.StdEncoding.EncodeToString(sum[:])
 }
 
-// partSize returns the size of the parts in which a file is uploaded.
-func (b *bucket) partSize(size int64) int64 { return max(b.partBytes, (size+maxParts-1)/maxParts) }
-
 // Put implements Store. It sends the content with an MD5 checksum, which every S3 server supports.
 // Some servers reject newer checksum types, and the backup files contain their own checksums
 // anyway.
@@ -104,22 +96,23 @@ func (b *bucket) Put(ctx context.Context, name string, content io.Reader, size i
 	}
 	key, content := b.prefix+name, reading{ctx, content}
 	options := minio.PutObjectOptions{ContentType: "application/octet-stream", ServerSideEncryption: b.sse}
-	buffer := make([]byte, min(size, b.partSize(size)))
-	if size > int64(len(buffer)) {
-		return b.explain("store "+name, b.putInParts(ctx, key, content, size, buffer, options))
-	}
-	if _, err := io.ReadFull(content, buffer); err != nil {
+	parts := &partSource{content: content, size: size, minBytes: b.partBytes}
+	if err := parts.next(); err != nil {
 		return b.explain("store "+name, err)
 	}
+	if !parts.ended {
+		return b.explain("store "+name, b.putInParts(ctx, key, parts, options))
+	}
+	buffer := parts.buffer
 	return b.explain("store "+name, b.upload(ctx, fewAttempts, buffer, func(ctx context.Context, body io.Reader) error {
-		_, err := b.core.PutObject(ctx, b.name, key, body, size, md5Of(buffer), "", options)
+		_, err := b.core.PutObject(ctx, b.name, key, body, parts.read, md5Of(buffer), "", options)
 		return err
 	}))
 }
 
 // putInParts stores a file with a multipart upload, and retries each part separately. minio's
 // PutObject is not used because, for Google Cloud Storage, it would hold the whole file in memory.
-func (b *bucket) putInParts(ctx context.Context, key string, content io.Reader, size int64, buffer []byte, options minio.PutObjectOptions) (err error) {
+func (b *bucket) putInParts(ctx context.Context, key string, from *partSource, options minio.PutObjectOptions) (err error) {
 	var upload string
 	if err := b.call(ctx, fewAttempts, 0, func(ctx context.Context) (err error) {
 		upload, err = b.core.NewMultipartUpload(ctx, b.name, key, options)
@@ -135,11 +128,8 @@ func (b *bucket) putInParts(ctx context.Context, key string, content io.Reader, 
 		}
 	}()
 	var parts []minio.CompletePart
-	for left := size; left > 0; left -= int64(len(buffer)) {
-		buffer = buffer[:min(left, int64(len(buffer)))]
-		if _, err := io.ReadFull(content, buffer); err != nil {
-			return err
-		}
+	for len(from.buffer) > 0 {
+		buffer := from.buffer
 		if err := b.upload(ctx, manyAttempts, buffer, func(ctx context.Context, body io.Reader) error {
 			part, err := b.core.PutObjectPart(ctx, b.name, key, upload, len(parts)+1, body, int64(len(buffer)),
 				minio.PutObjectPartOptions{Md5Base64: md5Of(buffer)})
@@ -150,12 +140,15 @@ func (b *bucket) putInParts(ctx context.Context, key string, content io.Reader, 
 		}); err != nil {
 			return err
 		}
+		if err := from.next(); err != nil {
+			return err
+		}
 	}
 	return b.call(ctx, manyAttempts, len(parts)*slowBytes, func(ctx context.Context) error {
 		_, err := b.core.CompleteMultipartUpload(ctx, b.name, key, upload, parts, minio.PutObjectOptions{})
 		if minio.ToErrorResponse(err).Code == minio.NoSuchUpload {
 			// An attempt whose response was lost may have completed the upload.
-			if info, failure := b.core.StatObject(ctx, b.name, key, minio.StatObjectOptions{}); failure == nil && info.Size == size {
+			if info, failure := b.core.StatObject(ctx, b.name, key, minio.StatObjectOptions{}); failure == nil && info.Size == from.read {
 				return nil
 			}
 		}

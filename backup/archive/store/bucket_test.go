@@ -3,6 +3,7 @@ package store
 import (
 	"bytes"
 	"encoding/pem"
+	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -181,9 +182,36 @@ func TestS3StoreRetriesFailedTruncatedAndStalledRequests(t *testing.T) {
 }
 
 func TestUploadPartSizeGrowsToStayWithinS3PartLimit(t *testing.T) {
-	b := &bucket{partBytes: minPartBytes}
-	require.EqualValues(t, minPartBytes, b.partSize(100<<30))
-	require.GreaterOrEqual(t, b.partSize(1<<40)*maxParts, int64(1<<40))
+	require.EqualValues(t, minPartBytes, (&partSource{minBytes: minPartBytes, size: 100 << 30}).nextSize())
+	require.GreaterOrEqual(t, (&partSource{minBytes: minPartBytes, size: 1 << 40}).nextSize()*maxParts, int64(1<<40))
+
+	p := &partSource{content: bytes.NewReader(make([]byte, 1<<20)), minBytes: 1, size: -1}
+	for range maxParts {
+		require.NoError(t, p.next())
+	}
+	require.Greater(t, p.read*minPartBytes, int64(2<<40))
+	require.ErrorContains(t, p.next(), "parts that S3 allows")
+}
+
+func TestS3StoreStreamsFilesOfUnknownSizeAndSeeks(t *testing.T) {
+	b, err := newMockS3(t).open(t, "")
+	require.NoError(t, err)
+	b.partBytes = 4
+	for _, content := range []string{"012", "0123", "01234567", "012345678"} {
+		broken := readerFunc(func([]byte) (int, error) { return 0, io.ErrUnexpectedEOF })
+		require.Error(t, b.Put(t.Context(), content, io.MultiReader(strings.NewReader(content), broken), -1))
+		_, err := b.Get(t.Context(), content)
+		require.ErrorIs(t, err, ErrMissing)
+
+		require.NoError(t, b.Put(t.Context(), content, strings.NewReader(content), -1))
+		r, err := b.Get(t.Context(), content)
+		require.NoError(t, err)
+		_, err = r.(io.Seeker).Seek(1, io.SeekStart)
+		require.NoError(t, err)
+		got, err := io.ReadAll(r)
+		require.NoError(t, errors.Join(err, r.Close()))
+		require.Equal(t, content[1:], string(got))
+	}
 }
 
 func TestS3UploadsUseConfiguredEncryptionAndWebIdentity(t *testing.T) {

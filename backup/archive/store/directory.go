@@ -63,7 +63,7 @@ func (d *directory) Put(ctx context.Context, name string, content io.Reader, siz
 		}
 	}()
 	n, err := io.Copy(f, reading{ctx, content})
-	if err == nil && n != size {
+	if err == nil && size >= 0 && n != size {
 		err = fmt.Errorf("%s has %d bytes, not %d", name, n, size)
 	}
 	if err == nil {

@@ -190,6 +190,22 @@ func (d *download) Read(b []byte) (n int, err error) {
 	return n, nil
 }
 
+// Seek implements io.Seeker, for offsets from the start. The next Read connects again.
+func (d *download) Seek(offset int64, whence int) (int64, error) {
+	if whence != io.SeekStart || offset < 0 || d.size >= 0 && offset > d.size {
+		return d.offset, fmt.Errorf("cannot seek to byte %d of %d", offset, d.size)
+	}
+	if d.size < 0 && offset >= d.offset { // without a length, a range cannot be checked
+		_, err := io.CopyN(io.Discard, d, offset-d.offset)
+		return d.offset, err
+	}
+	if offset != d.offset {
+		d.offset = offset
+		return offset, d.Close()
+	}
+	return offset, nil
+}
+
 // Close implements io.Closer.
 func (d *download) Close() error {
 	if d.body != nil {

@@ -16,7 +16,7 @@ import (
 // Store holds files by name. Names are relative paths with slashes.
 type Store interface {
 	// Put stores a file of size bytes, which it reads from content. It replaces an existing file
-	// with the same name.
+	// with the same name. If size is negative, the file ends where content returns io.EOF.
 	Put(ctx context.Context, name string, content io.Reader, size int64) error
 	// Get opens a file for reading. It returns ErrMissing if the file does not exist.
 	Get(ctx context.Context, name string) (io.ReadCloser, error)

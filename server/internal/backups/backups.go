@@ -36,7 +36,7 @@ func Open(c *cluster.Cluster) (*Backups, error) {
 	saver, err := backup.New(backup.Config{
 		Member: c.Identity.Member, Dir: filepath.Join(c.Dir, "backup"), Cluster: from, Replicas: from,
 		Alarms: func() []*pb.AlarmMember { return api.AlarmMembers(c.Placement.StandingAlarms()) },
-		Alone:  b.alone, ClusterVersion: version.Cluster(), Logger: c.Log.Named("backup"),
+		Alone:  b.alone, SpareBytes: c.Host.SpareBytes, ClusterVersion: version.Cluster(), Logger: c.Log.Named("backup"),
 	})
 	if err != nil {
 		return nil, err

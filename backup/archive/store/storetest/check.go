@@ -36,6 +36,7 @@ func Check(t *testing.T, s store.Store) {
 		put(name, name)
 	}
 	put("a-1/log/1", "a-1/log/1") // again
+	require.NoError(t, s.Put(t.Context(), "a-2/base/1", strings.NewReader("a-2/base/1"), -1))
 	require.Equal(t, []string{"a-1/log/1", "a-1/log/2", "a-2/base/1", "ab-1/x"}, list(""))
 	require.Equal(t, []string{"a-1/log/1", "a-1/log/2", "a-2/base/1"}, list("a-"))
 	require.Equal(t, []string{"a-1/log/1", "a-1/log/2"}, list("a-1/log/"))
@@ -56,6 +57,7 @@ func Check(t *testing.T, s store.Store) {
 
 	broken := errors.New("the reader broke")
 	require.ErrorIs(t, s.Put(t.Context(), "a-1/log/3", io.MultiReader(strings.NewReader("half"), failing{broken}), 100), broken)
+	require.Error(t, s.Put(t.Context(), "a-1/log/3", io.MultiReader(strings.NewReader("half"), failing{io.ErrUnexpectedEOF}), -1))
 	require.Error(t, s.Put(t.Context(), "a-1/log/3", strings.NewReader("short"), 100))
 	require.Equal(t, []string{"a-1/log/2"}, list("a-1/"), "a file is there whole or not at all")
 	ended, cancel := context.WithCancel(t.Context())

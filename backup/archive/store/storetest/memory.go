@@ -32,7 +32,7 @@ func (m *Memory) Fail(err error) {
 // Put implements store.Store.
 func (m *Memory) Put(ctx context.Context, name string, content io.Reader, size int64) error {
 	b, err := io.ReadAll(content)
-	if err == nil && int64(len(b)) != size {
+	if err == nil && size >= 0 && int64(len(b)) != size {
 		err = fmt.Errorf("%s has %d bytes, not %d", name, len(b), size)
 	}
 	if err == nil {

@@ -22,6 +22,7 @@ import (
 	"github.com/kvd-io/kvd/internal/cli/exitcode"
 	"github.com/kvd-io/kvd/internal/cli/output"
 	"github.com/kvd-io/kvd/internal/cli/parse"
+	"github.com/kvd-io/kvd/internal/disk/scratch"
 	backupclient "github.com/kvd-io/kvd/internal/feature/backup/client"
 )
 
@@ -192,6 +193,9 @@ With --tenant and the URL of the host cluster's backup, it restores the tenant t
 			}
 			wanted.Prefix = []byte(prefix)
 			done, err := archive.Restore(ctx, archive.Restoring{Wanted: wanted, Output: outputPath})
+			if scratch.IsFull(err) {
+				return fmt.Errorf("%w. Write the file to a larger disk, or use --into-cluster instead of -o to restore into an empty cluster", err)
+			}
 			if err != nil {
 				return err
 			}

@@ -20,6 +20,7 @@ import (
 	"github.com/kvd-io/kvd/internal/cli/exitcode"
 	"github.com/kvd-io/kvd/internal/cli/output"
 	"github.com/kvd-io/kvd/internal/disk/durable"
+	"github.com/kvd-io/kvd/internal/disk/scratch"
 	migratecli "github.com/kvd-io/kvd/internal/feature/migrate/cli"
 )
 
@@ -71,8 +72,11 @@ If the path is a directory, the file is named after the current time. With --kee
 	}
 }
 
-// explainSave converts a gRPC status to a readable error.
+// explainSave converts a gRPC status or a full disk to a readable error.
 func explainSave(err error) error {
+	if scratch.IsFull(err) {
+		return fmt.Errorf("%w. Save to a larger disk, or use the continuous backup, which is compressed: kvctl backup start", err)
+	}
 	if s, ok := status.FromError(err); ok {
 		return exitcode.Wrap(cobrautl.ExitError, errors.New(s.Message()))
 	}
@@ -107,7 +111,7 @@ func receive(stream grpc.ServerStreamingClient[etcdserverpb.SnapshotResponse], t
 }
 
 // download copies the stream, verifies it against its trailing checksum, and returns the checksum.
-func download(stream grpc.ServerStreamingClient[etcdserverpb.SnapshotResponse], w io.Writer, progress io.Writer) (version string, checksum []byte, err error) {
+func download(stream grpc.ServerStreamingClient[etcdserverpb.SnapshotResponse], w *os.File, progress io.Writer) (version string, checksum []byte, err error) {
 	var bar *pb.ProgressBar
 	if output.IsTerminal(progress) {
 		bar = pb.New64(0).Set(pb.Bytes, true).SetWriter(progress).Start()
@@ -117,7 +121,7 @@ func download(stream grpc.ServerStreamingClient[etcdserverpb.SnapshotResponse], 
 	// The last chunk of the stream is the checksum, but a chunk is known to be the last only when
 	// the stream ends. So each chunk is added to the hash only after the next one has arrived.
 	var last []byte
-	got := int64(0)
+	got, checked := int64(0), false
 	for {
 		m, err := stream.Recv()
 		if errors.Is(err, io.EOF) {
@@ -127,6 +131,13 @@ func download(stream grpc.ServerStreamingClient[etcdserverpb.SnapshotResponse], 
 			return "", nil, err
 		}
 		version = m.Version
+		// While the member sends single bytes as keep-alives, the remaining size is an estimate.
+		if !checked && len(m.Blob) > 1 {
+			checked = true
+			if err := scratch.Dir(filepath.Dir(w.Name())).Allow(int64(m.RemainingBytes)); err != nil {
+				return "", nil, err
+			}
+		}
 		if _, err := w.Write(m.Blob); err != nil {
 			return "", nil, fmt.Errorf("write snapshot: %w", err)
 		}

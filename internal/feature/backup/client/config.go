@@ -7,7 +7,6 @@ import (
 	"maps"
 	"slices"
 	"strconv"
-	"strings"
 
 	"google.golang.org/protobuf/proto"
 
@@ -45,11 +44,11 @@ func readConfig(ctx context.Context, f tenantclient.Fleet, tenant string) (*kvdp
 }
 
 // missingConfig returns the rate limits and settings in wanted that are missing or different in
-// current. It leaves out the backup-* settings. current may be nil.
+// current. It leaves out the settings that start a backup. current may be nil.
 func missingConfig(current, wanted *kvdpb.ArchiveConfig) *kvdpb.ArchiveConfig {
 	missing := &kvdpb.ArchiveConfig{Settings: map[string]string{}}
 	for name, value := range wanted.GetSettings() {
-		if have, set := current.GetSettings()[name]; !strings.HasPrefix(name, "backup-") && (!set || have != value) {
+		if have, set := current.GetSettings()[name]; !startsBackup(name) && (!set || have != value) {
 			missing.Settings[name] = value
 		}
 	}
@@ -59,6 +58,11 @@ func missingConfig(current, wanted *kvdpb.ArchiveConfig) *kvdpb.ArchiveConfig {
 		}
 	}
 	return missing
+}
+
+// startsBackup reports whether a setting is part of the request that backupOf builds.
+func startsBackup(name string) bool {
+	return name == targetSetting || name == keysSetting || name == keepSetting || name == tenantsSetting
 }
 
 // describeConfig returns one line of text for each setting and rate limit in config.

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -120,7 +119,7 @@ func ruleOutEarlierRestore(ctx context.Context, t *Tenant, source *tenantPlan, c
 func (b *Backup) everHad(ctx context.Context, wanted *kvdpb.ArchiveConfig) (bool, error) {
 	hasAll := func(config *kvdpb.ArchiveConfig) bool {
 		for name := range wanted.Settings {
-			if _, set := config.Settings[name]; !set && (name == targetSetting || !strings.HasPrefix(name, "backup-")) {
+			if _, set := config.Settings[name]; !set && (name == targetSetting || !startsBackup(name)) {
 				return false
 			}
 		}

@@ -13,6 +13,7 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
 
+	"github.com/kvd-io/kvd/backup"
 	"github.com/kvd-io/kvd/backup/archive"
 	"github.com/kvd-io/kvd/backup/archive/seal"
 	"github.com/kvd-io/kvd/backup/archive/store"
@@ -105,6 +106,9 @@ type Config struct {
 	// Open opens the storage.
 	Open   func(ctx context.Context, t target.Target) (store.Store, error)
 	Logger *zap.Logger
+
+	// scan takes a view of the store for a compressed base snapshot. If it is nil, Save is used.
+	scan func(context.Context) (*backup.Scan, error)
 }
 
 // Included configures the backup of a tenant that is written as part of the host cluster's backup.
@@ -129,6 +133,9 @@ type Snapshot struct {
 	Alone   bool
 	WriteTo func(ctx context.Context, w io.Writer) error
 	Close   func() error
+
+	// scan replaces Size and WriteTo if the snapshot is to be stored in the compressed format.
+	scan *backup.Scan
 }
 
 // Archiver writes the continuous backup. It runs on every member, but writes only while its member

@@ -86,7 +86,7 @@ func Open(c Cluster) *Backups {
 		},
 		Oldest: b.oldestKept, Note: b.c.Placement.NoteBackup, Claim: b.claimBackup,
 		Register: b.fromLevel7(b.update), HostIncarnation: hostIncarnation,
-		Watch: FromHub(b.c.Hub, b.oldestKept), Save: b.saveBase, AwaitBase: awaitBase, Hash: b.stateHash,
+		Watch: FromHub(b.c.Hub, b.oldestKept), Save: b.saveBase, scan: c.Saver.Scan, AwaitBase: awaitBase, Hash: b.stateHash,
 		Moments: b.momentsOf, Newest: b.newestMoment,
 		Leases: func(ctx context.Context) ([]lease.Info, error) {
 			all, _, err := b.c.Leases.List(ctx)

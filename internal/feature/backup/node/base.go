@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"sync"
 	"time"
 
 	"go.uber.org/zap"
@@ -87,7 +88,7 @@ func (w *writer) makeBase(ctx context.Context) error {
 		defer done()
 	}
 	began, requests := time.Now(), w.a.baseWanted()
-	f, err := w.a.cfg.Save(ctx)
+	f, err := w.a.snapshot(ctx)
 	if err != nil {
 		return err
 	}
@@ -105,16 +106,11 @@ func (w *writer) makeBase(ctx context.Context) error {
 	if err := w.checkHistory(); err != nil {
 		return err
 	}
-	b := archive.Base{Revision: f.Revision, Time: nameTime(began), Run: w.token, Size: f.Size + sha256.Size, Sealed: w.to != nil}
-	if b.Sealed {
-		if b.Size, err = w.to.Size(b.Size); err != nil {
-			return err
-		}
-	}
+	b := archive.Base{Revision: f.Revision, Time: nameTime(began), Run: w.token, Sealed: w.to != nil}
 	if _, err := w.a.cfg.Note(ctx, 0, b.Revision); err != nil {
 		return fmt.Errorf("note the snapshot: %w", err)
 	}
-	if err := w.storeBase(ctx, b, f); err != nil {
+	if b.Size, err = w.storeBase(ctx, b.Name(), f); err != nil {
 		return err
 	}
 	w.job.leases.restart()
@@ -129,19 +125,40 @@ func (w *writer) makeBase(ctx context.Context) error {
 	return nil
 }
 
-func (w *writer) storeBase(ctx context.Context, b archive.Base, f *Snapshot) error {
+// storeBase streams a snapshot to the storage, and returns the file's size.
+func (w *writer) storeBase(ctx context.Context, name string, f *Snapshot) (size int64, err error) {
+	if f.scan != nil {
+		err = w.stream(ctx, name, -1, func(ctx context.Context, out io.Writer) (err error) {
+			size, err = writeCompressed(ctx, f.scan, w.to, out)
+			return err
+		})
+		return size, err
+	}
+	if size = f.Size + sha256.Size; w.to != nil {
+		if size, err = w.to.Size(size); err != nil {
+			return 0, err
+		}
+	}
+	return size, w.stream(ctx, name, size, func(ctx context.Context, out io.Writer) error { return w.writeBase(ctx, f, out) })
+}
+
+// stream stores the output of write as a file. The file appears only if write succeeds.
+func (w *writer) stream(ctx context.Context, name string, size int64, write func(context.Context, io.Writer) error) error {
+	var writing sync.WaitGroup
+	defer writing.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
 	r, out := io.Pipe()
-	sent := make(chan struct{})
-	go func() {
-		defer close(sent)
-		out.CloseWithError(w.writeBase(ctx, f, out))
-	}()
-	err := w.store.Put(ctx, w.line.Prefix()+b.Name(), r, b.Size)
-	// Unblock the goroutine that writes to the pipe, in case Put returned without reading
-	// everything.
-	r.CloseWithError(errors.Join(err, io.ErrClosedPipe))
-	<-sent
-	return err
+	// Unblock write if Put hangs, or returns without reading everything.
+	context.AfterFunc(ctx, func() { r.CloseWithError(ctx.Err()) })
+	writing.Go(func() {
+		err := write(ctx, out)
+		if err != nil {
+			err = fmt.Errorf("read the store: %w", err) // a bare io.EOF would complete the file
+		}
+		out.CloseWithError(err)
+	})
+	return w.store.Put(ctx, w.line.Prefix()+name, r, size)
 }
 
 // writeBase writes a snapshot followed by its checksum. It encrypts both if encryption keys are

@@ -1,8 +1,11 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"io"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -14,7 +17,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvd-io/kvd/backup/archive"
+	"github.com/kvd-io/kvd/backup/archive/store"
 	"github.com/kvd-io/kvd/backup/archive/store/storetest"
+	"github.com/kvd-io/kvd/backup/archive/target"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -133,4 +138,18 @@ func TestBackupRecordsTenantThatExistedForUnderASecond(t *testing.T) {
 		require.Len(t, j.entries, 3, "the second configuration is combined with the third")
 		require.Same(t, all[2], j.entries[1].config)
 	})
+}
+
+func TestInterruptedBaseOfUnknownSizeLeavesNoFile(t *testing.T) {
+	dir := t.TempDir()
+	s, err := store.Open(t.Context(), target.Target{Directory: dir})
+	require.NoError(t, err)
+	w := &writer{store: s}
+	require.Error(t, w.stream(t.Context(), "base/file", -1, func(_ context.Context, out io.Writer) error {
+		_, err := io.WriteString(out, "half")
+		return cmp.Or(err, io.EOF)
+	}))
+	left, err := os.ReadDir(filepath.Join(dir, w.line.Prefix(), "base"))
+	require.NoError(t, err)
+	require.Empty(t, left)
 }

@@ -89,7 +89,7 @@ func (b *Backups) includedSettings() *kvdpb.ClusterSettings {
 // data. The result includes the encryption keys even after the backup target has been unset,
 // because the keys are still needed to store the last pending changes.
 func tenantBackupSettings(host *kvdpb.ClusterSettings, t *kvdpb.Tenant) *kvdpb.ClusterSettings {
-	settings := &kvdpb.ClusterSettings{BackupEncryptTo: host.BackupEncryptTo, BackupKeepDays: host.BackupKeepDays}
+	settings := &kvdpb.ClusterSettings{BackupEncryptTo: host.BackupEncryptTo, BackupKeepDays: host.BackupKeepDays, BackupFormat: host.BackupFormat}
 	if !host.GetBackupTenants() || host.GetBackupTarget() == "" || t.State != kvdpb.Tenant_SERVING {
 		return settings
 	}

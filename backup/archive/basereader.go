@@ -1,0 +1,184 @@
+package archive
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/kvd-io/kvd/backup/etcdfile"
+	"github.com/kvd-io/kvd/backup/extsort"
+	"github.com/kvd-io/kvd/internal/disk/scratch"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+// baseReader reads a base snapshot of either format. Corruption is reported as a FileError, in a
+// compressed base only when the corrupt part is read.
+type baseReader struct {
+	file baseFile
+	// dir holds temporary files.
+	dir string
+	// contents has the compaction revision, and the users and roles.
+	contents *etcdfile.Contents
+	// index is set for a compressed base, and etcd for a base in etcd's format.
+	index *kvdpb.ArchiveIndex
+	etcd  *etcdfile.Reader
+}
+
+func openBase(ctx context.Context, from Place, line Line, b Base, dir string) (*baseReader, error) {
+	r := &baseReader{file: baseFile{b, from, line.Prefix() + b.Name()}, dir: dir}
+	sections := &sectionReader{baseFile: r.file}
+	defer sections.close()
+	head, err := sections.readAll(ctx, 0, int64(len(baseHeader)))
+	sections.close()
+	switch {
+	case err != nil:
+		return nil, err
+	case !bytes.HasPrefix(head, []byte(baseMagic)):
+		if r.etcd, err = openEtcdBase(ctx, from, line, b, dir); err != nil {
+			return nil, err
+		}
+		if r.contents, err = r.etcd.Contents(ctx); err != nil {
+			return nil, errors.Join(fmt.Errorf("%s: %w", b.Name(), err), r.Close())
+		}
+		return r, nil
+	case string(head) != baseHeader:
+		return nil, sections.damaged(fmt.Sprintf("its header %q is corrupt, or needs a newer kvctl", head))
+	}
+	if r.index, err = sections.index(ctx); err != nil {
+		return nil, err
+	}
+	r.contents = &etcdfile.Contents{CompactRevision: r.index.CompactRevision}
+	r.contents.Auth, err = decodeAuth(r.index.Auth)
+	return r, err
+}
+
+// Close releases the file.
+func (r *baseReader) Close() error {
+	if r.etcd == nil {
+		return nil
+	}
+	return r.etcd.Close()
+}
+
+// size returns the approximate uncompressed size in bytes.
+func (r *baseReader) size() (size int64) {
+	if r.etcd != nil {
+		return r.etcd.Size()
+	}
+	for _, s := range r.index.Sections {
+		size += s.Bytes
+	}
+	return size
+}
+
+func (r *baseReader) leases(ctx context.Context, fn func(etcdfile.Lease) error) error {
+	if r.etcd != nil {
+		return r.etcd.Leases(ctx, fn)
+	}
+	if r.index.Leases == nil {
+		return nil
+	}
+	sections := &sectionReader{baseFile: r.file}
+	defer sections.close()
+	return sections.section(ctx, r.index.Leases, func(block []byte) error {
+		for len(block) > 0 {
+			var l etcdfile.Lease
+			var ok bool
+			if block, ok = takeNumbers(block, &l.ID, &l.TTL); !ok || l.ID == 0 || l.TTL < 0 {
+				return sections.damaged("a lease is malformed")
+			}
+			if err := fn(l); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+// inKeyOrder reports whether rows lists the keys in order, with each key's newest version first.
+// Otherwise it lists them in revision order, and includes the rows that only mark a revision.
+func (r *baseReader) inKeyOrder() bool { return r.index != nil }
+
+// rows lists all versions of the keys with a prefix, in the order in which they are stored.
+func (r *baseReader) rows(ctx context.Context, prefix []byte, fn rowFunc) error {
+	selected := func(rev etcdfile.Revision, kv *etcdfile.KeyValue) error {
+		if len(kv.Key) > 0 && !bytes.HasPrefix(kv.Key, prefix) {
+			return nil
+		}
+		return fn(rev, kv)
+	}
+	if r.etcd != nil {
+		return r.etcd.Rows(ctx, selected)
+	}
+	sections := &sectionReader{baseFile: r.file}
+	defer sections.close()
+	var kv etcdfile.KeyValue
+	var lastKey []byte
+	var last etcdfile.Revision
+	decode := func(block []byte) error {
+		for len(block) > 0 {
+			rev, rest, ok := takeRow(block, &kv)
+			order := cmp.Or(bytes.Compare(kv.Key, lastKey), cmp.Compare(last.Main, rev.Main), cmp.Compare(last.Sub, rev.Sub))
+			if !ok || order <= 0 || rev.Main > r.index.Revision {
+				return sections.damaged("a row is malformed or out of order")
+			}
+			block, last, lastKey = rest, rev, append(lastKey[:0], kv.Key...)
+			if err := selected(rev, &kv); err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+	for i, s := range r.index.Sections {
+		before := i+1 < len(r.index.Sections) && bytes.Compare(r.index.Sections[i+1].Start, prefix) <= 0
+		after := bytes.Compare(s.Start, prefix) > 0 && !bytes.HasPrefix(s.Start, prefix)
+		if before || after {
+			continue
+		}
+		if err := sections.section(ctx, s, decode); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// state lists versions of the keys with a prefix, such that the last one listed for each key is the
+// one that was current at the revision. That version may be a deletion.
+func (r *baseReader) state(ctx context.Context, prefix []byte, revision int64, fn rowFunc) error {
+	var done []byte
+	return r.rows(ctx, prefix, func(rev etcdfile.Revision, kv *etcdfile.KeyValue) error {
+		if len(kv.Key) == 0 || rev.Main > revision || r.inKeyOrder() && bytes.Equal(kv.Key, done) {
+			return nil
+		}
+		done = append(done[:0], kv.Key...)
+		return fn(rev, kv)
+	})
+}
+
+// byRevision is like rows, but always lists them in revision order. It may sort them on disk.
+func (r *baseReader) byRevision(ctx context.Context, prefix []byte, fn rowFunc) (err error) {
+	if !r.inKeyOrder() {
+		return r.rows(ctx, prefix, fn)
+	}
+	sorter := extsort.New(extsort.Options{Dir: r.dir, Space: scratch.Dir(r.dir)})
+	defer func() { err = errors.Join(err, sorter.Close()) }()
+	var key, row []byte
+	if err := r.rows(ctx, prefix, func(rev etcdfile.Revision, kv *etcdfile.KeyValue) error {
+		key, row = etcdfile.AppendRevision(key[:0], rev), appendRow(row[:0], rev, kv)
+		return sorter.Add(key, row)
+	}); err != nil {
+		return err
+	}
+	var kv etcdfile.KeyValue
+	return sorter.Sort(ctx, func(_, row []byte) error {
+		rev, _, ok := takeRow(row, &kv)
+		if !ok {
+			return errScratchCorrupt
+		}
+		return fn(rev, &kv)
+	})
+}
+
+var errScratchCorrupt = errors.New("a temporary file is corrupt")

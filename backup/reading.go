@@ -1,0 +1,153 @@
+package backup
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/kvd-io/kvd/internal/base/backoff"
+	"github.com/kvd-io/kvd/mvcc/keyspace"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+// maxReopens limits how many times the read of one shard may fail over to another replica.
+const maxReopens = 16
+
+// errSpanEnd stops the read of a replica that has more keys than are wanted from it.
+var errSpanEnd = errors.New("end of the key range")
+
+// storeReader reads the pinned shards one at a time, in key order.
+type storeReader struct {
+	*Saver
+	*pinned
+	leases *leaseCollector
+	row    func(shard uint64, it *item) error
+	// blocks is sink.blocks.
+	blocks bool
+}
+
+func (r *storeReader) read(ctx context.Context) error {
+	for i, src := range r.sources {
+		r.sources[i] = nil
+		if err := r.readShard(ctx, r.requests[i].shard, src); err != nil {
+			return fmt.Errorf("save shard %d: %w", r.requests[i].shard, err)
+		}
+	}
+	return nil
+}
+
+// readShard reads the key range of src, and closes src. If that replica becomes unavailable, the
+// read continues with the shards that hold the rest of the range by then.
+func (r *storeReader) readShard(ctx context.Context, shard uint64, src source) error {
+	rest, f := src.span(), filter{compact: r.compact, upto: r.revision}
+	to := &sink{lease: r.leases.record, blocks: r.blocks, row: func(it *item) error {
+		if bytes.Compare(it.key, rest.End) >= 0 {
+			return errSpanEnd
+		}
+		if ok, err := f.take(it); !ok || err != nil {
+			return err
+		}
+		if f.newest && it.lease != 0 {
+			if err := r.leases.attached(it.lease); err != nil {
+				return err
+			}
+		}
+		return r.row(shard, it)
+	}}
+	for failures := 0; ; {
+		err := src.read(ctx, rest.Start, r.compact, to)
+		src.close()
+		switch {
+		case err == nil || errors.Is(err, errSpanEnd):
+			if rest.Start = src.span().End; bytes.Compare(rest.Start, rest.End) >= 0 {
+				return nil
+			}
+		// A snapshot without quorum never fails over, because another replica may have applied a
+		// different set of transactions.
+		case ctx.Err() != nil || r.alone || !errors.Is(err, errSourceLost) || failures == maxReopens:
+			return err
+		default:
+			failures++
+			r.cfg.Logger.Warn("a replica became unavailable during a snapshot; continuing with another replica",
+				zap.Uint64("shard", shard), zap.Error(err))
+			// A source sends its leases before its rows, so this skips no leases.
+			if bytes.Compare(f.key, rest.Start) > 0 {
+				rest.Start = bytes.Clone(f.key)
+			}
+		}
+		if src, err = r.reopen(ctx, rest.Start); err != nil {
+			return err
+		}
+	}
+}
+
+// reopen pins a replica of the shard that now holds the key start. It retries for up to pinTimeout.
+func (r *storeReader) reopen(ctx context.Context, start []byte) (source, error) {
+	deadline := time.Now().Add(pinTimeout)
+	for delays := backoff.New(retryFirst, retryMax); ; {
+		src, err := r.tryReopen(ctx, start)
+		if err == nil || time.Now().After(deadline) || !delays.Wait(ctx) {
+			return src, err
+		}
+	}
+}
+
+func (r *storeReader) tryReopen(ctx context.Context, start []byte) (source, error) {
+	d := r.cfg.Cluster.View().Map.Lookup(start)
+	if d == nil {
+		return nil, fmt.Errorf("no shard holds the key %s", keyspace.Format(start))
+	}
+	w, err := r.requestFor(ctx, d)
+	if err != nil {
+		return nil, err
+	}
+	var errs []error
+	for _, replica := range d.Replicas {
+		src, err := r.openAt(ctx, replica.Member, w, start)
+		switch {
+		case err != nil:
+		case src.compacted() > r.compact:
+			err = fmt.Errorf("member %x has discarded the history of revision %d; raise the setting history-seconds", replica.Member, r.compact)
+		case !src.span().Contains(start):
+			err = fmt.Errorf("member %x has %s, and %s is wanted", replica.Member, src.span(), keyspace.Format(start))
+		default:
+			return src, nil
+		}
+		if src != nil {
+			src.close()
+		}
+		errs = append(errs, err)
+	}
+	return nil, fmt.Errorf("no replica of shard %d can continue the snapshot: %w", w.shard, errors.Join(errs...))
+}
+
+// requestFor returns the state that a replica of a shard needs for the snapshot. If the shard has
+// not changed, the original request is still valid, and the shard needs no owner.
+func (r *storeReader) requestFor(ctx context.Context, d *kvdpb.Descriptor) (pinRequest, error) {
+	for _, w := range r.requests {
+		if w.shard == d.Shard && w.generation == d.Generation {
+			return w, nil
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
+	defer cancel()
+	requests, err := r.resolve(ctx, r.revision, []*kvdpb.Descriptor{d})
+	if err != nil {
+		return pinRequest{}, err
+	}
+	requests[0].compact = r.compact
+	return requests[0], nil
+}
+
+func (s *Saver) openAt(ctx context.Context, member uint64, w pinRequest, start []byte) (source, error) {
+	attempt, cancel := context.WithTimeout(ctx, attemptTimeout)
+	defer cancel()
+	if member == s.cfg.Member {
+		return s.openLocal(attempt, w)
+	}
+	return s.openBounded(ctx, attempt, member, w, start)
+}

@@ -1,0 +1,29 @@
+package scratch
+
+import (
+	"errors"
+	"fmt"
+	"syscall"
+
+	"github.com/dustin/go-humanize"
+)
+
+// ErrNoSpace means that a file does not fit on its disk.
+var ErrNoSpace = errors.New("not enough disk space")
+
+// Dir is a directory to which large files are written.
+type Dir string
+
+// Allow returns ErrNoSpace if that many more bytes do not fit. It allows everything if the file
+// system does not report its free space.
+func (d Dir) Allow(bytes int64) error {
+	if free, known := freeBytes(string(d)); known && uint64(max(bytes, 0)) > free {
+		return fmt.Errorf("%w in %s: at least %s more is needed, and %s is free", ErrNoSpace, d, humanize.IBytes(uint64(bytes)), humanize.IBytes(free))
+	}
+	return nil
+}
+
+// IsFull reports whether an error was caused by a lack of disk space.
+func IsFull(err error) bool {
+	return errors.Is(err, ErrNoSpace) || errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
+}

@@ -1,0 +1,75 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"io"
+
+	"github.com/kvd-io/kvd/backup"
+	"github.com/kvd-io/kvd/backup/archive"
+	"github.com/kvd-io/kvd/backup/archive/seal"
+	"github.com/kvd-io/kvd/backup/etcdfile"
+	"github.com/kvd-io/kvd/version"
+)
+
+const (
+	// smallStoreBytes is the size up to which a base snapshot has etcd's format by default. Such a
+	// store is sorted in memory, so little would be gained by a format that etcdutl and older
+	// releases of kvctl cannot read. rowBytes is what a row counts in addition to its key and
+	// value.
+	smallStoreBytes = 4 << 20
+	rowBytes        = 100
+)
+
+var errLargeStore = errors.New("the store is too large for a snapshot in memory")
+
+// snapshot takes a base snapshot in the format that the level and the settings call for.
+func (a *Archiver) snapshot(ctx context.Context) (*Snapshot, error) {
+	format := a.settings().GetBackupFormat()
+	if a.cfg.scan == nil || a.cfg.View().Level() < version.Level8 || format == "etcd" {
+		return a.cfg.Save(ctx)
+	}
+	if format == "" {
+		if err := a.checkSmall(ctx); err == nil {
+			return a.cfg.Save(ctx)
+		} else if !errors.Is(err, errLargeStore) {
+			return nil, err
+		}
+	}
+	scan, err := a.cfg.scan(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return &Snapshot{Revision: scan.Revision, Alone: scan.Alone, scan: scan, Close: func() error {
+		scan.Close()
+		return nil
+	}}, nil
+}
+
+// checkSmall reads the start of the store, and returns errLargeStore after smallStoreBytes.
+func (a *Archiver) checkSmall(ctx context.Context) error {
+	scan, err := a.cfg.scan(ctx)
+	if err != nil {
+		return err
+	}
+	defer scan.Close()
+	size := 0
+	return scan.Read(ctx, func(_ uint64, _ etcdfile.Revision, kv *etcdfile.KeyValue) error {
+		if size += len(kv.Key) + len(kv.Value) + rowBytes; size > smallStoreBytes {
+			return errLargeStore
+		}
+		return nil
+	}, func(etcdfile.Lease) error { return nil })
+}
+
+// writeCompressed streams a compressed base snapshot, and returns its size.
+func writeCompressed(ctx context.Context, scan *backup.Scan, to *seal.Recipients, out io.Writer) (int64, error) {
+	w, err := archive.NewBaseWriter(out, to)
+	if err != nil {
+		return 0, err
+	}
+	if err := scan.Read(ctx, w.Row, w.Lease); err != nil {
+		return 0, err
+	}
+	return w.Finish(scan.Revision, scan.Contents)
+}
