@@ -4,6 +4,7 @@
 //   - Packages import each other only in layer order: commands, server, api, features, the store
 //     (from router down to mvcc and multiraft), and the helpers in internal.
 //   - Only multiraft imports Dragonboat.
+//   - No code adds a go:linkname directive or uses go:norace.
 //   - New packages are under an internal directory, and internal has at most ten folders.
 //   - Names kept for compatibility are marked as deprecated, declared in deprecated.go, and unused.
 //   - An optional interface has a compile-time check and a documented fallback.
