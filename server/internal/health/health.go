@@ -2,23 +2,18 @@ package health
 
 import (
 	"context"
-	"path/filepath"
-	"slices"
-	"strings"
-	"time"
+	"errors"
+	"sync"
 
-	"golang.org/x/sync/singleflight"
-
+	"github.com/kvd-io/kvd/api"
 	"github.com/kvd-io/kvd/api/usage"
-	"github.com/kvd-io/kvd/internal/base/debounce"
-	"github.com/kvd-io/kvd/internal/feature"
 	healthnode "github.com/kvd-io/kvd/internal/feature/health/node"
-	healthservice "github.com/kvd-io/kvd/internal/feature/health/service"
 	tenantnode "github.com/kvd-io/kvd/internal/feature/tenant/node"
-	"github.com/kvd-io/kvd/internal/net/certfile"
+	"github.com/kvd-io/kvd/internal/store/replication"
+	"github.com/kvd-io/kvd/placement"
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/server/config"
 	"github.com/kvd-io/kvd/server/internal/cluster"
+	"github.com/kvd-io/kvd/server/internal/groups"
 	"github.com/kvd-io/kvd/server/internal/storage"
 	"github.com/kvd-io/kvd/server/safety"
 )
@@ -34,88 +29,70 @@ type Sources struct {
 	HostAlarms func() []*kvdpb.Alarm
 }
 
-// Health evaluates the health of one cluster from this member's point of view.
+// Health is the health feature of one cluster on this member.
 type Health struct {
-	Safety    *safety.Safety
+	*healthnode.Health
 	c         *cluster.Cluster
 	sources   Sources
 	condition *healthnode.Condition
-	// pending records how long each operation has been at its current step.
-	pending debounce.Set[pendingStep]
-	// shardCheck lets concurrent health checks share one query of all shards.
-	shardCheck singleflight.Group
 }
 
 // Open creates the health checks. It must be called before the cluster starts.
 func Open(c *cluster.Cluster, s Sources) *Health {
 	h := &Health{c: c, sources: s}
-	h.openSafety()
-	h.condition = healthnode.New(healthnode.Config{
-		Member: c.Identity.Member, Placement: c.Placement, Alive: c.Alive, Conn: c.Conn, Peers: c.Mesh.Peers, Tenant: h.tenantName,
+	h.Health = healthnode.NewHealth(healthnode.Cluster{
+		Member: c.Identity.Member, Number: c.Groups.Cluster, Config: c.Config, Log: c.Log,
+		Placement: c.Placement, Router: c.Router, Manager: c.Manager, Raft: c.Host.Raft, Alive: c.Alive,
+		GroupID: c.Groups.ID, SplitGroup: groups.Split, WaitsForSpace: c.Host.Disks.Waiting,
+		Tenants: s.Tenants, Tenant: c.Tenant, HostAlarms: s.HostAlarms,
+	}, safety.Config{
+		Voters: func() (map[uint64]uint64, error) { return c.Groups.KnownVoters(placement.Shard) },
+		Conn:   c.Ask, Fitness: h.askFitness,
+	}, healthnode.Config{
+		Conn: c.Conn, Peers: c.Mesh.Peers, Decisions: c.Operations.Decisions,
 		Space: s.Storage.Guard, Dirs: c.Host.Disks.Dirs, Size: s.Storage.LiveBytes, HistoryShare: s.Storage.HistoryShare,
-		Shards: h.settledShards, Safety: h.Safety.LookAt, Ready: h.Safety.Ready, Copying: h.copyingShards, Copies: h.incomingCopies,
-		Certificates: h.Certificates, Damaged: c.Manager.Damaged, Decisions: c.Operations.Decisions,
 		Busiest: s.Usage.Busiest, Work: s.Usage.Work, Archiver: s.Backup,
-		Election: c.Config.ElectionTimeout, Logger: c.Log.Named("condition"),
 	})
-	h.condition.Register(c.Mesh.Registrar())
+	h.condition = h.Condition
+	h.Condition.Register(c.Mesh.Registrar())
+	h.Safety.Register(c.Mesh.Registrar())
+	h.Safety.Register(c.Calls)
+	c.CheckRemovalWith(h.Safety.Removal)
+	c.CheckPromotionWith(h.Safety.InSync)
+	c.MeasureSpaceWith(h.measureSpace)
 	return h
 }
 
-// Feature returns the gRPC methods, health checks and background loops that this package adds to a
-// member.
-func (h *Health) Feature() feature.Feature {
-	live := &liveness{replicas: h.c.Manager, raft: h.c.Host.Raft, disks: h.c.Host.Disks}
-	if h.c.Tenant != nil {
-		// A tenant gets fewer checks and no background loops. It must not see details of the host
-		// process, and package seat already runs its readiness check.
-		f := healthservice.New(healthservice.Sources{Status: h.tenantStatus, Versions: h.c.Placement.Levels, Ready: h.Safety.Ready})
-		f.Liveness = map[string]feature.Check{"serializable_read": live.checkRead, "progress": func(context.Context) error { return nil }}
-		return f
-	}
-	f := healthservice.New(healthservice.Sources{Status: h.hostStatus, Versions: h.c.Placement.Levels, Ready: h.Safety.Ready, SafeToStop: h.Safety.SafeToStop})
-	f.Liveness = map[string]feature.Check{"serializable_read": live.checkRead, "progress": live.checkProgress}
-	f.Metrics = copyMetrics(h.c.Host.Raft.Copies())
-	f.Periodic = []feature.Loop{h.Safety.Watch, h.watchOperations}
-	return f
-}
-
-// tenantName returns the current name of a tenant; empty for the host cluster.
-func (h *Health) tenantName() string {
-	if h.c.Tenant == nil {
-		return ""
-	}
-	return h.c.Tenant().Name
-}
-
-// Certificates returns the remaining validity of the certificates on the ports that use TLS.
-func (h *Health) Certificates() []*kvdpb.CertificateLife {
-	if h.c.Tenant != nil { // a tenant has no TLS ports of its own
-		return healthnode.Certificates(nil, time.Now())
-	}
-	generated := filepath.Join(h.c.Config.DataDir, "fixtures") + string(filepath.Separator)
-	named := func(setting, auto, path string) healthnode.CertificateFile {
-		if strings.HasPrefix(path, generated) {
-			setting = auto
+// Progress returns the store statistics for etcd's Status and metrics. While this member lacks
+// data, they do not include the progress of other members.
+func (h *Health) Progress() api.Storage {
+	st := h.sources.Storage.Report()
+	if lag, ok := errors.AsType[*replication.Lag](h.Safety.CaughtUp()); ok {
+		st.Revision, st.Lag = max(lag.Revision, 1), "kvd: the member is catching up: "+lag.Reason
+		if lag.Revision == 0 {
+			st.Applied = 1
 		}
-		return healthnode.CertificateFile{Setting: setting, Path: path}
 	}
-	var files []healthnode.CertificateFile
-	if config.Secure(slices.Concat(h.c.Config.ListenClientURLs, h.c.Config.ListenClientHTTPURLs, h.c.Config.ListenMetricsURLs)) {
-		port := &h.c.Config.ClientTLS
-		files = append(files, named("cert-file", "auto-tls", port.CertFile),
-			healthnode.CertificateFile{Setting: "client-cert-file", Path: port.ClientCertFile},
-			healthnode.CertificateFile{Setting: "trusted-ca-file", Path: port.TrustedCAFile, Authorities: true})
+	return st
+}
+
+// askFitness returns the reports of all members that respond.
+func (h *Health) askFitness(ctx context.Context) map[uint64]*kvdpb.FitnessResponse {
+	own, _ := h.c.Fitness.Check(ctx, nil) // a local check cannot fail
+	reports := map[uint64]*kvdpb.FitnessResponse{h.c.Identity.Member: own}
+	var mu sync.Mutex
+	var wg sync.WaitGroup
+	for _, member := range h.c.Placement.View().Everybody() {
+		if member == h.c.Identity.Member || !h.c.Alive(member) {
+			continue
+		}
+		wg.Go(func() {
+			report := h.c.Fitness.Ask(ctx, member)
+			mu.Lock()
+			defer mu.Unlock()
+			reports[member] = report
+		})
 	}
-	if config.Secure(h.c.Config.ListenPeerURLs) {
-		port := &h.c.Config.PeerTLS
-		files = append(files, named("peer-cert-file", "peer-auto-tls", port.CertFile),
-			healthnode.CertificateFile{Setting: "peer-client-cert-file", Path: port.ClientCertFile},
-			healthnode.CertificateFile{Setting: "peer-trusted-ca-file", Path: port.TrustedCAFile, Authorities: true})
-	}
-	lives := healthnode.Certificates(files, time.Now())
-	for _, life := range lives {
-		life.AcceptsClients = life.Setting == certfile.Setting && certfile.PeerPortAcceptsClients(&h.c.Config.ClientTLS, &h.c.Config.PeerTLS)
-	}
-	return lives
+	wg.Wait()
+	return reports
 }

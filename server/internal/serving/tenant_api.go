@@ -11,12 +11,12 @@ import (
 
 	"github.com/kvd-io/kvd/api"
 	"github.com/kvd-io/kvd/internal/admission/memlimit"
+	healthnode "github.com/kvd-io/kvd/internal/feature/health/node"
 	"github.com/kvd-io/kvd/internal/feature/shards"
 	"github.com/kvd-io/kvd/internal/request/remote"
 	"github.com/kvd-io/kvd/placement"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/server/internal/health"
 	"github.com/kvd-io/kvd/server/metrics"
 )
 
@@ -193,7 +193,7 @@ func (o seatOperations) Settings(ctx context.Context) ([]clusterstate.Setting, e
 	all, err := o.Operations.Settings(ctx)
 	for i, one := range all {
 		if one.Name == "backup-target" && one.Value != "" && !remote.IsAdministrator(ctx) {
-			all[i].Value = health.Hidden
+			all[i].Value = healthnode.Hidden
 		}
 	}
 	return all, err

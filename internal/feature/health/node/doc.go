@@ -1,5 +1,5 @@
 // Package node reports cluster health: which members are running, which shards are served,
-// what is wrong, and how to fix it.
+// what is wrong, and how to fix it. [Health] also implements the checks of /health and /livez.
 //
 // Each member reports its own state. The member that receives a status request collects these
 // reports in parallel, with a timeout of one second each, adds its own view of the cluster, and
@@ -8,5 +8,5 @@
 // missing. Members of older releases do not report, so they are described by what the other members
 // know about them.
 //
-// The package must never change any state and must never wait for the sequencer.
+// The package must never change any state, and a status must never wait for the sequencer.
 package node

@@ -1,4 +1,4 @@
-package health
+package node
 
 import (
 	"context"
@@ -22,15 +22,15 @@ func (h *Health) hostStatus(ctx context.Context, req *kvdpb.StatusRequest) (*kvd
 	var ofTenants, warnings []*kvdpb.Problem
 	var copies map[uint64]bool
 	var asking sync.WaitGroup
-	asking.Go(func() { ofTenants, warnings, copies = h.sources.Tenants.Problems(ctx) })
-	resp, err := h.condition.Status(ctx, req)
+	asking.Go(func() { ofTenants, warnings, copies = h.c.Tenants.Problems(ctx) })
+	resp, err := h.Condition.Status(ctx, req)
 	asking.Wait()
 	if err != nil {
 		return nil, err
 	}
 	explainInodeAlarms(resp.Problems)
 	resp.Problems = slices.Concat(resp.Problems, stalledCopies(resp), h.stalledOperations(pendingSteps, resp, copies), ofTenants)
-	resp.Warnings = slices.Concat(resp.Warnings, warnings, h.sources.Tenants.Warnings(), h.accessWarnings(resp.Members))
+	resp.Warnings = slices.Concat(resp.Warnings, warnings, h.c.Tenants.Warnings(), h.accessWarnings(resp.Members))
 	return resp, nil
 }
 
@@ -52,11 +52,11 @@ func explainInodeAlarms(problems []*kvdpb.Problem) {
 // tenantStatus returns a tenant's status. It adds the disk alarms of the tenant's hosts, omits the
 // hosts' CPU and memory usage, and suggests only commands that apply to a tenant.
 func (h *Health) tenantStatus(ctx context.Context, req *kvdpb.StatusRequest) (*kvdpb.StatusResponse, error) {
-	resp, err := h.condition.Status(ctx, req)
+	resp, err := h.Condition.Status(ctx, req)
 	if err != nil {
 		return nil, err
 	}
-	for _, a := range h.sources.HostAlarms() {
+	for _, a := range h.c.HostAlarms() {
 		resp.Alarms = append(slices.Clip(resp.Alarms), a)
 		resp.Problems = slices.Insert(resp.Problems, 0, &kvdpb.Problem{
 			Kind: kvdpb.Problem_ALARM_NO_SPACE, MemberId: a.Member,

@@ -1,4 +1,4 @@
-package health
+package node
 
 import (
 	"errors"
@@ -12,14 +12,14 @@ import (
 	"github.com/kvd-io/kvd/internal/disk/transfer"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/server/internal/groups"
 )
 
 func statusWithCopies(tenant *kvdpb.Tenant) (*kvdpb.StatusResponse, []*kvdpb.ReplicaCopy) {
 	now := time.Now()
-	copies := describeCopies([]transfer.Progress{
-		{Group: groups.ID(0, 2), Sender: 1, Done: 10, Total: 100, BytesPerSecond: 20, Attempts: 1, Advanced: now},
-		{Group: groups.ID(5, 3), Sender: 1, Total: 100, Attempts: 9, Advanced: now.Add(-4 * time.Minute), Waiting: "/data is full"},
+	h := &Health{c: Cluster{SplitGroup: func(group uint64) (uint32, uint64) { return uint32(group / 100), group % 100 }}}
+	copies := h.describeCopies([]transfer.Progress{
+		{Group: 2, Sender: 1, Done: 10, Total: 100, BytesPerSecond: 20, Attempts: 1, Advanced: now},
+		{Group: 503, Sender: 1, Total: 100, Attempts: 9, Advanced: now.Add(-4 * time.Minute), Waiting: "/data is full"},
 	}, &clusterstate.View{}, tenant, now)
 	return &kvdpb.StatusResponse{Tenant: tenant.GetName(), Members: []*kvdpb.MemberStatus{
 		{Name: "down"}, {Name: "m2", Report: &kvdpb.MemberReport{Copies: copies}},

@@ -1,4 +1,4 @@
-package health
+package node
 
 import (
 	"fmt"
@@ -28,9 +28,9 @@ func (h *Health) accessWarnings(members []*kvdpb.MemberStatus) (warnings []*kvdp
 	}
 	if h.c.Config.AuthBootstrap && !view.Auth.Enabled() {
 		warnings = append(warnings, &kvdpb.Problem{
-			Kind: kvdpb.Problem_AUTH_DISABLED, MemberId: h.c.Identity.Member,
+			Kind: kvdpb.Problem_AUTH_DISABLED, MemberId: h.c.Member,
 			What: fmt.Sprintf("authentication is disabled, but %s has --auth-bootstrap and will enable it at a restart",
-				safety.Name(view, h.c.Identity.Member)),
+				safety.Name(view, h.c.Member)),
 			Advice:  "remove that setting from all members, or create the user root and the users of your clients, and run",
 			Command: suggest.Host.Command("auth enable"),
 		})

@@ -1,4 +1,4 @@
-package health
+package node
 
 import (
 	"context"
@@ -53,7 +53,7 @@ func (h *Health) awaitShards() error {
 func (h *Health) awaitApplied(ctx context.Context, infos []router.ShardInfo) error {
 	for _, i := range infos {
 		r, ok := h.c.Manager.Replica(i.Descriptor.Shard)
-		if !ok || i.Descriptor.VoterOn(h.c.Identity.Member) == nil || h.c.Manager.Harmed(r.Shard()) {
+		if !ok || i.Descriptor.VoterOn(h.c.Member) == nil || h.c.Manager.Harmed(r.Shard()) {
 			continue
 		}
 		if err := r.AwaitApplied(ctx, i.Status.AppliedIndex); err != nil && ctx.Err() != nil {

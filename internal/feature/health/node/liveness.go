@@ -1,4 +1,4 @@
-package health
+package node
 
 import (
 	"context"
@@ -9,7 +9,6 @@ import (
 
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/mvcc"
-	"github.com/kvd-io/kvd/server/internal/host"
 	"github.com/kvd-io/kvd/shard"
 	"github.com/kvd-io/kvd/shard/manager"
 )
@@ -28,9 +27,9 @@ const (
 
 // liveness implements the checks of /livez.
 type liveness struct {
-	replicas *manager.Manager
-	raft     *multiraft.Host
-	disks    *host.Disks
+	replicas      *manager.Manager
+	raft          *multiraft.Host
+	waitsForSpace func() bool
 
 	reading localRead
 }
@@ -102,7 +101,7 @@ func (l *liveness) readStore() error {
 
 // checkProgress checks that Raft's workers are not stuck.
 func (l *liveness) checkProgress(context.Context) error {
-	if l.disks.Waiting() {
+	if l.waitsForSpace() {
 		return nil // a restart would not free disk space
 	}
 	if what, long := l.raft.Stands(); long > stuckAfter {

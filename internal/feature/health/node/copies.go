@@ -1,4 +1,4 @@
-package health
+package node
 
 import (
 	"cmp"
@@ -12,7 +12,6 @@ import (
 	"github.com/kvd-io/kvd/internal/disk/transfer"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/server/internal/groups"
 	"github.com/kvd-io/kvd/server/safety"
 )
 
@@ -25,14 +24,16 @@ func (h *Health) incomingCopies() []*kvdpb.ReplicaCopy {
 	if h.c.Tenant != nil {
 		tenant = h.c.Tenant()
 	}
-	return describeCopies(h.c.Host.Raft.Copies().Incoming(), h.c.Placement.View(), tenant, time.Now())
+	return h.describeCopies(h.c.Raft.Copies().Incoming(), h.c.Placement.View(), tenant, time.Now())
 }
 
 // describeCopies converts a host's copies for the cluster with the view v. A tenant sees only its
 // own copies. The host cluster, for which tenant is nil, sees all of them.
-func describeCopies(incoming []transfer.Progress, v *clusterstate.View, tenant *kvdpb.Tenant, now time.Time) (all []*kvdpb.ReplicaCopy) {
+func (h *Health) describeCopies(
+	incoming []transfer.Progress, v *clusterstate.View, tenant *kvdpb.Tenant, now time.Time,
+) (all []*kvdpb.ReplicaCopy) {
 	for _, p := range incoming {
-		number, shard := groups.Split(p.Group)
+		number, shard := h.c.SplitGroup(p.Group)
 		if tenant != nil && number != tenant.Number {
 			continue
 		}
@@ -45,7 +46,7 @@ func describeCopies(incoming []transfer.Progress, v *clusterstate.View, tenant *
 		sender := p.Sender
 		if tenant != nil {
 			sender, _ = clusterstate.SeatOn(tenant, p.Sender)
-		} else if number != groups.HostCluster {
+		} else if number != h.c.Number {
 			c.Tenant = cmp.Or(v.Tenant(number).GetName(), fmt.Sprint(number))
 		}
 		if sender != 0 {

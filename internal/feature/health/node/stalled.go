@@ -1,4 +1,4 @@
-package health
+package node
 
 import (
 	"context"
@@ -68,7 +68,7 @@ func (h *Health) SampleOperations(v *clusterstate.View) { h.pending.Observe(time
 // a Raft snapshot that has made progress recently.
 func (h *Health) copyingShards() (all []uint64) {
 	for _, shard := range append(slices.Sorted(maps.Keys(h.c.Placement.Map().All())), placement.Shard) {
-		if time.Since(h.c.Host.Raft.SnapshotAdvancedAt(h.c.Groups.ID(shard))) < debounce.StalledAfter {
+		if time.Since(h.c.Raft.SnapshotAdvancedAt(h.c.GroupID(shard))) < debounce.StalledAfter {
 			all = append(all, shard)
 		}
 	}

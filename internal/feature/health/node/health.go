@@ -1,0 +1,143 @@
+package node
+
+import (
+	"context"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"go.uber.org/zap"
+	"golang.org/x/sync/singleflight"
+
+	"github.com/kvd-io/kvd/internal/base/debounce"
+	"github.com/kvd-io/kvd/internal/feature"
+	healthservice "github.com/kvd-io/kvd/internal/feature/health/service"
+	tenantnode "github.com/kvd-io/kvd/internal/feature/tenant/node"
+	"github.com/kvd-io/kvd/internal/net/certfile"
+	"github.com/kvd-io/kvd/multiraft"
+	"github.com/kvd-io/kvd/placement"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/router"
+	"github.com/kvd-io/kvd/server/config"
+	"github.com/kvd-io/kvd/server/safety"
+	"github.com/kvd-io/kvd/shard/manager"
+)
+
+// Cluster holds the parts of a running cluster that Health observes.
+type Cluster struct {
+	// Member is this member's ID, and Number the tenant's number, or 0 for the host cluster.
+	Member uint64
+	Number uint32
+	Config *config.Config
+	Log    *zap.Logger
+
+	Placement *placement.Node
+	Router    *router.Router
+	Manager   *manager.Manager
+	Raft      *multiraft.Host
+	// Alive reports whether a member is connected to this member.
+	Alive func(member uint64) bool
+	// GroupID returns the host-wide ID of a shard's Raft group. SplitGroup is its inverse.
+	GroupID    func(shard uint64) uint64
+	SplitGroup func(group uint64) (cluster uint32, shard uint64)
+	// WaitsForSpace reports whether writes to the host's disk are blocked because it is full.
+	WaitsForSpace func() bool
+
+	// Tenants is set only for the host cluster.
+	Tenants *tenantnode.Tenants
+	// Tenant and HostAlarms are set only for a tenant. They return its record, and the host
+	// cluster's alarms that also apply to it.
+	Tenant     func() *kvdpb.Tenant
+	HostAlarms func() []*kvdpb.Alarm
+}
+
+// Health evaluates the health of one cluster from this member's point of view.
+type Health struct {
+	Safety    *safety.Safety
+	Condition *Condition
+	c         Cluster
+	// pending records how long each operation has been at its current step.
+	pending debounce.Set[pendingStep]
+	// shardCheck lets concurrent health checks share one query of all shards.
+	shardCheck singleflight.Group
+}
+
+// NewHealth creates the health checks. It fills in the fields of both configurations that follow
+// from c. The caller registers the services of Safety and Condition.
+func NewHealth(c Cluster, quorum safety.Config, report Config) *Health {
+	h := &Health{c: c}
+	quorum.Member, quorum.Placement, quorum.Replicas, quorum.Alive = c.Member, c.Placement, c.Manager, c.Alive
+	quorum.Shards, quorum.Receiving, quorum.Leads = h.settledShards, h.receiving, c.Placement.Serving
+	quorum.Election, quorum.Logger = c.Config.ElectionTimeout, c.Log.Named("safety")
+	if c.Tenants != nil {
+		quorum.Tenants, quorum.MissingTenants = c.Tenants, h.missingTenants
+	}
+	h.Safety = safety.New(quorum)
+
+	report.Member, report.Placement, report.Alive, report.Tenant = c.Member, c.Placement, c.Alive, h.tenantName
+	report.Shards, report.Safety, report.Ready = h.settledShards, h.Safety.LookAt, h.Safety.Ready
+	report.Copying, report.Copies = h.copyingShards, h.incomingCopies
+	report.Certificates, report.Damaged = h.Certificates, c.Manager.Damaged
+	report.Election, report.Logger = c.Config.ElectionTimeout, c.Log.Named("condition")
+	h.Condition = New(report)
+	return h
+}
+
+// Feature returns the gRPC methods, health checks and background loops that this package adds to a
+// member.
+func (h *Health) Feature() feature.Feature {
+	live := &liveness{replicas: h.c.Manager, raft: h.c.Raft, waitsForSpace: h.c.WaitsForSpace}
+	if h.c.Tenant != nil {
+		// A tenant gets fewer checks and no background loops. It must not see details of the host
+		// process, and package seat already runs its readiness check.
+		f := healthservice.New(healthservice.Sources{Status: h.tenantStatus, Versions: h.c.Placement.Levels, Ready: h.Safety.Ready})
+		f.Liveness = map[string]feature.Check{"serializable_read": live.checkRead, "progress": func(context.Context) error { return nil }}
+		return f
+	}
+	f := healthservice.New(healthservice.Sources{Status: h.hostStatus, Versions: h.c.Placement.Levels, Ready: h.Safety.Ready, SafeToStop: h.Safety.SafeToStop})
+	f.Liveness = map[string]feature.Check{"serializable_read": live.checkRead, "progress": live.checkProgress}
+	f.Metrics = copyMetrics(h.c.Raft.Copies())
+	f.Periodic = []feature.Loop{h.Safety.Watch, h.watchOperations}
+	return f
+}
+
+// tenantName returns the current name of a tenant; empty for the host cluster.
+func (h *Health) tenantName() string {
+	if h.c.Tenant == nil {
+		return ""
+	}
+	return h.c.Tenant().Name
+}
+
+// Certificates returns the remaining validity of the certificates on the ports that use TLS.
+func (h *Health) Certificates() []*kvdpb.CertificateLife {
+	if h.c.Tenant != nil { // a tenant has no TLS ports of its own
+		return Certificates(nil, time.Now())
+	}
+	generated := filepath.Join(h.c.Config.DataDir, "fixtures") + string(filepath.Separator)
+	named := func(setting, auto, path string) CertificateFile {
+		if strings.HasPrefix(path, generated) {
+			setting = auto
+		}
+		return CertificateFile{Setting: setting, Path: path}
+	}
+	var files []CertificateFile
+	if config.Secure(slices.Concat(h.c.Config.ListenClientURLs, h.c.Config.ListenClientHTTPURLs, h.c.Config.ListenMetricsURLs)) {
+		port := &h.c.Config.ClientTLS
+		files = append(files, named("cert-file", "auto-tls", port.CertFile),
+			CertificateFile{Setting: "client-cert-file", Path: port.ClientCertFile},
+			CertificateFile{Setting: "trusted-ca-file", Path: port.TrustedCAFile, Authorities: true})
+	}
+	if config.Secure(h.c.Config.ListenPeerURLs) {
+		port := &h.c.Config.PeerTLS
+		files = append(files, named("peer-cert-file", "peer-auto-tls", port.CertFile),
+			CertificateFile{Setting: "peer-client-cert-file", Path: port.ClientCertFile},
+			CertificateFile{Setting: "peer-trusted-ca-file", Path: port.TrustedCAFile, Authorities: true})
+	}
+	lives := Certificates(files, time.Now())
+	for _, life := range lives {
+		life.AcceptsClients = life.Setting == certfile.Setting && certfile.PeerPortAcceptsClients(&h.c.Config.ClientTLS, &h.c.Config.PeerTLS)
+	}
+	return lives
+}
