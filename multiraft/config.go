@@ -121,6 +121,13 @@ type Config struct {
 	// Disks returns the disk of Dir, followed by that of WALDir if it is set. Replica copies stay
 	// clear of their reserves. If Disks is nil or returns nothing, space is not checked.
 	Disks func() []transfer.Disk
+	// Paused reports whether a shard's local follower must accept no entries. It may be nil, and
+	// must be cheap.
+	Paused func(shard uint64) bool
+	// MustVote reports whether a shard needs the local replica's vote more than its data. If a copy
+	// does not fit, such a replica takes the snapshot without the files, which breaks it (see
+	// ErrBroken). MustVote may be nil.
+	MustVote func(shard uint64) bool
 	// CopyRate returns the limit for the replica copies that this host sends, and for those that it
 	// receives, in bytes per second. Nil or 0 means no limit.
 	CopyRate func() int64

@@ -140,12 +140,19 @@ func (c *copier) fetch(ctx context.Context, r *replica, from uint64, ref referen
 		return err
 	}
 	sender := kvdpb.NewCopiesClient(conn)
-	return c.receiver.Fetch(ctx, r.shard, staging, files, func(ctx context.Context, req *kvdpb.CopyRead) (*kvdpb.CopyPiece, error) {
+	err = c.receiver.Fetch(ctx, r.shard, staging, files, func(ctx context.Context, req *kvdpb.CopyRead) (*kvdpb.CopyPiece, error) {
 		ctx, cancel := context.WithTimeout(ctx, silenceTimeout)
 		defer cancel()
 		req.Group, req.Checkpoint = r.shard, ref.id
 		return sender.Read(ctx, req)
 	})
+	if errors.Is(err, transfer.ErrNoSpace) && c.h.cfg.MustVote != nil && c.h.cfg.MustVote(r.shard) {
+		c.h.log.Error("a replica that is needed for quorum has no space to catch up: it only votes until it is rebuilt",
+			zap.Uint64("shard", r.shard), zap.Error(err))
+		r.discardCopies()
+		return nil
+	}
+	return err
 }
 
 // handOver passes a snapshot whose files are durable to Raft.

@@ -54,7 +54,8 @@ func (c *Config) kvdOptions() []option {
 		{name: "memtable-bytes", group: groupKvd, value: size(&c.MemtableBytes),
 			usage: "Total memory in bytes for the memtables of all shards of this member."},
 		{name: "disk-reserve-bytes", group: groupKvd, value: size(&c.DiskReserveBytes),
-			usage: "Free disk space in bytes below which the NOSPACE alarm blocks writes until space is available again. " +
+			usage: "Free disk space in bytes below which the member stores no more writes. " +
+				"If no quorum has space, the NOSPACE alarm blocks writes until space is available again. " +
 				"0 means 1 GiB or 5% of the disk, whichever is smaller. A negative value disables the check."},
 		{name: "zone", group: groupKvd, value: text(&c.Zone),
 			usage: "Failure domain of this member, such as a data center or a rack. " +

@@ -47,7 +47,7 @@ func (s *Safety) reaches(ctx context.Context, group, index uint64) Standing {
 		return s.placementReaches(ctx, index)
 	}
 	r, ok := s.cfg.Replicas.Replica(group)
-	if !ok || s.cfg.Replicas.Harmed(group) {
+	if !ok || s.cfg.Replicas.Harmed(group) || s.paused(group) {
 		return Absent
 	}
 	if phase := r.Phase(); phase == shard.PhaseBroken || phase == shard.PhaseUnfed {
@@ -68,3 +68,5 @@ func (s *Safety) placementReaches(ctx context.Context, index uint64) Standing {
 	}
 	return Behind
 }
+
+func (s *Safety) paused(shard uint64) bool { return s.cfg.Paused != nil && s.cfg.Paused(shard) }

@@ -15,8 +15,8 @@
 // send those writes before the replica can contribute to a quorum.
 //
 // A member counts only if it responds in time. A member that is connected but unresponsive, such as
-// a paused process, does not count. Replicas that are damaged, being rebuilt or not yet voting do
-// not count either.
+// a paused process, does not count. Replicas that are damaged, being rebuilt, paused by a full
+// disk or not yet voting do not count either.
 //
 // # Invariants
 //

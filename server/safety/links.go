@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/kvd-io/kvd/internal/base/shellquote"
 	"github.com/kvd-io/kvd/internal/base/suggest"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
@@ -24,10 +25,10 @@ func (p *Picture) brokenLinks() (all []brokenLink) {
 	return all
 }
 
-// discountOutOfInodes keeps members that cannot create files from counting towards a quorum.
-func (p *Picture) discountOutOfInodes() {
+// discountFullDisks keeps members that are out of space or inodes from counting towards a quorum.
+func (p *Picture) discountFullDisks() {
 	for member, report := range p.fitness {
-		if report.GetOutOfInodes() == "" {
+		if report.GetOutOfInodes() == "" && report.GetPausedForSpace() == "" {
 			continue
 		}
 		for i := range p.Groups {
@@ -70,6 +71,14 @@ func (p *Picture) Impairments() (all []*kvdpb.Problem) {
 				Advice: "delete files of other programs on that disk, and the member recovers automatically; " +
 					"to check inode usage, run this on that member's host",
 				Command: suggest.CheckInodes,
+			})
+		} else if dir := p.fitness[member].GetPausedForSpace(); dir != "" {
+			all = append(all, &kvdpb.Problem{
+				Kind: kvdpb.Problem_DISK_NEARLY_FULL, MemberId: member,
+				What: fmt.Sprintf("the disk of %s is full: its replicas are paused and do not count toward quorum", Name(p.View, member)),
+				Advice: "free up disk space or add a member, and the member recovers automatically; " +
+					"to check disk usage, run this on that member's host",
+				Command: "df -h " + shellquote.Quote(dir, ":"),
 			})
 		} else if p.fitness[member].GetSlowDisk() {
 			all = append(all, &kvdpb.Problem{

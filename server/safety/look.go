@@ -58,7 +58,7 @@ type Tenants interface {
 	Lacks() error
 }
 
-// Config configures a Safety. Tenants, MissingTenants, Receiving, Fitness and Election are
+// Config configures a Safety. Tenants, MissingTenants, Receiving, Paused, Fitness and Election are
 // optional.
 type Config struct {
 	Tenants Tenants
@@ -68,6 +68,8 @@ type Config struct {
 	MissingTenants func(own, anywhere bool) error
 	// Receiving lists the shards of which this member is receiving a copy.
 	Receiving func() []uint64
+	// Paused reports whether a shard's local replica takes no writes because the disk is full.
+	Paused func(shard uint64) bool
 	// Member is this member's id.
 	Member    uint64
 	Placement Placement
@@ -184,7 +186,7 @@ func (s *Safety) LookAt(ctx context.Context, infos []router.ShardInfo) *Picture 
 	if s.cfg.Tenants != nil {
 		p.Groups = append(p.Groups, s.cfg.Tenants.Groups(ctx, Of(slices.Collect(maps.Keys(p.answers))...))...)
 	}
-	p.discountOutOfInodes()
+	p.discountFullDisks()
 	p.discountBrokenLinks()
 	return p
 }

@@ -3,6 +3,7 @@ package safety
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -28,10 +29,12 @@ const (
 
 var errLooking = errors.New("the member has just started and is checking whether its replicas are up to date")
 
+var errPaused = errors.New("the member's disk is full, so its replicas are paused")
+
 // readiness tracks whether this member is ready, which means that a rolling restart may continue
 // with the next member. Once it has caught up, a member stays ready even if its log lags later,
 // because lag is no reason to send its clients to other members. SafeToStop reports such lag
-// instead. Only missing replicas make it unready again (see Safety.missing).
+// instead. Only paused or missing replicas make it unready again (see Safety.missing).
 type readiness struct {
 	// why is the result of the last check. It is nil once the member has caught up.
 	why atomic.Pointer[error]
@@ -51,6 +54,9 @@ func (s *Safety) Ready() error {
 
 // CaughtUp is like Ready, but makes no exception if no other member is ready.
 func (s *Safety) CaughtUp() error {
+	if slices.ContainsFunc(s.cfg.Placement.View().Map.Live(), func(d *kvdpb.Descriptor) bool { return s.paused(d.Shard) }) {
+		return errPaused
+	}
 	why := s.ready.why.Load()
 	if err := s.missing(why != nil); err != nil || why == nil || errors.Is(*why, replication.ErrNoQuorum) {
 		return err

@@ -207,13 +207,15 @@ func counted(kind string, names []string) []string {
 
 // because explains why a group would lose quorum without the members in gone.
 func (p *Picture) because(g *Group, gone Members, least Standing) string {
-	var down, silent, unsound, behind, relayed, good []string
+	var down, silent, full, unsound, behind, relayed, good []string
 	for _, v := range g.Voters {
 		name := Name(p.View, v.Member)
 		switch {
 		case gone[v.Member]:
 		case v.Standing >= least:
 			good = append(good, name)
+		case p.fitness[v.Member].GetPausedForSpace() != "":
+			full = append(full, name)
 		case v.relayed:
 			relayed = append(relayed, name)
 		case v.Standing == Behind:
@@ -239,6 +241,7 @@ func (p *Picture) because(g *Group, gone Members, least Standing) string {
 	}
 	say(down, "is down", "are down")
 	say(silent, "does not answer", "do not answer")
+	say(full, "has a full disk", "have full disks")
 	say(unsound, "has no whole replica", "have no whole replicas")
 	say(relayed, "has a broken link to another voter", "have broken links to other voters")
 	say(behind, "has not caught up", "have not caught up")

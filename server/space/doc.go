@@ -5,7 +5,8 @@
 //
 //   - QUOTA: the rows of this member's replicas exceed --quota-backend-bytes. As in etcd, this
 //     alarm stays active until it is disarmed.
-//   - DISK: a disk that the member writes to has less free space than the reserve. This alarm
+//   - DISK: a disk that the member writes to has less free space than the reserve, and the
+//     cluster cannot do without the member (Config.Needed). This alarm
 //     clears automatically once there is enough space again, with a margin so that it does not
 //     flap. A file system quota that a write has hit counts as a full disk. If the member is
 //     removed, the remaining members clear its alarm.

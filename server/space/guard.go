@@ -54,6 +54,9 @@ type Config struct {
 	// Disks returns the disks that the member writes to. It is nil for a tenant, because the host
 	// cluster's Guard checks the disks.
 	Disks func() ([]Disk, error)
+	// Needed reports whether a full disk must stop writes, because the other members cannot store
+	// them without this member. It must be cheap. If it is nil, a full disk always stops writes.
+	Needed func() bool
 	// Size returns the size of the data in this member's replicas, in bytes.
 	Size func() int64
 	// Reclaim frees as much space as possible, to lower the result of Size. It is called while an
@@ -135,13 +138,17 @@ func (g *Guard) Close() {
 
 // Grow admits a write of approximately the given size, or fails with etcd's ErrNoSpace.
 func (g *Guard) Grow(ctx context.Context, bytes int) error {
-	if g.full.Load() || g.standing(kvdpb.Alarm_NO_SPACE) {
+	if g.diskStopsWrites() || g.standing(kvdpb.Alarm_NO_SPACE) {
 		return rpctypes.ErrGRPCNoSpace
 	}
 	if g.quota.Load() <= 0 || g.headroom.Add(int64(-bytes)) >= 0 {
 		return nil
 	}
 	return g.enforceQuota(ctx, int64(bytes))
+}
+
+func (g *Guard) diskStopsWrites() bool {
+	return g.full.Load() && (g.cfg.Needed == nil || g.cfg.Needed())
 }
 
 // Change returns etcd's ErrCorrupt while a CORRUPT alarm is active. Call it before a request that
@@ -265,7 +272,7 @@ func (g *Guard) checkDisks() {
 	if short != full {
 		g.full.Store(short)
 		if short {
-			g.log.Warn("the disk is nearly full: rejecting writes that need space", zap.Any("disks", disks))
+			g.log.Warn("the disk is nearly full: writes that need space continue only if other members can store them", zap.Any("disks", disks))
 		} else {
 			g.log.Info("disk space is available again", zap.Any("disks", disks))
 		}
@@ -281,10 +288,10 @@ func (g *Guard) checkDisks() {
 			g.clear(a)
 		}
 	}
-	switch {
-	case short && !stands:
+	switch stops := g.diskStopsWrites(); {
+	case stops && !stands:
 		g.raise(g.ctx, kvdpb.Alarm_DISK)
-	case !short && stands:
+	case !stops && stands:
 		g.clear(g.alarm(kvdpb.Alarm_DISK))
 	}
 }

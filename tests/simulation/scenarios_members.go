@@ -80,16 +80,21 @@ func (s *spread) reportsSlowDisk(ctx context.Context, via *member) error {
 	return err
 }
 
-// removeFullMember checks that writes resume once the member whose disk is full has been removed.
+// removeFullMember checks that one member's full disk stops no writes, and that the member can be
+// removed.
 func removeFullMember(s *spread) {
 	via, full := s.members[0], s.members[3]
 	full.Disk.Fill(0)
-	s.eventually("the alarm blocks writes", func(ctx context.Context) error {
-		if _, err := via.cli.Put(ctx, s.keys[0], "v"); !errors.Is(err, rpctypes.ErrNoSpace) {
-			return fmt.Errorf("a put returned %v", err)
+	s.eventually("the status reports the full disk", func(ctx context.Context) error {
+		got, err := s.status(ctx, via)
+		if err == nil && !hasProblem(got, kvdpb.Problem_DISK_NEARLY_FULL, s.ids[3]) {
+			return errors.New("the status does not report the disk")
 		}
-		return nil
+		return err
 	})
+	time.Sleep(5 * time.Second) // long enough for the member to raise an alarm
+	s.writeKeys(via, "v", callTimeout)
+	s.writeKeys(full, "w", callTimeout)
 	full.mayExit = true
 	s.eventually("the member is removed", func(ctx context.Context) error {
 		_, err := via.cli.MemberRemove(ctx, s.ids[3])

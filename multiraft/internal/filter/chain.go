@@ -33,6 +33,8 @@ type Config struct {
 	// returns the member that hosts a replica (multiraft's Config.Home).
 	Leader func(shard uint64) (replica, term uint64, known bool)
 	Home   func(shard, replica uint64) (member uint64, known bool)
+	// Paused is multiraft's Config.Paused. It may be nil.
+	Paused func(shard uint64) bool
 	// Deliver passes a message that a filter has withheld to its local replica.
 	Deliver func(raftpb.Message)
 	// OnTransfer is called when a leader asks the local replica of a shard to take over.

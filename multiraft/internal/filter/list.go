@@ -69,6 +69,10 @@ var filters = [...]filter{
 	// member with a slow disk thus limits its memory use without stopping the leaders' writes.
 	{receive: (*Chain).limitBacklog},
 
+	// These filters stop replication to a replica whose disk is full. They are below limitBacklog,
+	// so that dropped entries do not count toward the backlog.
+	{send: (*Link).stayQuietWhilePaused, receive: (*Chain).dropAppendsWhilePaused},
+
 	// allowFailoverVotes permits an immediate election after the leader's process has exited. Raft
 	// would otherwise reject candidates for an election timeout.
 	{receive: (*Chain).allowFailoverVotes},

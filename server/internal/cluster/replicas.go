@@ -45,10 +45,18 @@ func (t *replicaTable) wake() {
 }
 
 // Fenced reports whether the local replica of a shard must not serve: it has diverged from the
-// other replicas, or it is corrupt and the others can serve in its place.
+// other replicas, or it is corrupt or outdated by a full disk and the others can serve in its
+// place.
 func (c *Cluster) Fenced(id uint64) bool {
 	m := c.replicas.manager.Load()
-	return c.Placement.View().Corrupt(id, c.Identity.Member) || m != nil && m.Fenced(id)
+	return c.Placement.View().Corrupt(id, c.Identity.Member) || m != nil && m.Fenced(id) || c.bypassed(id)
+}
+
+// Paused reports whether the local replica of a shard takes no writes because the disk is full.
+func (c *Cluster) Paused(id uint64) bool { return c.Host.Disks.Health.Replica(c.Groups.ID(id)).Paused }
+
+func (c *Cluster) bypassed(id uint64) bool {
+	return c.Host.Disks.Health.Replica(c.Groups.ID(id)).Bypassed
 }
 
 // Stores returns the stores of the local replicas that are applying their log.
@@ -83,13 +91,13 @@ func (c *Cluster) Reclaim(ctx context.Context) (first error) {
 // routerReplicas implements router.Replicas.
 type routerReplicas struct {
 	*replicaTable
-	sequencerUnreachable func() bool
+	c *Cluster
 }
 
 func (t routerReplicas) Replica(id uint64) (router.Replica, bool) {
 	if m := t.manager.Load(); m != nil {
 		if found, ok := m.Replica(id); ok {
-			return replica{found, t.sequencerUnreachable}, true
+			return replica{found, t.c}, true
 		}
 	}
 	return nil, false
@@ -110,10 +118,20 @@ func (t routerReplicas) CollectedRevision() int64 { return t.manager.Load().Coll
 // replica implements router.Replica.
 type replica struct {
 	*shard.Replica
-	sequencerUnreachable func() bool
+	c *Cluster
 }
 
 var _ extension.StandbyWriter = replica{}
+
+// Owner names no member if the replica may have missed ownership changes, so that the router asks
+// other replicas.
+func (r replica) Owner() (member, epoch uint64) {
+	member, epoch = r.Replica.Owner()
+	if r.c.bypassed(r.Shard()) && !r.Leads() {
+		return 0, epoch
+	}
+	return member, epoch
+}
 
 func (r replica) Status() *kvdpb.ReplicaStatus { return r.report(r.Replica.Status()) }
 
@@ -122,7 +140,7 @@ func (r replica) Brief() *kvdpb.ReplicaStatus { return r.report(r.Replica.Brief(
 // report changes the reported phase of a shard's owner to "waiting" if this member cannot reach the
 // sequencer, because the owner then cannot serve any request.
 func (r replica) report(s *kvdpb.ReplicaStatus) *kvdpb.ReplicaStatus {
-	if shard.Phase(s.Phase).Serves() && r.sequencerUnreachable() {
+	if shard.Phase(s.Phase).Serves() && r.c.sequencerUnreachable() {
 		s.Phase = string(shard.PhaseWaiting)
 	}
 	return s

@@ -30,7 +30,7 @@ func (c *Cluster) openShards() (err error) {
 	capacity := &capacity{member: self, budget: c.Host.Descriptors, view: c.Placement.View, alive: c.Alive, conn: c.Conn}
 	c.openFitness()
 	c.Router, err = router.New(router.Config{
-		Member: self, Replicas: routerReplicas{&c.replicas, c.sequencerUnreachable}, Placement: c.Placement,
+		Member: self, Replicas: routerReplicas{&c.replicas, c}, Placement: c.Placement,
 		Mesh: c.Mesh, Ask: c.Ask, Connected: c.connected, Near: state.zoneReplicas, Fenced: c.Fenced,
 		AuthOff: c.Auth.Off, NoRoom: capacity.localRefusal, Standby: state.standby, Level: c.Level,
 		Compacted: state.compactRevision, CompactedBefore: state.compactedBefore, Oldest: state.Compacted,

@@ -3,6 +3,7 @@ package fitness
 import (
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/kvd-io/kvd/internal/base/histogram"
@@ -27,6 +28,8 @@ const (
 // election timeout. It is safe for concurrent use.
 type Disk struct {
 	Election time.Duration
+
+	shortage atomic.Pointer[Shortage]
 
 	mu sync.Mutex
 	// writes and slowWrites count all Raft log writes and the slow ones, as of the last call of
@@ -64,11 +67,12 @@ func (d *Disk) Observe(s histogram.Snapshot, now time.Time) {
 }
 
 // State reports whether the disk is slow, and whether it had any slow sample recently. A disk that
-// is out of inodes counts as slow, because writes to new files block.
+// is out of inodes, or so full that replicas are paused, counts as slow.
 func (d *Disk) State() (slow, recent bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return d.slow || d.outOfInodes != "", d.recent || d.outOfInodes != ""
+	full := d.outOfInodes != "" || d.Shortage().PausedDir != ""
+	return d.slow || full, d.recent || full
 }
 
 // SetOutOfInodes records a directory whose disk has no free inodes, or "" if there is none.

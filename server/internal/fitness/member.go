@@ -103,10 +103,11 @@ func (m *Member) hasBadLink() bool {
 // Check implements kvdpb.FitnessServer.
 func (m *Member) Check(context.Context, *kvdpb.FitnessRequest) (*kvdpb.FitnessResponse, error) {
 	slow, recent := m.cfg.Disk.State()
-	link := m.cfg.Link()
+	link, shortage := m.cfg.Link(), m.cfg.Disk.Shortage()
 	return &kvdpb.FitnessResponse{
 		NoSequencer: link != Direct, SlowDisk: slow, RecentSlowSync: recent, Relayed: m.cfg.Relayed(),
 		SequencerRelayed: link == Relayed, OutOfInodes: m.cfg.Disk.OutOfInodes(),
+		LowOnSpace: shortage.Low, PausedForSpace: shortage.PausedDir,
 	}, nil
 }
 
@@ -135,20 +136,26 @@ func (m *Member) accepts(r *kvdpb.FitnessResponse) bool {
 	// A member with a slow disk is normally no target for a handover. Accept it anyway if this
 	// member's disk has had slow syncs too, because this member is then no better as an owner.
 	slow, recent := m.cfg.Disk.State()
-	return r != nil && !r.NoSequencer && r.OutOfInodes == "" && (!r.SlowDisk || slow || recent)
+	return Stores(r) && !r.NoSequencer && (!r.SlowDisk || slow || recent)
 }
 
 // Relieves reports whether member would clearly be a better shard owner than this member, which has
 // a slow disk or a bad link. Like Accepts, it does not block.
 func (m *Member) Relieves(member uint64) bool {
 	r := m.cached(member)
-	if r.GetSequencerRelayed() && r.OutOfInodes == "" && m.hasBadLink() && m.cfg.Link() == Missing {
+	if r.GetSequencerRelayed() && Stores(r) && m.hasBadLink() && m.cfg.Link() == Missing {
 		return true // this member cannot serve at all, so even a target that needs a relay is better
 	}
-	if m.cfg.Disk.OutOfInodes() != "" { // this member is out of inodes, so even a target with a slow disk is better
-		return r != nil && !r.NoSequencer && r.OutOfInodes == ""
+	if m.cfg.Disk.OutOfInodes() != "" || m.cfg.Disk.Shortage().PausedDir != "" {
+		// This member's disk is full, so even a target with a slow disk is better.
+		return Stores(r) && !r.NoSequencer
 	}
 	return r != nil && !r.NoSequencer && (m.hasBadLink() || !r.SlowDisk && !r.RecentSlowSync)
+}
+
+// Stores reports whether a member has responded, and all its replicas accept log entries.
+func Stores(r *kvdpb.FitnessResponse) bool {
+	return r != nil && r.OutOfInodes == "" && r.PausedForSpace == ""
 }
 
 func (m *Member) cached(member uint64) *kvdpb.FitnessResponse {

@@ -30,9 +30,6 @@ type Disks struct {
 	LastWrite LastWrite
 	// Health tracks the write latency of the Raft log. Package monitor supplies the samples.
 	Health fitness.Disk
-	// NeededWithoutInodes is set by package monitor while this member's disk is out of inodes and
-	// some Raft group has no quorum without this member.
-	NeededWithoutInodes atomic.Bool
 }
 
 // openDisks finds the ballast files. If the disk of an existing member is too full to start, it
@@ -97,12 +94,15 @@ func (d *Disks) BallastBytes() int64 {
 	return sum
 }
 
-// Space returns the size and the free space of each disk. A disk that is out of inodes is reported
-// as full, but only while the cluster needs this member for quorum.
+// Bytes returns the size and the free space of each disk.
+func (d *Disks) Bytes() ([]space.Disk, error) { return space.RoomWith(d.ballasts) }
+
+// Space is like Bytes, but reports a disk that is out of inodes as full while the cluster needs
+// this member for quorum.
 func (d *Disks) Space() ([]space.Disk, error) {
-	disks, err := space.RoomWith(d.ballasts)
+	disks, err := d.Bytes()
 	for i := range disks {
-		if d.NeededWithoutInodes.Load() && d.Dirs[i] == d.Health.OutOfInodes() {
+		if d.Health.Shortage().Needed && d.Dirs[i] == d.Health.OutOfInodes() {
 			disks[i].Free = 0
 		}
 	}

@@ -29,6 +29,8 @@ func (h *Host) openRaft(context.Context) (err error) {
 	cfg.Home, cfg.OnLeader, cfg.OnReplica = h.residents.home, h.residents.onLeader, h.residents.onReplica
 	cfg.Room, cfg.AwaitSpace = h.Disks.awaitStartupSpace, h.Disks.awaitSpace
 	cfg.OpenLogTables, cfg.AwaitDescriptor = h.Descriptors.LogTables, h.Descriptors.Crowded
+	cfg.Paused = func(group uint64) bool { return h.Disks.Health.Replica(group).Paused }
+	cfg.MustVote = func(group uint64) bool { return h.Disks.Health.Replica(group).MustVote }
 	cfg.Disks, cfg.CopyRate, cfg.Joined = h.disksForCopies, h.copyRate, h.Roster.Confirmed()
 	files, err := h.newFileWatch(cfg)
 	if err != nil {

@@ -52,7 +52,7 @@ func giveUpSequencer(ctx context.Context, c *cluster.Cluster, to uint64) {
 		c.Log.Warn("could not hand over the sequencer from this member, whose disk is slow", successor, zap.Error(err))
 		return
 	}
-	c.Log.Warn("handed over the sequencer because this member's disk is slow or out of inodes", successor)
+	c.Log.Warn("handed over the sequencer because this member's disk is slow, full or out of inodes", successor)
 }
 
 // cutOff returns an error if a shard's owner is on one of the given hosts, which are running but

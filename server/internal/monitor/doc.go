@@ -2,5 +2,24 @@
 // a tenant needs no timer of its own. If the member has a slow disk or a bad link, the monitor
 // makes it hand over its shards and the sequencer. If the member cannot reach a shard's owner, the
 // monitor takes the member out of service by failing its health checks. While all members are
-// connected, the monitor sends no messages.
+// connected and this host has disk space, the monitor sends no messages.
+//
+// # Full disks
+//
+// A host below its disk reserve decides for each Raft group, from the other hosts' reports:
+//
+//  1. If the other voters form a quorum with space, the local replica hands its shard over and
+//     pauses. Its log stops growing, so the reserve stays free and no disk write blocks. Placement
+//     groups never pause, so the member keeps routing requests and dropping replicas.
+//  2. Otherwise the host is needed, and package space raises the NOSPACE alarm. A host that is
+//     close to its reserve does not count as having space. Disks that fill together therefore stop
+//     the writes while all replicas are current.
+//  3. A paused replica resumes when space returns, or when the other voters cannot commit without
+//     it. If two hosts pause at once, each sees the other's report and resumes.
+//  4. If a shard lacks a quorum for a while and the missed data does not fit, the replica gives up
+//     its store and only votes, like a corrupt one. Clients can then read and delete again.
+//
+// To Raft, a pause is only message loss. A wrong decision can therefore delay or reject requests,
+// but every acknowledged write is in the logs of a quorum. Below level 8, members do not report
+// their space, so a full disk always raises the alarm.
 package monitor

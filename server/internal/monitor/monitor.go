@@ -36,7 +36,9 @@ type Monitor struct {
 	clusters sync.Map
 	// handingOver is the set of clusters whose sequencer is being handed over.
 	handingOver sync.Map
-	wg          sync.WaitGroup
+	// outdated is the set of Raft groups whose local replica was paused and has not caught up since.
+	outdated sync.Map
+	wg       sync.WaitGroup
 }
 
 // New returns a monitor without clusters.
@@ -52,7 +54,7 @@ func (m *Monitor) Add(c *serving.Server) {
 func (m *Monitor) Run(ctx context.Context) {
 	m.wg.Go(func() { m.watchCuts(ctx) })
 	m.wg.Go(func() { m.probeSlowDisk(ctx) })
-	m.wg.Go(func() { m.watchInodes(ctx) })
+	m.wg.Go(func() { m.watchSpace(ctx) })
 	for n := 0; timeutil.Sleep(ctx, sampleInterval); n++ {
 		m.sample(ctx, time.Now(), n%calmSamples == 0)
 	}

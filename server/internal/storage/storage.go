@@ -43,6 +43,7 @@ func Open(c *cluster.Cluster, alarms space.Alarms) *Storage {
 	}
 	if c.Tenant == nil { // the host cluster watches the disks for all tenants
 		cfg.Disks = c.Host.Disks.Space
+		cfg.Needed = func() bool { return c.Host.Disks.Health.Shortage().Needed }
 	}
 	s.Guard = space.New(cfg)
 	c.OnClose(s.Guard.Close)

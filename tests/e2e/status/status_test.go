@@ -129,7 +129,8 @@ func TestStatusReportsEachFault(t *testing.T) {
 	})
 	t.Run("DiskNearlyFull", func(t *testing.T) {
 		restart(last, "--disk-reserve-bytes=1152921504606846976")
-		p.waitForStatus(t, 1, "alarm NOSPACE of "+last.Name+": writes are rejected, because its disk is nearly full", "df -h ")
+		p.waitForStatus(t, 1, "the disk of "+last.Name+" is ", "df -h ")
+		p.acceptsWrites(t, last)
 		restart(last)
 		p.waitHealthy(t)
 	})

@@ -84,7 +84,7 @@ func (c *Condition) describe(g *gathered, busiest int) *kvdpb.StatusResponse {
 	}
 	out.BusiestShards = busiestShards(g.shards, busiest, n.of)
 	out.BusiestPrefixes, out.BusiestClients = busiestOf(g.reports, busiest)
-	out.Problems = append(findProblems(out, k, n.of), g.safety.Impairments()...)
+	out.Problems = withImpairments(findProblems(out, k, n.of), g.safety.Impairments())
 	standby := migratenode.HealthOf(v, time.Now())
 	if p := standby.Problem(suggest.Cluster(out.Tenant)); p != nil {
 		out.Problems = append(out.Problems, p)
@@ -93,6 +93,19 @@ func (c *Condition) describe(g *gathered, busiest int) *kvdpb.StatusResponse {
 		out.Warnings = append(out.Warnings, p)
 	}
 	return out
+}
+
+// withImpairments appends the impairments to the problems. A full disk replaces the problems that
+// are only its symptoms.
+func withImpairments(problems, impairments []*kvdpb.Problem) []*kvdpb.Problem {
+	for _, cause := range impairments {
+		if cause.Kind == kvdpb.Problem_DISK_NEARLY_FULL {
+			problems = slices.DeleteFunc(problems, func(p *kvdpb.Problem) bool {
+				return p.MemberId == cause.MemberId && (p.Kind == cause.Kind || p.Kind == kvdpb.Problem_MEMBER_NOT_READY)
+			})
+		}
+	}
+	return append(problems, impairments...)
 }
 
 // names maps member IDs to display names.

@@ -175,7 +175,7 @@ func (j *problemFinder) alarm(a *kvdpb.Alarm) {
 	switch a.Cause {
 	case kvdpb.Alarm_DISK:
 		p.What += ", because its disk is nearly full"
-		p.Advice = "free up disk space, and the alarm clears automatically; to check disk usage, run this on that member's host"
+		p.Advice = "free up disk space or add a member, and the alarm clears automatically; to check disk usage, run this on that member's host"
 		p.Command = "df -h"
 		if path := j.fullest(a.Member); path != "" {
 			p.Command += " " + quote(path)
@@ -254,7 +254,7 @@ func (j *problemFinder) report(m *kvdpb.MemberStatus) {
 		}
 		j.found(&kvdpb.Problem{
 			Kind: kvdpb.Problem_DISK_NEARLY_FULL, MemberId: m.MemberId,
-			What: fmt.Sprintf("the disk of %s is nearly full: writes will be rejected when less than %s is free",
+			What: fmt.Sprintf("the disk of %s is nearly full: the member stops storing writes when less than %s is free",
 				who, mebibytes(d.Reserve)),
 			Advice: "free up disk space; to check disk usage, run this on that member's host", Command: "df -h " + quote(d.Path),
 		})

@@ -66,7 +66,7 @@ func (h *Health) tenantStatus(ctx context.Context, req *kvdpb.StatusRequest) (*k
 		})
 	}
 	for _, p := range resp.Problems {
-		if p.Command == suggest.CheckInodes {
+		if p.Kind == kvdpb.Problem_DISK_NEARLY_FULL { // the command may contain a path of the host
 			p.Advice, p.Command = suggest.AskHostAdministrator, ""
 		}
 	}

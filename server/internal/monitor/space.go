@@ -1,0 +1,224 @@
+package monitor
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/kvd-io/kvd/internal/base/debounce"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
+	"github.com/kvd-io/kvd/internal/disk/retryfs"
+	"github.com/kvd-io/kvd/internal/store/replication"
+	"github.com/kvd-io/kvd/placement"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/server/internal/cluster"
+	"github.com/kvd-io/kvd/server/internal/fitness"
+	"github.com/kvd-io/kvd/server/space"
+	"github.com/kvd-io/kvd/version"
+)
+
+const (
+	// reportLifetime is how long a connected host's last report counts if no newer one arrives. A
+	// member that starts also gives the other hosts this long to connect.
+	reportLifetime = 3 * time.Second
+	// giveUpAfter is how long an outdated replica may hold up its shard before it is given up.
+	giveUpAfter = 10 * time.Second
+)
+
+// spaceWatch decides how the host copes with a full disk; see the package documentation. One
+// goroutine uses it.
+type spaceWatch struct {
+	*Monitor
+	started time.Time
+	// fullDir is a directory whose disk has fallen below its reserve and has not recovered.
+	fullDir string
+	peers   map[uint64]*peerReport
+	// alone tracks the groups that have no running quorum without this host.
+	alone debounce.Set[uint64]
+}
+
+type peerReport struct {
+	report *kvdpb.FitnessResponse
+	at     time.Time
+}
+
+func (m *Monitor) watchSpace(ctx context.Context) {
+	w := &spaceWatch{Monitor: m, started: time.Now()}
+	var once sync.Once
+	for range timeutil.Every(ctx, sampleInterval) {
+		if w.check(ctx); w.fullDir != "" {
+			once.Do(func() { m.wg.Go(func() { m.recoverReplicas(ctx) }) })
+		}
+	}
+}
+
+func (m *Monitor) scaled(d time.Duration) time.Duration {
+	return timeutil.ScaleTimeout(d, m.hostCluster.Config.ElectionTimeout)
+}
+
+func (w *spaceWatch) check(ctx context.Context) {
+	health := &w.hostCluster.Host.Disks.Health
+	w.checkInodes()
+	before, next := health.Shortage(), fitness.Shortage{Low: w.checkBytes()}
+	var alone []uint64
+	switch {
+	case w.fullDir != "" && w.hostCluster.Host.Dir.Level() < version.Level8:
+		next.Needed = true
+	case w.fullDir != "" || health.OutOfInodes() != "" || len(before.Replicas) > 0:
+		w.askPeers(ctx)
+		next.Replicas = map[uint64]fitness.Replica{}
+		for c := range w.all {
+			alone = append(alone, w.decide(c.Cluster, &next)...)
+		}
+	default:
+		w.peers = nil
+	}
+	w.alone.Observe(time.Now(), alone)
+	health.SetShortage(next)
+	if maps.Equal(before.Replicas, next.Replicas) {
+		return
+	}
+	for group := range before.Replicas {
+		if _, remains := next.Replicas[group]; !remains {
+			w.outdated.Delete(group)
+		}
+	}
+	for c := range w.all {
+		c.Hub.MapChanged() // watches switch between local and remote replicas
+	}
+	switch log := w.hostCluster.Log; {
+	case before.PausedDir == next.PausedDir:
+	case next.PausedDir == "":
+		log.Info("resuming the replicas that were paused for lack of disk space")
+	default:
+		log.Error("the disk is full: pausing replicas while the other members store the writes", zap.String("dir", next.PausedDir))
+	}
+}
+
+func (w *spaceWatch) checkInodes() {
+	disks, log := w.hostCluster.Host.Disks, w.hostCluster.Log
+	var dir string
+	if i := slices.IndexFunc(disks.Dirs, retryfs.OutOfInodes); i >= 0 {
+		dir = disks.Dirs[i]
+	}
+	switch before := disks.Health.OutOfInodes(); {
+	case dir == before:
+	case dir == "":
+		log.Info("inodes are available again", zap.String("dir", before))
+	default:
+		log.Error("the disk has no free inodes: check it with df -i, and delete files of other programs", zap.String("dir", dir))
+	}
+	disks.Health.SetOutOfInodes(dir)
+}
+
+// checkBytes updates fullDir, and reports whether any disk is close to its reserve.
+func (w *spaceWatch) checkBytes() (low bool) {
+	h := w.hostCluster.Host
+	disks, err := h.Disks.Bytes()
+	if err != nil { // the space guard logs the error
+		return w.fullDir != ""
+	}
+	for i, d := range disks {
+		reserve := space.ReserveOf(d, h.Config.DiskReserveBytes)
+		if d.Free < reserve {
+			w.fullDir = h.Disks.Dirs[i]
+		}
+		low = low || aboveRecovery(d, reserve) < 0
+	}
+	if !low {
+		w.fullDir = ""
+	}
+	return low
+}
+
+// aboveRecovery returns the free space above the point at which a full disk has recovered.
+func aboveRecovery(d space.Disk, reserve int64) int64 { return d.Free - reserve - reserve/4 }
+
+// askPeers refreshes the reports of the other hosts. One late response must not stop all writes, so
+// a host counts as healthy until it has had reportLifetime to respond.
+func (w *spaceWatch) askPeers(ctx context.Context) {
+	c, lifetime := w.hostCluster, w.scaled(reportLifetime)
+	peers := map[uint64]*peerReport{}
+	var wg sync.WaitGroup
+	for _, host := range c.Placement.View().Everybody() {
+		if host == c.Identity.Member {
+			continue
+		}
+		p := cmp.Or(w.peers[host], &peerReport{&kvdpb.FitnessResponse{}, time.Now()})
+		if peers[host] = p; !c.Alive(host) {
+			if time.Since(w.started) > lifetime {
+				p.report = nil
+			}
+			continue
+		}
+		wg.Go(func() {
+			if report := c.Fitness.Ask(ctx, host); report != nil || time.Since(p.at) > lifetime {
+				*p = peerReport{report, time.Now()}
+			}
+		})
+	}
+	wg.Wait()
+	w.peers = peers
+}
+
+// decide adds one cluster's replicas to next. It returns the groups that have no running quorum
+// without this host.
+func (w *spaceWatch) decide(c *cluster.Cluster, next *fitness.Shortage) (alone []uint64) {
+	health, self, full := &c.Host.Disks.Health, c.Identity.Member, w.fullDir != ""
+	judge := func(voters []uint64) support {
+		s := supportOf(voters, func(member uint64) *kvdpb.FitnessResponse {
+			if host, err := c.Groups.HostOf(member); err == nil && w.peers[host] != nil {
+				return w.peers[host].report
+			}
+			return nil
+		})
+		if s < quorumHasSpace && slices.Contains(voters, self) && (full || health.OutOfInodes() != "") {
+			next.Needed = true
+		}
+		return s
+	}
+	ofPlacement, _ := c.Groups.KnownVoters(placement.Shard) // on error, the list is empty
+	judge(slices.Collect(maps.Values(ofPlacement)))
+	for _, d := range c.Placement.Map().Live() {
+		mine, group := d.ReplicaOn(self), c.Groups.ID(d.Shard)
+		if mine == nil {
+			continue
+		}
+		s := judge(votersOf(d))
+		r := fitness.Replica{Spare: s >= quorumStores}
+		if full && s.pauses(health.Replica(group).Paused) {
+			next.PausedDir = w.fullDir
+			if r.Paused = !owns(c, d.Shard); r.Paused {
+				w.outdated.Store(group, nil)
+			}
+		}
+		_, outdated := w.outdated.Load(group)
+		if !full && !outdated {
+			continue
+		}
+		// Without any quorum, the outdated replica is all that serializable reads have.
+		r.Bypassed = outdated && 2*replication.Voters(d, c.Alive) > len(votersOf(d)) || r.Paused
+		if s == noQuorum && !mine.NonVoting {
+			alone = append(alone, group)
+			r.MustVote = w.alone.Age(time.Now(), group) >= w.scaled(giveUpAfter)
+		}
+		next.Replicas[group], next.Low = r, true
+	}
+	return alone
+}
+
+// owns reports whether the local replica has yet to hand over its shard. It needs the log until
+// then, to learn the outcome of its last writes.
+func owns(c *cluster.Cluster, shard uint64) bool {
+	r, ok := c.Manager.Replica(shard)
+	if !ok {
+		return false
+	}
+	owner, _ := r.Owner()
+	return r.Leads() || owner == c.Identity.Member
+}
