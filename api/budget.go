@@ -59,7 +59,13 @@ func (b *budget) interceptStream(srv any, ss grpc.ServerStream, info *grpc.Strea
 		if admin {
 			stage = admission.AdminSnapshot
 		}
-		if err := b.untilStopped(ss.Context(), func(ctx context.Context) error { return held.Await(ctx, stage, 1) }); err != nil {
+		await := func(ctx context.Context) error {
+			if !admin && b.admit.Memory != nil {
+				go b.admit.Memory.EvictStalledDownloads(ctx)
+			}
+			return held.Await(ctx, stage, 1)
+		}
+		if err := b.untilStopped(ss.Context(), await); err != nil {
 			return err
 		}
 		defer held.End()

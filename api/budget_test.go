@@ -21,6 +21,7 @@ import (
 	"github.com/kvd-io/kvd/api/limit"
 	"github.com/kvd-io/kvd/auth"
 	"github.com/kvd-io/kvd/internal/admission"
+	"github.com/kvd-io/kvd/internal/admission/memlimit"
 	"github.com/kvd-io/kvd/internal/feature"
 	tenantservice "github.com/kvd-io/kvd/internal/feature/tenant/service"
 	"github.com/kvd-io/kvd/internal/request/remote"
@@ -168,4 +169,21 @@ func TestAuditLogRecordsAdminCallsAndFailedLogins(t *testing.T) {
 	require.Equal(t, "InvalidArgument", call(pb.Auth_Authenticate_FullMethodName, login, rpctypes.ErrGRPCAuthFailed)[0].ContextMap()["result"])
 	require.Empty(t, call(pb.Maintenance_Alarm_FullMethodName, &pb.AlarmRequest{}, nil))
 	require.Len(t, call(pb.Maintenance_Alarm_FullMethodName, &pb.AlarmRequest{Action: pb.AlarmRequest_DEACTIVATE}, nil), 1)
+}
+
+func TestFrozenSnapshotDownloadEndsOnlyIfAnotherWaits(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := limitedTenant(t.Context(), nil)
+		b.admit.Memory = memlimit.NewPools(256 << 20).Open()
+		frozen, err := b.admit.Tenant.Await(t.Context(), admission.Snapshot, 1)
+		require.NoError(t, err)
+		b.admit.Memory.Download(frozen.Release).Begin()
+		time.Sleep(10 * time.Second)
+		b.admit.Memory.EvictStalled() // for a watch
+		b.admit.Memory.Sender(func() { t.Error("a watch was disconnected for a download") }).Begin()
+
+		began, info := time.Now(), &grpc.StreamServerInfo{FullMethod: pb.Maintenance_Snapshot_FullMethodName}
+		require.NoError(t, b.interceptStream(nil, discardingStream{ctx: t.Context()}, info, func(any, grpc.ServerStream) error { return nil }))
+		require.Equal(t, 20*time.Second, time.Since(began))
+	})
 }

@@ -27,8 +27,8 @@ const (
 // interceptor. Otherwise it would mistake time spent in other interceptors for time spent waiting
 // for a slow client.
 func (m *tenantMemory) interceptStream(srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) error {
-	ctx := ss.Context()
-	s := &chargedStream{ServerStream: ss, holds: m.features.policies.of(info.FullMethod).Memory}
+	ctx, policy := ss.Context(), m.features.policies.of(info.FullMethod)
+	s := &chargedStream{ServerStream: ss, holds: policy.Memory}
 	s.held.Control = m.admit
 	defer s.held.End()
 	bytes := int64(streamBytes)
@@ -42,6 +42,9 @@ func (m *tenantMemory) interceptStream(srv any, ss grpc.ServerStream, info *grpc
 	defer s.request.Release()
 	if s.holds == feature.HoldsEvents || s.holds == feature.HoldsWaiter {
 		s.sender = m.Sender(abortOf(ctx))
+		defer s.sender.Close()
+	} else if policy.Storage == feature.StoresSnapshot && !admission.Traffic.Exempt(ctx, nil) {
+		s.sender = m.Download(abortOf(ctx))
 		defer s.sender.Close()
 	}
 	return handler(srv, s)
@@ -57,7 +60,8 @@ type chargedStream struct {
 	// held.Response is the memory reservation for the response messages being built and sent. It is
 	// set when the first request arrives.
 	held admission.Request
-	// sender detects a client that has stopped reading. It is nil unless the stream sends events.
+	// sender detects a client that has stopped reading. It is nil unless the stream sends events or
+	// a snapshot.
 	sender *memlimit.Sender
 	// unwritten is the number of bytes passed to gRPC since its send queue was last known to be
 	// empty.

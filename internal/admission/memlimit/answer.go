@@ -38,6 +38,8 @@ type Answer struct {
 	awaited int64
 	rank    uint64
 	ready   chan struct{}
+	// waited is how long the request was queued, over all its attempts.
+	waited time.Duration
 }
 
 // Take implements Taker.
@@ -70,7 +72,7 @@ func (a *Answer) reserveLocked() error {
 	case a.taken-exemptBytes > r.bytes:
 		a.wanted = 0
 		return r.errTooLarge
-	case need <= r.bytes && (s.waiting.Len() == 0 || a.rankLocked() <= s.first().rank) && need-a.held <= s.availableLocked(a.held):
+	case need <= r.bytes && (s.waiting.Len() == 0 || s.blocked || a.rankLocked() <= s.first().rank) && need-a.held <= s.availableLocked(a.held):
 		a.holdLocked(need)
 		return nil
 	}
@@ -143,8 +145,10 @@ func (a *Answer) Again(ctx context.Context) (*Answer, error) {
 	place := s.enqueueLocked(next)
 	r.grantLocked()
 	r.mu.Unlock()
+	began := time.Now()
 	select {
 	case <-next.ready:
+		next.waited = a.waited + time.Since(began) // read only after Sending
 		return next, nil
 	case <-ctx.Done():
 	}

@@ -42,6 +42,10 @@
 // short if the response's cluster uses more than an equal part of the memory while a waiting
 // cluster uses less. Otherwise the timeout is longer.
 //
+// Clients often freeze together, and more of their requests may be queued. So while stalled
+// responses hold most of a cluster's memory, any of its requests that fits may run, the newest
+// first. A client that has just sent a request is the least likely to be frozen.
+//
 // # Tenants
 //
 // A tenant also has a [Budget] for all other memory that its clients occupy. Large requests wait

@@ -4,7 +4,12 @@ import "time"
 
 const (
 	// stallTimeout is how long a response may make no progress while any request waits for memory.
-	stallTimeout = 30 * time.Second
+	// Its own time in the queue counts too, down to minStallTimeout. Otherwise each group of frozen
+	// clients in the queue would hold the memory for another stallTimeout.
+	stallTimeout    = 30 * time.Second
+	minStallTimeout = 5 * time.Second
+	// blockedAfter is the time without progress after which a response counts toward Share.blocked.
+	blockedAfter = 2 * time.Second
 	// These shorter timeouts apply to the responses of a cluster that uses more than its fair share
 	// of the memory, while a cluster below its fair share is waiting. Such a response is aborted
 	// after unfairStallTimeout without progress, or after unfairSendTimeout in total.
@@ -20,7 +25,7 @@ const (
 )
 
 // evict frees memory for waiting requests, by aborting responses that their clients read too
-// slowly. It also detects starving clusters.
+// slowly. It also detects starving and blocked clusters.
 //
 // A starving cluster first restricts its neighbors. Only one interval later do its requests accept
 // less than their estimates, because the neighbors have freed memory by then.
@@ -28,7 +33,14 @@ func (r *Room) evict() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.mu.starved = false
+	stalled := map[*Share]int64{}
+	for a := range r.mu.sending {
+		if a.stalled() >= blockedAfter {
+			stalled[a.share] += a.held
+		}
+	}
 	for s := range r.mu.queued {
+		s.blocked = stalled[s] > s.used/2
 		waited := time.Since(s.served)
 		restricts := waited >= starveAfter && (waited-starveAfter)%restrictEvery < restrictFor
 		r.mu.starved = r.mu.starved || (restricts && s.used <= r.bytes/minorDivisor)
@@ -69,7 +81,8 @@ func (r *Room) victimLocked() (victim *Answer) {
 	for a, began := range r.mu.sending {
 		sending, stalled := time.Since(began), a.stalled()
 		unfair := least <= fair && a.share.used > fair && (stalled >= unfairStallTimeout || sending >= unfairSendTimeout)
-		if a.held > 0 && (unfair || stalled >= stallTimeout) && (victim == nil || a.held > victim.held) {
+		timeout := max(stallTimeout-a.waited, minStallTimeout)
+		if a.held > 0 && (unfair || stalled >= timeout) && (victim == nil || a.held > victim.held) {
 			victim = a
 		}
 	}

@@ -128,3 +128,21 @@ func TestStarvingTenantRestrictsItsNeighborsOnlyBriefly(t *testing.T) {
 		}
 	})
 }
+
+func TestFrozenClientsInTheQueueDoNotBlockHealthyOnes(t *testing.T) {
+	for _, frozenMegas := range []int64{8, 36, 72} {
+		synctest.Test(t, func(t *testing.T) {
+			s, _ := tenantAndNeighbor(192)
+			for range 100 {
+				go stall(t, s, frozenMegas)
+				synctest.Wait()
+			}
+			time.Sleep(5 * time.Second)
+			if frozenMegas > 192/minorDivisor {
+				require.Zero(t, timeToBuild(t, s, 4), "a smaller list has its own allowance")
+			}
+			requireBuiltWithin(t, stallTimeout, s, frozenMegas)
+			requireBuiltWithin(t, minStallTimeout+time.Second, s, frozenMegas)
+		})
+	}
+}

@@ -74,6 +74,9 @@ type Share struct {
 	// minor is the part of used that is held in minor reservations.
 	used, minor, exempt int64
 	aborted             uint64
+	// blocked is set while requests wait and stalled clients hold most of the cluster's memory. The
+	// queue is then not served in order.
+	blocked bool
 	// served is when the queue last advanced, or stopped being empty.
 	served time.Time
 	// lastLarge is the size of the last large response. A request that has to wait for memory uses
@@ -233,15 +236,16 @@ func (s *Share) enqueueLocked(w *Answer) *list.Element {
 func (s *Share) dequeueLocked(place *list.Element) {
 	if s.waiting.Remove(place); s.waiting.Len() == 0 {
 		delete(s.room.mu.queued, s)
+		s.blocked = false
 	}
 }
 
 // grantLocked gives free memory to waiting requests. If some requests must keep waiting, it
 // schedules a check for clients that have stopped reading their responses.
 func (r *Room) grantLocked() {
-	for s := r.nextLocked(); s != nil; s = r.nextLocked() {
-		w := s.first()
-		s.dequeueLocked(s.waiting.Front())
+	for s, place := r.nextLocked(); s != nil; s, place = r.nextLocked() {
+		w := place.Value.(*Answer)
+		s.dequeueLocked(place)
 		s.served = time.Now()
 		w.holdLocked(min(w.expected, s.availableLocked(0)))
 		w.wanted = 0 // this attempt has not failed yet
@@ -253,13 +257,28 @@ func (r *Room) grantLocked() {
 	}
 }
 
-// nextLocked returns the cluster to serve next, or nil if no waiting request fits.
-func (r *Room) nextLocked() (next *Share) {
+// nextLocked returns the cluster and the request to serve next, or nil if no waiting request fits.
+func (r *Room) nextLocked() (next *Share, place *list.Element) {
 	for s := range r.mu.queued {
-		ahead := next == nil || s.used < next.used || (s.used == next.used && s.served.Before(next.served))
-		if ahead && s.first().awaited <= s.availableLocked(0) {
-			next = s
+		if next == nil || s.used < next.used || (s.used == next.used && s.served.Before(next.served)) {
+			if e := s.nextLocked(); e != nil {
+				next, place = s, e
+			}
 		}
 	}
-	return next
+	return next, place
+}
+
+// nextLocked returns the cluster's request to serve next, or nil if it does not fit.
+func (s *Share) nextLocked() *list.Element {
+	available := s.availableLocked(0)
+	if w := s.first(); w.awaited <= available && (!s.blocked || w.rank == 0) {
+		return s.waiting.Front()
+	}
+	for e := s.waiting.Back(); e != nil && s.blocked; e = e.Prev() {
+		if e.Value.(*Answer).wanted <= available {
+			return e
+		}
+	}
+	return nil
 }

@@ -1,10 +1,12 @@
 package memlimit
 
 import (
+	"context"
 	"sync/atomic"
 	"time"
 
 	"github.com/kvd-io/kvd/internal/base/monotime"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 )
 
 // eventStallTimeout is how long a client may read nothing while other watches of its tenant wait
@@ -19,17 +21,25 @@ func (p *progress) Progress() { p.at.Store(monotime.Now()) }
 
 func (p *progress) stalled() time.Duration { return monotime.Since(p.at.Load()) }
 
-// Sender tracks the writes of one event stream, to detect a client that has stopped reading.
+// Sender tracks the writes of one stream, to detect a client that has stopped reading.
 type Sender struct {
 	progress
 	budget  *Budget
 	writing atomic.Bool
+	// download is set for a snapshot download, which holds a turn instead of event memory.
+	download bool
 }
 
 // Sender registers an event stream for stall detection. The function abort must disconnect the
 // stream's client. The caller must close the returned Sender.
-func (b *Budget) Sender(abort func()) *Sender {
-	s := &Sender{budget: b}
+func (b *Budget) Sender(abort func()) *Sender { return b.register(&Sender{budget: b}, abort) }
+
+// Download is like Sender, for a snapshot download.
+func (b *Budget) Download(abort func()) *Sender {
+	return b.register(&Sender{budget: b, download: true}, abort)
+}
+
+func (b *Budget) register(s *Sender, abort func()) *Sender {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.senders[s] = abort
@@ -61,8 +71,22 @@ func (b *Budget) EvictStalled() {
 		return
 	}
 	b.checked = time.Now()
+	b.evictLocked(false, eventStallTimeout)
+}
+
+// EvictStalledDownloads disconnects the clients that have stopped reading a snapshot, until ctx
+// ends. Run it while another download waits.
+func (b *Budget) EvictStalledDownloads(ctx context.Context) {
+	for timeutil.Sleep(ctx, time.Second) {
+		b.mu.Lock()
+		b.evictLocked(true, stallTimeout)
+		b.mu.Unlock()
+	}
+}
+
+func (b *Budget) evictLocked(downloads bool, timeout time.Duration) {
 	for s, abort := range b.senders {
-		if s.writing.Load() && s.stalled() >= eventStallTimeout {
+		if s.download == downloads && s.writing.Load() && s.stalled() >= timeout {
 			delete(b.senders, s)
 			b.Events.rejected.Add(1)
 			go abort()
