@@ -63,7 +63,7 @@ func TestEveryGRPCMethodHasValidPolicy(t *testing.T) {
 func limitedTenant(ctx context.Context, admitAuth func() error) *budget {
 	l := limit.New()
 	l.Set([]*kvdpb.Limit{{Name: "tenant", Bytes: 100 << 10}}, 1)
-	admit := &admission.Control{Limiter: l, TenantLimit: "tenant", Tenant: admission.NewHost(1).Tenant(1)}
+	admit := &admission.Control{Limiter: l, TenantLimit: "tenant", Tenant: admission.NewHost(1).Tenant()}
 	return &budget{admit: admit, admitAuth: admitAuth, stopping: ctx}
 }
 

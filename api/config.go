@@ -325,7 +325,7 @@ func (c *Config) fill() error {
 	c.MaxTxnOps = cmp.Or(c.MaxTxnOps, defaultMaxTxnOps)
 	c.MaxConcurrentStreams = cmp.Or(c.MaxConcurrentStreams, math.MaxUint32)
 	if (c.Tenancy.Tenant || c.Tenancy.Memory != nil) && c.Tenancy.Bulk == nil {
-		c.Tenancy.Bulk = admission.NewHost(0).Tenant(1)
+		c.Tenancy.Bulk = admission.NewHost(0).Tenant()
 	}
 	if c.Guard == nil {
 		c.Guard = noGuard{}

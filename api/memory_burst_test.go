@@ -186,7 +186,7 @@ func TestOnlyLongJSONCallsUseTheMemoryForLeases(t *testing.T) {
 }
 
 func TestLeaseListWaitsForAScanTurn(t *testing.T) {
-	tenant := admission.NewHost(1).Tenant(1)
+	tenant := admission.NewHost(1).Tenant()
 	_, _, conn := smallTenant(t, func(c *Config) { c.Tenancy.Bulk = tenant })
 	var turn *admission.Turn
 	for range 2 { // all turns of one CPU

@@ -99,17 +99,11 @@ func (s *chargedStream) SendMsg(m any) error {
 	if size < admission.LargeMessage {
 		return s.send(m, size)
 	}
-	ctx := s.Context()
 	s.held.Turn.Release() // only a stream of keys holds one
-	turn, err := s.held.Tenant.Await(ctx, admission.StreamMessage, int64(size)*copiesOf(ctx))
-	if err != nil {
+	if err := s.send(m, size); err != nil || s.holds != feature.HoldsChunks {
 		return err
 	}
-	err = s.send(m, size)
-	if turn.Release(); err != nil || s.holds != feature.HoldsChunks {
-		return err
-	}
-	return s.held.Await(ctx, admission.StreamRead, 1)
+	return s.held.Await(s.Context(), admission.StreamRead, 1)
 }
 
 // send passes a message to gRPC. Once maxUnwritten bytes have accumulated since the last wait, send

@@ -18,37 +18,33 @@
 // # Invariants
 //
 //  1. A request waits only for an operator's limit, or for memory or turns that other requests
-//     hold, or while a neighbor is protected (see below). Large writes get fewer turns for a while
-//     after a neighbor was delayed, but only if the disks and links are fast enough for those turns
-//     to use all CPUs. They also get fewer turns while their tenant is far ahead of another busy
-//     writer ([Tenant.admitWriteLocked]).
+//     hold, or while its tenant is throttled (see below). Large writes also get fewer turns while
+//     their tenant is far ahead of another busy writer ([Tenant.admitWriteLocked]).
 //  2. A request waits for request memory, then for response memory, then for a turn. It gives up
 //     its turn before it waits for anything else. It never waits for a kind of memory of which it
 //     already holds some. So requests cannot deadlock.
 //  3. A request never waits for a turn while it reads, because it holds snapshots and latches then.
 //     Every read begins as a small request. If it turns out to be large and no turn is free, the
 //     attempt is discarded before it has any effect, and repeated in a turn.
-//  4. Small requests, large reads, large writes and stream messages have separate queues. So a
+//  4. Small requests, large reads, large writes and stream reads have separate queues. So a
 //     tenant's writes never wait for a turn behind its reads. Keep-alives take no turns.
 //  5. Waiting tenants share the turns equally. A turn stops counting toward the host-wide limit
 //     after a short time, so requests that hang, or clients that do not read, cannot block other
 //     tenants.
 //
-// # Protecting neighbors
+// # Throttling
 //
 // The Go scheduler and the kernel know nothing about tenants, so small requests are fast only if
-// large ones leave room for them. Each queue therefore has two limits. The wide limit is enough to
-// saturate the host. The narrow limit applies while another tenant is protected. During that
-// time, large reads also yield their CPUs often, large writes are paced ([writePace]), and the
-// process runs more threads than it has CPUs ([process.WantSpareProcs]). Flushes and compactions
-// slow down too ([Host.Protecting]), and so do large writes to the Raft log ([Host.Throttled]).
+// large ones leave room for them. The normal limit of each queue is enough to saturate the host. It
+// is lowered (throttle.go) only if both of these hold:
 //
-// A tenant is protected, meaning that the other tenants (its neighbors) are throttled in its favor,
-// while it has a small request in flight. This requires that one of its small requests was recently
-// slow, and that it is not a busy tenant itself. Protection also continues through short gaps
-// between frequent requests. So a busy tenant loses throughput in proportion to how much its
-// neighbors use the host, and loses none if they are not delayed.
+//   - The host is short of CPU, disk or memory ([pressure.Short]).
+//   - A tenant that sends small requests steadily, and is not busy itself, has seen much more than
+//     its usual latency. The usual latency includes slow links and disks.
 //
-// A request also depends on the hosts of the tenant's sequencer and replicas. So a host on which a
-// tenant stays protected tells the tenant's other hosts to protect it too ([Tenant.Announce]).
+// So a tenant that is alone, or has only light neighbors, may use the whole host. Throttling ends
+// at most two seconds after the last delay.
+//
+// A request also depends on the hosts of the tenant's sequencer and replicas. So a delayed tenant
+// tells its other hosts ([Tenant.Announce]), and each of them checks its own pressure.
 package admission

@@ -16,7 +16,6 @@ import (
 	"github.com/kvd-io/kvd/api/check"
 	"github.com/kvd-io/kvd/api/limit"
 	"github.com/kvd-io/kvd/internal/admission/memlimit"
-	"github.com/kvd-io/kvd/internal/base/process"
 )
 
 const (
@@ -92,7 +91,7 @@ func (r *Request) largeStage(m proto.Message, size int) (Stage, int64) {
 	case !mayWrite(m):
 		return LargeRead, 1
 	case size < LargeMessage: // it is large because of what it reads
-		return LargeWrite, narrowBytes
+		return LargeWrite, writeUnit
 	}
 	return LargeWrite, int64(size)
 }
@@ -236,20 +235,14 @@ func (g *reading) count(work, paced int64) error {
 }
 
 // yield lets small requests run, which would otherwise wait for this goroutine's whole time slice.
-// While a tenant is protected, it also yields to other threads.
 func (g *reading) yield() {
 	h := g.flight.tenant.host
 	began := h.now()
-	switch {
-	case began < time.Duration(g.yieldAt.Load()):
+	if began < time.Duration(g.yieldAt.Load()) {
 		return
-	case h.protecting.Load():
-		process.Yield()
-	default:
-		runtime.Gosched()
 	}
-	// A yield can give a whole time slice to another process. Run for longer after such a yield, so
-	// that the read does not starve on a busy machine.
+	runtime.Gosched()
+	// Run for longer after a long yield, so that the read does not starve on a busy machine.
 	now := h.now()
 	g.yieldAt.Store(int64(now + max(yieldInterval, (now-began)/4)))
 }

@@ -57,9 +57,6 @@ const (
 	// shared queues, two hosts could each wait for the other's slots and deadlock.
 	ForwardedRead
 	ForwardedWrite
-	// StreamMessage is the stage that limits the concurrent sending of large messages on watch,
-	// range and snapshot streams.
-	StreamMessage
 	// StreamRead is the stage at which a stream that has just sent a large chunk of keys or past
 	// events waits before it reads the next chunk.
 	StreamRead
@@ -108,7 +105,6 @@ var stages = [stageCount]struct {
 	JSONRead:        {reason: "large-read", advice: busyAdvice},
 	ForwardedRead:   {reason: "large-read", advice: busyAdvice},
 	ForwardedWrite:  {reason: "large-write", advice: busyAdvice},
-	StreamMessage:   {reason: "stream", exemptsAdministrators: true},
 	StreamRead:      {reason: "stream", exemptsAdministrators: true},
 	Scan:            {reason: "scan", exemptsAdministrators: true},
 	Snapshot:        {reason: "snapshot"},

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"container/list"
 	"context"
+	"math"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -13,19 +14,15 @@ import (
 )
 
 const (
-	// Large writes and stream messages are limited by their bytes in flight, not by their number.
-	// narrowBytes is the limit for writes per CPU while busy tenants are throttled. wideWriteBytes
-	// is the minimum of the normal limit for writes.
-	narrowBytes    = 1 << 20
-	wideWriteBytes = 8 << 20
+	// Large writes are limited by their bytes in flight, not by their number. writeUnit is how many
+	// bytes count like one large read. minWriteBytes is the lowest normal limit.
+	writeUnit     = 1 << 20
+	minWriteBytes = 8 << 20
 	// requestsPerCPU is how many small requests a tenant may have in flight per CPU before further
 	// ones need a concurrency slot (Turn).
 	requestsPerCPU = 16
 	// turnExpiry is how long a granted concurrency slot (Turn) counts toward the host-wide limit.
-	// streamExpiry is the same for the slot of a stream message. It is shorter, because such a
-	// stream may be doing no work and merely waiting for its client.
-	turnExpiry   = 100 * time.Millisecond
-	streamExpiry = 10 * time.Millisecond
+	turnExpiry = 100 * time.Millisecond
 	// pollInterval is how often the queues are checked again while requests are waiting. Polling is
 	// needed because time alone can unblock a request: another request's concurrency slot can
 	// expire, or the throttling of its tenant can end.
@@ -36,20 +33,19 @@ const (
 // goroutine, and runs a timer only while requests are waiting.
 type Host struct {
 	origin time.Time
-	// protecting is true while the list h.protected is not empty, that is, while busy tenants may
-	// be throttled in favor of other tenants. It can be read without the lock.
-	protecting atomic.Bool
+	// short reports whether the host is short of CPU, disk or memory.
+	short func() bool
+	// A tenant's small requests beyond the first uncrowded are called crowded. crowded counts those
+	// of all tenants. They need turns only until the time crowdedUntil.
+	uncrowded             int64
+	crowded, crowdedUntil atomic.Int64
+	// leaderBytes limits the large writes of a tenant that yields to a lagging writer.
+	leaderBytes int64
 
 	// mu guards the following fields, and those of Tenant and Turn that are not atomic.
-	mu sync.Mutex
-	// reducedUntil is the end of the period after a neighbor was delayed, in which queues use their
-	// reduced limit.
-	reducedUntil time.Duration
-	queues       [stageCount]queue
-	// protected lists the tenants in whose favor the other tenants are throttled. Expired entries
-	// are removed lazily, by protectedLocked.
-	protected []*Tenant
-	polling   bool
+	mu      sync.Mutex
+	queues  [stageCount]queue
+	polling bool
 	// writers holds the busy writers, which compete for write throughput, and the time at which
 	// each will count as idle or stalled. The queue for turns does not show them, because their
 	// backlog often waits for request memory instead.
@@ -60,45 +56,41 @@ type Host struct {
 // admitted whenever the current total is below the limit, so even a request that costs more than
 // the limit can run.
 type queue struct {
-	// wide is the normal limit on the total cost of running requests, or 0 for no limit. narrow is
-	// the lower limit that applies while tenants are throttled in favor of another tenant's small
-	// requests, and to a tenant that yields to a lagging writer.
-	narrow, wide int64
-	// reduced, if not 0, replaces wide while a neighbor was delayed recently. That neighbor's next
-	// request would have to compete with all admitted ones.
-	reduced int64
-	expiry  time.Duration
+	// limit is the normal limit on the total cost of running requests.
+	limit int64
+	// floor is the lowest limit under throttling, or 0 if the queue is never throttled.
+	floor    float64
+	throttle throttle
+	expiry   time.Duration
 	// perTenant makes the limit apply to each tenant separately, as well as to the whole host. A
 	// long-running request stops counting toward the host's total, but still counts toward its
 	// tenant's total.
 	perTenant bool
 
 	// running lists the granted concurrency slots (*Turn) that still count toward the limit, oldest
-	// first. cost is the sum of their costs.
-	running list.List
-	cost    int64
+	// first. cost is the sum of their costs, and held also includes the expired slots.
+	running    list.List
+	cost, held int64
 	// rotation lists the tenants that have waiting requests, in round-robin order.
 	rotation []*Tenant
 }
 
 // NewHost returns a Host whose limits suit the given number of CPUs. Zero means all CPUs.
 func NewHost(cpus int) *Host {
-	h, all := &Host{origin: time.Now(), writers: map[*Tenant]time.Duration{}}, int64(cmp.Or(cpus, pressure.WholeCPUs()))
-	// Normally, allow two reads per CPU (the field wide), so that the CPUs stay busy while some
-	// reads wait for a disk or a peer. The lower limit for throttled tenants (narrow) leaves some
-	// CPUs free.
-	most := max(all-max(all/4, 1), 1)
-	for _, s := range []Stage{LargeRead, JSONRead, ForwardedRead, ForwardedWrite, Scan} {
-		h.queues[s] = queue{narrow: most, wide: 2 * all, expiry: turnExpiry, perTenant: true}
+	all := int64(cmp.Or(cpus, pressure.WholeCPUs()))
+	h := &Host{origin: time.Now(), short: pressure.Short, uncrowded: requestsPerCPU * all,
+		leaderBytes: max(all-max(all/4, 1), 1) * writeUnit, writers: map[*Tenant]time.Duration{}}
+	for _, s := range []Stage{LargeWrite, LargeRead, JSONRead, ForwardedRead, ForwardedWrite, StreamRead, Scan} {
+		// Allow two requests per CPU, so that the CPUs stay busy while some wait for a disk or a
+		// peer.
+		limit := 2 * all
+		if s == LargeWrite {
+			limit = max(minWriteBytes, limit*writeUnit)
+		}
+		h.queues[s] = queue{limit: limit, floor: float64(limit) / (1 << maxCuts), expiry: turnExpiry, perTenant: s != StreamRead}
 	}
-	h.queues[LargeWrite] = queue{narrow: most * narrowBytes, wide: max(wideWriteBytes, 2*all*narrowBytes),
-		reduced: 2 * all * narrowBytes, expiry: turnExpiry, perTenant: true}
-	// A stream message spends most of its turn waiting for the client, so a lower limit would leave
-	// CPUs idle.
-	h.queues[StreamMessage] = queue{narrow: 8 * all * narrowBytes, expiry: streamExpiry}
-	h.queues[StreamRead] = queue{narrow: h.queues[ForwardedRead].narrow, wide: 2 * all, expiry: turnExpiry}
-	h.queues[Concurrency] = queue{narrow: requestsPerCPU * all, expiry: turnExpiry}
-	h.queues[Snapshot] = queue{narrow: 1, wide: 1, perTenant: true} // these turns never count for the host
+	h.queues[Concurrency] = queue{limit: math.MaxInt64, floor: float64(h.uncrowded), expiry: turnExpiry}
+	h.queues[Snapshot] = queue{limit: 1, perTenant: true} // these turns never count for the host
 	h.queues[AdminSnapshot] = h.queues[Snapshot]
 	return h
 }
@@ -111,12 +103,11 @@ type Tenant struct {
 	// Control is the admission control of the tenant's API server. The server sets this field
 	// before it serves requests.
 	Control *Control
-	// Announce, if not nil, makes the tenant's other hosts call ProtectBriefly. It must not block.
+	// Announce, if not nil, makes the tenant's other hosts call Delayed. It must not block.
 	// Set it before the first request.
 	Announce func()
 
 	host   *Host
-	number uint32
 	counts [stageCount]counters
 	neighbor
 	// waiting holds one queue per stage, with a *Turn for each waiting request, in order of
@@ -125,13 +116,13 @@ type Tenant struct {
 	queued  int
 	// cost is, for each stage, the total cost of the concurrency slots that the tenant currently
 	// holds.
-	cost [stageCount]int64
-	pace writePace
+	cost   [stageCount]int64
+	writer writer
 }
 
-// Tenant returns the admission state for a new tenant on this host. Tenant numbers start at 1.
-func (h *Host) Tenant(number uint32) *Tenant {
-	return &Tenant{host: h, number: number}
+// Tenant returns the admission state for a new tenant on this host.
+func (h *Host) Tenant() *Tenant {
+	return &Tenant{host: h}
 }
 
 // Turn is a concurrency slot: the permission for one request to run at a stage that limits
@@ -150,10 +141,9 @@ type Turn struct {
 }
 
 // Await waits for a concurrency slot (Turn) at stage s. The caller must release the slot, unless
-// Await fails. cost is the size in bytes for LargeWrite and StreamMessage, and otherwise 1. t may
-// be nil.
+// Await fails. cost is the size in bytes for LargeWrite, and otherwise 1. t may be nil.
 func (t *Tenant) Await(ctx context.Context, s Stage, cost int64) (*Turn, error) {
-	if t == nil || (t.host.queues[s].wide == 0 && !t.host.protecting.Load()) || s.Exempt(ctx, nil) {
+	if t == nil || (s == Concurrency && int64(t.host.now()) >= t.host.crowdedUntil.Load()) || s.Exempt(ctx, nil) {
 		return nil, nil
 	}
 	turn, granted := t.enqueue(s, cost)
@@ -209,14 +199,11 @@ func (turn *Turn) release(completed bool) {
 	case turn.released:
 		return
 	case turn.granted:
-		if now, began := t.host.now(), turn.expires-turnExpiry; turn.stage == LargeWrite {
-			t.measureLocked(now, turn.cost, 0)
-			t.pace.latency = now - began
-		} else if turn.stage == JSONRead && completed {
-			if t.measureLocked(now, 0, 1); t.host.protecting.Load() {
-				t.pace.delayJSON(began, now, t.host.writersLocked())
-			}
+		q := &t.host.queues[turn.stage]
+		if completed {
+			q.restAfter(turn, t.host.now())
 		}
+		q.held -= turn.cost
 		t.cost[turn.stage] -= turn.cost
 		turn.expireLocked()
 	default:
@@ -249,18 +236,17 @@ func (h *Host) grantLocked(s Stage) {
 	for q.running.Len() > 0 && q.running.Front().Value.(*Turn).expires <= now {
 		q.running.Front().Value.(*Turn).expireLocked()
 	}
-	protected, only := h.protectedLocked(now)
-	throttled := func(t *Tenant) bool { return protected && t != only }
-	for i := q.next(s, now, throttled); i >= 0; i = q.next(s, now, throttled) {
+	for i := q.next(s, now); i >= 0; i = q.next(s, now) {
 		t := q.rotation[i]
 		q.rotation = append(slices.Delete(q.rotation, i, i+1), t)
 		turn := t.waiting[s].Front().Value.(*Turn)
 		turn.dequeueLocked()
 		if s == LargeWrite {
-			t.admitWriteLocked(now, turn.cost, throttled(t))
+			t.admitWriteLocked(now, turn.cost)
 		}
 		turn.granted, turn.expires, turn.place = true, now+q.expiry, q.running.PushBack(turn)
 		q.cost += turn.cost
+		q.held += turn.cost
 		t.cost[s] += turn.cost
 		close(turn.ready)
 	}
@@ -274,20 +260,13 @@ func (h *Host) grantLocked(s Stage) {
 // their limits. The tenant that holds the least goes first. With plain round-robin, a tenant with
 // slow requests would hold most of the slots. Queues without a limit per tenant do use round-robin,
 // because a tenant's stalled clients can hold any number of their slots.
-func (q *queue) next(s Stage, now time.Duration, throttled func(*Tenant) bool) int {
+func (q *queue) next(s Stage, now time.Duration) int {
 	best := -1
 	for i, t := range q.rotation {
-		limit := q.wide
-		if throttled(t) {
-			if t.pausedLocked(s, now) {
-				continue
-			}
-			limit = q.narrow
-		} else if q.reduced > 0 && now < t.host.reducedUntil {
-			limit = q.reduced
-		}
-		fits := limit == 0 || (q.cost < limit && (!q.perTenant || t.cost[s] < limit))
-		fits = fits && (s != LargeWrite || now >= t.pace.leadsUntil || t.cost[s] < q.narrow)
+		limit := q.limitFor(t, now)
+		fits := float64(q.cost) < limit && (!q.perTenant || float64(t.cost[s]) < limit)
+		fits = fits && (now >= q.throttle.restUntil || t == q.throttle.exempt)
+		fits = fits && (s != LargeWrite || now >= t.writer.leadsUntil || t.cost[s] < t.host.leaderBytes)
 		if fits && (best < 0 || (q.perTenant && t.cost[s] < q.rotation[best].cost[s])) {
 			best = i
 		}

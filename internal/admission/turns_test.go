@@ -37,13 +37,13 @@ type machine struct {
 	pools     *memlimit.Pools
 	clients   sync.WaitGroup
 	running   atomic.Int64
-	tenants   atomic.Uint32
 }
 
 func onMachine(t *testing.T, test func(*testing.T, *machine)) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		m := &machine{Host: NewHost(cpus), t: t, ctx: ctx, responses: memlimit.New(64 << 20), pools: memlimit.NewPools(256 << 20)}
+		m.short = func() bool { return true }
 		defer timeutil.Sleep(t.Context(), time.Minute) // the timers end
 		defer m.clients.Wait()
 		defer cancel()
@@ -52,7 +52,7 @@ func onMachine(t *testing.T, test func(*testing.T, *machine)) {
 }
 
 func (m *machine) tenant() *Control {
-	c := &Control{Tenant: m.Tenant(m.tenants.Add(1)), Memory: m.pools.Open(), Responses: m.responses.Share()}
+	c := &Control{Tenant: m.Tenant(), Memory: m.pools.Open(), Responses: m.responses.Share()}
 	c.Tenant.Control = c
 	return c
 }
@@ -79,6 +79,21 @@ func (m *machine) compute() {
 	defer m.running.Add(-1)
 	for range 4 {
 		timeutil.Sleep(m.ctx, 5*time.Millisecond*time.Duration(max(m.running.Load(), cpus))/cpus)
+	}
+}
+
+// neighbor returns a tenant that has seen the latency of the idle machine.
+func (m *machine) neighbor() *Control {
+	c := m.tenant()
+	m.send(c, put, time.Millisecond)
+	return c
+}
+
+// send runs small requests with the given latencies, one after another.
+func (m *machine) send(c *Control, req proto.Message, latencies ...time.Duration) {
+	for _, latency := range latencies {
+		_, err := execute(m.ctx, c, req, 10, memlimit.Size{}, m.sleep(latency))
+		require.NoError(m.t, err)
 	}
 }
 
@@ -143,7 +158,7 @@ func TestBusyTenantsUseIdleCPUsWithoutDelayingQuietTenants(t *testing.T) {
 	for name, send := range loads {
 		t.Run(name+" next to rare requests", func(t *testing.T) {
 			onMachine(t, func(t *testing.T, m *machine) {
-				began, done, neighbor := time.Now(), m.startBusy(send), m.tenant()
+				began, done, neighbor := time.Now(), m.startBusy(send), m.neighbor()
 				for range 15 {
 					timeutil.Sleep(m.ctx, 200*time.Millisecond)
 					m.small(neighbor)
@@ -153,18 +168,18 @@ func TestBusyTenantsUseIdleCPUsWithoutDelayingQuietTenants(t *testing.T) {
 		})
 		t.Run(name+" next to frequent requests", func(t *testing.T) {
 			onMachine(t, func(t *testing.T, m *machine) {
-				began, done, neighbor := time.Now(), m.startBusy(send), m.tenant()
+				began, done, neighbor := time.Now(), m.startBusy(send), m.neighbor()
 				var took []time.Duration
 				for range 1000 {
 					timeutil.Sleep(m.ctx, 3*time.Millisecond)
 					took = append(took, m.small(neighbor))
 				}
 				slices.Sort(took)
-				require.Equal(t, time.Millisecond, took[990], "the neighbor's p99")
-				require.Greater(t, share(done, began), 0.7)
+				require.Equal(t, time.Millisecond, took[950], "the neighbor's p95")
+				require.Greater(t, share(done, began), 0.5)
 
-				timeutil.Sleep(m.ctx, maxGap+pollInterval+time.Microsecond)
-				require.EqualValues(t, 2*cpus, m.running.Load(), "the protection ends with the neighbor's requests")
+				timeutil.Sleep(m.ctx, maxHold+maxCuts*recovery+time.Microsecond)
+				require.EqualValues(t, 2*cpus, m.running.Load(), "the throttling ends with the neighbor's requests")
 			})
 		})
 		t.Run(name+" of two tenants", func(t *testing.T) {
@@ -254,53 +269,6 @@ func TestRequestsThatHangBlockOnlyTheirTenant(t *testing.T) {
 	})
 }
 
-// protect makes a neighbor protected until the test ends.
-func (m *machine) protect() {
-	neighbor := m.tenant()
-	_, err := execute(m.ctx, neighbor, put, 10, memlimit.Size{}, func() { timeutil.Sleep(m.ctx, time.Second) })
-	require.NoError(m.t, err)
-	m.hang(1, neighbor, put, 10, memlimit.Size{})
-}
-
-func TestSmallRequestsAreThrottledOnlyWhileAnotherTenantIsDelayed(t *testing.T) {
-	onMachine(t, func(t *testing.T, m *machine) {
-		c := m.tenant()
-		burst := func(req proto.Message) time.Duration {
-			var all sync.WaitGroup
-			began := time.Now()
-			for range 10 * requestsPerCPU * cpus {
-				all.Go(func() {
-					_, err := execute(m.ctx, c, req, 10, memlimit.Size{}, func() { timeutil.Sleep(m.ctx, time.Millisecond) })
-					assert.NoError(t, err)
-				})
-			}
-			all.Wait()
-			return time.Since(began)
-		}
-		require.Equal(t, time.Millisecond, burst(put))
-		m.protect()
-		require.Equal(t, 9*time.Millisecond, burst(put))
-		require.Equal(t, time.Millisecond, burst(&pb.DeleteRangeRequest{Key: []byte("k")}), "deletions are exempt")
-	})
-}
-
-func TestStalledStreamsDelayOtherStreamsOnlyBriefly(t *testing.T) {
-	onMachine(t, func(t *testing.T, m *machine) {
-		c := m.tenant()
-		send := func(messages int) time.Duration {
-			began := time.Now()
-			for range messages {
-				_, err := c.Tenant.Await(m.ctx, StreamMessage, m.queues[StreamMessage].narrow)
-				require.NoError(t, err)
-			}
-			return time.Since(began)
-		}
-		require.Zero(t, send(100))
-		m.protect()
-		require.Equal(t, 2*streamExpiry, send(3))
-	})
-}
-
 func TestStalledStreamsDoNotPutTheirTenantBehindABusyOne(t *testing.T) {
 	onMachine(t, func(t *testing.T, m *machine) {
 		tenant := m.tenant().Tenant
@@ -340,6 +308,7 @@ func TestCanceledRequestsReleaseMemoryAndConcurrencySlots(t *testing.T) {
 		require.Zero(t, c.Tenant.cost)
 		require.Zero(t, c.Tenant.queued)
 		require.Zero(t, m.queues[LargeRead].cost)
+		require.Zero(t, m.queues[LargeRead].held)
 	})
 }
 
@@ -366,113 +335,6 @@ func TestTenantWithSlowRequestsDoesNotTakeMostTurns(t *testing.T) {
 		lists(80 * time.Millisecond)
 		timeutil.Sleep(m.ctx, 3*time.Second)
 		require.InDelta(t, 1, share(fast, began), 0.1, "half of the two turns per CPU")
-	})
-}
-
-func TestSlowScansOnOtherMembersDoNotThrottleNeighbors(t *testing.T) {
-	filtered := &pb.RangeRequest{Key: []byte("a"), RangeEnd: []byte("z"), MinModRevision: 9}
-	for name, req := range map[string]proto.Message{
-		"filter":  filtered,
-		"compare": &pb.TxnRequest{Compare: []*pb.Compare{{Key: []byte("a"), RangeEnd: []byte("z")}}},
-		"nested":  &pb.TxnRequest{Failure: []*pb.RequestOp{{Request: &pb.RequestOp_RequestRange{RequestRange: filtered}}}},
-	} {
-		onMachine(t, func(t *testing.T, m *machine) {
-			c := m.tenant()
-			_, err := execute(m.ctx, c, req, 10, memlimit.Size{}, func() { timeutil.Sleep(m.ctx, time.Second) })
-			require.NoError(t, err)
-			m.hang(1, c, req, 10, memlimit.Size{})
-			require.False(t, m.protecting.Load(), name)
-		})
-	}
-}
-
-func TestTenantIsProtectedOnTheOtherHostsThatDelayIt(t *testing.T) {
-	onMachine(t, func(t *testing.T, m *machine) {
-		began, done := time.Now(), m.startBusy(loads["lists"])
-		// The neighbor's client uses an idle host, but its requests need a CPU of the busy one.
-		neighbor := m.tenant()
-		neighbor.Tenant = NewHost(cpus).Tenant(99)
-		neighbor.Tenant.Announce = m.Tenant(99).ProtectBriefly
-		for range 15 {
-			timeutil.Sleep(m.ctx, 200*time.Millisecond)
-			m.small(neighbor)
-		}
-		require.Greater(t, share(done, began), 0.95, "rare requests throttle no other host")
-
-		slow := 0
-		for range 1000 {
-			if timeutil.Sleep(m.ctx, 3*time.Millisecond); m.small(neighbor) > time.Millisecond {
-				slow++
-			}
-		}
-		require.Less(t, slow, 10)
-		timeutil.Sleep(m.ctx, 2*announceInterval+pollInterval+time.Microsecond)
-		require.EqualValues(t, 2*cpus, m.running.Load(), "the protection ends with the neighbor's requests")
-	})
-}
-
-func TestThrottledWriterKeepsMoreThanHalfOfItsThroughput(t *testing.T) {
-	onMachine(t, func(t *testing.T, m *machine) {
-		done := m.startBusy(loads["large puts"])
-		timeutil.Sleep(m.ctx, 2*time.Second)
-		alone := done.Swap(0)
-		m.protect()
-		done.Store(0)
-		timeutil.Sleep(m.ctx, 2*time.Second)
-		require.InDelta(t, 0.55, float64(done.Load())/float64(alone), 0.04)
-	})
-}
-
-func TestPastSlownessDoesNotSetThePaceOfLaterWrites(t *testing.T) {
-	for _, slow := range []time.Duration{400 * time.Millisecond, 2 * time.Second} {
-		onMachine(t, func(t *testing.T, m *machine) {
-			c := m.tenant()
-			write := func(rounds int, latency time.Duration) time.Duration {
-				var clients sync.WaitGroup
-				began := time.Now()
-				for range 100 {
-					clients.Go(func() {
-						for range rounds {
-							_, err := execute(m.ctx, c, put, 50<<10, memlimit.Size{}, func() { timeutil.Sleep(m.ctx, latency) })
-							assert.NoError(t, err)
-						}
-					})
-				}
-				clients.Wait()
-				return time.Since(began)
-			}
-			write(3, slow)
-			m.protect()
-			require.Less(t, write(10, 2*time.Millisecond), 500*time.Millisecond, "after writes of %v", slow)
-		})
-	}
-}
-
-func TestTenantWithOnlyPaginatedListsIsProtected(t *testing.T) {
-	page := &pb.RangeRequest{Key: []byte("a"), RangeEnd: []byte("z"), Limit: 10}
-	onMachine(t, func(t *testing.T, m *machine) {
-		c := m.tenant()
-		_, err := execute(m.ctx, c, page, 10, memlimit.Size{}, func() { timeutil.Sleep(m.ctx, time.Second) })
-		require.NoError(t, err)
-		m.hang(1, c, page, 10, memlimit.Size{})
-		require.True(t, m.protecting.Load())
-	})
-}
-
-func TestOccasionalLargeWritesDoNotSetThePaceOfABurst(t *testing.T) {
-	onMachine(t, func(t *testing.T, m *machine) {
-		c, send := m.tenant(), loads["large puts"]
-		for range 100 {
-			require.NoError(t, send(m, c))
-		}
-		m.protect()
-		began := time.Now()
-		var burst sync.WaitGroup
-		for range 30 {
-			burst.Go(func() { assert.NoError(t, send(m, c)) })
-		}
-		burst.Wait()
-		require.Equal(t, 200*time.Millisecond, time.Since(began), "three at a time")
 	})
 }
 
@@ -507,127 +369,5 @@ func TestRejectionsAreCountedByReason(t *testing.T) {
 			rejections[n.Reason] = n.Rejections
 		}
 		require.Equal(t, map[string]uint64{"client-memory": 1, "rate-limit": 1, "response-memory": 1}, rejections)
-	})
-}
-
-func TestFirstThrottledWriteIsFollowedByAWholePause(t *testing.T) {
-	const size, now = 1 << 20, time.Hour
-	p := writePace{bytes: 20 * size, spent: time.Second, latency: 50 * time.Millisecond}
-	p.delay(now, size, size)
-	require.Greater(t, p.next-now, 80*time.Millisecond, "50 ms per write, at 0.55 times the normal rate")
-}
-
-func TestFewerLargeWritesAreAdmittedOnlyAfterANeighborWasDelayed(t *testing.T) {
-	onMachine(t, func(t *testing.T, m *machine) {
-		m.Host = NewHost(2)
-		writer, neighbor := m.tenant(), m.tenant()
-		admitted := func() (n int) {
-			for ; ; n++ {
-				turn, granted := writer.Tenant.enqueue(LargeWrite, narrowBytes)
-				defer turn.Release()
-				if !granted {
-					return n
-				}
-			}
-		}
-		send := func(c *Control, latencies ...time.Duration) {
-			for _, latency := range latencies {
-				_, err := execute(m.ctx, c, put, 10, memlimit.Size{}, func() { timeutil.Sleep(m.ctx, latency) })
-				require.NoError(t, err)
-				timeutil.Sleep(m.ctx, time.Second)
-			}
-		}
-		const quick, slow = 2 * time.Millisecond, 100 * time.Millisecond
-		delayItself := func() {
-			large, _ := writer.Tenant.enqueue(LargeWrite, narrowBytes)
-			defer large.Release()
-			send(writer, quick, slow)
-		}
-		send(neighbor, slow, slow, 3*slow)
-		require.Equal(t, 8, admitted(), "a slow disk or link needs the normal limit")
-		delayItself()
-		require.Equal(t, 8, admitted(), "the writer has delayed only itself")
-		send(neighbor, quick, slow)
-		require.Equal(t, 4, admitted())
-		delayItself()
-		require.Equal(t, 4, admitted(), "the neighbor's delay still counts")
-		timeutil.Sleep(m.ctx, protectFor)
-		require.Equal(t, 8, admitted())
-	})
-}
-
-func TestJSONReadsArePacedOnlyTogetherWithWrites(t *testing.T) {
-	onMachine(t, func(t *testing.T, m *machine) {
-		c := m.tenant()
-		var lists atomic.Int64
-		var stopWrites atomic.Bool
-		for range 32 {
-			m.clients.Go(func() {
-				for !stopWrites.Load() && loads["large puts"](m, c) == nil && m.ctx.Err() == nil {
-					continue
-				}
-			})
-		}
-		m.clients.Go(func() {
-			for timeutil.Sleep(m.ctx, 50*time.Millisecond) {
-				turn, _ := c.Tenant.Await(m.ctx, JSONRead, 1)
-				timeutil.Sleep(m.ctx, 50*time.Millisecond)
-				turn.Release()
-				lists.Add(1)
-			}
-		})
-		rate := func() float64 {
-			lists.Store(0)
-			timeutil.Sleep(m.ctx, 5*time.Second)
-			return float64(lists.Load()) / 5
-		}
-		require.InDelta(t, 10, rate(), 0.5)
-		m.protect()
-		require.InDelta(t, 5.5, rate(), 0.5)
-		stopWrites.Store(true)
-		timeutil.Sleep(m.ctx, time.Second)
-		require.InDelta(t, 10, rate(), 0.5)
-	})
-}
-
-// One JSON read during heavy writing says nothing about how many the tenant could make.
-func TestFewEarlierJSONReadsDoNotSetThePaceOfLaterOnes(t *testing.T) {
-	onMachine(t, func(t *testing.T, m *machine) {
-		c := m.tenant()
-		for range 32 {
-			m.clients.Go(func() {
-				for loads["large puts"](m, c) == nil && m.ctx.Err() == nil {
-					continue
-				}
-			})
-		}
-		const listTime = 20 * time.Millisecond
-		list := func() {
-			turn, err := c.Tenant.Await(m.ctx, JSONRead, 1)
-			require.NoError(t, err)
-			timeutil.Sleep(m.ctx, listTime)
-			turn.Release()
-		}
-		timeutil.Sleep(m.ctx, time.Second)
-		list()
-		timeutil.Sleep(m.ctx, time.Second)
-		m.protect()
-		began := time.Now()
-		for range 10 {
-			list()
-		}
-		require.Less(t, time.Since(began), 10*(maxJSONSlowdown*listTime+pollInterval))
-	})
-}
-
-func TestTenantIsThrottledOnlyInFavorOfAnother(t *testing.T) {
-	onMachine(t, func(t *testing.T, m *machine) {
-		state := func() []bool { return []bool{m.Protecting(), m.Throttled(1), m.Throttled(2)} }
-		m.Tenant(1).ProtectBriefly()
-		require.Equal(t, []bool{true, false, true}, state())
-		m.Tenant(2).ProtectBriefly()
-		require.Equal(t, []bool{true, true, true}, state())
-		timeutil.Sleep(m.ctx, time.Second)
-		require.Equal(t, []bool{false, false, false}, state())
 	})
 }

@@ -120,9 +120,7 @@ func (r *tenantRun) measureLoad(ctx context.Context, kind string, h *heavyResult
 			return err
 		}
 	}
-	// Both baselines come before any phase that delays a neighbor. For up to 20 seconds after such
-	// a phase, a member has more threads, fewer garbage collections and a lower limit for large
-	// writes.
+	// Both baselines come before any phase that causes throttling.
 	phases := [][]func() error{
 		{puts(quietTenant, quietInterval, &h.quietAlone)},
 		{send(otherTenant, &h.otherAlone)},

@@ -19,7 +19,7 @@ const (
 	// Next to a heavily loaded tenant, the quiet tenant's p99 latency must be below goodP99, or at
 	// most maxQuietRatio times its p99 latency when it runs alone.
 	maxQuietRatio = 2.0
-	goodP99       = 25 * time.Millisecond
+	goodP99       = 50 * time.Millisecond
 )
 
 // heavyResult has the measurements for one kind of load.

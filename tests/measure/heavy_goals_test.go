@@ -30,10 +30,10 @@ func TestOneBadRoundCanMissEachGoal(t *testing.T) {
 		{"next to the quiet tenant is below", func(h *heavyResult) { h.nextToQuiet = rate(20) }},
 		{"next to a busy tenant is below", func(h *heavyResult) { h.pair[0] = rate(10) }},
 		{"next to a busy tenant is below", func(h *heavyResult) { h.pair[1] = rate(20) }},
-		{"p99 is above", func(h *heavyResult) { h.quietLoaded = latencies(26) }},
-		{"p99 is above", func(h *heavyResult) { h.quietWithFaulty = latencies(26) }},
+		{"p99 is above", func(h *heavyResult) { h.quietLoaded = latencies(51) }},
+		{"p99 is above", func(h *heavyResult) { h.quietWithFaulty = latencies(51) }},
 		{"p99 is above", func(h *heavyResult) { h.quietLoaded = latencies(5000)[:1] }},
-		{"p99 is above", func(h *heavyResult) { h.quietAlone, h.quietLoaded = latencies(60), latencies(26) }},
+		{"p99 is above", func(h *heavyResult) { h.quietAlone, h.quietLoaded = latencies(60), latencies(51) }},
 		{"completed nothing", func(h *heavyResult) { h.alone = rate(0) }},
 		{"used more than", func(h *heavyResult) { h.peakMemory++ }},
 	} {

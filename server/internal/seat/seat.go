@@ -82,7 +82,7 @@ func (f *Factory) open(place tenantnode.Place) (*seat, error) {
 		// signed.
 		AuthToken: "simple", ClientCertAuth: true,
 		Tenant: place.Record, HostCluster: f.HostCluster.Placement, Restartable: true,
-		WatchRingBytes: watchRingBytes, Memory: memory, Admission: h.Admission.Tenant(t.Number),
+		WatchRingBytes: watchRingBytes, Memory: memory, Admission: h.Admission.Tenant(),
 	})
 	if err != nil {
 		memory.Close()

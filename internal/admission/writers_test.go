@@ -29,23 +29,6 @@ func (m *machine) startWriter(ctx context.Context, clients int, work func()) *at
 
 func (m *machine) sleep(d time.Duration) func() { return func() { timeutil.Sleep(m.ctx, d) } }
 
-func TestPaceDoesNotDependOnEarlierCompetitors(t *testing.T) {
-	onMachine(t, func(t *testing.T, m *machine) {
-		ctx, stopOther := context.WithCancel(m.ctx)
-		done := m.startWriter(m.ctx, 32, m.compute)
-		m.startWriter(ctx, 32, m.compute)
-		timeutil.Sleep(m.ctx, 3*time.Second)
-		stopOther()
-		m.protect()
-		timeutil.Sleep(m.ctx, time.Second)
-		began := time.Now()
-		done.Store(0)
-		timeutil.Sleep(m.ctx, 2*time.Second)
-		require.Greater(t, share(done, began), 0.5)
-		require.Less(t, share(done, began), 0.72, "the narrow limit alone would allow 0.75")
-	})
-}
-
 func TestBusyWritersWithDifferentLatenciesWriteEqually(t *testing.T) {
 	onMachine(t, func(t *testing.T, m *machine) {
 		// Neither tenant has a backlog in the queue for turns, as if it waited for request memory.
@@ -71,24 +54,6 @@ func TestStalledOrModestWritersDoNotSlowABusyOne(t *testing.T) {
 	}
 }
 
-func TestDiscardedJSONReadsDoNotCountTowardThePace(t *testing.T) {
-	onMachine(t, func(t *testing.T, m *machine) {
-		c := m.tenant()
-		write, err := c.Tenant.Await(m.ctx, LargeWrite, wideWriteBytes)
-		require.NoError(t, err)
-		defer write.Release()
-		r, attempts := &Request{Control: c, Copies: 2}, 0
-		require.NoError(t, r.Execute(m.ctx, listAll, LargeMessage, func(context.Context) (int64, error) {
-			if attempts++; attempts < 3 {
-				return 0, errNoTurn
-			}
-			return 0, nil
-		}))
-		r.End()
-		require.EqualValues(t, 1, c.Tenant.pace.jsonReads)
-	})
-}
-
 func TestSmallBurstsTakeNoShareFromABusyWriter(t *testing.T) {
 	onMachine(t, func(t *testing.T, m *machine) {
 		done, c := m.startWriter(m.ctx, 32, m.compute), m.tenant()
@@ -99,44 +64,29 @@ func TestSmallBurstsTakeNoShareFromABusyWriter(t *testing.T) {
 				}
 			})
 		}
-		measure := func() float64 {
-			began := time.Now()
-			done.Store(0)
-			timeutil.Sleep(m.ctx, 3*time.Second)
-			return share(done, began)
-		}
-		require.Greater(t, measure(), 0.95)
-		m.protect()
-		require.Greater(t, measure(), 0.5)
+		began := time.Now()
+		timeutil.Sleep(m.ctx, 3*time.Second)
+		require.Greater(t, share(done, began), 0.95)
 	})
 }
 
 func TestLeadingWriterStopsYieldingWhenItsCompetitorIsIdle(t *testing.T) {
 	onMachine(t, func(t *testing.T, m *machine) {
-		leader, other := m.Tenant(1), m.Tenant(2)
+		leader, other := m.Tenant(), m.Tenant()
 		admit := func(tenant *Tenant, size int64) *Turn {
 			turn, err := tenant.Await(m.ctx, LargeWrite, size)
 			require.NoError(t, err)
 			return turn
 		}
-		first := admit(other, wideWriteBytes/2)
+		first := admit(other, minWriteBytes/2)
 		admit(other, LargeMessage).Release()
 		first.Release()
-		defer admit(leader, wideWriteBytes/2).Release() // this write hangs
-		admit(leader, wideWriteBytes+LargeMessage).Release()
+		defer admit(leader, minWriteBytes/2).Release() // this write hangs
+		admit(leader, minWriteBytes+LargeMessage).Release()
 		began := time.Now()
 		admit(leader, LargeMessage).Release()
-		require.InDelta(t, minSample, time.Since(began), float64(pollInterval))
+		require.InDelta(t, busyFor, time.Since(began), float64(pollInterval))
 	})
-}
-
-func TestJSONPausesDoNotAccumulate(t *testing.T) {
-	const took = 5 * time.Millisecond
-	p := writePace{spent: time.Second, jsonReads: 1}
-	for now := time.Hour; now < time.Hour+time.Second; now += took {
-		p.delayJSON(now-took, now, 1)
-		require.Equal(t, (maxJSONSlowdown-1)*took, p.nextJSON-now)
-	}
 }
 
 func TestWriterThatCannotCatchUpIsIgnored(t *testing.T) {
