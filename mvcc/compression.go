@@ -28,11 +28,9 @@ const (
 	// compressAllRate. This is the capacity of the leaky bucket in writeRate.
 	burstAllowance = 2 * time.Second
 
-	// To estimate how well values compress, the store compresses a sample: one block made of the
-	// first samplePiece bytes of several values. At a high write rate, a sample is taken every
-	// sampleGap bytes.
-	sampleGap   = 1 << 20
-	samplePiece = blockBytes / 4
+	// To estimate how well values compress, the store compresses a sample: one block of consecutive
+	// values. At a high write rate, a sample is taken every sampleGap bytes.
+	sampleGap = 64 * largeValueBlockBytes
 )
 
 // valuesOnly is a Pebble compression profile that compresses only the blocks that hold values. It
@@ -92,12 +90,11 @@ func (p *valueCompression) put(value []byte) {
 	if p.skip -= len(value); p.skip > 0 {
 		return
 	}
-	piece := min(len(value), samplePiece)
-	if len(value) >= blockBytes {
+	if len(value) >= largeValueBlockBytes {
 		// Such a value has a block to itself, so it gains nothing from resembling other values.
-		p.sample, piece = nil, blockBytes
+		p.sample, value = nil, value[:largeValueBlockBytes]
 	}
-	if p.sample = append(p.sample, value[:piece]...); len(p.sample) < blockBytes {
+	if p.sample = append(p.sample, value...); len(p.sample) < largeValueBlockBytes {
 		return
 	}
 	c := block.MakeCompressor(block.FastestCompression)

@@ -59,7 +59,7 @@ func TestUncompressedValuesAreReadable(t *testing.T) {
 	e := newTestEngineOn(t, vfs.NewMem())
 	s := openStore(t, e, "db")
 	want := map[string]string{}
-	for _, k := range []string{"a", "b", "c", "d", "e", "f"} {
+	for _, k := range []string{"a", "b", "c", "d", "e", "f", "g", "h", "i"} {
 		e.writeRate.done.Store(monotime.After(time.Hour))
 		want[k] = putLarge(t, s, k, 1)
 	}

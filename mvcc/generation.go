@@ -84,9 +84,7 @@ type generation struct {
 	// written is the number of bytes written since the database was opened.
 	written atomic.Int64
 	garbage garbage
-	// deepTableBytes is the minimum target size of new sstables in the levels below Pebble's base
-	// level. The size includes the values that the tables reference in blob files.
-	deepTableBytes int64
+	layout  layout
 	// tooManyRows remembers the last range of rows whose size had to be estimated, because it had
 	// too many rows to measure one by one (sizes.go).
 	tooManyRows atomic.Pointer[rowSet]
@@ -110,10 +108,8 @@ func (s *Store) openGeneration(name string) (*generation, error) {
 	opts.FS = g.files
 	opts.MemTableSize = s.engine.memtableBytesOf(dir)
 	charges := blobChargesIn(fs, dir)
-	g.deepTableBytes = s.engine.deepTableBytes(dir, charges.private+charges.shared)
-	for i := 2; i < len(opts.TargetFileSizes); i++ { // skip index 0 (level 0) and index 1 (Pebble's base level)
-		opts.TargetFileSizes[i] = max(opts.TargetFileSizes[i], g.deepTableBytes)
-	}
+	g.layout = s.engine.layoutOf(dir, charges.private+charges.shared)
+	g.layout.configure(opts)
 	s.rewrites.linkedAtOpen.Store(charges.shared >= minSharedBytes)
 	db, err := openDB(fs, dir, opts)
 	if err != nil {

@@ -27,7 +27,9 @@ const (
 	// compactions rewrite all values. With memtables of 512 KiB, a put of 15 KB costs several times
 	// as much as with this size (BenchmarkGrow).
 	largeValueMemtableBytes = 4 << 20
-	blockBytes              = 16 << 10
+	// blockBytes and largeValueBlockBytes are the uncompressed sizes of a block (see layout.go).
+	blockBytes           = 16 << 10
+	largeValueBlockBytes = 64 << 10
 	// tableBytes is the smallest target size of a table, including its values in blob files. Each
 	// additional table costs several system calls and one or two syncs.
 	tableBytes = 8 << 20
@@ -62,20 +64,6 @@ const (
 
 // maxCompactions is how many compactions run at a time over all stores of a member.
 func maxCompactions() int { return max(2, runtime.GOMAXPROCS(0)/4) }
-
-// deepTableBytes returns the minimum target size of the tables below Pebble's base level, for the
-// database in dir. The size is larger for a database that holds mostly large values. blobBytes is
-// the total size of the database's blob files. A file that several stores share counts only with
-// this store's portion.
-func (e *Engine) deepTableBytes(dir string, blobBytes int64) int64 {
-	if blobBytes < tableBytes {
-		return tableBytes
-	}
-	if tables := chargesIn(e.fs, dir, tableSuffix); blobBytes < largeValueFactor*(tables.private+tables.shared) {
-		return tableBytes
-	}
-	return largeValueTableBytes
-}
 
 // pebbleOptions returns the options of one database of a store.
 func (e *Engine) pebbleOptions(s *Store) *pebble.Options {

@@ -3,6 +3,7 @@ package mvcc
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -186,7 +187,7 @@ func (g *generation) reclaimNow(ctx context.Context, e effort) (err error) {
 	if split {
 		sharing = g.mayShare(m, e)
 	}
-	regroup := split && sharing == nil && m.BlobFiles.LiveCount > regroupedValueFiles
+	regroup := split && sharing == nil && g.shouldRegroup(m)
 	if drops > 0 || regroup || e.worthCompacting(m, rows, bytes) {
 		if err := g.compactTables(ctx, regroup); err != nil {
 			return err
@@ -259,11 +260,14 @@ func (g *generation) compactTables(ctx context.Context, regroup bool) error {
 		}
 		if size += t.Size; regroup {
 			toRegroup[len(bounds)-1] = append(toRegroup[len(bounds)-1], t)
-			size += uint64(g.deepTableBytes) // estimate of the table's values in blob files
+			size += uint64(g.layout.deepTableBytes()) // estimate of the table's values in blob files
 		}
 	}
 	bounds = append(bounds, []byte{rowsEnd, terminator})
 	for i := range bounds[1:] {
+		if err := g.checkReplacedFiles(); err != nil {
+			return err
+		}
 		if err := g.markScattered(toRegroup[i]); err != nil {
 			return err
 		}
@@ -278,9 +282,16 @@ func (g *generation) compactTables(ctx context.Context, regroup bool) error {
 // garbage. It returns as soon as the callback returns true, or when rewrites are paused.
 func (g *generation) rewriteBlobs(ctx context.Context, share float64, enough func() bool) error {
 	rewrites := &g.store.rewrites
-	done := func() bool { return enough() || rewrites.paused() }
+	var full error
+	done := func() bool {
+		if enough() || rewrites.paused() {
+			return true
+		}
+		full = g.checkReplacedFiles()
+		return full != nil
+	}
 	if done() {
-		return nil
+		return full
 	}
 	rewrites.target.Store(&share)
 	defer rewrites.target.Store(nil)
@@ -288,7 +299,27 @@ func (g *generation) rewriteBlobs(ctx context.Context, share float64, enough fun
 	if _, err := g.db.AsyncFlush(); err != nil {
 		return diskError("flush", err)
 	}
-	return g.await(ctx, done)
+	if err := g.await(ctx, done); err != nil {
+		return err
+	}
+	return full
+}
+
+// checkReplacedFiles returns an error if rewriting more files could fill the disk. A rewrite
+// normally frees more than it takes, so it must run even on a nearly full disk. During a long read,
+// however, the replaced files cannot be deleted.
+func (g *generation) checkReplacedFiles() error {
+	m := g.db.Metrics()
+	if held := int64(m.Table.ZombieSize + m.BlobFiles.ZombieSize); held > reclaimChunkBytes && !g.hasFreeSpace(held) {
+		return fmt.Errorf("mvcc: not enough disk space to rewrite more files while reads use %d MiB of replaced files; try again later", held>>20)
+	}
+	return nil
+}
+
+// hasFreeSpace reports whether the disk has the given number of free bytes, or cannot tell.
+func (g *generation) hasFreeSpace(bytes int64) bool {
+	disk, err := g.store.engine.fs.GetDiskUsage(g.store.dir)
+	return err != nil || int64(disk.AvailBytes) >= bytes
 }
 
 // blobGarbage returns the fraction of the value bytes in blob files that no table refers to.

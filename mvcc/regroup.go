@@ -6,6 +6,18 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
+// shouldRegroup reports whether a store that was split should copy its large values into new blob
+// files in key order. The alternative is to rewrite each file separately, which keeps the number of
+// files and their blocks.
+func (g *generation) shouldRegroup(m *pebble.Metrics) bool {
+	b := &m.BlobFiles
+	if g.layout != largeValues && b.LiveSize < b.ValueSize/2 {
+		return false // The values compress well, and would grow in the small blocks of a compaction.
+	}
+	// No old file is deleted until nearly all values are copied. Leave most of the space to writes.
+	return b.LiveCount > regroupedValueFiles && g.hasFreeSpace(4*referencedBytes(m))
+}
+
 // markScattered makes the next manual compaction rewrite the bottom-level tables whose values are
 // spread over too many blob files. Pebble rewrites a bottom-level table only if a higher level
 // overlaps it. To create that overlap, markScattered writes a dummy tombstone in each such table's

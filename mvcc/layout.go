@@ -1,0 +1,61 @@
+package mvcc
+
+import "github.com/cockroachdb/pebble/v2"
+
+// Block and table sizes
+//
+// Pebble compresses each block separately. Large values, such as Kubernetes objects, resemble their
+// neighbors, so they compress well only in a block that holds several of them. Small values need
+// small blocks, because a lookup that misses the cache decompresses a whole block.
+//
+// Pebble has one block size per level, for both tables and blob files, and fixes it when a database
+// is opened. The sizes are therefore chosen from the files that the database has at that time.
+
+// layout selects the block and table sizes of a database.
+type layout int
+
+const (
+	// mixedValues is for new stores, and for stores with values of both kinds. Only level 0 has
+	// large blocks. Large values stay in the blob files that a flush writes for that level. Small
+	// values are soon compacted into small blocks, and their newest versions are not compressed
+	// until then.
+	mixedValues layout = iota
+	// smallValues has small blocks in all levels.
+	smallValues
+	// largeValues has large blocks in all levels, and large tables.
+	largeValues
+)
+
+// layoutOf chooses the layout of the database in dir, which has blobBytes in blob files. A file
+// that several stores share counts only with this store's portion.
+func (e *Engine) layoutOf(dir string, blobBytes int64) layout {
+	c := chargesIn(e.fs, dir, tableSuffix)
+	switch tables := c.private + c.shared; {
+	case blobBytes == 0 && tables >= tableBytes:
+		return smallValues
+	case blobBytes >= max(tableBytes, largeValueFactor*tables):
+		return largeValues
+	}
+	return mixedValues
+}
+
+// configure enlarges the blocks and tables in o, which has the sizes for small values.
+func (l layout) configure(o *pebble.Options) {
+	for i := range o.Levels {
+		if l == largeValues || l == mixedValues && i == 0 {
+			o.Levels[i].BlockSize = largeValueBlockBytes
+		}
+	}
+	for i := 2; i < len(o.TargetFileSizes); i++ { // skip level 0 and Pebble's base level
+		o.TargetFileSizes[i] = max(o.TargetFileSizes[i], l.deepTableBytes())
+	}
+}
+
+// deepTableBytes returns the minimum target size of the tables below Pebble's base level. The size
+// includes the values that the tables reference in blob files.
+func (l layout) deepTableBytes() int64 {
+	if l == largeValues {
+		return largeValueTableBytes
+	}
+	return tableBytes
+}
