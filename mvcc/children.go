@@ -262,7 +262,7 @@ func (sn *Snapshot) countWithin(ctx context.Context, span keyspace.Span, rev int
 		case read >= rows || p.known && p.n > 4*bucketMax:
 			exact = false
 		case p.known:
-			k, err := sn.countPiece(ctx, p, at)
+			k, err := sn.countPiece(ctx, sn.g.counters, p, at)
 			if err != nil {
 				return 0, false, read, err
 			}

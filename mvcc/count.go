@@ -15,9 +15,8 @@ const smallPiece = 64
 // is saved in the counters, so that concurrent counts of the same keys can use it.
 const countStep = 64 << 10
 
-// Count returns the number of live keys in span at rev, or at the newest revision if rev is 0. For
-// recent revisions it uses the key counters, and scans only the edges of the span and ranges that
-// have not been counted yet.
+// Count returns the number of live keys in span at rev, or at the newest revision if rev is 0. It
+// scans only the edges of the span, and ranges that have not been counted yet.
 func (sn *Snapshot) Count(ctx context.Context, span keyspace.Span, rev int64) (int64, error) {
 	if err := sn.readable(rev); err != nil {
 		return 0, err
@@ -32,7 +31,7 @@ func (sn *Snapshot) Count(ctx context.Context, span keyspace.Span, rev int64) (i
 	if err := sn.loadCounts(ctx); err != nil {
 		return 0, err
 	}
-	n, err := sn.countSpan(ctx, span, sn.upTo(rev))
+	n, err := sn.countSpan(ctx, sn.g.counters, span, sn.upTo(rev))
 	if err != nil {
 		return 0, err
 	}
@@ -43,15 +42,18 @@ func (sn *Snapshot) Count(ctx context.Context, span keyspace.Span, rev int64) (i
 	return n, nil
 }
 
-// countSpan counts the live keys of span at revision at. It adds up the cached counts, and scans
+// countSpan counts the live keys of span at revision at. It adds up the counts in c, and scans
 // the parts of span that they do not cover.
-func (sn *Snapshot) countSpan(ctx context.Context, span keyspace.Span, at int64) (int64, error) {
-	n, rest, ok := sn.g.counters.tally(span, at, sn.meta.drops)
+func (sn *Snapshot) countSpan(ctx context.Context, c *counters, span keyspace.Span, at int64) (int64, error) {
+	n, rest, ok := c.tally(span, at, sn.meta.drops)
 	if !ok {
-		return sn.countRows(ctx, span, at)
+		if n, small, err := sn.countSmall(ctx, span, at); small || err != nil {
+			return n, err
+		}
+		return sn.countSpan(ctx, sn.g.pastCounts.at(at, sn.meta.drops), span, at)
 	}
 	for _, p := range rest {
-		k, err := sn.countPiece(ctx, p, at)
+		k, err := sn.countPiece(ctx, c, p, at)
 		if err != nil {
 			return 0, err
 		}
@@ -93,40 +95,40 @@ func (sn *Snapshot) countRows(ctx context.Context, span keyspace.Span, rev int64
 // countPiece counts the live keys of p, a subrange that the key counters do not cover, by scanning
 // it. Unless the subrange is small, it saves the result in the counters, so that the next count of
 // the same span needs no scan.
-func (sn *Snapshot) countPiece(ctx context.Context, p piece, at int64) (int64, error) {
+func (sn *Snapshot) countPiece(ctx context.Context, c *counters, p piece, at int64) (int64, error) {
 	if !p.known {
 		cuts, end, n, err := sn.readCuts(ctx, p.span, nil, countStep, at)
 		if err != nil {
 			return 0, err
 		}
 		if n >= smallPiece || p.span.Equal(p.whole) {
-			sn.g.counters.install(p, keyspace.Span{Start: p.span.Start, End: end}, cuts, at, sn.meta.drops)
+			c.install(p, keyspace.Span{Start: p.span.Start, End: end}, cuts, at, sn.meta.drops)
 		}
 		if bytes.Equal(end, p.span.End) {
 			return n, nil
 		}
 		// Check the counters again: a concurrent reader may have counted the rest.
-		rest, err := sn.countSpan(ctx, keyspace.Span{Start: end, End: p.span.End}, at)
+		rest, err := sn.countSpan(ctx, c, keyspace.Span{Start: end, End: p.span.End}, at)
 		return n + rest, err
 	}
 	// The counters know the total of the whole bucket (key range), but p.span covers only a part of
 	// that bucket.
-	if sn.isSmall(ctx, p.span, at) {
-		return sn.countRows(ctx, p.span, at)
+	if n, small, err := sn.countSmall(ctx, p.span, at); small || err != nil {
+		return n, err
 	}
 	if p.n > 4*bucketMax {
 		// A bulk load left a counter bucket with far too many keys. Only one reader at a time scans
 		// and splits such a bucket.
-		if !sn.g.counters.cutting.TryLock() {
+		if !c.cutting.TryLock() {
 			return sn.countRows(ctx, p.span, at)
 		}
-		defer sn.g.counters.cutting.Unlock()
+		defer c.cutting.Unlock()
 	}
 	cuts, _, _, err := sn.readCuts(ctx, p.whole, [][]byte{p.span.Start, p.span.End}, 0, at)
 	if err != nil {
 		return 0, err
 	}
-	sn.g.counters.install(p, p.whole, cuts, at, sn.meta.drops)
+	c.install(p, p.whole, cuts, at, sn.meta.drops)
 	var n int64
 	for _, k := range cuts {
 		if p.span.Contains(k.start) {
@@ -136,16 +138,15 @@ func (sn *Snapshot) countPiece(ctx context.Context, p piece, at int64) (int64, e
 	return n, nil
 }
 
-// isSmall reports whether a span has fewer than smallPiece live keys.
-func (sn *Snapshot) isSmall(ctx context.Context, span keyspace.Span, at int64) bool {
-	n := 0
-	err := sn.list(ctx, span, sn.newest(at), true, func(_ []byte, _ int64, row []byte) (bool, error) {
+// countSmall counts the live keys of a span, if it has fewer than smallPiece.
+func (sn *Snapshot) countSmall(ctx context.Context, span keyspace.Span, at int64) (n int64, small bool, err error) {
+	err = sn.list(ctx, span, sn.newest(at), true, func(_ []byte, _ int64, row []byte) (bool, error) {
 		if !isTombstone(row) {
 			n++
 		}
 		return n < smallPiece, nil
 	})
-	return err == nil && n < smallPiece
+	return n, n < smallPiece, err
 }
 
 // readCuts scans span and divides it into consecutive subranges ([cut]) of up to bucketKeys live

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"sort"
 	"sync"
+	"sync/atomic"
 
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
@@ -57,6 +58,8 @@ type counters struct {
 	// cutting is held by a reader while it splits an oversized bucket, so that only one reader does
 	// so at a time.
 	cutting sync.Mutex
+	// gaps holds ranges without live keys (gaps.go). It is replaced only while mu is held.
+	gaps atomic.Pointer[gapList]
 
 	mu struct {
 		sync.Mutex
@@ -96,6 +99,9 @@ func (c *counters) apply(changes []liveChange) {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	if gaps := c.loadGaps(); len(gaps) > 0 {
+		c.gaps.Store(new(gaps.without(changes)))
+	}
 	for _, ch := range changes {
 		b := &c.mu.buckets[c.findLocked(ch.key)]
 		if b.known {
@@ -345,6 +351,7 @@ func (c *counters) replace(span keyspace.Span, empty bool, rev int64, drops uint
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.mu.drops = drops
+	c.gaps.Store(nil)
 	// Clear the log of key creations and deletions. The span's contents were replaced as a whole,
 	// so the log can no longer be used to compute counts at earlier revisions.
 	c.mu.log, c.mu.logBytes, c.mu.floor = nil, 0, rev

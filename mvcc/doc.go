@@ -61,7 +61,8 @@
 // Keys are counted by in-memory counters, in buckets of about 500 keys (counters.go), so the count
 // in every limited range response needs no scan. The counters are saved with the data for the next
 // start (saved_counts.go). With the build tag "invariants", the package checks the counters against
-// the data on every count.
+// the data on every count. Lists at older revisions get counters of their own (past_counts.go).
+// Scans skip the runs of deleted keys that earlier scans have found (gaps.go).
 //
 // # What must never happen
 //

@@ -51,6 +51,7 @@ type generation struct {
 	// up to which it may have deleted some versions.
 	collected, touched atomic.Int64
 	counters           *counters
+	pastCounts         pastCounts
 	// These fields track the key counts that are saved on disk (saved_counts.go):
 	//   - g.recalled is set once the saved counts have been loaded, or found not to exist.
 	//   - g.recalling is a semaphore that is held while they are loaded.

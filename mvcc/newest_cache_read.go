@@ -155,7 +155,7 @@ func (sn *Snapshot) list(ctx context.Context, span keyspace.Span, rev int64, noV
 // reads.
 func (sn *Snapshot) listStored(ctx context.Context, span keyspace.Span, rev int64, noValues bool, fn visitVersion) (more bool, err error) {
 	seen, withPast, more := 0, 0, true
-	err = sn.walk(ctx, span, rev, false, noValues, func(key []byte, mod int64, row []byte) (_ bool, err error) {
+	err = sn.walkLive(ctx, span, rev, false, noValues, func(key []byte, mod int64, row []byte) (_ bool, err error) {
 		if seen%sampleEvery == 0 && len(row) <= maxCachedValueBytes && worthCaching(row, mod) {
 			withPast += sampleEvery
 		}
@@ -201,7 +201,7 @@ func (g *generation) fillPage(start []byte) (end []byte) {
 		return nil
 	}
 	filled, read := &page{span: begun.span, ready: true, base: sn.meta.last, drops: sn.meta.drops}, 0
-	err := sn.versions(context.Background(), begun.span, 0, false, func(key []byte, mod int64, row []byte) (bool, error) {
+	err := sn.walkLive(context.Background(), begun.span, 0, false, false, func(key []byte, mod int64, row []byte) (bool, error) {
 		if len(filled.rows) == pageKeys || read > pageScanBytes {
 			filled.span.End = bytes.Clone(key)
 			return false, nil

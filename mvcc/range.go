@@ -56,7 +56,7 @@ func (sn *Snapshot) Range(ctx context.Context, span keyspace.Span, o RangeOption
 		return left != 0, nil
 	}
 	if o.Desc {
-		return sn.walk(ctx, span, o.Rev, true, o.KeysOnly, visit)
+		return sn.walkLive(ctx, span, o.Rev, true, o.KeysOnly, visit)
 	}
 	return sn.list(ctx, span, o.Rev, o.KeysOnly, visit)
 }

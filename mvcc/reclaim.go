@@ -389,6 +389,7 @@ func (s *Store) reclaimIfDue(ctx context.Context, now time.Time) {
 		return
 	}
 	defer g.release()
+	g.pastCounts.expire(now)
 	e, due := g.reclaimDue(now)
 	if !due || s.failure() != nil || s.Damage() != nil {
 		return

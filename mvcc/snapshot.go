@@ -32,6 +32,8 @@ type Snapshot struct {
 	// background marks a snapshot for maintenance work, whose scans do not fill the cache of newest
 	// versions.
 	background bool
+	// steps is the cost of the snapshot's scans so far, in iterator steps.
+	steps int
 }
 
 // pointOptions make point reads use the bloom filters of all levels.

@@ -23,6 +23,11 @@ func (sn *Snapshot) versions(ctx context.Context, span keyspace.Span, rev int64,
 // [Snapshot.versions]. If noValues is true, the rows passed to fn may lack their values, which
 // avoids reading blob files.
 func (sn *Snapshot) walk(ctx context.Context, span keyspace.Span, rev int64, desc, noValues bool, fn visitVersion) error {
+	return sn.walkWith(ctx, span, rev, desc, noValues, fn, nil)
+}
+
+// walkWith is like walk, but lets finder observe the iterator, unless finder is nil.
+func (sn *Snapshot) walkWith(ctx context.Context, span keyspace.Span, rev int64, desc, noValues bool, fn visitVersion, finder *gapFinder) error {
 	if err := sn.readable(rev); err != nil {
 		return err
 	}
@@ -41,6 +46,9 @@ func (sn *Snapshot) walk(ctx context.Context, span keyspace.Span, rev int64, des
 	if err != nil {
 		return err
 	}
+	if finder != nil {
+		finder.begin(it)
+	}
 	w := walker{sn: sn, ctx: ctx, it: it, rev: rev, fn: fn}
 	if noValues && sn.g.hasHeaders.Load() {
 		w.headers = &headerScan{sn: sn, span: span, ascending: !desc}
@@ -54,11 +62,22 @@ func (sn *Snapshot) walk(ctx context.Context, span keyspace.Span, rev int64, des
 	if err == nil {
 		err = diskError("scan", it.Error())
 	}
-	stats := it.Stats()
-	sn.g.slots.read(scanSteps + stats.ForwardStepCount[pebble.InternalIterCall] + stats.ReverseStepCount[pebble.InternalIterCall])
+	if finder != nil {
+		finder.advanced()
+	}
+	steps := scanSteps + iteratorSteps(it)
+	sn.steps += steps
+	sn.g.slots.read(steps)
 	// Iteration errors are checked with it.Error, so Close's result can be ignored.
 	_ = it.Close()
 	return err
+}
+
+// iteratorSteps returns the number of rows that an iterator has stepped over, including deleted
+// ones.
+func iteratorSteps(it *pebble.Iterator) int {
+	stats := it.Stats()
+	return stats.ForwardStepCount[pebble.InternalIterCall] + stats.ReverseStepCount[pebble.InternalIterCall]
 }
 
 // walker holds the state of one range scan. For each key, the scan finds the version that was
