@@ -1,8 +1,11 @@
 package mvcc
 
 import (
+	"bytes"
+	"cmp"
 	"context"
 	"encoding/binary"
+	"math"
 
 	"github.com/cespare/xxhash/v2"
 
@@ -26,95 +29,85 @@ func (sn *Snapshot) Hash(ctx context.Context, span keyspace.Span, rev int64) (ui
 // HashFrom is like Hash, but treats the revision from as the compaction revision. from must not be
 // below the snapshot's actual compaction revision.
 func (sn *Snapshot) HashFrom(ctx context.Context, span keyspace.Span, from, rev int64) (uint32, error) {
+	sum, _, err := sn.HashPart(ctx, span, from, rev, math.MaxInt64)
+	return sum, err
+}
+
+// HashPart is like HashFrom, but stops at the next key once it has read maxBytes. The checksum
+// covers [span.Start, end), which includes at least one key unless end is span.End.
+func (sn *Snapshot) HashPart(ctx context.Context, span keyspace.Span, from, rev, maxBytes int64) (sum uint32, end []byte, err error) {
 	if sn.err == nil && from < sn.meta.compact {
-		return 0, &CompactedError{CompactRevision: sn.meta.compact}
+		return 0, nil, &CompactedError{CompactRevision: sn.meta.compact}
 	}
-	return sn.hash(ctx, span, rev, func(int64) int64 { return from })
+	if err := sn.readable(rev); err != nil {
+		return 0, nil, err
+	}
+	end = span.End
+	if span = span.Intersect(keyspace.All()); span.Empty() {
+		return 0, end, nil
+	}
+	it, err := sn.rows(scanOptions(appendPrefix(nil, span.Start), appendPrefix(nil, span.End)))
+	if err != nil {
+		return 0, nil, err
+	}
+	defer it.Close() // Iteration errors are checked with it.Error.
+	w := walker{sn: sn, ctx: ctx, it: it, rev: rev}
+	h := historyHash{compact: from, digest: xxhash.New()}
+	var last []byte
+	for valid := it.First(); valid; {
+		key, mod, err := w.at()
+		if err = cmp.Or(err, w.proceed()); err != nil {
+			return 0, nil, err
+		}
+		if maxBytes <= 0 && last != nil && !bytes.Equal(key, last) {
+			return h.sum, bytes.Clone(key), nil
+		}
+		last = append(last[:0], key...)
+		maxBytes -= int64(len(it.Key()))
+		if mod > w.ceiling() {
+			if valid, err = w.older(key); err != nil {
+				return 0, nil, err
+			}
+			continue
+		}
+		row, err := w.row(key, mod)
+		if err == nil {
+			err = h.add(key, mod, row)
+		}
+		if err != nil {
+			return 0, nil, err
+		}
+		if maxBytes -= int64(len(row)); mod > from {
+			valid = it.Next()
+		} else {
+			valid = it.NextPrefix() // The key's older versions are not part of the hash.
+		}
+	}
+	return h.sum, end, diskError("scan", it.Error())
 }
 
 // StateHash returns a checksum of the live keys of span at rev, or at the newest revision if rev is
 // 0. Unlike Hash, it does not change when history below rev is compacted. Like Hash, it can be
 // summed over adjacent spans.
 func (sn *Snapshot) StateHash(ctx context.Context, span keyspace.Span, rev int64) (uint32, error) {
-	return sn.hash(ctx, span, rev, func(rev int64) int64 { return rev })
+	return sn.HashFrom(ctx, span, math.MaxInt64, rev)
 }
 
-// hash computes the checksum of span's history up to rev, or up to the newest revision if rev is 0.
-// The callback is given that end revision, and returns the revision at which the hashed history
-// starts.
-func (sn *Snapshot) hash(ctx context.Context, span keyspace.Span, rev int64, from func(rev int64) int64) (uint32, error) {
-	if err := sn.readable(rev); err != nil {
-		return 0, err
-	}
-	span = span.Intersect(keyspace.All())
-	if span.Empty() {
-		return 0, nil
-	}
-	if rev == 0 {
-		rev = sn.meta.last
-	}
-	it, err := sn.rows(scanOptions(appendPrefix(nil, span.Start), appendPrefix(nil, span.End)))
-	if err != nil {
-		return 0, err
-	}
-	h := historyHash{rev: rev, compact: from(rev), digest: xxhash.New()}
-	rows := 0
-	for valid := it.First(); valid && err == nil; valid = it.Next() {
-		if rows++; rows%checkEvery == 0 {
-			if err = sn.proceed(ctx); err != nil {
-				break
-			}
-		}
-		var row []byte
-		if row, err = it.ValueAndErr(); err != nil {
-			err = diskError("read value", err)
-			break
-		}
-		err = h.add(it.Key(), row)
-	}
-	if err == nil {
-		err = diskError("scan", it.Error())
-	}
-	// Iteration errors are checked with it.Error, so Close's result can be ignored.
-	_ = it.Close()
-	return h.sum, err
-}
-
-// historyHash accumulates the hash of a span's versions, which must be added in row order.
+// historyHash accumulates the hash of a history that begins at the revision compact.
 type historyHash struct {
-	rev, compact int64
-	// The hash leaves out the versions that are older than the one that was current at the
-	// compaction revision. base is the last key for which the scan has reached that version, so
-	// further versions of this key are skipped.
-	base    []byte
-	hasBase bool
+	compact int64
 	digest  *xxhash.Digest
 	buf     [6 * 8]byte
 	sum     uint32
 }
 
-func (h *historyHash) add(rowKey, row []byte) error {
-	key, mod, ok := decodeVersionKey(rowKey)
-	if !ok {
-		return corruptf("row key %x", rowKey)
-	}
+func (h *historyHash) add(key []byte, mod int64, row []byte) error {
 	v, ok := decodeVersion(row, mod)
 	if !ok {
 		return corruptVersion(key, mod)
 	}
-	if mod > h.rev {
-		return nil
-	}
-	if mod <= h.compact {
-		if h.hasBase && string(h.base) == string(key) {
-			return nil
-		}
-		h.base, h.hasBase = append(h.base[:0], key...), true
-		// Skip a deletion at or below the compaction revision, because garbage collection may
-		// remove it.
-		if v.tombstone {
-			return nil
-		}
+	if v.tombstone && mod <= h.compact {
+		return nil // Garbage collection may remove this deletion.
 	}
 	h.version(key, mod, v)
 	if v.ended != nil {

@@ -185,6 +185,12 @@ func (w *twin) check(t require.TestingT, sn *Snapshot, spans []keyspace.Span, re
 			h, err = sn.HashFrom(ctx, span, later, rev)
 			require.NoError(t, err, what)
 			require.Equal(t, w.hash(span, rev, later), h, "hash from %d of %s", later, what)
+			for rest := span; !rest.Empty(); {
+				h, end, err := sn.HashPart(ctx, rest, later, rev, 100)
+				require.NoError(t, err, what)
+				require.Equal(t, w.hash(keyspace.Span{Start: rest.Start, End: end}, rev, later), h, "partial hash "+what)
+				rest.Start = end
+			}
 			h, err = sn.StateHash(ctx, span, rev)
 			require.NoError(t, err, what)
 			require.Equal(t, w.hash(span, rev, math.MaxInt64), h, "state hash "+what)

@@ -129,8 +129,8 @@ func (c *Copy) Span() keyspace.Span { return c.view.Span }
 // Close releases the copy.
 func (c *Copy) Close() { c.sn.Close() }
 
-// Head, Get, Range, Children, Versions, Hash, HashFrom, StateHash and Count read the copy; see
-// mvcc.Snapshot. Callers must read only keys within Span.
+// Head, Get, Range, Children, Versions, Hash, HashFrom, HashPart, StateHash and Count read the
+// copy; see mvcc.Snapshot. Callers must read only keys within Span.
 
 func (c *Copy) Head(key []byte) (mvcc.Head, error) { return c.sn.Head(key) }
 
@@ -154,6 +154,10 @@ func (c *Copy) Hash(ctx context.Context, span keyspace.Span, rev int64) (uint32,
 
 func (c *Copy) HashFrom(ctx context.Context, span keyspace.Span, from, rev int64) (uint32, error) {
 	return c.sn.HashFrom(ctx, span, from, rev)
+}
+
+func (c *Copy) HashPart(ctx context.Context, span keyspace.Span, from, rev, maxBytes int64) (sum uint32, end []byte, err error) {
+	return c.sn.HashPart(ctx, span, from, rev, maxBytes)
 }
 
 func (c *Copy) StateHash(ctx context.Context, span keyspace.Span, rev int64) (uint32, error) {
