@@ -53,7 +53,7 @@ func TestUnreadableBlockAffectsOnlyItsStore(t *testing.T) {
 	mem := vfs.NewMem()
 	before := newTestEngineOn(t, mem)
 	s := openStore(t, before, "bad")
-	fillSmall(t, s, 0, 2000)
+	fillSmall(t, s, 0, 8000) // more blocks than Open reads
 	require.NoError(t, s.Close())
 
 	disk := &badDisk{kind: errorfs.OpFileReadAt, in: "bad/data-0/", err: syscall.EIO}
@@ -71,12 +71,12 @@ func TestUnreadableBlockAffectsOnlyItsStore(t *testing.T) {
 	require.Equal(t, "bad", <-told)
 	require.Empty(t, told)
 	require.ErrorIs(t, s.Damage(), ErrCorrupt)
-	fillSmall(t, s, 5000, 10)
+	fillSmall(t, s, 9000, 10)
 	require.NoError(t, s.Flush(), "what is written needs nothing of what is lost")
 	fillSmall(t, other, 0, 10)
 	require.NoError(t, other.Damage())
 	disk.on.Store(false)
-	require.Len(t, list(t, s, keyspace.All(), RangeOptions{}), 2010)
+	require.Len(t, list(t, s, keyspace.All(), RangeOptions{}), 8010)
 	require.NoError(t, e.Close())
 }
 

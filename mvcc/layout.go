@@ -44,6 +44,7 @@ func (l layout) configure(o *pebble.Options) {
 	for i := range o.Levels {
 		if l == largeValues || l == mixedValues && i == 0 {
 			o.Levels[i].BlockSize = largeValueBlockBytes
+			o.Levels[i].BlockSizeThreshold = 100 // End a block only when it is full.
 		}
 	}
 	for i := 2; i < len(o.TargetFileSizes); i++ { // skip level 0 and Pebble's base level

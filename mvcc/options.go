@@ -113,6 +113,7 @@ func (e *Engine) pebbleOptions(s *Store) *pebble.Options {
 	o.Experimental.ReadSamplingMultiplier = -1
 	for i := range o.Levels {
 		o.Levels[i].BlockSize = blockBytes
+		o.Levels[i].BlockSizeThreshold = 90 // Pebble's default; otherwise inherited from level 0
 		o.Levels[i].IndexBlockSize = indexBlockBytes
 		o.Levels[i].FilterPolicy = bloom.FilterPolicy(bloomBits)
 		o.Levels[i].FilterType = pebble.TableFilter

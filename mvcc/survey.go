@@ -15,7 +15,7 @@ const (
 	// unknownRows and unknownBytes are the minimum sample size for a subrange whose key count is
 	// unknown. Survey extrapolates such a sample by its size on disk. Pebble knows sizes only per
 	// block, so a small sample would be inaccurate.
-	unknownRows, unknownBytes = 2048, 512 << 10
+	unknownRows, unknownBytes = 8192, 8 * largeValueBlockBytes
 	// minLiveSample is the number of live keys that a sample must contain to be extrapolated by key
 	// count instead of by size on disk.
 	minLiveSample = 16

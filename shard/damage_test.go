@@ -50,8 +50,8 @@ func damaged(t *testing.T, disk *badDisk, mutate func(*Config)) *fakeNode {
 	g.lead(n)
 	until(t, "serving", n.replica.Serving)
 	// Put the key in its own block, because opening the store reads other blocks.
-	await(t, call(n.replica, putReq("before", strings.Repeat("v", 40<<10))))
-	await(t, call(n.replica, putReq("old", strings.Repeat("v", 40<<10))))
+	await(t, call(n.replica, putReq("before", strings.Repeat("v", 70<<10))))
+	await(t, call(n.replica, putReq("old", strings.Repeat("v", 70<<10))))
 	n.stop()
 	// Close the engine to drop all cached data.
 	require.NoError(t, n.cfg.Engine.Close())
