@@ -331,6 +331,17 @@ tenants-1000: build ## Measure resource use, a noisy neighbor and restarts with 
 bigstore: build ## Grow a store to 5 GB next to etcd, then list, restart, replace a member, save, restore and compact (35 GB of disk).
 	cd tests/bench && go run -buildvcs=false . -cells large -members 3 $(ARGS)
 
+.PHONY: pods
+pods: build ## Write 100 GB of synthetic Kubernetes pods to one member, and measure disk space, memory and put rate.
+	$(MEASURE) pods $(ARGS)
+
+.PHONY: capacity test-capacity
+capacity: build ## Write 30 GB of pods to members with 3 to 5 GB disks, replace a disk, and restore the backup. Needs root and 45 GB.
+	unshare --mount $(MEASURE) capacity $(ARGS)
+
+test-capacity:
+	$(MAKE) capacity ARGS='-size 2GB -disk 400MB'
+
 .PHONY: operations
 operations: build ## Run splits, merges, transfers, moves and a rolling restart under load; fail on any error or wait above 1 s.
 	$(MEASURE) operations $(ARGS)

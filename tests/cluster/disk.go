@@ -28,7 +28,10 @@ const (
 
 // NewDisk mounts an ext4 image below dir. It needs root and loop devices, and its error says which
 // is missing.
-func NewDisk(dir string) (*Disk, error) {
+func NewDisk(dir string) (*Disk, error) { return NewDiskOfSize(dir, diskBytes) }
+
+// NewDiskOfSize is like NewDisk, for an image of the given size.
+func NewDiskOfSize(dir string, bytes int64) (*Disk, error) {
 	d := &Disk{Mount: filepath.Join(dir, "disk"), image: filepath.Join(dir, "disk.img")}
 	d.ballast = filepath.Join(d.Mount, "ballast")
 	if err := os.MkdirAll(d.Mount, 0o700); err != nil {
@@ -38,7 +41,7 @@ func NewDisk(dir string) (*Disk, error) {
 	if err != nil {
 		return nil, err
 	}
-	err = errors.Join(f.Truncate(diskBytes), f.Close())
+	err = errors.Join(f.Truncate(bytes), f.Close())
 	if err != nil {
 		return nil, err
 	}

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"flag"
 	"fmt"
 	"os"
@@ -10,6 +11,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/dustin/go-humanize"
 
 	"github.com/kvd-io/kvd/tests/cluster"
 )
@@ -24,10 +27,12 @@ type command struct {
 
 var commands = []command{
 	{"bystanders", "the effect of stalled transactions on other requests", bystanders},
+	{"capacity", "a store that outgrows every member, loses a disk and is restored", capacity},
 	{"leases", "many leases that expire at once", leases},
 	{"manyshards", "start-up time, resource use and failover with 1,000 shards", manyShards},
 	{"manytenants", "resource use, noisy neighbors and restarts with 1,000 tenants", manyTenants},
 	{"operations", "errors and latency during planned operations", operations},
+	{"pods", "disk space, memory and put rate of one member that stores Kubernetes pods", storePods},
 	{"soak", "rounds of random faults with a checked history", soak},
 	{"splits", "how long splits delay watch events", splits},
 }
@@ -63,6 +68,18 @@ func adminFlags(opts *cluster.Options, members int) (kvctl *string) {
 	flag.StringVar(&opts.Dir, "dir", "", "`directory` in which to keep data and logs (default: a temporary one)")
 	flag.IntVar(&opts.Members, "members", members, "number of members")
 	return flag.String("kvctl", "bin/kvctl", "the kvctl `binary`")
+}
+
+// sizeFlag registers a flag whose value is a size such as 30GB.
+func sizeFlag(name string, size int64, usage string) *int64 {
+	flag.Func(name, fmt.Sprintf("%s (default %s)", usage, humanize.Bytes(uint64(size))), func(text string) error {
+		n, err := humanize.ParseBytes(text)
+		if size = int64(n); err == nil && size <= 0 {
+			err = errors.New("the size must be positive")
+		}
+		return err
+	})
+	return &size
 }
 
 func logf(format string, args ...any) {
