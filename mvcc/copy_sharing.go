@@ -40,7 +40,7 @@ func (g *generation) awaitsSiblings(now time.Time) bool {
 	if until == nil {
 		return false
 	}
-	if now.Before(*until) && !g.garbage.requested.Load() {
+	if now.Before(*until) && !g.garbage.requested.Load() && !g.shortOfSpace() {
 		return true
 	}
 	g.resumeSharing(blobChargesIn(s.engine.fs, s.engine.fs.PathJoin(s.dir, g.name)), g.db.Metrics())

@@ -420,7 +420,7 @@ func (g *generation) reclaimDue(now time.Time) (effort, bool) {
 		return effort{}, false
 	case (dropped || w.sharing.Load() != nil) && !w.requested.Load() && g.store.siblingSends():
 		return effort{}, false
-	case dropped && now.Sub(w.droppedAt) >= droppedTimeout:
+	case dropped && (now.Sub(w.droppedAt) >= droppedTimeout || g.shortOfSpace()):
 		return backgroundEffort, true
 	case g.collected.Load() < g.published.Load().compact:
 		return effort{}, false

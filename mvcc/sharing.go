@@ -20,7 +20,8 @@ import (
 // A store copies its values into private files once too much of its portion is garbage. The garbage
 // grows when history is compacted, and when another store deletes its links. A shared file is freed
 // only after all of its stores have copied their values, so copying needs free disk space. The
-// stores therefore also stop sharing before the disk becomes too full for the copies.
+// stores therefore also stop sharing long before the disk becomes too full for the copies. By the
+// time that replicas move away for lack of space, removing a store then frees most of its size.
 
 const (
 	// minSharedBytes is the minimum size of a store's portion of the hard-linked blob files for
@@ -32,7 +33,12 @@ const (
 	sharedGarbage, maxSharedGarbage = 0.2, 0.75
 	// sharingInterval is how often a store checks whether it should keep sharing blob files with
 	// other stores.
-	sharingInterval = time.Minute
+	sharingInterval = 15 * time.Second
+	// Sharing ends once the free disk space is less than sharingHeadroom times the shared files.
+	sharingHeadroom = 3
+	// A store is short of space if the free disk space is less than shortHeadroom times its blob
+	// files.
+	shortHeadroom = 8
 )
 
 // blobCharges is the blob file space that is attributed to one store. The size of a hard-linked
@@ -133,7 +139,7 @@ func (g *generation) mayShare(m *pebble.Metrics, e effort) *blobCharges {
 		// Another program has used up the disk space that copying the values needs, so keep sharing
 		// the blob files. The copies would fill the disk before any shared file could be deleted.
 		return &c
-	case free < all.shared || e == requestedEffort:
+	case free < sharingHeadroom*all.shared || e == requestedEffort:
 		return nil
 	}
 	return &c
@@ -153,4 +159,11 @@ func (g *generation) sharingEnds(now time.Time) bool {
 		w.sharingCheckedAt = now
 	}
 	return charges == nil
+}
+
+// shortOfSpace reports whether the store should free the values of other shards without the usual
+// delays, which only save work.
+func (g *generation) shortOfSpace() bool {
+	disk, err := g.store.engine.fs.GetDiskUsage(g.store.dir)
+	return err == nil && disk.AvailBytes < shortHeadroom*g.db.Metrics().BlobFiles.LiveSize
 }

@@ -38,7 +38,7 @@ const splitStoreBytes = 4 * minSharedBytes
 
 func newSplitStore(t *testing.T) *splitStore {
 	s := &splitStore{dataset: dataset{splitStoreBytes / 20_000, 20_000}, disk: &reportedDisk{FS: vfs.Default}, now: time.Now()}
-	s.disk.free.Store(2 * splitStoreBytes)
+	s.disk.free.Store(16 * splitStoreBytes)
 	dir := t.TempDir() // before the engine, so that it is removed after the engine is closed
 	s.parts = []*Store{openStore(t, newTestEngineOn(t, s.disk), dir+"/store")}
 	s.spans = []keyspace.Span{keyspace.All()}
@@ -63,7 +63,7 @@ func (s *splitStore) splitFirst(t *testing.T, at int) {
 // settle runs a few minutes' worth of background maintenance on all stores.
 func (s *splitStore) settle(t *testing.T) {
 	for range 4 {
-		s.now = s.now.Add(sharingInterval)
+		s.now = s.now.Add(time.Minute)
 		for _, part := range s.parts {
 			finishCollecting(t, part)
 			part.reclaimIfDue(t.Context(), s.now)
@@ -162,6 +162,9 @@ func TestSplitStoresStopSharingBlobFilesToFreeDiskSpace(t *testing.T) {
 		}},
 		"the history of one half is compacted": {splitStoreBytes / 2 * 6 / 5, func(t *testing.T, s *splitStore) {
 			dataset{keys: s.keys / 2}.deleteMost(t, s.parts[0])
+		}},
+		"a third of the disk is full": {splitStoreBytes, func(_ *testing.T, s *splitStore) {
+			s.disk.free.Store(2 * splitStoreBytes)
 		}},
 		"the disk has room for one half's copy only": {splitStoreBytes, func(_ *testing.T, s *splitStore) {
 			s.disk.free.Store(splitStoreBytes * 3 / 4)

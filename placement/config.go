@@ -55,7 +55,8 @@ type Config struct {
 	// seconds. If nil, removals are not checked.
 	Removal func(ctx context.Context, member uint64) (*Refusal, error)
 	// Space measures the members' disk space and the size of the data, so that the scheduler starts
-	// only copies that fit. It returns within a few seconds. If nil, space is not checked.
+	// only copies that fit, and relieves full members. It returns within a few seconds. If nil,
+	// space is not checked.
 	Space func(ctx context.Context) *replication.Space
 	// MayReturn reports whether a removed member that is down may come back with its data, so that
 	// its replicas are worth keeping until they have successors. It may be nil.

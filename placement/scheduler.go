@@ -3,7 +3,6 @@ package placement
 import (
 	"context"
 	"fmt"
-	"slices"
 	"sync"
 	"time"
 
@@ -70,12 +69,14 @@ func (s *scheduler) run() {
 	var lostAt time.Time
 	for {
 		changed := s.Changed()
-		giveUps, changes, waits := s.schedule(time.Now(), false)
+		giveUps, changes, recheck := s.schedule(time.Now(), false)
 		s.carryOut(giveUps)
 		s.carryOut(changes)
 		var tick <-chan time.Time
-		if waits || len(giveUps)+len(changes) > 0 || time.Since(lostAt) < lostGrace {
+		if recheck == scheduleEvery || len(giveUps)+len(changes) > 0 || time.Since(lostAt) < lostGrace {
 			tick = again.after()
+		} else if recheck > 0 {
+			tick = time.After(recheck)
 		}
 		select {
 		case <-s.ctx.Done():
@@ -92,63 +93,46 @@ func (s *scheduler) run() {
 // replica additions to cancel (giveUps) and the replica changes to start.
 //
 // If the parameter "asked" is true, unbalanced replicas are moved without the usual delay. The
-// result "waits" is true if a later call may return more changes even though the cluster state is
-// unchanged.
-func (s *scheduler) schedule(now time.Time, asked bool) (giveUps, changes []*kvdpb.PlacementCommand, waits bool) {
+// result "recheck" is the time after which a call may return more changes even though the cluster
+// state is unchanged, or 0.
+func (s *scheduler) schedule(now time.Time, asked bool) (giveUps, changes []*kvdpb.PlacementCommand, recheck time.Duration) {
 	v := s.View()
 	s.times.Lock()
 	s.times.absences.observeMembers(v.Members, s.cfg.Alive, now)
 	gone := absences(s.times.absences.among(v.Members))
 	s.times.Unlock()
 	if !s.Serving() {
-		return nil, nil, len(gone) > 0
+		if len(gone) > 0 {
+			recheck = scheduleEvery
+		}
+		return nil, nil, recheck
 	}
 	after := clusterstate.RepairAfter(v.Settings)
-	plan := scheduling.NewPlan(v, s.cfg.Alive, func(m uint64) bool { return gone.away(m, now, after) })
-	plan.MayReturn = s.cfg.MayReturn
-	if s.cfg.Space != nil {
-		plan.Space = func() *replication.Space {
-			waits = true // disk space changes without notice
-			return s.space.get(s.local, v)
+	newPlan := func(fresh bool) *scheduling.Plan {
+		plan := scheduling.NewPlan(v, s.cfg.Alive, func(m uint64) bool { return gone.away(m, now, after) })
+		plan.MayReturn = s.cfg.MayReturn
+		if s.cfg.Space != nil {
+			plan.Space = func() *replication.Space {
+				space, left := s.space.get(s.local, v, fresh)
+				recheck = max(left, scheduleEvery) // disk space changes without notice
+				return space
+			}
 		}
+		return plan
 	}
+	plan := newPlan(asked)
 	uneven := !plan.Even()
 	s.times.Lock()
 	lasts := s.times.unevenTooLong(uneven, now)
 	s.times.Unlock()
 	giveUps = clusterstate.GiveUps(v, func(m uint64) bool { return gone.lost(m, now) })
-	changes = plan.Decide(lasts || asked)
-	return giveUps, changes, waits || len(gone) > 0 || uneven && !lasts || len(v.Departing) > 0
-}
-
-// spaceMaxAge is how long the scheduler relies on one measurement of disk space.
-const spaceMaxAge = 5 * time.Second
-
-// spaceCache holds the scheduler's last measurement of disk space.
-type spaceCache struct {
-	sync.Mutex
-	last *replication.Space
-	at   time.Time
-	// members are the members that were running at that time, and shards is the number of shards.
-	members []uint64
-	shards  int
-}
-
-// get returns a recent measurement that covers the members and shards of v.
-func (c *spaceCache) get(l *local, v *clusterstate.View) *replication.Space {
-	var members []uint64
-	for _, m := range v.Members {
-		if m.Name != "" && l.alive(m.Id) {
-			members = append(members, m.Id)
-		}
+	if changes = plan.Decide(lasts || asked); len(changes) > 0 && recheck > 0 && !asked {
+		changes = newPlan(true).Decide(lasts) // the measurement may have been too old to act on
 	}
-	c.Lock()
-	defer c.Unlock()
-	if c.last == nil || time.Since(c.at) >= spaceMaxAge || !slices.Equal(members, c.members) || v.Map.Len() != c.shards {
-		c.last = l.cfg.Space(l.ctx)
-		c.at, c.members, c.shards = time.Now(), members, v.Map.Len()
+	if len(gone) > 0 || uneven && !lasts || len(v.Departing) > 0 {
+		recheck = scheduleEvery
 	}
-	return c.last
+	return giveUps, changes, recheck
 }
 
 // ScheduleNow runs the scheduler immediately and describes the changes that it started. name

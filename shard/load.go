@@ -100,6 +100,9 @@ type Load struct {
 	// excludes old versions of keys, because a split does not reduce them. Reads is the number of
 	// reads since this replica started. Writes is an estimate of the number of writes.
 	Bytes, Reads, Writes int64
+	// TotalBytes always includes old versions. Empty is true if the shard has no current keys.
+	TotalBytes int64
+	Empty      bool
 	// CrossShard counts the cross-shard transactions that the replica has logged as the owner.
 	CrossShard int64
 	// Balanced is the key that halves the recent writes, and Middle the key that halves the size.
@@ -110,6 +113,11 @@ type Load struct {
 // Load reports the shard's size and traffic, and is meant for the owner. It computes Middle only if
 // the shard is larger than splitBytes.
 func (r *Replica) Load(ctx context.Context, splitBytes int64) (Load, error) {
+	return r.LoadWithin(ctx, splitBytes, 0)
+}
+
+// LoadWithin is like Load, but also computes Middle if TotalBytes exceeds a positive maxBytes.
+func (r *Replica) LoadWithin(ctx context.Context, splitBytes, maxBytes int64) (Load, error) {
 	store, d := r.Store(), r.Descriptor()
 	if store == nil || d == nil {
 		return Load{}, ErrClosed
@@ -117,14 +125,23 @@ func (r *Replica) Load(ctx context.Context, splitBytes int64) (Load, error) {
 	span := keyspace.Span{Start: d.Start, End: d.End}
 	l := Load{Reads: r.traffic.reads.Load(), Writes: r.samples.writes(), Balanced: r.samples.balanced(span.Intersect(keyspace.Users()))}
 	l.CrossShard = r.traffic.crossShard.Load()
-	var err error
-	if l.Bytes, err = store.SpanBytes(span); err != nil || l.Bytes <= splitBytes {
+	total, err := store.SpanBytes(span)
+	if err != nil {
 		return l, err
+	}
+	sizes := store.Sizes()
+	l.Bytes, l.TotalBytes, l.Empty = total, total, sizes.KeysExact && sizes.Keys == 0
+	if maxBytes > 0 && total > maxBytes {
+		l.Middle, err = store.MiddleKey(ctx, span.Intersect(keyspace.Users()))
+		return l, err
+	}
+	if total <= splitBytes {
+		return l, nil
 	}
 	// Only live data, without old versions, counts toward the split threshold. A cached estimate is
 	// good enough to show that the shard is below the threshold. Otherwise make a fresh estimate,
 	// because the result may cause a split.
-	now, total := time.Now(), l.Bytes
+	now := time.Now()
 	if live, ok := r.surveyed.Load().liveBytes(now, d.Generation, total); ok && live <= splitBytes {
 		l.Bytes = live
 		return l, nil

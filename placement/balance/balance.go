@@ -25,6 +25,12 @@ type Shard struct {
 	// Bytes is the shard's size on disk. Reads and Writes are in requests per second.
 	Bytes         int64
 	Reads, Writes float64
+	// TotalBytes includes history, which Bytes may omit. Empty is true if there are no current
+	// keys.
+	TotalBytes int64
+	Empty      bool
+	// SplitAutomatically is true if the balancer created the boundary at the shard's start.
+	SplitAutomatically bool
 	// CrossShard is the number of cross-shard transactions per second that use the shard.
 	CrossShard float64
 	// Middle is the split key that halves the shard's size, and Balanced is the split key that
@@ -39,6 +45,8 @@ type Member struct {
 	Alive bool
 	// CPU is the member's CPU utilization, from 0 to 1, or negative if it is unknown.
 	CPU float64
+	// Full is true if the member's disk has no space for a merge.
+	Full bool
 }
 
 // Observation is a snapshot of the cluster's load.
@@ -67,6 +75,10 @@ type Settings struct {
 	MergeBytes   int64
 	MergeAfter   time.Duration
 	MergesPerMin int
+	// MaxBytes is like SplitBytes, but includes history. 0 means no limit.
+	MaxBytes int64
+	// MergeEmpty enables undoing the balancer's own splits whose right half is empty and idle.
+	MergeEmpty bool
 }
 
 // Kind is the type of operation that a Decision starts.
@@ -100,6 +112,9 @@ const (
 	hotFor = 30 * time.Second
 	// cooldownPeriod is how long the balancer leaves a shard alone after an operation.
 	cooldownPeriod = 2 * time.Minute
+	// sizeSettlesAfter replaces cooldownPeriod for the split of a shard that is too large to move.
+	// A small disk can fill up within cooldownPeriod.
+	sizeSettlesAfter = 15 * time.Second
 	// overloadedFor is how long the sequencer's member must be short of CPU before shard ownerships
 	// are moved to other members. underusedFor is how long that member must be idle before the
 	// ownerships are moved back.
@@ -242,6 +257,14 @@ func (b *Balancer) eligible(s Shard) bool {
 	return !s.Busy && s.Owner != 0 && !coolingDown
 }
 
+// tooLargeToMove reports whether a shard exceeds Settings.MaxBytes and can be split now.
+func (b *Balancer) tooLargeToMove(s Shard, o Observation) bool {
+	if at, changed := b.cooldown[s.ID]; s.Busy || s.Owner == 0 || changed && o.Now-at < sizeSettlesAfter {
+		return false
+	}
+	return o.Settings.SplitBySize && o.Settings.MaxBytes > 0 && s.TotalBytes > o.Settings.MaxBytes && s.Middle != nil
+}
+
 // split decides which shards to split, starting with those that exceed their limit the most.
 func (b *Balancer) split(o Observation) []Decision {
 	type candidate struct {
@@ -252,6 +275,10 @@ func (b *Balancer) split(o Observation) []Decision {
 	for _, s := range o.Shards {
 		since, hot := b.hot[s.ID]
 		switch {
+		case b.tooLargeToMove(s, o):
+			all = append(all, candidate{Decision{Kind: Split, Shard: s.ID, Key: s.Middle,
+				Why: fmt.Sprintf("its size with history is %d bytes, above the limit of %d",
+					s.TotalBytes, o.Settings.MaxBytes)}, float64(s.TotalBytes) / float64(o.Settings.MaxBytes)})
 		case !b.eligible(s):
 		case o.Settings.SplitBySize && s.Bytes > o.Settings.SplitBytes && s.Middle != nil:
 			all = append(all, candidate{Decision{Kind: Split, Shard: s.ID, Key: s.Middle,

@@ -10,8 +10,8 @@
 //   - It starts no more operations per minute than the settings allow.
 //   - It does not flap. A shard that was just split or transferred is left alone for a while. Both
 //     high and low load must persist before they trigger an operation. A merged shard is far
-//     smaller than the split threshold. Ownership is transferred only if the receiver ends up less
-//     loaded than the giver was, by a margin.
+//     smaller than the split threshold, unless it only absorbed an empty shard. Ownership is
+//     transferred only if the receiver ends up less loaded than the giver was, by a margin.
 //   - It never splits within a key. A boundary is a key that the shard's owner finds, and a shard
 //     whose load comes from a single key is left alone.
 //   - It does not separate the owners of shards that cross-shard transactions use.

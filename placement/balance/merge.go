@@ -33,25 +33,42 @@ func (b *Balancer) noteCold(o Observation) {
 	b.cold = cold
 }
 
-// merge picks pairs of adjacent shards to merge, in key order. Both shards must be small and must
-// have been nearly idle for Settings.MergeAfter. A shard takes part in one merge at a time.
+// merge picks pairs of adjacent shards to merge, in key order. A shard takes part in one merge at a
+// time.
 func (b *Balancer) merge(o Observation) (decisions []Decision) {
-	if !o.Settings.MergeSmall {
-		return nil
-	}
-	limit := min(o.Settings.MergeBytes, o.Settings.SplitBytes/mergeShare)
 	for i := 0; i+1 < len(o.Shards) && len(b.merges) < o.Settings.MergesPerMin; i++ {
 		left, right := o.Shards[i], o.Shards[i+1]
-		if !b.coldLong(left, o) || !b.coldLong(right, o) || left.Bytes+right.Bytes > limit || !canColocate(o, left, right) {
+		why := b.whyMerge(o, left, right)
+		if why == "" || !canColocate(o, left, right) || onFullMember(o, left) {
 			continue
 		}
 		b.merges = append(b.merges, o.Now)
 		b.cooldown[right.ID] = o.Now
-		decisions = append(decisions, Decision{Kind: Merge, Shard: left.ID, Right: right.ID,
-			Why: fmt.Sprintf("both are idle and total %d bytes, within the limit of %d", left.Bytes+right.Bytes, limit)})
+		decisions = append(decisions, Decision{Kind: Merge, Shard: left.ID, Right: right.ID, Why: why})
 		i++
 	}
 	return decisions
+}
+
+// whyMerge returns the reason to merge two neighbors, or "" if they should stay apart.
+func (b *Balancer) whyMerge(o Observation, left, right Shard) string {
+	set := o.Settings
+	limit := min(set.MergeBytes, set.SplitBytes/mergeShare)
+	switch {
+	case set.MaxBytes > 0 && left.TotalBytes+right.TotalBytes > set.MaxBytes:
+	case set.MergeSmall && b.coldLong(left, o) && b.coldLong(right, o) && left.Bytes+right.Bytes <= limit:
+		return fmt.Sprintf("both are idle and total %d bytes, within the limit of %d", left.Bytes+right.Bytes, limit)
+	case !set.MergeEmpty || !right.SplitAutomatically || right.Preferred != 0 && !right.Automatic:
+	case right.Empty && right.TotalBytes <= set.MergeBytes && b.coldLong(right, o) && b.eligible(left):
+		// A merge copies only the right shard, so the left one may be large.
+		return "it was split off automatically, and is now empty"
+	}
+	return ""
+}
+
+// onFullMember reports whether a shard has a replica on a member whose disk is full.
+func onFullMember(o Observation, s Shard) bool {
+	return slices.ContainsFunc(o.Members, func(m Member) bool { return m.Full && slices.Contains(s.Voters, m.ID) })
 }
 
 func (b *Balancer) coldLong(s Shard, o Observation) bool {

@@ -78,3 +78,27 @@ func TestShardsAreNotMergedIfReplicasWouldSpanFewerZones(t *testing.T) {
 	c.Shards[0].Crowding = 0
 	require.Len(t, c.run(b, time.Hour), 1)
 }
+
+func TestOnlyTheBalancersEmptyShardsAreMergedByDefault(t *testing.T) {
+	for name, change := range map[string]func(c *cluster){
+		"merged":               func(*cluster) {},
+		"off":                  func(c *cluster) { c.Settings.MergeEmpty = false },
+		"an operator's split":  func(c *cluster) { c.Shards[1].SplitAutomatically = false },
+		"an operator's owner":  func(c *cluster) { c.Shards[1].Preferred = 1 },
+		"has keys":             func(c *cluster) { c.Shards[1].Empty = false },
+		"has much history":     func(c *cluster) { c.Shards[1].TotalBytes = 500 },
+		"in use":               func(c *cluster) { c.Shards[1].Writes = 2 },
+		"would be split again": func(c *cluster) { c.Settings.MaxBytes = 905 },
+		"a full disk":          func(c *cluster) { c.Members[2].Full = true },
+	} {
+		c := newCluster(3, merging())
+		c.Settings.MergeSmall, c.Settings.MergeEmpty = false, true
+		c.add(1, 900, 5)
+		c.add(1, 10, 0)
+		c.Shards[0].TotalBytes, c.Shards[1].TotalBytes = 900, 10
+		c.Shards[1].Empty, c.Shards[1].SplitAutomatically = true, true
+		change(c)
+		c.run(New(), time.Hour)
+		require.Equal(t, name == "merged", len(c.Shards) == 1, name)
+	}
+}

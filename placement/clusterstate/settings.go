@@ -114,7 +114,7 @@ var settings = []setting{
 		"how long a member must be down before its replicas are rebuilt on other members, if any are available",
 		defaultRepairAfter, minRepairAfter, maxRepairAfter,
 		func(c *kvdpb.ClusterSettings) **uint32 { return &c.RepairAfterSeconds }, plain),
-	toggle("balance-replicas", "balance the number of replicas across members", true,
+	toggle("balance-replicas", "balance replicas and tenants across members, by disk space and by number", true,
 		func(c *kvdpb.ClusterSettings) **bool { return &c.BalanceReplicas }),
 	toggle("owners-follow-sequencer", "place shard owners on the sequencer's member, unless a shard has a preferred owner", true,
 		func(c *kvdpb.ClusterSettings) **bool { return &c.OwnersFollowSequencer }),
@@ -126,7 +126,8 @@ var settings = []setting{
 		func(c *kvdpb.ClusterSettings) **uint32 { return &c.SpreadOwnersCpu }, plain),
 	toggle("split-by-size", "split shards that have grown larger than split-bytes", true,
 		func(c *kvdpb.ClusterSettings) **bool { return &c.SplitBySize }),
-	number("split-bytes", "shard size that triggers a split; the default grows with the store, up to 4GiB", defaultSplitBytes, minSplitBytes, maxSplitBytes,
+	number("split-bytes", "shard size that triggers a split; the default grows with the store, up to 4GiB; if unset, small disks lower the limit",
+		defaultSplitBytes, minSplitBytes, maxSplitBytes,
 		func(c *kvdpb.ClusterSettings) **uint64 { return &c.SplitBytes }, size),
 	toggle("split-by-load", "split shards whose write rate stays above split-writes", false,
 		func(c *kvdpb.ClusterSettings) **bool { return &c.SplitByLoad }),
@@ -389,6 +390,7 @@ func BalanceSettings(c *kvdpb.ClusterSettings) balance.Settings {
 		MergeSmall: OrDefault(c.MergeSmall, false), MergeBytes: int64(OrDefault(c.MergeBytes, defaultMergeBytes)),
 		MergeAfter:   time.Duration(OrDefault(c.MergeAfterSeconds, defaultMergeAfter)) * time.Second,
 		MergesPerMin: int(OrDefault(c.MaxMergesPerMinute, defaultMaxMerges)),
+		MergeEmpty:   OrDefault(c.MergeSmall, true),
 	}
 }
 

@@ -7,10 +7,10 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Replicas of healthy shards are moved for two reasons. A zone move lowers the number of pairs of a
-// shard's replicas that share a zone. A balancing move narrows a difference of two or more between
-// the replica counts of members, and never raises the number of such pairs. So moves never form a
-// cycle.
+// Replicas of healthy shards are moved for space (relief.go), and for two more reasons. A zone move
+// lowers the number of pairs of a shard's replicas that share a zone. A balancing move narrows a
+// difference of two or more between the replica counts of members, and never raises the number of
+// such pairs. So moves never form a cycle.
 //
 // A member without a zone counts as its own zone. However, a zone move never targets such a member,
 // because the member may just not have published its zone yet.
@@ -66,6 +66,9 @@ func (s *Plan) inZone(d *kvdpb.Descriptor, zone string, except *kvdpb.Replica) (
 // moveAcrossZones is a mover that moves a replica from the zone with the most replicas of the shard
 // to a zone with fewer.
 func (s *Plan) moveAcrossZones(d *kvdpb.Descriptor, canReceive func(*memberState) bool) (from *kvdpb.Replica, to *memberState) {
+	if !slices.ContainsFunc(d.Replicas, func(r *kvdpb.Replica) bool { return s.inZone(d, s.stateOf(r.Member).zone, r) > 0 }) {
+		return nil, nil
+	}
 	from = s.surplus(d)
 	fewest := s.inZone(d, s.stateOf(from.Member).zone, from)
 	for _, st := range s.receivers {
@@ -94,7 +97,7 @@ func (s *Plan) moveToBalance(d *kvdpb.Descriptor, canReceive func(*memberState) 
 			if giver.replicas-st.replicas < 2 {
 				break
 			}
-			if canReceive(st) && d.ReplicaOn(st.id) == nil && s.inZone(d, st.zone, r) <= sameZone {
+			if canReceive(st) && d.ReplicaOn(st.id) == nil && s.inZone(d, st.zone, r) <= sameZone && s.allows(d, giver, st) {
 				from, to, most = r, st, giver.replicas
 				break
 			}

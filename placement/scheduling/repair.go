@@ -170,9 +170,10 @@ func (s *Plan) pickLearner(d *kvdpb.Descriptor) *memberState {
 // pickReceiver chooses the member that gets a new replica of the shard. The parameter "out" is the
 // replica to be replaced, or nil.
 //
-// It prefers the zones with the fewest of the shard's replicas, and picks the least loaded member
-// there. It returns nil if all members in those zones are busy receiving other replicas
-// (maxIncoming). They will be free soon, so waiting is better than using another zone.
+// It prefers the zones with the fewest of the shard's replicas, and picks the emptiest member
+// there, or among equals the one with the fewest replicas. It returns nil if all members in those
+// zones are busy receiving other replicas (maxIncoming). They will be free soon, so waiting is
+// better than using another zone.
 //
 // It skips the members on which the shard does not fit, unless it fits nowhere. The copy then waits
 // at its receiver, which reports the missing space.
@@ -186,8 +187,8 @@ func (s *Plan) pickReceiver(d *kvdpb.Descriptor, out *kvdpb.Replica) (to *member
 		if n < fewest {
 			fewest, to = n, nil
 		}
-		if n == fewest && to == nil && st.incoming < maxIncoming {
-			if to = st; n == 0 {
+		if n == fewest && st.incoming < maxIncoming && (to == nil || s.rank(d, st) < s.rank(d, to)) {
+			if to = st; n == 0 && s.rank(d, st) == 0 {
 				break
 			}
 		}
@@ -211,6 +212,7 @@ func (s *Plan) surplus(d *kvdpb.Descriptor) *kvdpb.Replica {
 	}
 	return slices.MaxFunc(voters(d), func(a, b *kvdpb.Replica) int {
 		x, y := s.stateOf(a.Member), s.stateOf(b.Member)
-		return cmp.Or(cmp.Compare(s.inZone(d, x.zone, a), s.inZone(d, y.zone, b)), cmp.Compare(x.replicas, y.replicas))
+		return cmp.Or(cmp.Compare(s.inZone(d, x.zone, a), s.inZone(d, y.zone, b)),
+			cmp.Compare(s.pressure(x), s.pressure(y)), cmp.Compare(x.replicas, y.replicas))
 	})
 }

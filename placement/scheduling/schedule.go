@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/kvd-io/kvd/internal/store/capacity"
 	"github.com/kvd-io/kvd/internal/store/replication"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -39,7 +40,8 @@ func Schedule(v *clusterstate.View, alive, gone func(member uint64) bool) []*kvd
 }
 
 // Decide returns the replica changes to start, as described at Schedule. If balance is false, it
-// only repairs, and does not move replicas to balance members or zones.
+// only repairs and relieves members that are short of space (see Plan.Space), and does not move
+// replicas to balance counts or zones.
 func (s *Plan) Decide(balance bool) []*kvdpb.PlacementCommand {
 	s.cancelStuck()
 	if s.limitRise(); len(s.commands) > 0 {
@@ -47,6 +49,9 @@ func (s *Plan) Decide(balance bool) []*kvdpb.PlacementCommand {
 	}
 	if clusterstate.OrDefault(s.view.Settings.Repair, true) {
 		s.repair()
+	}
+	if len(s.commands) == 0 && clusterstate.OrDefault(s.view.Settings.BalanceReplicas, true) {
+		s.relieve()
 	}
 	if !balance || s.repairing {
 		return s.commands
@@ -88,10 +93,6 @@ type memberState struct {
 	replicas int
 	// incoming is the number of replicas that are being added to the member.
 	incoming int
-	// disk is the member's space once those replicas have arrived. It is valid only if measured is
-	// set.
-	disk     replication.Disk
-	measured bool
 }
 
 // Plan holds a snapshot of the cluster's members and replicas, and the replica changes that were
@@ -100,13 +101,14 @@ type Plan struct {
 	// MayReturn reports whether a removed member that is down may still come back with its data.
 	// Its replicas are then treated like those of a member that is gone. MayReturn may be nil.
 	MayReturn func(member uint64) bool
-	// Space returns a recent measurement of disk space. Decide calls it at most once, and only if a
-	// copy is due or in progress. If Space is nil, everything fits.
+	// Space returns a recent measurement of disk space. The plan calls it at most once, and only if
+	// a copy is possible or in progress. If Space is nil, everything fits.
 	Space func() *replication.Space
 
-	space   *replication.Space
-	view    *clusterstate.View
-	members map[uint64]*memberState
+	space    *replication.Space
+	capacity *capacity.Cluster
+	view     *clusterstate.View
+	members  map[uint64]*memberState
 	// receivers are the members that may receive replicas, in ascending order of replica count.
 	receivers []*memberState
 	// learners are the learners that have started. They are not among the receivers.
@@ -204,19 +206,27 @@ func (s *Plan) add(d *kvdpb.Descriptor, to *memberState, replaces *kvdpb.Replica
 		to.replicas++
 		to.incoming++
 		if s.measure() {
-			to.disk = to.disk.With(s.space.Shards[d.Shard])
+			s.capacity.Add(to.id, s.capacity.Shard(d.Shard))
 		}
 	}
 	if replaces != nil {
 		c.Replaces = replaces.Replica
-		s.stateOf(replaces.Member).replicas--
+		s.release(d, replaces)
 	}
 	s.sortReceivers()
 	s.commands = append(s.commands, &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_AddReplica{AddReplica: c}})
 }
 
 func (s *Plan) remove(d *kvdpb.Descriptor, r *kvdpb.Replica) {
-	s.stateOf(r.Member).replicas--
+	s.release(d, r)
 	s.sortReceivers()
 	s.commands = append(s.commands, clusterstate.Removal(d, r))
+}
+
+// release records that a replica will leave its member.
+func (s *Plan) release(d *kvdpb.Descriptor, r *kvdpb.Replica) {
+	s.stateOf(r.Member).replicas--
+	if s.capacity != nil {
+		s.capacity.Remove(r.Member, s.capacity.Shard(d.Shard))
+	}
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/kvd-io/kvd/internal/store/capacity"
 	"github.com/kvd-io/kvd/internal/store/replication"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -17,27 +18,45 @@ func (s *Plan) measure() bool {
 		return s.space != nil
 	}
 	s.space = s.Space()
-	for id, st := range s.members {
-		st.disk, st.measured = s.space.Disks[id]
-	}
-	for _, d := range s.view.Map.Live() {
-		for _, r := range d.Replicas {
-			st, held := s.stateOf(r.Member), s.space.Held[replication.Copy{Shard: d.Shard, Member: r.Member}]
-			st.disk = st.disk.With(max(s.space.Shards[d.Shard]-held, 0))
-		}
-	}
+	s.capacity = s.view.Capacity(s.space)
 	return true
 }
 
 // fits reports whether a member is known to have the space for a replica of a shard.
 func (s *Plan) fits(d *kvdpb.Descriptor, st *memberState) bool {
-	return !s.measure() || st.measured && st.disk.Left() >= s.space.Shards[d.Shard]
+	return !s.measure() || s.capacity.Measured(st.id) && s.after(d, st).Left() >= 0
+}
+
+// after returns a member's space once it has received a shard. The plan must have measured.
+func (s *Plan) after(d *kvdpb.Descriptor, st *memberState) replication.Disk {
+	return s.capacity.After(st.id, s.capacity.Shard(d.Shard))
+}
+
+// rank orders the members by how full they would be with a replica of a shard.
+func (s *Plan) rank(d *kvdpb.Descriptor, st *memberState) int {
+	if !s.measure() {
+		return 0
+	}
+	return s.capacity.Rank(st.id, s.capacity.Shard(d.Shard))
+}
+
+// pressure returns the fullness of a member that is short of space, and otherwise 0.
+func (s *Plan) pressure(st *memberState) float64 {
+	if !s.measure() {
+		return 0
+	}
+	return s.capacity.Pressure(st.id)
+}
+
+// allows reports whether space permits a move that only evens out replica counts.
+func (s *Plan) allows(d *kvdpb.Descriptor, from, to *memberState) bool {
+	return !s.measure() || s.capacity.Allows(from.id, to.id, s.capacity.Shard(d.Shard))
 }
 
 // exceedsQuota reports whether a copy would stop a cluster that still accepts writes, because of
 // the receiver's quota.
 func (s *Plan) exceedsQuota(d *kvdpb.Descriptor, st *memberState) bool {
-	return len(s.view.Alarms) == 0 && s.measure() && st.disk.With(s.space.Shards[d.Shard]).OverQuota()
+	return len(s.view.Alarms) == 0 && s.measure() && s.after(d, st).OverQuota()
 }
 
 // fitsElsewhere reports whether a shard fits on a running member that has no replica of it.
@@ -50,8 +69,8 @@ func (s *Plan) leavesHeadroom(d *kvdpb.Descriptor, st *memberState) bool {
 	if !s.measure() {
 		return true
 	}
-	size, known := s.space.Shards[d.Shard]
-	return known && st.measured && st.disk.With(size).HasHeadroom()
+	_, known := s.space.Shards[d.Shard]
+	return known && s.capacity.Measured(st.id) && s.after(d, st).HasHeadroom()
 }
 
 // cancelStuck cancels the copies that wait for disk space, unless they are repairs for which there
@@ -80,7 +99,7 @@ func (s *Plan) limitRise() {
 	limited, goal := false, unlimited.PlannedReplicas()
 	if s.view.Settings.Replicas == nil && goal > small && !replication.Exceeds(s.view.Map.Live(), small) && s.measure() {
 		members := slices.Concat(s.receivers, s.learners)
-		silent := slices.ContainsFunc(members, func(st *memberState) bool { return st.alive && !st.measured })
+		silent := slices.ContainsFunc(members, func(st *memberState) bool { return st.alive && !s.capacity.Measured(st.id) })
 		if limited = silent || !s.riseFits(members, goal); limited {
 			s.target, s.planned = min(s.target, small), small
 		}
@@ -96,33 +115,29 @@ func (s *Plan) limitRise() {
 // riseFits reports whether every shard and tenant can get that many replicas on the given members,
 // and leave them headroom. Members that are down receive nothing.
 func (s *Plan) riseFits(members []*memberState, replicas int) bool {
-	disks := map[uint64]replication.Disk{}
-	for _, st := range members {
-		disks[st.id] = st.disk
-	}
-	place := func(size int64, inQuota bool, holds func(member uint64) bool) bool {
+	disks := s.view.Capacity(s.space)
+	place := func(item capacity.Item, holds func(member uint64) bool) bool {
 		others := slices.DeleteFunc(slices.Clone(members), func(st *memberState) bool { return holds(st.id) })
 		missing := max(replicas-(len(members)-len(others)), 0)
 		others = slices.DeleteFunc(others, func(st *memberState) bool { return !st.alive })
-		slices.SortStableFunc(others, func(a, b *memberState) int { return cmp.Compare(disks[b.id].Left(), disks[a.id].Left()) })
+		slices.SortStableFunc(others, func(a, b *memberState) int {
+			return cmp.Compare(disks.After(b.id, item).Left(), disks.After(a.id, item).Left())
+		})
 		for _, st := range others[:min(missing, len(others))] {
-			disk := disks[st.id].With(size)
-			if !inQuota {
-				disk.Quota = 0
-			}
-			if disks[st.id] = disk; !disk.HasHeadroom() {
+			if !disks.After(st.id, item).HasHeadroom() {
 				return false
 			}
+			disks.Add(st.id, item)
 		}
 		return true
 	}
 	for _, d := range s.view.Map.Live() {
-		if !place(s.space.Shards[d.Shard], true, func(member uint64) bool { return d.ReplicaOn(member) != nil }) {
+		if !place(disks.Shard(d.Shard), func(member uint64) bool { return d.ReplicaOn(member) != nil }) {
 			return false
 		}
 	}
 	return !slices.ContainsFunc(s.view.Tenants(), func(t *kvdpb.Tenant) bool {
-		return !place(s.space.Tenants[t.Number], false, func(host uint64) bool {
+		return !place(disks.Tenant(t.Number), func(host uint64) bool {
 			_, seat := clusterstate.SeatOn(t, host)
 			return seat != nil
 		})

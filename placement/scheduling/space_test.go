@@ -107,7 +107,21 @@ func TestBalancingLeavesHeadroomOnSmallDisk(t *testing.T) {
 	c := newSizedCluster(t, 3, 8, 10000)
 	c.add(4, 300, false)
 	c.settle()
-	require.Equal(t, 2, c.replicasOn(4))
+	require.Equal(t, 1, c.replicasOn(4))
+}
+
+func TestFullMemberIsRelievedUnlessTheOperatorObjects(t *testing.T) {
+	c := newSizedCluster(t, 4, 8, 10000)
+	require.Empty(t, c.decide())
+	c.disks[1] = 600
+	c.Elastic.Settings = &kvdpb.ClusterSettings{BalanceReplicas: new(bool)}
+	require.Empty(t, c.decide())
+
+	c.Elastic.Settings = nil
+	c.PreferOwner(&kvdpb.PreferOwner{Shard: clusterstate.FirstShard, Member: 1})
+	c.settle()
+	require.Equal(t, 3, c.replicasOn(1))
+	require.NotNil(t, c.Shards[clusterstate.FirstShard].ReplicaOn(1))
 }
 
 func TestStuckRepairMovesToMemberWithSpace(t *testing.T) {

@@ -73,6 +73,7 @@ func (p *Plan) ForLearners(t *kvdpb.Tenant) bool {
 func (p *Plan) surplus(hosts []Host) int {
 	crowd := func(h Host) int { return max(inZone(hosts, h), 1) }
 	return slices.Index(hosts, slices.MaxFunc(hosts, func(a, b Host) int {
-		return cmp.Or(cmp.Compare(crowd(a), crowd(b)), cmp.Compare(p.load[a.ID], p.load[b.ID]))
+		return cmp.Or(cmp.Compare(crowd(a), crowd(b)), cmp.Compare(p.pressure(a.ID), p.pressure(b.ID)),
+			cmp.Compare(p.load[a.ID], p.load[b.ID]))
 	}))
 }

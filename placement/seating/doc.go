@@ -13,8 +13,9 @@
 //     five replicas. In a cluster that an earlier release created, tenants that began with three
 //     members keep three.
 //  3. The members of a tenant are in different zones.
-//  4. All hosts run about the same number of tenant members.
+//  4. No host is short of disk space while another has much more (see package capacity).
+//  5. All hosts with ample space run about the same number of tenant members.
 //
-// A tenant moves one member at a time. It shrinks, and moves members for the last two goals, only
+// A tenant moves one member at a time. It shrinks, and moves members for the last three goals, only
 // while all its hosts are up.
 package seating

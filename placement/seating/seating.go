@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/kvd-io/kvd/internal/store/capacity"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
@@ -31,6 +32,9 @@ type Host struct {
 // Plan decides which hosts run the tenants' members. It tracks the number of tenant members on each
 // host, including the members that the plan itself has assigned.
 type Plan struct {
+	// Capacity is the hosts' disk space, which the plan updates. If it is nil, sizes are ignored.
+	Capacity *capacity.Cluster
+
 	// hosts are the voting hosts. Tenant members on learners do not vote.
 	hosts, learners []Host
 	// departing are the hosts that are being removed.
@@ -69,7 +73,7 @@ func (p *Plan) Founders(number uint32, all bool) []*kvdpb.Seat {
 	var chosen []Host
 	choose := func(may func(Host) bool) {
 		for len(chosen) < p.Wanted() {
-			h, ok := p.best(chosen, func(h Host) bool { return may(h) && !slices.Contains(chosen, h) })
+			h, ok := p.best(number, chosen, func(h Host) bool { return may(h) && !slices.Contains(chosen, h) })
 			if !ok {
 				return
 			}
@@ -91,11 +95,16 @@ func (p *Plan) Founders(number uint32, all bool) []*kvdpb.Seat {
 }
 
 // best chooses the host for a tenant's next member. It considers only hosts for which may(host)
-// returns true. The parameter "beside" lists the hosts that run the tenant's other members. The
-// zone with the fewest of those members wins. Ties go to the host with the fewest tenant members.
-func (p *Plan) best(beside []Host, may func(Host) bool) (best Host, found bool) {
+// returns true. The parameter "beside" lists the hosts that run the tenant's other members. Among
+// the hosts on which the tenant fits, the zone with the fewest of those members wins. Ties go to
+// the emptier host, and then to the host with the fewest tenant members.
+func (p *Plan) best(tenant uint32, beside []Host, may func(Host) bool) (best Host, found bool) {
+	compare := func(a, b Host) int {
+		return cmp.Or(cmp.Compare(p.overflow(tenant, a), p.overflow(tenant, b)), cmp.Compare(inZone(beside, a), inZone(beside, b)),
+			cmp.Compare(p.rank(tenant, a), p.rank(tenant, b)), cmp.Compare(p.load[a.ID], p.load[b.ID]))
+	}
 	for _, h := range p.hosts {
-		if may(h) && (!found || cmp.Or(cmp.Compare(inZone(beside, h), inZone(beside, best)), cmp.Compare(p.load[h.ID], p.load[best.ID])) < 0) {
+		if may(h) && (!found || compare(h, best) < 0) {
 			best, found = h, true
 		}
 	}
@@ -124,7 +133,7 @@ func find(hosts []Host, id uint64) (Host, bool) {
 }
 
 // Decide returns updated records for the tenants whose members should be added, removed or moved.
-// If even is set, it also moves tenant members just to balance the hosts.
+// If even is set, it also moves tenant members to balance the hosts' space and counts.
 func (p *Plan) Decide(even bool) (next []*kvdpb.Tenant) {
 	room := maxConcurrentChanges
 	for _, t := range p.tenants {
@@ -132,14 +141,13 @@ func (p *Plan) Decide(even bool) (next []*kvdpb.Tenant) {
 			room--
 		}
 	}
-	for _, step := range []func(*kvdpb.Tenant) *kvdpb.Tenant{p.repair, func(t *kvdpb.Tenant) *kvdpb.Tenant { return p.improve(t, even) }} {
+	each := func(step func(*kvdpb.Tenant) *kvdpb.Tenant) {
 		for _, t := range p.tenants {
 			// The limit maxConcurrentChanges applies only to a change that is new and can make
 			// progress. So it does not apply to a tenant whose members are already changing, or to
 			// a tenant without quorum.
 			counts := !changes(t) && p.runs(t)
-			if t.State == kvdpb.Tenant_RESTORING || (counts && room <= 0) ||
-				slices.ContainsFunc(next, func(n *kvdpb.Tenant) bool { return n.Number == t.Number }) {
+			if t.State == kvdpb.Tenant_RESTORING || (counts && room <= 0) || includes(next, t) {
 				continue
 			}
 			if after := step(t); after != nil {
@@ -149,7 +157,18 @@ func (p *Plan) Decide(even bool) (next []*kvdpb.Tenant) {
 			}
 		}
 	}
+	each(p.repair)
+	if even {
+		moved := p.relieve(next, room)
+		next, room = append(next, moved...), room-len(moved)
+	}
+	each(func(t *kvdpb.Tenant) *kvdpb.Tenant { return p.improve(t, even) })
 	return next
+}
+
+// includes reports whether one of the records belongs to the tenant t.
+func includes(records []*kvdpb.Tenant, t *kvdpb.Tenant) bool {
+	return slices.ContainsFunc(records, func(r *kvdpb.Tenant) bool { return r.Number == t.Number })
 }
 
 // changes reports whether one of a tenant's members is joining or leaving.
@@ -174,7 +193,7 @@ func (p *Plan) runs(t *kvdpb.Tenant) bool {
 // spare returns the best running host for one more member of a tenant, among the hosts that do not
 // run a member of that tenant yet.
 func (p *Plan) spare(t *kvdpb.Tenant, beside []Host) (Host, bool) {
-	return p.best(beside, func(h Host) bool {
+	return p.best(t.Number, beside, func(h Host) bool {
 		_, seat := clusterstate.SeatOn(t, h.ID)
 		return h.Alive && seat == nil
 	})
@@ -255,15 +274,7 @@ func (p *Plan) repair(t *kvdpb.Tenant) (next *kvdpb.Tenant) {
 // improve removes a surplus member of a tenant, or moves a member to a better host. It returns the
 // updated record, or nil if nothing changes.
 func (p *Plan) improve(t *kvdpb.Tenant, even bool) *kvdpb.Tenant {
-	var hosts []Host
-	var members []uint64
-	for member, seat := range clusterstate.Seats(t) {
-		h, known := p.host(seat.Host)
-		if !known || !h.Alive || seat.State != kvdpb.Seat_SEATED {
-			return nil
-		}
-		hosts, members = append(hosts, h), append(members, member)
-	}
+	hosts, members := p.settled(t)
 	if _, high := p.bounds(t); len(hosts) > high {
 		next := clusterstate.NextVersion(t)
 		p.leave(next, members[p.surplus(hosts)])
@@ -271,29 +282,49 @@ func (p *Plan) improve(t *kvdpb.Tenant, even bool) *kvdpb.Tenant {
 	}
 	for i, from := range hosts {
 		others := slices.Delete(slices.Clone(hosts), i, i+1)
-		to, ok := p.spare(t, others)
-		if !ok {
-			return nil
-		}
-		zones := cmp.Compare(inZone(others, to), inZone(others, from))
-		uneven := p.load[from.ID]-p.load[to.ID] >= max(2, p.load[from.ID]/unevenShare)
-		if zones < 0 || (zones == 0 && even && uneven) {
-			next := clusterstate.NextVersion(t)
-			p.leave(next, members[i])
-			p.join(next, to)
-			return next
+		if to, ok := p.best(t.Number, others, func(h Host) bool {
+			return h.Alive && p.worthMoving(t, from, h, others, even) && !slices.Contains(hosts, h)
+		}); ok {
+			return p.move(t, members[i], to)
 		}
 	}
 	return nil
+}
+
+// settled returns a tenant's hosts and its members on them. It returns nil if a host is down, or if
+// a member is joining or leaving.
+func (p *Plan) settled(t *kvdpb.Tenant) (hosts []Host, members []uint64) {
+	for member, seat := range clusterstate.Seats(t) {
+		h, known := p.host(seat.Host)
+		if !known || !h.Alive || seat.State != kvdpb.Seat_SEATED {
+			return nil, nil
+		}
+		hosts, members = append(hosts, h), append(members, member)
+	}
+	return hosts, members
+}
+
+// move returns the next record of a tenant, in which a member moves to another host.
+func (p *Plan) move(t *kvdpb.Tenant, member uint64, to Host) *kvdpb.Tenant {
+	next := clusterstate.NextVersion(t)
+	p.leave(next, member)
+	p.join(next, to)
+	return next
 }
 
 func (p *Plan) leave(t *kvdpb.Tenant, member uint64) {
 	seat := clusterstate.SeatOf(t, member)
 	seat.State = kvdpb.Seat_LEAVING
 	p.load[seat.Host]--
+	if c := p.Capacity; c != nil {
+		c.Remove(seat.Host, c.Tenant(t.Number))
+	}
 }
 
 func (p *Plan) join(t *kvdpb.Tenant, h Host) {
 	t.Seats = append(t.Seats, &kvdpb.Seat{Host: h.ID, State: kvdpb.Seat_JOINING})
 	p.load[h.ID]++
+	if c := p.Capacity; c != nil {
+		c.Add(h.ID, c.Tenant(t.Number))
+	}
 }

@@ -47,7 +47,8 @@ type Balancer struct {
 		sync.Mutex
 		core *balance.Balancer
 		// last holds each member's previous report, from which rates are computed.
-		last map[uint64]timedReport
+		last  map[uint64]timedReport
+		sizes memberSizes
 	}
 }
 
@@ -151,8 +152,7 @@ func (b *Balancer) carryOut(ctx context.Context, d balance.Decision) error {
 		if !ok {
 			return fmt.Errorf("%s is not a user key", keyspace.Format(d.Key))
 		}
-		_, _, err := b.o.Split(ctx, key)
-		return err
+		return b.o.splitAutomatically(ctx, key)
 	}
 	_, err := b.o.placement.Update(ctx, &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_PreferOwner{
 		PreferOwner: &kvdpb.PreferOwner{Shard: d.Shard, Member: d.Member, Automatic: true}}})
@@ -165,9 +165,11 @@ func (b *Balancer) observe(ctx context.Context) balance.Observation {
 	set := clusterstate.BalanceSettings(v.Settings)
 	if v.Settings == nil || v.Settings.SplitBytes == nil {
 		set.SplitBytes = grownSplitBytes(set.SplitBytes, v.Map.Live())
+		set.MaxBytes = b.mu.sizes.shardLimit(v.WantedReplicas())
 	}
+	set.MergeEmpty = set.MergeEmpty && v.Standby() == nil // a standby rejects merges
 	o := balance.Observation{Now: time.Since(b.began), Sequencer: b.o.cfg.Member, Settings: set}
-	now := b.ask(ctx, v.Members, set.SplitBytes)
+	now := b.ask(ctx, v.Members, &kvdpb.LoadRequest{SplitBytes: set.SplitBytes, MaxBytes: set.MaxBytes})
 	loads, owners, rates := map[uint64]*kvdpb.ShardLoad{}, map[uint64]uint64{}, map[uint64]requestRates{}
 	for _, m := range v.Members {
 		member := balance.Member{ID: m.Id, CPU: -1}
@@ -181,10 +183,10 @@ func (b *Balancer) observe(ctx context.Context) balance.Observation {
 		}
 		o.Members = append(o.Members, member)
 	}
-	b.mu.last = now
+	b.mu.last, b.mu.sizes = now, b.mu.sizes.with(v.Members, now)
 	for _, d := range v.Map.Live() {
 		s := balance.Shard{ID: d.Shard, Owner: owners[d.Shard], Busy: clusterstate.Doing(v.Map, d) != "", Crowding: v.Crowding(d),
-			Preferred: d.PreferredOwner, Automatic: d.PreferredAutomatically,
+			Preferred: d.PreferredOwner, Automatic: d.PreferredAutomatically, SplitAutomatically: d.SplitAutomatically,
 			Reads: rates[d.Shard].reads, Writes: rates[d.Shard].writes, CrossShard: rates[d.Shard].crossShard}
 		for _, r := range d.Replicas {
 			if r.LastingVoter() {
@@ -193,9 +195,11 @@ func (b *Balancer) observe(ctx context.Context) balance.Observation {
 		}
 		if l := loads[d.Shard]; l != nil {
 			s.Bytes, s.Middle, s.Balanced = l.Bytes, orNil(l.Middle), orNil(l.Balanced)
+			s.TotalBytes, s.Empty = l.TotalBytes, l.Empty
 		}
 		o.Shards = append(o.Shards, s)
 	}
+	markFull(&o, now)
 	return o
 }
 
@@ -242,7 +246,7 @@ func follows(before, now timedReport) bool {
 }
 
 // ask requests the members' reports concurrently.
-func (b *Balancer) ask(ctx context.Context, members []*kvdpb.Member, splitBytes int64) map[uint64]timedReport {
+func (b *Balancer) ask(ctx context.Context, members []*kvdpb.Member, req *kvdpb.LoadRequest) map[uint64]timedReport {
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
 	loads := poll.Members[kvdpb.LoadsClient]{Self: b.o.cfg.Member, Alive: b.o.cfg.Alive, Client: kvdpb.NewLoadsClient, Timeout: reportTimeout,
@@ -250,7 +254,7 @@ func (b *Balancer) ask(ctx context.Context, members []*kvdpb.Member, splitBytes 
 	got := map[uint64]timedReport{}
 	// After the timeout, use the responses that have arrived.
 	silent, _ := poll.All(ctx, members, func(member uint64) (timedReport, error) {
-		r, err := poll.Ask(ctx, loads, member, &kvdpb.LoadRequest{SplitBytes: splitBytes}, b.Report, kvdpb.LoadsClient.Report)
+		r, err := poll.Ask(ctx, loads, member, req, b.Report, kvdpb.LoadsClient.Report)
 		return timedReport{time.Now(), r}, err
 	}, func(m *kvdpb.Member, r timedReport) { got[m.Id] = r })
 	for _, m := range silent {
@@ -270,15 +274,17 @@ func (b *Balancer) Report(ctx context.Context, req *kvdpb.LoadRequest) (*kvdpb.L
 		if !r.Serving() {
 			return true
 		}
-		l, err := r.Load(ctx, req.SplitBytes)
+		l, err := r.LoadWithin(ctx, req.SplitBytes, req.MaxBytes)
 		if err != nil {
 			b.o.cfg.Logger.Debug("cannot tell the load of a shard", zap.Uint64("shard", r.Shard()), zap.Error(err))
 			return ctx.Err() == nil
 		}
 		report.Shards = append(report.Shards, &kvdpb.ShardLoad{
-			Shard: r.Shard(), Bytes: l.Bytes, Reads: l.Reads, Writes: l.Writes, CrossShard: l.CrossShard, Middle: l.Middle, Balanced: l.Balanced})
+			Shard: r.Shard(), Bytes: l.Bytes, Reads: l.Reads, Writes: l.Writes, CrossShard: l.CrossShard, Middle: l.Middle, Balanced: l.Balanced,
+			TotalBytes: l.TotalBytes, Empty: l.Empty})
 		return true
 	})
+	b.o.reportSize(report)
 	return report, nil
 }
 

@@ -8,7 +8,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvd-io/kvd/placement/balance"
+	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/version"
 )
 
 // Rates need two reports that are at least a second apart, with no restart of the member in
@@ -57,4 +59,17 @@ func TestBalancerExecutesTransferAndMergeDecisions(t *testing.T) {
 	require.NoError(t, b.carryOut(ctx, balance.Decision{Kind: balance.Merge, Shard: 2, Right: 3}))
 	require.Len(t, c.Map().Live(), 1)
 	require.Error(t, b.carryOut(ctx, balance.Decision{Kind: balance.Split, Shard: 2, Key: []byte{0xff}}), "no user's key")
+}
+
+func TestOperatorTakesOverAnAutomaticBoundary(t *testing.T) {
+	c, o := newCluster(t, 3, "m")
+	mark := clusterstate.Command(&kvdpb.MarkSplit{Shard: 3, Automatic: true})
+	_, err := o.update(t.Context(), mark)
+	require.ErrorContains(t, err, "needs level 8")
+	c.do(clusterstate.Command(&kvdpb.RaiseLevel{Level: uint32(version.Level8), Members: c.View().Everybody()}))
+	c.do(mark)
+	require.True(t, o.Balancer().observe(t.Context()).Shards[1].SplitAutomatically)
+	_, _, err = o.Split(t.Context(), []byte("m"))
+	require.Error(t, err)
+	require.False(t, c.Map().ByID(3).SplitAutomatically)
 }

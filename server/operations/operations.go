@@ -73,6 +73,10 @@ type Config struct {
 	// Room returns an error if one of the members has no capacity for another shard. The error
 	// names that member.
 	Room func(ctx context.Context, members []uint64) error
+	// FreeBytes, which may be nil, returns the disk's free space above the reserve. QuotaBytes is
+	// the member's quota, if it is positive.
+	FreeBytes  func() (bytes int64, known bool)
+	QuotaBytes int64
 	// Tenant is set for a tenant. Its balancer ignores CPU usage, because the process is shared.
 	Tenant bool
 	Logger *zap.Logger
@@ -90,12 +94,6 @@ func New(cfg Config) *Operations {
 
 // Balancer returns this member's balancer.
 func (o *Operations) Balancer() *Balancer { return o.balancer }
-
-// Split splits the shard that contains a user key, making key the start of the right half. It
-// returns when both halves are serving. The router forwards the request to the shard's owner.
-func (o *Operations) Split(ctx context.Context, key []byte) (left, right *kvdpb.Descriptor, err error) {
-	return o.router.Split(ctx, key)
-}
 
 // pollInterval is how often a call checks a condition that triggers no notification.
 const pollInterval = 20 * time.Millisecond

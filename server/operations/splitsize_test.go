@@ -55,3 +55,19 @@ func TestSettingsShowTheSplitSizeThatIsInEffect(t *testing.T) {
 	explicit := withClusterDefault(v, clusterstate.Setting{Name: "split-bytes", Value: "1GiB", Set: true})
 	require.Equal(t, []string{"1GiB", "2GiB"}, []string{explicit.Value, explicit.Default})
 }
+
+func TestShardLimitFollowsDisksAndQuotasOnlyIfShardsMayMove(t *testing.T) {
+	var sizes memberSizes
+	limit := func(members int, disk int64) int64 {
+		all, reports := []*kvdpb.Member{}, map[uint64]timedReport{}
+		for id := range uint64(members) {
+			all, reports[id] = append(all, &kvdpb.Member{Id: id}), timedReport{report: &kvdpb.LoadReport{DiskBytes: disk, QuotaBytes: 2 << 30}}
+		}
+		sizes = sizes.with(all, reports)
+		return sizes.shardLimit(min(members, 3))
+	}
+	require.EqualValues(t, 8<<30, limit(1, 16<<30))
+	require.EqualValues(t, 1<<30, limit(3, 16<<30))
+	require.EqualValues(t, 1<<30, limit(3, 1<<20), "another program fills the disks")
+	require.EqualValues(t, 128<<20, limit(4, 16<<30))
+}

@@ -27,6 +27,8 @@
 //     on goroutines or on map iteration order.
 //   - Every command that the placement group rejects is counted.
 //
+// The tests in capacity_test.go fill simulated disks, to check the placement by size.
+//
 // [Scenarios] are the runs described in results/README.md, which `make sim` generates. A short
 // version of each runs as a test.
 package sim

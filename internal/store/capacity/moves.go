@@ -57,6 +57,18 @@ func (c *Cluster) Relieves(from, to uint64, item Item) bool {
 	return giver > crowded && receiver <= min(giver-margin, ceiling)
 }
 
+// MayRelieve is a quick check that is false if Relieves is false for all items.
+func (c *Cluster) MayRelieve(from, to uint64) bool {
+	if !c.Measured(from) || !c.Measured(to) {
+		return false
+	}
+	disk := c.members[to].disk
+	if disk == c.members[from].disk {
+		return from != to && c.members[from].quota != nil
+	}
+	return disk.fullness(0) <= c.Pressure(from)-margin
+}
+
 // Allows reports whether an item may move just to even out the members' counts.
 func (c *Cluster) Allows(from, to uint64, item Item) bool {
 	_, receiver := c.compare(from, to, item)

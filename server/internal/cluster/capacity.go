@@ -13,6 +13,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/server/descriptors"
 	"github.com/kvd-io/kvd/server/safety"
+	"github.com/kvd-io/kvd/server/space"
 )
 
 // capacityTimeout limits the wait for another member to report whether it can take a shard.
@@ -85,4 +86,13 @@ func (r *capacity) localRefusal() string {
 		return err.Error()
 	}
 	return ""
+}
+
+// freeBytes implements operations.Config.FreeBytes.
+func (c *Cluster) freeBytes() (bytes int64, known bool) {
+	disks, err := c.Host.Disks.Space()
+	if err != nil || len(disks) == 0 {
+		return 0, false
+	}
+	return disks[0].Free - space.ReserveOf(disks[0], c.Config.DiskReserveBytes), true
 }

@@ -83,6 +83,7 @@ func (c *Cluster) openShards() (err error) {
 		Member: self, Incarnation: c.Identity.Incarnation, Tenant: c.Tenant != nil,
 		Placement: c.Placement, Router: c.Router, Manager: c.Manager, Conn: c.Mesh.Conn,
 		Alive: c.Alive, AskReplica: c.replicaStatus, Room: capacity.check, Logger: c.Log,
+		FreeBytes: c.freeBytes, QuotaBytes: c.QuotaBytes,
 	})
 	kvdpb.RegisterLoadsServer(c.Mesh.Registrar(), c.Operations.Balancer())
 	return nil

@@ -98,7 +98,7 @@ func (a *Admin) create(
 		if err := complete(v, t); err != nil {
 			return nil, err
 		}
-		t.Seats = a.cfg.plan(v).Founders(t.Number, !t.Restored)
+		t.Seats = a.cfg.planWithSpace(v, false).Founders(t.Number, !t.Restored)
 		t.Founders = uint32(len(t.Seats))
 		return put(t), nil
 	})

@@ -73,7 +73,11 @@ func (s *scheduler) step(ctx context.Context, v *clusterstate.View) bool {
 			}
 		}
 	}
-	next := s.cfg.plan(v).Decide(clusterstate.OrDefault(v.Settings.BalanceReplicas, true))
+	even := clusterstate.OrDefault(v.Settings.BalanceReplicas, true)
+	next := s.cfg.planWithSpace(v, false).Decide(even)
+	if len(next) > 0 { // the measurement may have been too old to act on
+		next = s.cfg.planWithSpace(v, true).Decide(even)
+	}
 	if len(next) > 0 {
 		s.propose(ctx, put(next...), "moving tenant members", zap.Int("tenants", len(next)), zap.String("first", next[0].Name))
 	}

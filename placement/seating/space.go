@@ -1,0 +1,95 @@
+package seating
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/kvd-io/kvd/placement/clusterstate"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+// overflow returns 1 if a member of the tenant is known not to fit on the host, and otherwise 0.
+func (p *Plan) overflow(tenant uint32, h Host) int {
+	if c := p.Capacity; c != nil && c.After(h.ID, c.Tenant(tenant)).Left() < 0 {
+		return 1
+	}
+	return 0
+}
+
+// rank orders the hosts by how full they would be with a member of the tenant.
+func (p *Plan) rank(tenant uint32, h Host) int {
+	if c := p.Capacity; c != nil {
+		return c.Rank(h.ID, c.Tenant(tenant))
+	}
+	return 0
+}
+
+// pressure returns the fullness of a host that is short of space, and otherwise 0.
+func (p *Plan) pressure(host uint64) float64 {
+	if p.Capacity == nil {
+		return 0
+	}
+	return p.Capacity.Pressure(host)
+}
+
+// worthMoving reports whether a tenant's member should move between two hosts. others are the hosts
+// of its other members. Unless even is set, only a better spread over zones is a reason.
+func (p *Plan) worthMoving(t *kvdpb.Tenant, from, to Host, others []Host, even bool) bool {
+	c := p.Capacity
+	switch zones := cmp.Compare(inZone(others, to), inZone(others, from)); {
+	case zones < 0:
+		return c == nil || c.Measured(to.ID) && c.After(to.ID, c.Tenant(t.Number)).HasHeadroom()
+	case zones > 0 || !even:
+		return false
+	}
+	uneven := p.load[from.ID]-p.load[to.ID] >= max(2, p.load[from.ID]/unevenShare)
+	return uneven && (c == nil || c.Allows(from.ID, to.ID, c.Tenant(t.Number)))
+}
+
+// relieve moves the members of up to limit tenants off hosts that are short of space, starting with
+// the fullest host and its largest tenant. It skips the tenants in decided.
+func (p *Plan) relieve(decided []*kvdpb.Tenant, limit int) (next []*kvdpb.Tenant) {
+	c := p.Capacity
+	givers := slices.DeleteFunc(slices.Clone(p.hosts), func(h Host) bool {
+		return p.pressure(h.ID) == 0 || !slices.ContainsFunc(p.hosts, func(to Host) bool { return c.MayRelieve(h.ID, to.ID) })
+	})
+	if len(givers) == 0 {
+		return nil
+	}
+	tenants := slices.DeleteFunc(slices.Clone(p.tenants), func(t *kvdpb.Tenant) bool {
+		return t.State == kvdpb.Tenant_RESTORING || includes(decided, t)
+	})
+	slices.SortStableFunc(tenants, func(a, b *kvdpb.Tenant) int { return cmp.Compare(c.Tenant(b.Number).Bytes, c.Tenant(a.Number).Bytes) })
+	for len(givers) > 0 && len(next) < limit {
+		slices.SortStableFunc(givers, func(a, b Host) int { return cmp.Compare(p.pressure(b.ID), p.pressure(a.ID)) })
+		if i, after := p.relieveHost(givers[0], tenants); after != nil {
+			next, tenants = append(next, after), slices.Delete(tenants, i, i+1)
+		} else {
+			givers = givers[1:]
+		}
+	}
+	return next
+}
+
+// relieveHost moves the first of the tenants whose move relieves the host. It returns the tenant's
+// index and updated record, which is nil if there is no such tenant.
+func (p *Plan) relieveHost(from Host, tenants []*kvdpb.Tenant) (int, *kvdpb.Tenant) {
+	for i, t := range tenants {
+		member, seat := clusterstate.SeatOn(t, from.ID)
+		if seat == nil {
+			continue
+		}
+		hosts, _ := p.settled(t)
+		if hosts == nil {
+			continue
+		}
+		others := slices.DeleteFunc(slices.Clone(hosts), func(h Host) bool { return h == from })
+		if to, ok := p.best(t.Number, others, func(h Host) bool {
+			return h.Alive && !slices.Contains(hosts, h) && inZone(others, h) <= inZone(others, from) &&
+				p.Capacity.Relieves(from.ID, h.ID, p.Capacity.Tenant(t.Number))
+		}); ok {
+			return i, p.move(t, member, to)
+		}
+	}
+	return 0, nil
+}
