@@ -35,6 +35,9 @@ the handover is complete.`
 			remove = forceRemove(client)
 		}
 		progress := healthcli.CopyProgress{Admin: kvdpb.NewShardAdminClient(client.ActiveConnection())}
+		if warning := shortfallWarning(progress.Status(cmd.Context()), id); warning != "" {
+			fmt.Fprintln(cmd.ErrOrStderr(), warning)
+		}
 		defer progress.Follow(cmd.Context(), cmd.ErrOrStderr())()
 		// Only the removal gets the long default, so that an unreachable cluster fails quickly.
 		handoverTimeout := global.CommandTimeOut
@@ -60,6 +63,18 @@ the handover is complete.`
 		return nil
 	})
 	tolerateMissing(cmd)
+}
+
+// shortfallWarning returns a warning if the other members have no space for a member's data. s may
+// be nil.
+func shortfallWarning(s *kvdpb.StatusResponse, member uint64) string {
+	for _, m := range s.GetMembers() {
+		if m.MemberId == member && m.ShortfallBytes > 0 {
+			return fmt.Sprintf("Warning: about %s of this member's data fits on no other member. "+
+				"The data cannot move until you add a member or free up space.", output.Size(m.ShortfallBytes))
+		}
+	}
+	return ""
 }
 
 // unfinishedRemoval returns the advice after a removal has timed out. s may be nil.

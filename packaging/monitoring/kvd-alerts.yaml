@@ -39,6 +39,22 @@ groups:
           summary: "{{ $labels.job }} rejects writes: the NOSPACE alarm is active"
           description: "Run kvctl status to see the cause. Free up disk space, compact the history or raise --quota-backend-bytes, then run kvctl alarm disarm."
           runbook_url: https://github.com/kvd-io/kvd/blob/main/docs/runbook.md#kvdnospace
+      - alert: KvdCapacityLow
+        expr: max by (job) (kvd_capacity_stored_bytes / (kvd_capacity_stored_bytes + kvd_capacity_free_bytes > 0)) >= 0.7
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }} uses {{ $value | humanizePercentage }} of its capacity"
+          description: "Add a member or enlarge the disks while there is still space to move replicas. Run kvctl status for advice."
+          runbook_url: https://github.com/kvd-io/kvd/blob/main/docs/runbook.md#kvdcapacitylow
+      - alert: KvdDiskFull
+        expr: kvd_paused_replicas > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has a full disk and has paused its replicas"
+          description: "The member does not count toward quorum, so another failure can stop writes. Free up disk space or add a member."
+          runbook_url: https://github.com/kvd-io/kvd/blob/main/docs/runbook.md#kvddiskfull
       - alert: KvdQuotaNearlyUsed
         expr: etcd_mvcc_db_total_size_in_use_in_bytes / (etcd_server_quota_backend_bytes > 0) > 0.85 and on (instance) kvd_server_version
         for: 10m

@@ -140,6 +140,10 @@ func TestAlertsFireOnlyWhenTheirConditionsHold(t *testing.T) {
 		{"it has none", "KvdTenantQuotaNearlyUsed", strings.ReplaceAll(tenantSeats, "1000x", "0x"), 99 * time.Minute, false},
 		{"in 15 days", "KvdTenantCertificateEnds", tenantCA, time.Hour, false},
 		{"in 13 days", "KvdTenantCertificateEnds", tenantCA, 2 * day, true},
+		{"half full", "KvdCapacityLow", fillingCluster, 50 * time.Minute, false},
+		{"four fifths full", "KvdCapacityLow", fillingCluster, 80 * time.Minute, true},
+		{"none paused", "KvdDiskFull", `kvd_paused_replicas{job="kvd"} 0x100`, time.Hour, false},
+		{"some paused", "KvdDiskFull", `kvd_paused_replicas{job="kvd"} 3x100`, time.Hour, true},
 		{"slow but advancing", "KvdReplicaCopyStalled", `kvd_replica_copy_idle_seconds{job="kvd"} 20x100`, time.Hour, false},
 		{"no progress", "KvdReplicaCopyStalled", `kvd_replica_copy_idle_seconds{job="kvd"} 0+60x100`, 7 * time.Minute, true},
 		{"current", "KvdStandbyBehind", `kvd_standby_lag_seconds{job="kvd"} 2x100`, time.Hour, false},
@@ -155,3 +159,9 @@ func TestAlertsFireOnlyWhenTheirConditionsHold(t *testing.T) {
 		require.Equal(t, c.speaks, speaks(t, c.alert, c.series, c.after), "%s: %s", c.alert, c.name)
 	}
 }
+
+// fillingCluster uses another percent of its capacity each minute. Member a is the leader.
+const fillingCluster = `kvd_capacity_stored_bytes{job="kvd",instance="a"} 0+1x100
+	kvd_capacity_free_bytes{job="kvd",instance="a"} 100-1x100
+	kvd_capacity_stored_bytes{job="kvd",instance="b"} 0x100
+	kvd_capacity_free_bytes{job="kvd",instance="b"} 0x100`

@@ -42,7 +42,7 @@ const (
 	Problem_MEMBER_NEVER_STARTED Problem_Kind = 7
 	Problem_ALARM_NO_SPACE       Problem_Kind = 8
 	Problem_ALARM_CORRUPT        Problem_Kind = 9
-	// DISK_NEARLY_FULL: the member will soon reject writes for lack of disk space.
+	// DISK_NEARLY_FULL: the member is out of disk space or inodes, or soon will be.
 	Problem_DISK_NEARLY_FULL Problem_Kind = 10
 	// CERTIFICATE_ENDS: a certificate expires soon, has expired or cannot be read.
 	Problem_CERTIFICATE_ENDS Problem_Kind = 11
@@ -84,6 +84,9 @@ const (
 	Problem_AUTH_DISABLED Problem_Kind = 91
 	// CAPACITY_LOW: the data takes most of the space that the cluster has for it. It is a warning.
 	Problem_CAPACITY_LOW Problem_Kind = 170
+	// CORRUPTION_CHECK_UNFINISHED: the replicas of some shards could not be compared. It is a
+	// warning.
+	Problem_CORRUPTION_CHECK_UNFINISHED Problem_Kind = 171
 )
 
 // Enum value maps for Problem_Kind.
@@ -118,37 +121,39 @@ var (
 		90:  "PEER_PORT_ACCEPTS_CLIENTS",
 		91:  "AUTH_DISABLED",
 		170: "CAPACITY_LOW",
+		171: "CORRUPTION_CHECK_UNFINISHED",
 	}
 	Problem_Kind_value = map[string]int32{
-		"UNKNOWN":                   0,
-		"NO_MAJORITY":               1,
-		"NO_LEADER":                 2,
-		"SHARDS_LOST":               3,
-		"SHARDS_ELECTING":           4,
-		"SHARDS_BLOCKED":            75,
-		"MEMBER_DOWN":               5,
-		"MEMBER_SILENT":             6,
-		"MEMBER_NEVER_STARTED":      7,
-		"ALARM_NO_SPACE":            8,
-		"ALARM_CORRUPT":             9,
-		"DISK_NEARLY_FULL":          10,
-		"CERTIFICATE_ENDS":          11,
-		"REPLICAS_DAMAGED":          12,
-		"UNDER_REPLICATED":          13,
-		"NOTHING_TO_SPARE":          14,
-		"MEMBER_NOT_READY":          15,
-		"CLOCK_SKEW":                50,
-		"BACKUP_BEHIND":             16,
-		"STANDBY_BEHIND":            160,
-		"STANDBY_DIVERGED":          161,
-		"TENANT_IN_TROUBLE":         17,
-		"LINK_BROKEN":               30,
-		"DISK_SLOW":                 31,
-		"OPERATION_STALLED":         40,
-		"TENANTS_NOT_ISOLATED":      41,
-		"PEER_PORT_ACCEPTS_CLIENTS": 90,
-		"AUTH_DISABLED":             91,
-		"CAPACITY_LOW":              170,
+		"UNKNOWN":                     0,
+		"NO_MAJORITY":                 1,
+		"NO_LEADER":                   2,
+		"SHARDS_LOST":                 3,
+		"SHARDS_ELECTING":             4,
+		"SHARDS_BLOCKED":              75,
+		"MEMBER_DOWN":                 5,
+		"MEMBER_SILENT":               6,
+		"MEMBER_NEVER_STARTED":        7,
+		"ALARM_NO_SPACE":              8,
+		"ALARM_CORRUPT":               9,
+		"DISK_NEARLY_FULL":            10,
+		"CERTIFICATE_ENDS":            11,
+		"REPLICAS_DAMAGED":            12,
+		"UNDER_REPLICATED":            13,
+		"NOTHING_TO_SPARE":            14,
+		"MEMBER_NOT_READY":            15,
+		"CLOCK_SKEW":                  50,
+		"BACKUP_BEHIND":               16,
+		"STANDBY_BEHIND":              160,
+		"STANDBY_DIVERGED":            161,
+		"TENANT_IN_TROUBLE":           17,
+		"LINK_BROKEN":                 30,
+		"DISK_SLOW":                   31,
+		"OPERATION_STALLED":           40,
+		"TENANTS_NOT_ISOLATED":        41,
+		"PEER_PORT_ACCEPTS_CLIENTS":   90,
+		"AUTH_DISABLED":               91,
+		"CAPACITY_LOW":                170,
+		"CORRUPTION_CHECK_UNFINISHED": 171,
 	}
 )
 
@@ -314,9 +319,11 @@ type MemberReport struct {
 	CopyingShards []uint64 `protobuf:"varint,60,rep,packed,name=copying_shards,json=copyingShards,proto3" json:"copying_shards,omitempty"`
 	// copies lists up to 100 unfinished replica copies to this member, stalled ones first. A host
 	// includes the copies of its tenants.
-	Copies        []*ReplicaCopy `protobuf:"bytes,61,rep,name=copies,proto3" json:"copies,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Copies []*ReplicaCopy `protobuf:"bytes,61,rep,name=copies,proto3" json:"copies,omitempty"`
+	// unchecked_shards lists the owned shards whose corruption checks keep failing to finish.
+	UncheckedShards []uint64 `protobuf:"varint,70,rep,packed,name=unchecked_shards,json=uncheckedShards,proto3" json:"unchecked_shards,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *MemberReport) Reset() {
@@ -478,6 +485,13 @@ func (x *MemberReport) GetCopyingShards() []uint64 {
 func (x *MemberReport) GetCopies() []*ReplicaCopy {
 	if x != nil {
 		return x.Copies
+	}
+	return nil
+}
+
+func (x *MemberReport) GetUncheckedShards() []uint64 {
+	if x != nil {
+		return x.UncheckedShards
 	}
 	return nil
 }
@@ -768,7 +782,7 @@ func (x *RoundTrip) GetMicros() int64 {
 	return 0
 }
 
-// DiskRoom is a disk's space in bytes. A member rejects writes when less than reserve is free.
+// DiskRoom is a disk's space in bytes. The disk is full when less than reserve is free.
 type DiskRoom struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Total   int64                  `protobuf:"varint,1,opt,name=total,proto3" json:"total,omitempty"`
@@ -2400,7 +2414,7 @@ const file_kvdpb_status_proto_rawDesc = "" +
 	"\x05reads\x18\x01 \x01(\x01R\x05reads\x12\x16\n" +
 	"\x06writes\x18\x02 \x01(\x01R\x06writes\")\n" +
 	"\rReportRequest\x12\x18\n" +
-	"\abusiest\x18\x01 \x01(\rR\abusiest\"\xc4\x06\n" +
+	"\abusiest\x18\x01 \x01(\rR\abusiest\"\xef\x06\n" +
 	"\fMemberReport\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x12%\n" +
 	"\x0euptime_seconds\x18\x02 \x01(\x03R\ruptimeSeconds\x12%\n" +
@@ -2424,7 +2438,8 @@ const file_kvdpb_status_proto_rawDesc = "" +
 	"\x11clock_unix_millis\x182 \x01(\x03R\x0fclockUnixMillis\x12(\n" +
 	"\rhistory_bytes\x183 \x01(\x03H\x00R\fhistoryBytes\x88\x01\x01\x12%\n" +
 	"\x0ecopying_shards\x18< \x03(\x04R\rcopyingShards\x12*\n" +
-	"\x06copies\x18= \x03(\v2\x12.kvdpb.ReplicaCopyR\x06copiesB\x10\n" +
+	"\x06copies\x18= \x03(\v2\x12.kvdpb.ReplicaCopyR\x06copies\x12)\n" +
+	"\x10unchecked_shards\x18F \x03(\x04R\x0funcheckedShardsB\x10\n" +
 	"\x0e_history_bytes\"\xd3\x02\n" +
 	"\vReplicaCopy\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\x04R\x05shard\x12\x16\n" +
@@ -2588,7 +2603,7 @@ const file_kvdpb_status_proto_rawDesc = "" +
 	"\fend_internal\x18\x05 \x01(\bR\vendInternal\x12&\n" +
 	"\x0fowner_member_id\x18\x06 \x01(\x04R\rownerMemberId\x12*\n" +
 	"\x11owner_member_name\x18\a \x01(\tR\x0fownerMemberName\x12(\n" +
-	"\atraffic\x18\b \x01(\v2\x0e.kvdpb.TrafficR\atraffic\"\xa3\x06\n" +
+	"\atraffic\x18\b \x01(\v2\x0e.kvdpb.TrafficR\atraffic\"\xc5\x06\n" +
 	"\aProblem\x12'\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x13.kvdpb.Problem.KindR\x04kind\x12\x1b\n" +
 	"\tmember_id\x18\x02 \x01(\x04R\bmemberId\x12\x16\n" +
@@ -2597,7 +2612,7 @@ const file_kvdpb_status_proto_rawDesc = "" +
 	"shardCount\x12\x12\n" +
 	"\x04what\x18\x05 \x01(\tR\x04what\x12\x16\n" +
 	"\x06advice\x18\x06 \x01(\tR\x06advice\x12\x18\n" +
-	"\acommand\x18\a \x01(\tR\acommand\"\xd2\x04\n" +
+	"\acommand\x18\a \x01(\tR\acommand\"\xf4\x04\n" +
 	"\x04Kind\x12\v\n" +
 	"\aUNKNOWN\x10\x00\x12\x0f\n" +
 	"\vNO_MAJORITY\x10\x01\x12\r\n" +
@@ -2629,7 +2644,8 @@ const file_kvdpb_status_proto_rawDesc = "" +
 	"\x14TENANTS_NOT_ISOLATED\x10)\x12\x1d\n" +
 	"\x19PEER_PORT_ACCEPTS_CLIENTS\x10Z\x12\x11\n" +
 	"\rAUTH_DISABLED\x10[\x12\x11\n" +
-	"\fCAPACITY_LOW\x10\xaa\x012A\n" +
+	"\fCAPACITY_LOW\x10\xaa\x01\x12 \n" +
+	"\x1bCORRUPTION_CHECK_UNFINISHED\x10\xab\x012A\n" +
 	"\n" +
 	"Conditions\x123\n" +
 	"\x06Report\x12\x14.kvdpb.ReportRequest\x1a\x13.kvdpb.MemberReportB#Z!github.com/kvd-io/kvd/proto/kvdpbb\x06proto3"

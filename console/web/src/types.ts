@@ -131,6 +131,7 @@ export interface Status {
   busiest_clients?: { address?: string, traffic?: Traffic }[]
   standby_for?: string
   groups?: number
+  capacity?: { stored_bytes?: string, free_bytes?: string, add_member?: boolean }
   fault_tolerance?: { failures?: number, tenant_failures?: number, etcd_failures?: number, advice?: string, command?: string }
 }
 

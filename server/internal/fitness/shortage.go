@@ -40,3 +40,13 @@ func (d *Disk) Shortage() Shortage {
 
 // Replica returns the state of the local replica of a Raft group. It takes no lock.
 func (d *Disk) Replica(group uint64) Replica { return d.Shortage().Replicas[group] }
+
+// PausedReplicas counts the paused replicas.
+func (d *Disk) PausedReplicas() (n int64) {
+	for _, r := range d.Shortage().Replicas {
+		if r.Paused {
+			n++
+		}
+	}
+	return n
+}

@@ -23,6 +23,8 @@ type Sources struct {
 	Storage *storage.Storage
 	Usage   *usage.Recorder
 	Backup  func() *kvdpb.ArchiverReport
+	// Unchecked lists the owned shards whose corruption checks do not finish.
+	Unchecked func() []uint64
 	// Tenants is set only for the host cluster. HostAlarms is set only for a tenant, and returns
 	// the host cluster's alarms that also apply to the tenant.
 	Tenants    *tenantnode.Tenants
@@ -43,7 +45,7 @@ func Open(c *cluster.Cluster, s Sources) *Health {
 	h.Health = healthnode.NewHealth(healthnode.Cluster{
 		Member: c.Identity.Member, Number: c.Groups.Cluster, Config: c.Config, Log: c.Log,
 		Placement: c.Placement, Router: c.Router, Manager: c.Manager, Raft: c.Host.Raft, Alive: c.Alive,
-		GroupID: c.Groups.ID, SplitGroup: groups.Split, WaitsForSpace: c.Host.Disks.Waiting,
+		GroupID: c.Groups.ID, SplitGroup: groups.Split, WaitsForSpace: c.Host.Disks.Waiting, PausedReplicas: c.Host.Disks.Health.PausedReplicas,
 		Tenants: s.Tenants, Tenant: c.Tenant, HostAlarms: s.HostAlarms,
 	}, safety.Config{
 		Voters: func() (map[uint64]uint64, error) { return c.Groups.KnownVoters(placement.Shard) },
@@ -51,7 +53,7 @@ func Open(c *cluster.Cluster, s Sources) *Health {
 	}, healthnode.Config{
 		Conn: c.Conn, Peers: c.Mesh.Peers, Decisions: c.Operations.Decisions,
 		Space: s.Storage.Guard, Dirs: c.Host.Disks.Dirs, Size: s.Storage.LiveBytes, HistoryShare: s.Storage.HistoryShare,
-		Busiest: s.Usage.Busiest, Work: s.Usage.Work, Archiver: s.Backup,
+		Busiest: s.Usage.Busiest, Work: s.Usage.Work, Archiver: s.Backup, Unchecked: s.Unchecked,
 	})
 	h.condition = h.Condition
 	h.Condition.Register(c.Mesh.Registrar())

@@ -36,7 +36,8 @@ type Monitor struct {
 	clusters sync.Map
 	// handingOver is the set of clusters whose sequencer is being handed over.
 	handingOver sync.Map
-	// outdated is the set of Raft groups whose local replica was paused and has not caught up since.
+	// outdated is the set of Raft groups whose local replica was paused and has not caught up
+	// since.
 	outdated sync.Map
 	wg       sync.WaitGroup
 }

@@ -66,7 +66,7 @@ function Condition({ status, work }: { status: Status, work: Load | undefined })
         <Tile name="Shards" tone={(shards.lost || shards.blocked) ? 'bad' : (shards.electing || shards.under_replicated) ? 'warn' : 'plain'}
           value={shards.serving === shards.total ? count(shards.total) : `${count(shards.serving)} of ${count(shards.total)}`} note={(shards.serving === shards.total ? 'all serving' : 'serving') + troubles(shards)} />
         <Tile name="Requests" value={work ? `${rate(work.requests)}/s` : '…'} note={work ? pace(work) : 'measuring'} title="Key-value reads and writes from clients" />
-        {inTenant() ? <Size members={members} /> : <Room members={members} />}
+        {inTenant() ? <Size members={members} /> : status.capacity ? <Capacity status={status} /> : <Room members={members} />}
       </dl>
       <Copies members={members} />
       <Pace />
@@ -130,6 +130,12 @@ function Room({ members }: { members: readonly MemberStatus[] }) {
   if (!disk) return <Tile name="Free disk space" value="?" note="no data" />
   const close = Number(disk.free ?? 0) < 2 * Number(disk.reserve ?? 0)
   return <Tile name="Free disk space" tone={close ? 'warn' : 'plain'} value={size(disk.free)} note="on the fullest disk" />
+}
+
+function Capacity({ status }: { status: Status }) {
+  const low = status.warnings?.some(warning => warning.kind === 'CAPACITY_LOW')
+  return <Tile name="Free capacity" tone={low ? 'warn' : 'plain'} value={size(status.capacity?.free_bytes ?? 0)} note={`${size(status.capacity?.stored_bytes ?? 0)} stored`}
+    title="How much more data the cluster can hold, after compression and counting one replica" />
 }
 
 /** Size shows a tenant's size and quota. It replaces the disk tile, because tenants get no disk information. */

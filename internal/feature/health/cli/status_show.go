@@ -89,6 +89,9 @@ func showCluster(w io.Writer, s *kvdpb.StatusResponse) {
 	}
 	fmt.Fprintf(w, "Leader\t%s; %d of %d voting members are up\n", leader, s.VotersUp, s.Voters)
 	showTolerance(w, s)
+	if c := s.Capacity; c != nil {
+		fmt.Fprintf(w, "Space\t%s stored; about %s more fits\n", output.Size(c.StoredBytes), output.Size(c.FreeBytes))
+	}
 	if s.Incarnation != 0 {
 		fmt.Fprintf(w, "ID\tincarnation %016x\n", s.Incarnation)
 	}

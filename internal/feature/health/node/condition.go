@@ -78,6 +78,8 @@ type Config struct {
 	// Copying lists the shards whose data this member is copying and has recently made progress on.
 	// It may be nil.
 	Copying func() []uint64
+	// Unchecked lists the owned shards whose corruption checks do not finish. It may be nil.
+	Unchecked func() []uint64
 	// Copies describes the unfinished replica copies to this member. It may be nil.
 	Copies func() []*kvdpb.ReplicaCopy
 	Logger *zap.Logger
@@ -98,7 +100,7 @@ type Condition struct {
 
 // sizeCacheTTL is how long the store size is cached. With a thousand shards, computing the size
 // takes milliseconds, and the console polls it constantly.
-const sizeCacheTTL = 10 * time.Second
+const sizeCacheTTL = 2 * time.Second
 
 func (c *Condition) storeBytes() int64 {
 	c.size.Lock()

@@ -85,6 +85,7 @@ func (c *Condition) describe(g *gathered, busiest int) *kvdpb.StatusResponse {
 	out.BusiestShards = busiestShards(g.shards, busiest, n.of)
 	out.BusiestPrefixes, out.BusiestClients = busiestOf(g.reports, busiest)
 	out.Problems = withImpairments(findProblems(out, k, n.of), g.safety.Impairments())
+	out.Warnings = uncheckedShards(out)
 	standby := migratenode.HealthOf(v, time.Now())
 	if p := standby.Problem(suggest.Cluster(out.Tenant)); p != nil {
 		out.Problems = append(out.Problems, p)

@@ -51,23 +51,10 @@ func (c *Condition) Status(ctx context.Context, req *kvdpb.StatusRequest) (*kvdp
 func (c *Condition) gather(ctx context.Context, busiest uint32) *gathered {
 	ctx, cancel := context.WithTimeout(ctx, gatherTimeout)
 	defer cancel()
-	g := &gathered{reports: map[uint64]*kvdpb.MemberReport{}, silent: map[uint64]string{}}
+	g := &gathered{}
 	timeout := timeutil.ScaleTimeout(reportTimeout, c.cfg.Election)
 	var wg sync.WaitGroup
-	wg.Go(func() {
-		members := poll.Members[kvdpb.ConditionsClient]{
-			Self: c.cfg.Member, Alive: c.cfg.Alive, Conn: c.cfg.Conn, Client: kvdpb.NewConditionsClient, Timeout: timeout,
-		}
-		// After the timeout, use the responses that have arrived.
-		silent, _ := poll.All(ctx, c.cfg.Placement.View().Members, func(member uint64) (*kvdpb.MemberReport, error) {
-			return poll.Ask(ctx, members, member, &kvdpb.ReportRequest{Busiest: busiest}, c.Report, kvdpb.ConditionsClient.Report)
-		}, func(m *kvdpb.Member, report *kvdpb.MemberReport) { g.reports[m.Id] = report })
-		for _, m := range silent {
-			if g.silent[m.MemberId] = m.Why; m.OlderRelease {
-				g.silent[m.MemberId] = olderRelease
-			}
-		}
-	})
+	wg.Go(func() { g.reports, g.silent = c.reports(ctx, busiest) })
 	wg.Go(func() {
 		limited, cancel := context.WithTimeout(ctx, timeout)
 		defer cancel()
@@ -84,3 +71,22 @@ func (c *Condition) gather(ctx context.Context, busiest uint32) *gathered {
 }
 
 const olderRelease = "it runs an older release that does not report its status"
+
+// reports queries all members. silent has the reason for each missing report.
+func (c *Condition) reports(ctx context.Context, busiest uint32) (reports map[uint64]*kvdpb.MemberReport, silent map[uint64]string) {
+	reports, silent = map[uint64]*kvdpb.MemberReport{}, map[uint64]string{}
+	members := poll.Members[kvdpb.ConditionsClient]{
+		Self: c.cfg.Member, Alive: c.cfg.Alive, Conn: c.cfg.Conn, Client: kvdpb.NewConditionsClient,
+		Timeout: timeutil.ScaleTimeout(reportTimeout, c.cfg.Election),
+	}
+	// After the timeout, use the responses that have arrived.
+	missing, _ := poll.All(ctx, c.cfg.Placement.View().Members, func(member uint64) (*kvdpb.MemberReport, error) {
+		return poll.Ask(ctx, members, member, &kvdpb.ReportRequest{Busiest: busiest}, c.Report, kvdpb.ConditionsClient.Report)
+	}, func(m *kvdpb.Member, report *kvdpb.MemberReport) { reports[m.Id] = report })
+	for _, m := range missing {
+		if silent[m.MemberId] = m.Why; m.OlderRelease {
+			silent[m.MemberId] = olderRelease
+		}
+	}
+	return reports, silent
+}

@@ -5,6 +5,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
@@ -43,6 +44,8 @@ type Cluster struct {
 	SplitGroup func(group uint64) (cluster uint32, shard uint64)
 	// WaitsForSpace reports whether writes to the host's disk are blocked because it is full.
 	WaitsForSpace func() bool
+	// PausedReplicas counts the host's replicas that take no writes because its disk is full.
+	PausedReplicas func() int64
 
 	// Tenants is set only for the host cluster.
 	Tenants *tenantnode.Tenants
@@ -61,6 +64,8 @@ type Health struct {
 	pending debounce.Set[pendingStep]
 	// shardCheck lets concurrent health checks share one query of all shards.
 	shardCheck singleflight.Group
+	// capacity is the last result of watchCapacity.
+	capacity atomic.Pointer[kvdpb.StoreCapacity]
 }
 
 // NewHealth creates the health checks. It fills in the fields of both configurations that follow
@@ -97,8 +102,8 @@ func (h *Health) Feature() feature.Feature {
 	}
 	f := healthservice.New(healthservice.Sources{Status: h.hostStatus, Versions: h.c.Placement.Levels, Ready: h.Safety.Ready, SafeToStop: h.Safety.SafeToStop})
 	f.Liveness = map[string]feature.Check{"serializable_read": live.checkRead, "progress": live.checkProgress}
-	f.Metrics = copyMetrics(h.c.Raft.Copies())
-	f.Periodic = []feature.Loop{h.Safety.Watch, h.watchOperations}
+	f.Metrics = append(copyMetrics(h.c.Raft.Copies()), h.capacityMetrics()...)
+	f.Periodic = []feature.Loop{h.Safety.Watch, h.watchOperations, h.watchCapacity}
 	return f
 }
 

@@ -32,6 +32,9 @@ func (c *Condition) Report(ctx context.Context, req *kvdpb.ReportRequest) (*kvdp
 	if c.cfg.Copies != nil {
 		r.Copies = c.cfg.Copies()
 	}
+	if c.cfg.Unchecked != nil {
+		r.UncheckedShards = c.cfg.Unchecked()
+	}
 	rooms, err := c.cfg.Space.Rooms()
 	if err != nil {
 		c.cfg.Logger.Warn("failed to check free disk space", zap.Error(err))

@@ -9,6 +9,7 @@ import (
 
 	"github.com/kvd-io/kvd/internal/base/suggest"
 	"github.com/kvd-io/kvd/internal/request/remote"
+	"github.com/kvd-io/kvd/internal/store/replication"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/server/safety"
 )
@@ -23,11 +24,20 @@ func (h *Health) hostStatus(ctx context.Context, req *kvdpb.StatusRequest) (*kvd
 	var copies map[uint64]bool
 	var asking sync.WaitGroup
 	asking.Go(func() { ofTenants, warnings, copies = h.c.Tenants.Problems(ctx) })
+	var space *replication.Space
+	asking.Go(func() { space = h.measureData(ctx) })
 	resp, err := h.Condition.Status(ctx, req)
 	asking.Wait()
 	if err != nil {
 		return nil, err
 	}
+	for _, m := range resp.Members {
+		if m.Report != nil {
+			space.AddReport(m.MemberId, m.Report)
+		}
+	}
+	v := h.c.Placement.View()
+	describeCapacity(resp, v.Capacity(space), v.WantedReplicas())
 	explainInodeAlarms(resp.Problems)
 	resp.Problems = slices.Concat(resp.Problems, stalledCopies(resp), h.stalledOperations(pendingSteps, resp, copies), ofTenants)
 	resp.Warnings = slices.Concat(resp.Warnings, warnings, h.c.Tenants.Warnings(), h.accessWarnings(resp.Members))

@@ -1,0 +1,130 @@
+package node
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/dustin/go-humanize"
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/kvd-io/kvd/internal/base/timeutil"
+	"github.com/kvd-io/kvd/internal/store/capacity"
+	"github.com/kvd-io/kvd/internal/store/replication"
+	"github.com/kvd-io/kvd/placement/clusterstate"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+const (
+	// adviseAt is the share of the capacity from which the status advises adding a member.
+	// Placement can use at least 80%, and the difference takes the writes that arrive while
+	// replicas move. The alert KvdCapacityLow has the same threshold.
+	adviseAt = 0.7
+	// capacityEvery is how often the leader updates the capacity metrics.
+	capacityEvery = 20 * time.Second
+)
+
+// measureData returns the sizes that the members' reports lack: those of the tenants, and those of
+// the shards while a removed member still holds replicas.
+func (h *Health) measureData(ctx context.Context) *replication.Space {
+	ctx, cancel := context.WithTimeout(ctx, timeutil.ScaleTimeout(2*reportTimeout, h.c.Config.ElectionTimeout))
+	defer cancel()
+	v, s := h.c.Placement.View(), replication.NewSpace()
+	var asking sync.WaitGroup
+	defer asking.Wait()
+	if len(v.Tenants()) > 0 {
+		asking.Go(func() { s.Tenants = h.c.Tenants.Sizes(ctx) })
+	}
+	if len(v.Departing) > 0 {
+		infos, _, _ := h.c.Router.Shards(ctx) // fails only if there are no shards
+		for _, i := range infos {
+			if i.Status != nil {
+				s.Shards[i.Descriptor.Shard] = i.Status.SizeBytes
+			}
+		}
+	}
+	return s
+}
+
+// capacityOf returns nil if the space of a member is unknown.
+func capacityOf(c *capacity.Cluster) *kvdpb.StoreCapacity {
+	free, known := c.Remaining()
+	if !known {
+		return nil
+	}
+	return &kvdpb.StoreCapacity{StoredBytes: c.Stored(), FreeBytes: free}
+}
+
+// describeCapacity adds the capacity and its warning to a status. It compares the data with the
+// free space, not with the size of the disks, which other programs may share.
+func describeCapacity(status *kvdpb.StatusResponse, c *capacity.Cluster, replicas int) {
+	for _, m := range status.Members {
+		m.ShortfallBytes = c.Shortfall(m.MemberId)
+	}
+	if status.Capacity = capacityOf(c); status.Capacity == nil {
+		return
+	}
+	warning := &kvdpb.Problem{Kind: kvdpb.Problem_CAPACITY_LOW}
+	stored, free := status.Capacity.StoredBytes, status.Capacity.FreeBytes
+	if used := float64(stored) / float64(max(stored+free, 1)); used >= adviseAt {
+		warning.What = fmt.Sprintf("the cluster is %.0f%% full: it can hold about %s more", 100*used, humanize.Bytes(uint64(free)))
+	}
+	for _, m := range status.Removals {
+		if missing := c.Shortfall(m.MemberId); missing > 0 && m.Replicas+m.Tenants > 0 {
+			warning.MemberId = m.MemberId
+			warning.What = fmt.Sprintf("the removal of %s cannot finish: about %s of data fits on no other member",
+				m.Name, humanize.Bytes(uint64(missing)))
+		}
+	}
+	if warning.What != "" {
+		warning.Advice, status.Capacity.AddMember = capacityAdvice(status, replicas)
+		status.Warnings = append(status.Warnings, warning)
+	}
+}
+
+func capacityAdvice(status *kvdpb.StatusResponse, replicas int) (advice string, addMember bool) {
+	const otherwise = "enlarge the disks and any quotas, or delete keys and compact"
+	switch n := len(status.Members); {
+	case n < clusterstate.DefaultReplicas && replicas >= n:
+		return otherwise + "; with three replicas, only the fourth and later members add capacity", false
+	case slices.ContainsFunc(status.Members, func(m *kvdpb.MemberStatus) bool { return m.Learner || m.Name == "" }):
+		return "a new member adds capacity once it has started and is no longer a learner; otherwise " + otherwise, false
+	case len(status.Zones.GetEach()) > 1:
+		return "add a member to the zone with the least space, " + otherwise, true
+	}
+	return "add a member, " + otherwise, true
+}
+
+// watchCapacity measures the capacity while this member is the leader, so that a metrics scrape
+// need not query the whole cluster. The last result stays while a member does not respond.
+func (h *Health) watchCapacity(ctx context.Context) {
+	for range timeutil.EveryAfter(ctx, capacityEvery) {
+		if !h.c.Placement.Serving() {
+			h.capacity.Store(nil)
+			continue
+		}
+		s := h.measureData(ctx)
+		reports, _ := h.Condition.reports(ctx, 0)
+		for member, report := range reports {
+			s.AddReport(member, report)
+		}
+		if c := capacityOf(h.c.Placement.View().Capacity(s)); c != nil {
+			h.capacity.Store(c)
+		}
+	}
+}
+
+func (h *Health) capacityMetrics() []prometheus.Collector {
+	gauge := func(name, help string, value func() int64) prometheus.Collector {
+		return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, func() float64 { return float64(value()) })
+	}
+	return []prometheus.Collector{
+		gauge("kvd_capacity_stored_bytes", "Size of the cluster's data on disk, counting one replica; 0 except on the leader.",
+			func() int64 { return h.capacity.Load().GetStoredBytes() }),
+		gauge("kvd_capacity_free_bytes", "How much more data the cluster can hold; 0 except on the leader.",
+			func() int64 { return h.capacity.Load().GetFreeBytes() }),
+		gauge("kvd_paused_replicas", "Replicas on this member that take no writes because its disk is full.", h.c.PausedReplicas),
+	}
+}

@@ -1,0 +1,53 @@
+package node
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/kvd-io/kvd/internal/store/capacity"
+	"github.com/kvd-io/kvd/internal/store/replication"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+// describeDisks adds a member to status for each pair of stored and free bytes, and describes the
+// capacity for 700 bytes of data. Other programs use nearly all of each disk.
+func describeDisks(status *kvdpb.StatusResponse, disks ...[2]int64) *kvdpb.StatusResponse {
+	layout, s := capacity.Layout{Replicas: min(len(disks), 3), Shards: []*kvdpb.Descriptor{{Shard: 2}}}, replication.NewSpace()
+	s.Shards[2] = 700
+	for i, d := range disks {
+		id := uint64(i + 1)
+		layout.Members = append(layout.Members, &kvdpb.Member{Id: id, Name: "m"})
+		status.Members = append(status.Members, &kvdpb.MemberStatus{MemberId: id, Name: "m"})
+		s.Disks[id] = replication.Disk{Stored: d[0], Free: d[1], Total: 1 << 20}
+	}
+	describeCapacity(status, capacity.New(layout, s), layout.Replicas)
+	return status
+}
+
+func TestStatusAdvisesAMemberUntilOneThatHelpsIsAdded(t *testing.T) {
+	roomy, tight := [2]int64{700, 400}, [2]int64{700, 200}
+	require.Empty(t, describeDisks(&kvdpb.StatusResponse{}, roomy, roomy, roomy).Warnings)
+
+	s := describeDisks(&kvdpb.StatusResponse{}, roomy, roomy, tight)
+	require.True(t, s.Capacity.AddMember)
+	require.Equal(t, "the cluster is 78% full: it can hold about 200 B more", s.Warnings[0].What)
+
+	s = describeDisks(&kvdpb.StatusResponse{Members: []*kvdpb.MemberStatus{{MemberId: 9}}}, tight, tight, tight)
+	require.False(t, s.Capacity.AddMember, "the new member has yet to start")
+	require.Len(t, s.Warnings, 1)
+
+	require.Empty(t, describeDisks(&kvdpb.StatusResponse{}, tight, tight, tight, [2]int64{0, 900}).Warnings)
+	require.True(t, describeDisks(&kvdpb.StatusResponse{}, tight, tight, tight, [2]int64{0, 30}).Capacity.AddMember)
+	require.False(t, describeDisks(&kvdpb.StatusResponse{}, tight).Capacity.AddMember, "a second member adds no capacity")
+}
+
+func TestStatusReportsDataThatFitsOnNoOtherMember(t *testing.T) {
+	large, small := [2]int64{700, 5000}, [2]int64{0, 100}
+	s := describeDisks(&kvdpb.StatusResponse{}, large, large, large, small)
+	require.EqualValues(t, 600, s.Members[0].ShortfallBytes)
+	require.Zero(t, s.Members[3].ShortfallBytes)
+
+	s = describeDisks(&kvdpb.StatusResponse{Removals: []*kvdpb.MemberRemoval{{MemberId: 9, Name: "m9", Replicas: 1}}}, large, large, small)
+	require.Equal(t, "the removal of m9 cannot finish: about 600 B of data fits on no other member", s.Warnings[0].What)
+}
