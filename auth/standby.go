@@ -10,12 +10,17 @@ import (
 // The checks in this file apply to a standby cluster (see package clusterstate). A standby serves
 // Range requests. It rejects writes and watches, which clients must send to the source cluster.
 
+const restoring = "kvd: a backup is being restored into this cluster: retry when the restore is complete"
+
 // Change returns an error if the cluster is a standby. It is the check for requests that change
 // data or leases.
 func (c *Caller) Change() error {
 	b := c.rules.state.Standby()
 	if b == nil {
 		return nil
+	}
+	if b.Restoring {
+		return status.Error(codes.FailedPrecondition, restoring)
 	}
 	return status.Errorf(codes.FailedPrecondition,
 		"kvd: this cluster is a standby of cluster %x at %q: send the request there until the cutover", b.Source, b.Name)
@@ -51,6 +56,8 @@ func (c *Caller) checkStandby(m proto.Message) error {
 	b := c.rules.state.Standby()
 	if _, reads := m.(*pb.RangeRequest); b == nil || (reads && !b.Copying) {
 		return nil
+	} else if reads && b.Restoring {
+		return status.Error(codes.Unavailable, restoring)
 	} else if reads {
 		return status.Errorf(codes.Unavailable,
 			"kvd: this cluster is still copying cluster %x at %q: send the request there until the copy is complete",

@@ -2,7 +2,7 @@ package router
 
 import (
 	"context"
-	"sync/atomic"
+	"sync"
 
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc"
@@ -40,11 +40,21 @@ type History struct {
 // A batch without events goes to all shards and acts as a barrier. Afterward, no write from an
 // earlier replication session can be applied.
 func (r *Router) WriteHistory(ctx context.Context, h *History) (newest int64, err error) {
-	pieces, ok := r.shardClient.routes.split(keyspace.All())
-	if !ok {
-		return 0, clientError(errNoRoute)
+	answers, err := r.SendHistory(ctx, &kvdpb.HistoryRequest{Start: keyspace.Min(), End: keyspace.Max(), Auth: h.Auth, Exact: h.Exact, Events: h.Events})
+	for _, a := range answers {
+		newest = max(newest, a.Revision)
 	}
-	var most atomic.Int64
+	return newest, err
+}
+
+// SendHistory is like WriteHistory for the request's span, which must consist of whole shards. It
+// returns the owners' responses. Without events, they cover each key of the span exactly once.
+func (r *Router) SendHistory(ctx context.Context, h *kvdpb.HistoryRequest) (all []*kvdpb.HistoryAnswer, err error) {
+	pieces, ok := r.shardClient.routes.split(keyspace.Span{Start: h.Start, End: h.End})
+	if !ok {
+		return nil, clientError(errNoRoute)
+	}
+	var mu sync.Mutex
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(maxParallel)
 	for _, p := range pieces {
@@ -55,9 +65,10 @@ func (r *Router) WriteHistory(ctx context.Context, h *History) (newest int64, er
 		group.Go(func() error {
 			for {
 				n := nextRequest(events)
-				revision, err := r.writePiece(ctx, h, events[:n], p.span)
-				for now := most.Load(); revision > now && !most.CompareAndSwap(now, revision); now = most.Load() {
-				}
+				answers, err := r.writePiece(ctx, h, events[:n], p.span)
+				mu.Lock()
+				all = append(all, answers...)
+				mu.Unlock()
 				if events = events[n:]; err != nil || len(events) == 0 {
 					return err
 				}
@@ -65,7 +76,7 @@ func (r *Router) WriteHistory(ctx context.Context, h *History) (newest int64, er
 		})
 	}
 	err = group.Wait()
-	return most.Load(), clientError(err)
+	return all, clientError(err)
 }
 
 // within returns the events whose keys are in the span.
@@ -82,27 +93,28 @@ func within(events []*kvdpb.HistoryEvent, span keyspace.Span) (some []*kvdpb.His
 // writePiece writes the source cluster's events for a span that is expected to lie within one
 // shard. The shard may have been split in the meantime. Its owner then writes only the start of the
 // span, and writePiece sends the remaining events to the next shard's owner.
-func (r *Router) writePiece(ctx context.Context, h *History, events []*kvdpb.HistoryEvent, span keyspace.Span) (newest int64, err error) {
+func (r *Router) writePiece(ctx context.Context, h *kvdpb.HistoryRequest, events []*kvdpb.HistoryEvent, span keyspace.Span,
+) (answers []*kvdpb.HistoryAnswer, err error) {
 	f := r.shardClient.takeFlight()
 	defer r.shardClient.putFlight(f)
 	for attempt := 0; !span.Empty(); {
 		d := r.shardClient.routes.lookup(span.Start)
-		req := &kvdpb.HistoryRequest{Shard: d.GetShard(), Start: span.Start, End: span.End, Auth: h.Auth, Exact: h.Exact, Events: events}
+		req := &kvdpb.HistoryRequest{Shard: d.GetShard(), Start: span.Start, End: span.End, Auth: h.Auth, Exact: h.Exact, Events: events, Hash: h.Hash}
 		answer, err := callOwner(ctx, r.shardClient, d, attempt,
 			func(rep Replica) (*kvdpb.HistoryAnswer, error) { return writeSource(ctx, rep, req) },
 			func(conn *grpc.ClientConn) (*kvdpb.HistoryAnswer, error) { return sendHistory(ctx, conn, req) })
 		if err == nil {
-			newest = max(newest, answer.Revision)
+			answers = append(answers, answer)
 			span.Start = answer.End
 			events = within(events, span)
 			attempt = 0
 			continue
 		}
 		if attempt, err = r.shardClient.nextTry(ctx, f, d, attempt, false, err); err != nil {
-			return newest, err
+			return answers, err
 		}
 	}
-	return newest, nil
+	return answers, nil
 }
 
 // standbyServer is the gRPC service on a standby that receives the source cluster's events when

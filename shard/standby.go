@@ -7,6 +7,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/mvcc/writers"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -68,7 +69,15 @@ func (r *Replica) History(ctx context.Context, req *kvdpb.HistoryRequest) (*kvdp
 		return nil, err
 	}
 	_, revision := r.Applied()
-	return &kvdpb.HistoryAnswer{Start: w.span.Start, End: w.span.End, Revision: revision}, nil
+	answer := &kvdpb.HistoryAnswer{Start: w.span.Start, End: w.span.End, Revision: revision}
+	if w.hashed != nil {
+		defer w.hashed.Close()
+		var err error
+		if answer.Hash, err = w.hashed.HashFrom(ctx, w.span.Intersect(keyspace.Users()), req.Hash.From, req.Hash.To); err != nil {
+			return nil, t.ReadError(err)
+		}
+	}
+	return answer, nil
 }
 
 // standbyWrite is a [Replica.History] request, which copies events of the source cluster to a
@@ -78,6 +87,9 @@ type standbyWrite struct {
 	source *kvdpb.HistoryRequest
 	// span is the shard's span when the request arrived.
 	span keyspace.Span
+	// hashed is the snapshot for a request that asks for a hash. It is taken under the latch, and
+	// read after the latch is released.
+	hashed *mvcc.Snapshot
 }
 
 // Applied implements pipeline.Sender.
@@ -105,6 +117,10 @@ func (w *standbyWrite) evaluate(ctx context.Context) error {
 	}
 	if err := w.fits(); err != nil {
 		return err
+	}
+	if w.source.GetHash() != nil {
+		w.hashed = w.t.store().NewSnapshot()
+		return nil
 	}
 	last := w.first.appliedRevision()
 	var events []*kvdpb.HistoryEvent

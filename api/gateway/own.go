@@ -23,12 +23,12 @@ import (
 
 // ownServices returns kvd's own services. It finds them in the descriptors of package kvdpb, so
 // that a new service needs no change here. The list includes the peer port's services, for which
-// the client port returns Unimplemented. It omits StandbyAdmin, because only the migration tools
-// call that service, and they use gRPC.
+// the client port returns Unimplemented. It omits StandbyAdmin and RestoreAdmin, because only kvd's
+// tools call them, and they use gRPC.
 var ownServices = sync.OnceValue(func() (all []protoreflect.ServiceDescriptor) {
 	protoregistry.GlobalFiles.RangeFilesByPackage(kvdpb.File_kvdpb_admin_proto.Package(), func(file protoreflect.FileDescriptor) bool {
 		for i := range file.Services().Len() {
-			if service := file.Services().Get(i); service.Name() != "StandbyAdmin" {
+			if service := file.Services().Get(i); service.Name() != "StandbyAdmin" && service.Name() != "RestoreAdmin" {
 				all = append(all, service)
 			}
 		}

@@ -8,11 +8,11 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"strings"
 
 	"github.com/kvd-io/kvd/backup/etcdfile"
 	"github.com/kvd-io/kvd/internal/disk/durable"
 	"github.com/kvd-io/kvd/internal/disk/scratch"
-	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/version"
 )
 
@@ -58,7 +58,7 @@ func Restore(ctx context.Context, r Restoring) (_ Restored, err error) {
 			return err
 		}
 		defer func() { err = errors.Join(err, w.Close()) }()
-		f := &restoredFile{Restoring: &r, w: w, space: space, leases: newLeases()}
+		f := &restoredFile{Restoring: &r, w: w, space: space}
 		if err := f.fill(ctx, p, base); err != nil {
 			return err
 		}
@@ -88,47 +88,29 @@ const spaceCheckBytes = 4 << 20
 // restoredFile is a snapshot file that is being written.
 type restoredFile struct {
 	*Restoring
-	w      *etcdfile.Writer
-	leases *leases
-	last   int64
-	done   Restored
-	row    []byte
-	value  []byte
+	w     *etcdfile.Writer
+	last  int64
+	done  Restored
+	row   []byte
+	value []byte
 	// unchecked counts the bytes written since the free space was checked.
 	space     scratch.Dir
 	unchecked int
 }
 
 func (f *restoredFile) fill(ctx context.Context, p plan, reader *baseReader) (err error) {
-	contents := reader.contents
-	if err := reader.leases(ctx, func(l etcdfile.Lease) error {
-		f.leases.known[l.ID] = &granted{ttl: l.TTL}
-		return nil
-	}); err != nil {
+	contents, replay := reader.contents, f.newReplay(p, reader)
+	if err := replay.readLeases(ctx); err != nil {
 		return err
 	}
-	if err := reader.byRevision(ctx, f.Prefix, f.add); err != nil {
+	if err := reader.byRevision(ctx, f.Prefix, replay.filter(false, f.add)); err != nil {
 		return err
 	}
-	observed := newObservations(p.base, f.Revision, f.At)
-	tell := listener{row: f.add, frame: func(l Log, frame *kvdpb.ArchiveFrame) error {
-		observed.frame(l, frame)
-		return nil
-	}}
-	if err := follow(ctx, f.From, f.Catalog.Line, p.logs, p.base.Revision, f.Revision, tell); err != nil {
+	state, err := replay.ReadLog(ctx, f.add)
+	if err != nil {
 		return err
 	}
-	if err := f.From.lostState(observed.check()); err != nil {
-		return err
-	}
-	if f.done.Warnings, err = observed.apply(&contents.Auth, f.leases); err != nil {
-		return err
-	}
-	f.done.warn(observed.leaseWarning(f.leases))
-	if p.late {
-		f.done.warn(fmt.Sprintf("users, roles and leases are those of %s, when the first snapshot with this revision was taken",
-			p.base.Time.Local().Format(timeFormat)))
-	}
+	contents.Auth, f.done.Warnings = state.Auth, strings.Join(state.Warnings, "\n")
 	if f.last < f.Revision && contents.CompactRevision < f.Revision && f.Revision > 1 {
 		// The last row is older than the requested revision. Add an empty row, so that the file's
 		// revision is the requested one.
@@ -137,7 +119,7 @@ func (f *restoredFile) fill(ctx context.Context, p plan, reader *baseReader) (er
 			return err
 		}
 	}
-	if err := f.leases.each(f.w.Lease); err != nil {
+	if err := replay.leases.each(f.w.Lease); err != nil {
 		return err
 	}
 	f.done.Revision, f.done.Compacted = f.Revision, max(contents.CompactRevision, 1)
@@ -147,12 +129,8 @@ func (f *restoredFile) fill(ctx context.Context, p plan, reader *baseReader) (er
 }
 
 func (f *restoredFile) add(rev etcdfile.Revision, kv *etcdfile.KeyValue) error {
-	if !f.has(rev, kv) {
-		return nil
-	}
 	f.last = rev.Main
 	f.done.Versions++
-	f.leases.row(rev, kv)
 	f.row = etcdfile.AppendRevision(f.row[:0], rev)
 	f.value = etcdfile.AppendKeyValue(f.value[:0], kv)
 	if f.unchecked += len(f.row) + len(f.value); f.unchecked >= spaceCheckBytes {

@@ -57,6 +57,8 @@ func scopeOf(cmd *cobra.Command) scope {
 	switch {
 	case cmd.HasSubCommands() && cmd.Parent() == cmd.Root(): // only prints its help
 		return noScope
+	case CommandName(cmd) == "backup restore" && cmd.Flag("into-cluster").Value.String() == "true":
+		return clusterScope
 	case CommandName(cmd) == "backup verify" && cmd.Flags().NArg() > 0:
 		return backupScope
 	}

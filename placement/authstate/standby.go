@@ -15,6 +15,8 @@ type Standby struct {
 	Copying bool
 	// OwnUsers is true if the standby manages its own users and roles instead of copying them.
 	OwnUsers bool
+	// Restoring is true if the source is a backup. Copying is then true as well.
+	Restoring bool
 }
 
 // Bit layout of [State.Version] on a standby, from the most significant bit down: a flag that is

@@ -3,6 +3,7 @@ package clusterstate
 import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard/ownership"
+	"github.com/kvd-io/kvd/version"
 )
 
 // claim applies a Claim command. It makes the claiming member the owner of the placement group,
@@ -57,6 +58,10 @@ func (s *State) release(c *kvdpb.PlacementRelease) *kvdpb.PlacementResult {
 	// WindowEnd unchanged.
 	if s.standby == nil {
 		s.WindowEnd = c.NextRevision
+		if o := s.origin; o != nil && s.Level >= version.Level8 {
+			// The command may have been proposed before the standby opened.
+			s.WindowEnd = max(s.WindowEnd, o.Revision+o.Bump+1)
+		}
 	}
 	s.released = c
 	s.dirty.meta = true

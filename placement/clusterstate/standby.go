@@ -26,6 +26,7 @@ import (
 //	comparison  Records the result of a comparison with the source, for operators.
 //	open        Cuts over: the cluster stops being a standby and continues with the next
 //	            revision.
+//	finish      Replaces copy, advance, users and open if the source is a backup (restore.go).
 //
 // A shard's last revision shows up to where the shard has copied the source (see package shard).
 // A standby's shards may therefore split but not merge. A merged shard would take the larger of the
@@ -51,6 +52,8 @@ func (s *State) applyStandby(c *kvdpb.StandbyCommand) *kvdpb.PlacementResult {
 			b.Session, c.GetSession())
 	case b.Incomplete:
 		return incomplete()
+	case b.Restore != nil && c.GetProgress() == nil:
+		return s.finishRestore(c.GetFinish())
 	}
 	next := proto.CloneOf(b)
 	switch step := c.GetStep().(type) {
@@ -109,7 +112,7 @@ func (s *State) reached() int64 { return s.WindowEnd - 1 }
 // copying reports whether the standby's data is incomplete, so that it does not match any revision
 // of the source.
 func (s *State) copying(b *kvdpb.Standby) bool {
-	return b.GetIncomplete() || s.reached() < b.GetExact()
+	return b.GetIncomplete() || b.GetRestore() != nil || s.reached() < b.GetExact()
 }
 
 func (s *State) standbyResult() *kvdpb.PlacementResult {
@@ -130,15 +133,20 @@ func (s *State) withStandby(a *authstate.State) *authstate.State {
 	if b == nil {
 		return a.WithStandby(nil)
 	}
-	return a.WithStandby(&authstate.Standby{Source: b.Source, Name: b.Name, Session: b.Session, Copying: s.copying(b), OwnUsers: b.OwnUsers})
+	return a.WithStandby(&authstate.Standby{
+		Source: b.Source, Name: b.Name, Session: b.Session, Copying: s.copying(b), OwnUsers: b.OwnUsers, Restoring: b.Restore != nil,
+	})
 }
 
 // followSource makes the cluster a standby if it is not one yet, and starts a new replication
 // session.
 func (s *State) followSource(c *kvdpb.StandbyFollow) *kvdpb.PlacementResult {
 	b := s.standby
+	if refused := s.checkRestore(c.Restore); refused != nil {
+		return refused
+	}
 	switch {
-	case c.GetSource() == 0 || c.Source == s.clusterID:
+	case c.GetSource() == 0 || c.Source == s.clusterID && c.Restore == nil:
 		return Reject(kvdpb.PlacementResult_INVALID, "a cluster cannot follow cluster %x", c.GetSource())
 	case b.GetIncomplete():
 		return incomplete()
@@ -154,6 +162,9 @@ func (s *State) followSource(c *kvdpb.StandbyFollow) *kvdpb.PlacementResult {
 	}
 	next := &kvdpb.Standby{Source: c.Source, Name: c.GetName(), Session: b.GetSession() + 1, Exact: b.GetExact(), Feeder: c.Feeder,
 		Progress: b.GetProgress(), Comparison: b.GetComparison(), OwnUsers: b.GetOwnUsers(), BeganWithoutAuth: b.GetBeganWithoutAuth()}
+	if next.Restore = c.Restore; c.Restore != nil {
+		next.Exact = c.Restore.Compacted
+	}
 	if s.Level >= version.Level7 {
 		next.Fences = recordFences(b, c)
 		if b == nil {
@@ -230,7 +241,12 @@ func (v *View) Standby() *kvdpb.Standby { return v.standby }
 
 // Origin describes the source cluster that this cluster replaced at a migration's cutover. It
 // returns nil if this cluster never completed a cutover. The caller must not modify the result.
-func (v *View) Origin() *kvdpb.StandbyOrigin { return v.origin }
+func (v *View) Origin() *kvdpb.StandbyOrigin {
+	if v.Restored() != nil {
+		return nil
+	}
+	return v.origin
+}
 
 // rejectOnStandby returns a rejection if the cluster is a standby, and otherwise nil. The argument
 // what explains the rejection.

@@ -192,11 +192,13 @@ func (s *Sequencer) Observe(v *clusterstate.View) {
 	case own.Epoch != s.mu.epoch || s.mu.phase == Idle:
 		s.claimedLocked(v, now)
 	}
+	// The view in which a standby opens may also have a new revision.
+	follows := s.mu.standby || v.Standby() != nil
 	s.mu.standby = v.Standby() != nil
 	s.mu.cutOver = slices.ContainsFunc(v.Alarms, func(a *kvdpb.Alarm) bool { return a.Member == alarmid.Cutover })
 	if mine {
 		s.mu.applied = v.WindowEnd
-		if s.mu.standby {
+		if follows {
 			s.mu.next, s.mu.used, s.mu.shrinking = v.WindowEnd, false, false
 			s.mu.window.reset(now, s.mu.next)
 		}

@@ -35,6 +35,9 @@ func (c *Server) standby(r role) feature.Feature {
 		CheckAuthDisable: r.tenancy.CheckAuthDisable, Logger: c.Log.Named("standby"),
 	})
 	f := migrateservice.New(standbyService{service, c})
+	f.Methods = append(f.Methods, migrateservice.RestoreMethods(&migratenode.Restorer{
+		Standby: service, Send: c.Router.SendHistory, Leases: c.Leases.List,
+	})...)
 	f.Metrics = append(f.Metrics, migratenode.Metrics{View: c.Placement.View})
 	return f
 }

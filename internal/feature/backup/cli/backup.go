@@ -52,7 +52,7 @@ func NewCommand(global *command.GlobalFlags) *cobra.Command {
 		},
 		newBackupListCommand(global),
 		newBackupVerifyCommand(global),
-		newBackupRestoreCommand(),
+		newBackupRestoreCommand(global),
 		newBackupRebuildCommand(global),
 		newBackupPreferCommand(),
 	)

@@ -6,11 +6,9 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"strings"
 	"time"
 
 	"github.com/bgentry/speakeasy"
-	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 	"go.etcd.io/etcd/pkg/v3/cobrautl"
@@ -18,11 +16,8 @@ import (
 	"github.com/kvd-io/kvd/backup/archive"
 	"github.com/kvd-io/kvd/backup/archive/seal"
 	backuptarget "github.com/kvd-io/kvd/backup/archive/target"
-	"github.com/kvd-io/kvd/internal/cli"
 	"github.com/kvd-io/kvd/internal/cli/exitcode"
 	"github.com/kvd-io/kvd/internal/cli/output"
-	"github.com/kvd-io/kvd/internal/cli/parse"
-	"github.com/kvd-io/kvd/internal/disk/scratch"
 	backupclient "github.com/kvd-io/kvd/internal/feature/backup/client"
 )
 
@@ -148,81 +143,4 @@ func (f *ReadFlags) Resolve(ctx context.Context, url, name string, p archive.Poi
 		output.LinePrinter(notes)("Warning: tenant %s: %s.", name, warning)
 	}
 	return b, wanted, err
-}
-
-func newBackupRestoreCommand() *cobra.Command {
-	var at, prefix, outputPath string
-	var from ReadFlags
-	var revision int64
-	restore := &cobra.Command{
-		Use:   "restore <url> -o <filename>",
-		Short: "Writes the state at a point in time to a snapshot file",
-		Long: `Writes the keys, leases, users and roles of a point in time to a snapshot file. Use "kvctl snapshot restore" to create a kvd
-cluster from the file, or etcdutl to create an etcd cluster. Without --at or --rev, the newest stored state is restored.
-
-kvctl reads the backup directly, so no cluster needs to be running. For S3 it needs credentials that can read the bucket.
-With --tenant and the URL of the host cluster's backup, it restores the tenant that had the name at that time.
-
-` + parse.TimeHelp,
-		Args: cobra.ExactArgs(1),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			cmd.SilenceUsage = true
-			switch {
-			case outputPath == "":
-				return exitcode.Wrap(cobrautl.ExitBadArgs, errors.New("name the file to write with -o"))
-			case at != "" && cmd.Flags().Changed("rev"):
-				return exitcode.Wrap(cobrautl.ExitBadArgs, errors.New("--at and --rev cannot be combined: give one"))
-			case cmd.Flags().Changed("rev") && revision < 1:
-				return exitcode.Wrap(cobrautl.ExitBadArgs, fmt.Errorf("--rev %d is not a valid revision", revision))
-			}
-			moment, err := parse.Time(at, time.Now())
-			if err != nil {
-				return exitcode.Wrap(cobrautl.ExitBadArgs, err)
-			}
-			ctx, stop := cli.UntilInterrupted(cmd)
-			defer stop()
-			b, wanted, err := from.Resolve(ctx, args[0], string(cli.SelectedCluster(cmd)), archive.Point{Time: moment, Revision: revision}, cmd.ErrOrStderr())
-			if err != nil {
-				return err
-			}
-			if note := b.SuccessorNote(wanted.Catalog); note != "" {
-				output.LinePrinter(cmd.ErrOrStderr())("%s", note)
-			}
-			if !moment.IsZero() {
-				fmt.Fprintf(cmd.ErrOrStderr(), "At %s revision %d was current.\n", output.Time(moment), wanted.Revision)
-			}
-			wanted.Prefix = []byte(prefix)
-			done, err := archive.Restore(ctx, archive.Restoring{Wanted: wanted, Output: outputPath})
-			if scratch.IsFull(err) {
-				return fmt.Errorf("%w. Write the file to a larger disk, or use --into-cluster instead of -o to restore into an empty cluster", err)
-			}
-			if err != nil {
-				return err
-			}
-			for line := range strings.Lines(done.Warnings) {
-				fmt.Fprintf(cmd.ErrOrStderr(), "Warning: %s\n", output.OneLine(strings.TrimSpace(line)))
-			}
-			if host, name, ok := b.AsTenant(); ok {
-				output.LinePrinter(cmd.ErrOrStderr())("The file does not hold the tenant's client CA, port, limits or settings. "+
-					"To bring a deleted tenant back with them, run this with no tenant selected: kvctl backup rebuild %s --only %s",
-					output.ShellWord(host), name)
-			} else {
-				if b.HasTenants(ctx) {
-					fmt.Fprintln(cmd.ErrOrStderr(), "The file holds the host cluster's own data. For a tenant's data, add --tenant NAME.")
-				}
-				fmt.Fprintln(cmd.ErrOrStderr(), "A cluster created from this file has no settings, tenants or backup until you run: kvctl backup rebuild")
-			}
-			_, err = fmt.Fprintf(cmd.OutOrStdout(), "Wrote the state at revision %d to %s (%s)\n",
-				done.Revision, outputPath, humanize.Bytes(uint64(done.Bytes)))
-			return err
-		},
-	}
-	f := restore.Flags()
-	f.StringVar(&at, "at", "", "the point in time to restore")
-	f.Int64Var(&revision, "rev", 0, "the revision to restore")
-	f.StringVar(&prefix, "prefix", "", "restore only the keys with this prefix")
-	f.StringVarP(&outputPath, "output", "o", "", "the snapshot file to write")
-	from.Add(f)
-	from.allowLostState(restore)
-	return restore
 }

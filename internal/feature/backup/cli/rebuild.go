@@ -20,7 +20,7 @@ import (
 	tenantclient "github.com/kvd-io/kvd/internal/feature/tenant/client"
 )
 
-const rebuildHelp = `Completes a cluster that was created with "backup restore" and "snapshot restore". It compares the cluster with the backup and
+const rebuildHelp = `Completes a cluster that was restored with "backup restore". It compares the cluster with the backup and
 applies the difference: the cluster settings and rate limits, and every tenant with its name, port, client CA, limits, settings,
 users and keys. It then restarts the continuous backup with its newest target and keys.
 

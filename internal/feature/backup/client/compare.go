@@ -45,6 +45,9 @@ type tenantState struct {
 	// requested, the tenant might instead have been restored from a later revision in which keys
 	// were only deleted.
 	compacted bool
+	// imported is set if the tenant has recorded that `backup restore --into-cluster` restored the
+	// requested state into it.
+	imported bool
 	// unused is set if the tenant was created empty, has never had keys, users or roles, and has no
 	// leases.
 	unused bool
@@ -99,6 +102,13 @@ func (r *Rebuild) compareTenant(ctx context.Context, p *tenantPlan) (*kvdpb.Arch
 // the tenant was restored from that backup state and has changed since, it returns a description of
 // the change. In all other cases, it returns errOtherData.
 func (r *Rebuild) findChange(ctx context.Context, p *tenantPlan, s tenantState) (string, error) {
+	if s.imported {
+		if s.revision > s.restoredAt {
+			return "its keys have changed since it was restored", nil
+		}
+		p.warn("it was restored with --into-cluster, so its data was not compared again")
+		return "", nil
+	}
 	if s.restoredAt == 0 && s.revision != p.wanted.Revision {
 		switch {
 		case p.predecessor != nil:
@@ -151,6 +161,13 @@ func (r *Rebuild) queryTenant(ctx context.Context, p *tenantPlan) (s tenantState
 			s.unused = have.authRevision <= 1 && len(have.leases) == 0
 		}
 		ahead := s.revision - p.wanted.Revision
+		if err == nil && !p.existing.Tenant.Restored && !s.unused && ahead >= 0 {
+			// After an error, the tenant is compared like any other.
+			now, _ := kvdpb.NewStandbyAdminClient(conn).Status(ctx, &kvdpb.StandbyStatusRequest{})
+			if done := now.GetRestored(); done.GetRevision() == p.wanted.Revision && done.GetRestore().GetTimeline() == p.wanted.Catalog.Line.String() {
+				s.imported, s.restoredAt = true, done.Revision+done.Bump
+			}
+		}
 		if err != nil || !p.existing.Tenant.Restored || ahead < tenantclient.RestoreBump {
 			return err
 		}

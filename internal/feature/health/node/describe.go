@@ -25,7 +25,7 @@ func (c *Condition) describe(g *gathered, busiest int) *kvdpb.StatusResponse {
 	v := c.cfg.Placement.View()
 	out := &kvdpb.StatusResponse{
 		ClusterId: v.ClusterID, Incarnation: v.Incarnation, MemberId: c.cfg.Member, LeaderMemberId: c.cfg.Placement.SequencerMember(),
-		Level: uint32(g.levels.Level), HeldBack: g.levels.HeldBack, Alarms: v.Alarms, StandbyFor: v.Standby().GetName(), HistoryFrom: historyFrom(v),
+		Level: uint32(g.levels.Level), HeldBack: g.levels.HeldBack, Alarms: v.Alarms, StandbyFor: migratenode.SourceName(v), HistoryFrom: historyFrom(v),
 	}
 	if c.cfg.Tenant != nil {
 		out.Tenant = c.cfg.Tenant()

@@ -93,6 +93,9 @@ func (m *move) connectTo(cmd *cobra.Command) error {
 	ctx, cancel := context.WithTimeout(cmd.Context(), m.global.CommandTimeOut)
 	defer cancel()
 	m.now, err = kvdpb.NewStandbyAdminClient(m.to.ActiveConnection()).Status(ctx, &kvdpb.StandbyStatusRequest{})
+	if r := m.now.GetStandby().GetRestore(); r != nil {
+		return fmt.Errorf("revision %d of a backup is being restored into the cluster; see %s", r.Revision, m.cluster.Command("status"))
+	}
 	return m.advise(err)
 }
 

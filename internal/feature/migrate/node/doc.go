@@ -38,6 +38,14 @@
 // placement group then ends standby mode, and the sequencer continues after the source's last
 // revision.
 //
+// # Restoring a backup
+//
+// [Restorer] uses the same path with a backup as the source, but without rounds. Each key range
+// receives its own history in revision order, independently of the others, and the placement group
+// stays at the first revision. The cluster serves no client until one entry sets the revision, the
+// compaction revision and the users, and ends standby mode. All sessions of a restore write the
+// same data, so a late write of an earlier session has no effect.
+//
 // # What it must never do
 //
 //   - Report a revision as reached while a shard is missing it.

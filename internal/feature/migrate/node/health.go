@@ -58,6 +58,13 @@ func (h *Health) Problem(cluster suggest.Cluster) *kvdpb.Problem {
 	}
 	p := &kvdpb.Problem{Kind: kvdpb.Problem_STANDBY_BEHIND, Command: cluster.Command("migrate status")}
 	switch {
+	case h.standby.Restore != nil:
+		p.What, p.Advice, p.Command = describeRestore(h.standby), "wait until `backup restore --into-cluster` has finished", ""
+		if h.standby.Incomplete {
+			p.Advice = "start over with a new cluster, because --force-new-cluster may have lost data"
+		} else if h.standby.Progress == nil || h.silence >= maxLag {
+			p.Advice = "it reports no progress; to resume it, repeat the command `backup restore --into-cluster`"
+		}
 	case h.diverged():
 		p.Kind, p.Advice = kvdpb.Problem_STANDBY_DIVERGED, "do not cut over to this cluster; for the next step, run"
 		if p.What = "the standby has diverged from its source: " + h.standby.Comparison.GetDifference(); h.standby.Incomplete {
@@ -78,7 +85,7 @@ func (h *Health) Problem(cluster suggest.Cluster) *kvdpb.Problem {
 // Warning returns a warning if the standby's initial copy of its source has not finished, and
 // otherwise nil. h may be nil.
 func (h *Health) Warning(cluster suggest.Cluster) *kvdpb.Problem {
-	if h == nil || !h.copying || h.standby.Incomplete {
+	if h == nil || !h.copying || h.standby.Incomplete || h.standby.Restore != nil {
 		return nil
 	}
 	return &kvdpb.Problem{
@@ -94,4 +101,19 @@ func Report(r *kvdpb.SeatReport, v *clusterstate.View) {
 	r.Fenced = r.Corrupt && !slices.ContainsFunc(v.Alarms, func(a *kvdpb.Alarm) bool {
 		return a.Type == kvdpb.Alarm_CORRUPT && !alarmid.OfMigration(a.Member)
 	})
+}
+
+// describeRestore describes the progress of a standby whose source is a backup.
+func describeRestore(b *kvdpb.Standby) string {
+	return fmt.Sprintf("clients are rejected until revision %d of a backup is restored (%.0f%% imported)",
+		b.Restore.GetRevision(), 100*float64(b.Progress.GetDone())/float64(max(b.Progress.GetTotal(), 1)))
+}
+
+// SourceName returns the name of the cluster that accepts a standby's writes, or "" if there is
+// none.
+func SourceName(v *clusterstate.View) string {
+	if v.Standby().GetRestore() != nil {
+		return ""
+	}
+	return v.Standby().GetName()
 }

@@ -121,7 +121,7 @@ func refusal(err error) error {
 func (s *Service) now() *kvdpb.StandbyStatus {
 	v := s.cfg.Placement.View()
 	b := v.Standby()
-	now := &kvdpb.StandbyStatus{Standby: b, Origin: v.Origin(), NowMs: time.Now().UnixMilli(), Incarnation: v.Incarnation}
+	now := &kvdpb.StandbyStatus{Standby: b, Origin: v.Origin(), Restored: v.Restored(), NowMs: time.Now().UnixMilli(), Incarnation: v.Incarnation}
 	if b != nil {
 		now.Reached, now.Copying = v.WindowEnd-1, v.Auth.Standby().Copying
 	}
@@ -132,6 +132,9 @@ func (s *Service) now() *kvdpb.StandbyStatus {
 func (s *Service) Follow(ctx context.Context, req *kvdpb.StandbyFollow) (*kvdpb.StandbyStatus, error) {
 	if len(req.Name) > maxText {
 		return nil, status.Errorf(codes.InvalidArgument, "kvd: the source's name is longer than %d bytes", maxText)
+	}
+	if req.Restore != nil {
+		return nil, status.Error(codes.InvalidArgument, "kvd: a restore begins with RestoreAdmin.Begin")
 	}
 	// Below level 7, a member may run an older release, which would exit at a newer field.
 	if old := (&kvdpb.StandbyFollow{Source: req.Source, Name: req.Name, Feeder: req.Feeder, Again: req.Again}); !proto.Equal(req, old) {

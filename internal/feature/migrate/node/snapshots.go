@@ -20,7 +20,9 @@ type Snapshots struct {
 
 // Begin implements api.EarlySnapshots.
 func (s Snapshots) Begin(ctx context.Context) (*backup.Begun, error) {
-	if b := s.View().Auth.Standby(); b != nil && b.Copying {
+	if b := s.View().Auth.Standby(); b != nil && b.Restoring {
+		return nil, status.Error(codes.FailedPrecondition, "kvd: cannot save a snapshot while a backup is being restored into this cluster")
+	} else if b != nil && b.Copying {
 		return nil, status.Errorf(codes.FailedPrecondition, "kvd: cannot save a snapshot: this cluster is a standby whose copy "+
 			"of %q is incomplete. Save a snapshot of the source, or finish the copy first", b.Name)
 	}

@@ -115,6 +115,9 @@ func (s *Service) begin(ctx context.Context, m *kvdpb.StandbyWrite) (*feed, erro
 	if err := s.checkSession(ctx, m.Session); err != nil {
 		return nil, err
 	}
+	if now.Standby.GetRestore() != nil {
+		return nil, status.Error(codes.FailedPrecondition, "kvd: a backup is being restored into the cluster")
+	}
 	if m.After > now.Reached {
 		return nil, status.Errorf(codes.OutOfRange, "kvd: the standby has reached revision %d, and the events begin after %d", now.Reached, m.After)
 	}
@@ -172,7 +175,7 @@ func (r *feed) compact(ctx context.Context, revision int64) {
 // round writes the revisions that have been received completely, and advances the standby's
 // revision.
 func (r *feed) round(ctx context.Context) error {
-	if err := r.leases(ctx, r.granted); err != nil {
+	if err := r.s.takeLeases(ctx, r.session, r.granted); err != nil {
 		return err
 	}
 	r.granted = nil
@@ -208,7 +211,7 @@ func (r *feed) round(ctx context.Context) error {
 	}
 	gone := r.gone
 	r.gone = nil
-	return r.leases(ctx, gone)
+	return r.s.takeLeases(ctx, r.session, gone)
 }
 
 // advance records the standby's new revision in the placement group. Unlike Service.change, it does
@@ -219,14 +222,14 @@ func (s *Service) advance(ctx context.Context, session uint64, from, to int64) e
 	return refusal(err)
 }
 
-// leases applies the source's lease changes concurrently.
-func (r *feed) leases(ctx context.Context, some []*kvdpb.StandbyLease) error {
+// takeLeases applies the source's lease changes concurrently.
+func (s *Service) takeLeases(ctx context.Context, session uint64, some []*kvdpb.StandbyLease) error {
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(maxConcurrentLeases)
 	for _, l := range some {
 		group.Go(func() error {
-			return r.s.retry(ctx, r.session, func(ctx context.Context, v *clusterstate.View) error {
-				return r.s.cfg.Take(ctx, l.Id, l.Ttl, v.Auth.Version())
+			return s.retry(ctx, session, func(ctx context.Context, v *clusterstate.View) error {
+				return s.cfg.Take(ctx, l.Id, l.Ttl, v.Auth.Version())
 			})
 		})
 	}

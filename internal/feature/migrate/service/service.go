@@ -17,3 +17,15 @@ var policies = feature.Policies{
 func New(server kvdpb.StandbyAdminServer) feature.Feature {
 	return feature.Feature{Methods: feature.Service(&kvdpb.StandbyAdmin_ServiceDesc, server, policies)}
 }
+
+var restorePolicies = feature.Policies{
+	"Begin":   {Cost: feature.Metered, Audit: feature.AuditAll},
+	"Import":  {Cost: feature.Paced, Storage: feature.StoresData, Availability: feature.WithoutQuorum},
+	"Inspect": {Cost: feature.Metered, Scans: true},
+	"Finish":  {Cost: feature.Metered, Storage: feature.StoresAuth, Audit: feature.AuditAll},
+}
+
+// RestoreMethods returns the methods of the RestoreAdmin gRPC service.
+func RestoreMethods(server kvdpb.RestoreAdminServer) []feature.Method {
+	return feature.Service(&kvdpb.RestoreAdmin_ServiceDesc, server, restorePolicies)
+}

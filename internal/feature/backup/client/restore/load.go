@@ -1,0 +1,182 @@
+package restore
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"io"
+	"slices"
+	"sort"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/kvd-io/kvd/backup/archive"
+	"github.com/kvd-io/kvd/backup/etcdfile"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+const (
+	// A batch is sent at maxBatchBytes, or earlier if all ranges together would exceed bufferBytes.
+	maxBatchBytes = 1 << 20
+	bufferBytes   = 64 << 20
+	maxInFlight   = 16
+	leasesPerCall = 1024
+)
+
+// keyRange is a range of whole shards, with the batch that is being collected for it. One goroutine
+// at a time adds to it.
+type keyRange struct {
+	keys *kvdpb.RestoreRange
+	// reached is the revision up to which an earlier try has filled the range.
+	reached int64
+	events  []*kvdpb.HistoryEvent
+	bytes   int64
+	// busy holds a token while a batch is in flight, and forever after a batch has failed.
+	busy chan struct{}
+}
+
+func newKeyRange(start []byte) *keyRange {
+	return &keyRange{keys: &kvdpb.RestoreRange{Start: start}, busy: make(chan struct{}, 1)}
+}
+
+// loader is the second pass over the backup.
+type loader struct {
+	*job
+	ranges     []*keyRange
+	batchBytes int64
+	// calls are the batches in flight. ctx ends when one of them fails.
+	calls *errgroup.Group
+	ctx   context.Context
+}
+
+func (j *job) load(ctx context.Context, from *archive.Replay, ranges []*keyRange, leases []etcdfile.Lease) error {
+	j.checkDisks(ctx)
+	l := &loader{job: j, ranges: ranges, batchBytes: min(maxBatchBytes, bufferBytes/int64(len(ranges)), j.maxMessage()/2)}
+	l.calls, l.ctx = errgroup.WithContext(ctx)
+	l.calls.SetLimit(maxInFlight + 1)
+	l.calls.Go(func() error { return l.rows(from) })
+	if err := l.calls.Wait(); err != nil {
+		return err
+	}
+	for some := range slices.Chunk(leases, leasesPerCall) {
+		batch := &kvdpb.RestoreBatch{Session: j.session.Load()}
+		for _, lease := range some {
+			batch.Leases = append(batch.Leases, &kvdpb.StandbyLease{Id: lease.ID, Ttl: lease.TTL})
+		}
+		if err := j.retry(ctx, func() error { return j.send(ctx, []*kvdpb.RestoreBatch{batch}) }); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (l *loader) rows(from *archive.Replay) (err error) {
+	if from.KeyOrder {
+		err = l.sortBase(from)
+	} else {
+		err = from.ReadBase(l.ctx, l.route(l.add))
+	}
+	if err != nil {
+		return err
+	}
+	if _, err = from.ReadLog(l.ctx, l.route(l.add)); err != nil {
+		return err
+	}
+	for _, r := range l.ranges {
+		err = cmp.Or(err, l.flush(r))
+	}
+	return err
+}
+
+// route returns a function that passes each row to use, unless the row's range already has it.
+func (l *loader) route(use func(*keyRange, etcdfile.Revision, *etcdfile.KeyValue) error) func(etcdfile.Revision, *etcdfile.KeyValue) error {
+	return func(rev etcdfile.Revision, kv *etcdfile.KeyValue) error {
+		r := l.ranges[sort.Search(len(l.ranges), func(i int) bool { return bytes.Compare(l.ranges[i].keys.Start, kv.Key) > 0 })-1]
+		if rev.Main <= r.reached {
+			l.progress.done.Add(rowBytes(kv.Key, kv.Value))
+			return nil
+		}
+		return use(r, rev, kv)
+	}
+}
+
+// add adds a range's next row in revision order.
+func (l *loader) add(r *keyRange, rev etcdfile.Revision, kv *etcdfile.KeyValue) error {
+	size := rowBytes(kv.Key, kv.Value)
+	if n := len(r.events); n > 0 && r.bytes+size > l.batchBytes && r.events[n-1].Revision != rev.Main {
+		if err := l.flush(r); err != nil {
+			return err
+		}
+	}
+	r.bytes += size
+	r.events = append(r.events, &kvdpb.HistoryEvent{
+		Revision: rev.Main, Sub: rev.Sub, Deleted: rev.Tombstone, Key: bytes.Clone(kv.Key), Value: bytes.Clone(kv.Value),
+		Create: kv.Create, Version: kv.Version, Lease: kv.Lease,
+	})
+	return nil
+}
+
+// flush waits until the range's previous batch is written, and starts to send the next one.
+func (l *loader) flush(r *keyRange) error {
+	if len(r.events) == 0 {
+		return nil
+	}
+	select {
+	case r.busy <- struct{}{}:
+	case <-l.ctx.Done():
+		return l.ctx.Err()
+	}
+	if err := l.progress.awaitSpace(l.ctx); err != nil {
+		return err
+	}
+	parts, size := l.messages(r), r.bytes
+	r.events, r.bytes = nil, 0
+	l.calls.Go(func() error {
+		if err := l.retry(l.ctx, func() error { return l.send(l.ctx, parts) }); err != nil {
+			return err
+		}
+		l.progress.done.Add(size)
+		<-r.busy
+		return nil
+	})
+	return nil
+}
+
+// messages divides a range's batch into messages that the destination accepts.
+func (l *loader) messages(r *keyRange) (parts []*kvdpb.RestoreBatch) {
+	var used int64
+	for _, e := range r.events {
+		size := rowBytes(e.Key, e.Value)
+		if used += size; parts == nil || used > l.maxMessage() {
+			parts, used = append(parts, &kvdpb.RestoreBatch{Session: l.session.Load(), Range: r.keys}), size
+		}
+		last := parts[len(parts)-1]
+		last.Events = append(last.Events, e)
+	}
+	return parts
+}
+
+// send imports one batch.
+func (j *job) send(ctx context.Context, parts []*kvdpb.RestoreBatch) error {
+	if len(parts) == 1 {
+		// etcd's client logs in again for every stream, which costs a member a password hash. A
+		// unary call reuses the token, and is the same on the wire as a stream of one message.
+		return j.Conn.Invoke(ctx, kvdpb.RestoreAdmin_Import_FullMethodName, parts[0], &kvdpb.RestoreRangeStatus{})
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	stream, err := j.admin.Import(ctx)
+	if err != nil {
+		return err
+	}
+	for _, part := range parts {
+		if err := stream.Send(part); errors.Is(err, io.EOF) {
+			break // the server has ended the call, and CloseAndRecv returns the reason
+		} else if err != nil {
+			return err // closing the stream would pass off part of a revision as complete
+		}
+	}
+	_, err = stream.CloseAndRecv()
+	return err
+}

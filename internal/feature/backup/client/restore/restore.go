@@ -1,0 +1,206 @@
+package restore
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"google.golang.org/grpc"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/kvd-io/kvd/backup"
+	"github.com/kvd-io/kvd/backup/archive"
+	"github.com/kvd-io/kvd/backup/archive/store"
+	"github.com/kvd-io/kvd/backup/etcdfile"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+// Config holds the parameters of Run.
+type Config struct {
+	// Conn leads to the destination, with the root role.
+	Conn grpc.ClientConnInterface
+	// Resolve lists the backup and selects the state to restore.
+	Resolve func() (archive.Wanted, error)
+	// Newest means that the operator has chosen no point in time. An unfinished restore then keeps
+	// its revision, even if the backup has grown since.
+	Newest bool
+	// Bump, unless 0, is added to the revision, and all earlier revisions are compacted.
+	Bump int64
+	// ShardBytes is the uncompressed size of a shard. 0 chooses one that suits the cluster.
+	ShardBytes     int64
+	SkipSpaceCheck bool
+	TempDir        string
+	// Say prints a line of progress or a warning. It must be safe for concurrent use.
+	Say func(format string, args ...any)
+}
+
+// job is the state of one restore.
+type job struct {
+	Config
+	admin   kvdpb.RestoreAdminClient
+	standby kvdpb.StandbyAdminClient
+	shards  kvdpb.ShardAdminClient
+	dir     string
+	// before is the destination's state before this attempt, and secured whether it has
+	// authentication enabled.
+	before  *kvdpb.StandbyStatus
+	secured bool
+	// begun is set once the destination may hold an unfinished restore of this data.
+	begun    bool
+	session  atomic.Uint64
+	progress progress
+}
+
+// maxListings limits how often the backup is listed. A source that is still running merges its log
+// files, so they can disappear during a long restore.
+const maxListings = 5
+
+// Run restores a backup, or resumes an unfinished restore, and returns the restored revision
+// without the bump. It returns no error only if the data is verified and the cluster is open.
+func Run(ctx context.Context, cfg Config) (revision int64, err error) {
+	j := &job{
+		Config: cfg, admin: kvdpb.NewRestoreAdminClient(cfg.Conn), standby: kvdpb.NewStandbyAdminClient(cfg.Conn),
+		shards: kvdpb.NewShardAdminClient(cfg.Conn),
+	}
+	if j.dir, err = os.MkdirTemp(cfg.TempDir, "kvctl-"); err != nil {
+		return 0, err
+	}
+	defer os.RemoveAll(j.dir)
+	var monitor sync.WaitGroup
+	defer monitor.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	monitor.Go(func() { j.monitor(ctx) })
+	for range maxListings {
+		if revision, err = j.attempt(ctx); !j.begun || !errors.Is(err, store.ErrMissing) {
+			break
+		}
+	}
+	switch {
+	case err == nil, errors.Is(err, errMismatch), errors.Is(err, errUnconfirmed):
+		return revision, err
+	case ctx.Err() != nil:
+		err = errors.New("interrupted")
+	}
+	if !j.begun {
+		return 0, fmt.Errorf("nothing was changed: %w", plain(err))
+	}
+	return 0, fmt.Errorf("the restore is incomplete, and the cluster rejects clients: %w\n"+
+		"To resume it, run this command again", plain(err))
+}
+
+func (j *job) attempt(ctx context.Context) (int64, error) {
+	if err := j.checkDestination(ctx); err != nil {
+		return 0, err
+	}
+	w, err := j.Resolve()
+	if err != nil {
+		return 0, err
+	}
+	if r := j.before.Standby.GetRestore(); r.GetTimeline() == w.Catalog.Line.String() && (j.Newest || r.Revision == w.Revision) {
+		// A newer base snapshot has less history than the shards have already received.
+		w.Revision, w.Catalog = r.Revision, w.Catalog.With(nil, nil)
+		w.Catalog.Bases = slices.DeleteFunc(w.Catalog.Bases, func(b archive.Base) bool { return b.Revision > r.BaseRevision })
+		j.Say("Resuming the restore of revision %d.", r.Revision)
+	}
+	skipped, err := w.Replay(ctx, j.dir, func(from *archive.Replay) error { return j.restore(ctx, &w, from) })
+	for _, bad := range skipped {
+		j.Say("Warning: used other files instead of one that is unusable: %v", bad)
+	}
+	return w.Revision, err
+}
+
+// read is the first pass over the backup.
+func (j *job) read(ctx context.Context, from *archive.Replay) (*survey, *archive.Replayed, error) {
+	j.progress.enter(checking, 0)
+	s := newSurvey(from.Compacted)
+	add := func(rev etcdfile.Revision, kv *etcdfile.KeyValue) error {
+		s.add(rev, kv)
+		j.progress.done.Store(s.bytes)
+		return nil
+	}
+	if err := from.ReadBase(ctx, add); err != nil {
+		return nil, nil, err
+	}
+	state, err := from.ReadLog(ctx, add)
+	return s, state, err
+}
+
+func (j *job) restore(ctx context.Context, w *archive.Wanted, from *archive.Replay) error {
+	s, state, err := j.read(ctx, from)
+	if err != nil {
+		return err
+	}
+	users, err := backup.AuthState(&state.Auth)
+	if err != nil {
+		return fmt.Errorf("the backup's users and roles: %w", err)
+	}
+	for _, warning := range state.Warnings {
+		j.Say("Warning: %s", warning)
+	}
+	id := &kvdpb.StandbyRestore{
+		Timeline: w.Catalog.Line.String(), BaseRevision: from.BaseRevision, Compacted: from.Compacted, Revision: w.Revision, Hash: s.hash,
+	}
+	if j.finished(j.before, id) {
+		j.Say("An earlier run has completed this restore, and no key has changed since.")
+		return nil
+	}
+	if err := j.checkSize(ctx, min(state.CompressedBytes, s.bytes), max(s.largest, proto.Size(users))); err != nil {
+		return err
+	}
+	err = j.retry(ctx, func() error {
+		now, err := j.admin.Begin(ctx, &kvdpb.RestoreBeginRequest{Source: w.Catalog.Line.Cluster, Name: "backup " + id.Timeline, Restore: id})
+		j.begun = j.begun || err == nil || temporary(err) || ctx.Err() != nil
+		j.session.Store(now.GetStandby().GetSession())
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	ranges, err := j.prepareShards(ctx, s)
+	if err != nil {
+		return err
+	}
+	j.progress.enter(importing, s.bytes)
+	j.Say("Importing %s of keys and history into %d shard(s).", size(s.bytes), len(ranges))
+	if err := j.load(ctx, from, ranges, state.Leases); err != nil {
+		return err
+	}
+	if err := j.verify(ctx, ranges, id, state.SourceHash); err != nil {
+		return err
+	}
+	return j.finish(ctx, id, users)
+}
+
+// finished reports whether the cluster has completed this restore.
+func (j *job) finished(now *kvdpb.StandbyStatus, id *kvdpb.StandbyRestore) bool {
+	return now.GetStandby() == nil && proto.Equal(now.GetRestored().GetRestore(), id) && now.Restored.Bump == j.Bump
+}
+
+var errUnconfirmed = errors.New("the data is verified, but the cluster has not confirmed that it is open")
+
+func (j *job) finish(ctx context.Context, id *kvdpb.StandbyRestore, users *kvdpb.AuthState) error {
+	req := &kvdpb.RestoreFinishRequest{Session: j.session.Swap(0), Users: users, Bump: j.Bump}
+	err := j.retry(ctx, func() error {
+		_, err := j.admin.Finish(ctx, req)
+		if err != nil { // perhaps only the response was lost
+			if now, _ := j.standby.Status(ctx, &kvdpb.StandbyStatusRequest{}); j.finished(now, id) {
+				return nil
+			}
+		}
+		return err
+	})
+	switch {
+	case err != nil:
+		return fmt.Errorf("%w: %w\nRun this command again. If it cannot log in, use the credentials of a root user in the backup", errUnconfirmed, plain(err))
+	case users.Enabled:
+		j.Say("Authentication is enabled, with the users and passwords of the backup.")
+	case j.secured:
+		j.Say("Warning: the backup has authentication disabled, so the destination keeps its own authentication, users and roles.")
+	}
+	return nil
+}

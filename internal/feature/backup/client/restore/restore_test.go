@@ -1,0 +1,58 @@
+package restore
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	"google.golang.org/grpc"
+
+	"github.com/kvd-io/kvd/backup/etcdfile"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+func TestSplitKeysDividePeriodicWritesEvenly(t *testing.T) {
+	s, value := newSurvey(0), make([]byte, 1024-rowOverhead-4)
+	for i := range int64(100_000) {
+		s.add(etcdfile.Revision{Main: i + 2}, &etcdfile.KeyValue{Key: fmt.Append(nil, 1000+i%4*1000+i/4%1000), Value: value})
+	}
+	require.Less(t, len(s.samples), maxSamples)
+	keys := s.splitKeys(8)
+	require.Len(t, keys, 7)
+	for i, key := range keys {
+		n, err := strconv.Atoi(string(key))
+		require.NoError(t, err)
+		require.InDelta(t, 1500+500*i, n, 50)
+	}
+}
+
+func TestImportWaitsBeforeADiskReachesItsReserve(t *testing.T) {
+	full := func(replicas uint32, free, remaining int64) bool {
+		report := &kvdpb.MemberReport{Disks: []*kvdpb.DiskRoom{{Total: 2000, Free: free, Reserve: 100}}}
+		return fullMember(&kvdpb.StatusResponse{Members: []*kvdpb.MemberStatus{{Replicas: 1}, {Replicas: replicas, Report: report}}}, remaining) != nil
+	}
+	require.True(t, full(1, 150, 1000))
+	require.False(t, full(1, 250, 1000))
+	require.False(t, full(1, 150, 10), "the rest fits")
+	require.False(t, full(0, 150, 1000), "the member receives nothing")
+}
+
+// fixedHashes reports the first hashed revision as the hash of every range.
+type fixedHashes struct{ kvdpb.RestoreAdminClient }
+
+func (fixedHashes) Inspect(_ context.Context, req *kvdpb.RestoreInspectRequest, _ ...grpc.CallOption) (*kvdpb.RestoreRangeStatus, error) {
+	return &kvdpb.RestoreRangeStatus{Hash: uint32(req.Hash.From)}, nil
+}
+
+func TestVerifyNeedsBothHashesToMatch(t *testing.T) {
+	j := &job{Config: Config{Say: t.Logf}, admin: fixedHashes{}}
+	verify := func(history, source uint32) error {
+		return j.verify(t.Context(), []*keyRange{newKeyRange(nil), newKeyRange([]byte("m"))},
+			&kvdpb.StandbyRestore{Compacted: 3, Revision: 9, Hash: history}, &kvdpb.ArchiveHash{Revision: 7, Sum: source})
+	}
+	require.NoError(t, verify(6, 14))
+	require.ErrorIs(t, verify(5, 14), errMismatch)
+	require.ErrorIs(t, verify(6, 13), errMismatch)
+}

@@ -1,0 +1,195 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"io"
+	"math"
+	"time"
+
+	"go.uber.org/zap"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/kvd-io/kvd/auth"
+	"github.com/kvd-io/kvd/lease"
+	"github.com/kvd-io/kvd/mvcc/keyspace"
+	"github.com/kvd-io/kvd/placement/clusterstate"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/version"
+)
+
+// Restorer implements kvdpb.RestoreAdminServer.
+type Restorer struct {
+	kvdpb.UnimplementedRestoreAdminServer
+	Standby *Service
+	// Send is router.Router.SendHistory, and Leases is lease.Manager.List.
+	Send   func(context.Context, *kvdpb.HistoryRequest) ([]*kvdpb.HistoryAnswer, error)
+	Leases func(context.Context) ([]lease.Info, int64, error)
+}
+
+// Begin implements kvdpb.RestoreAdminServer.
+func (r *Restorer) Begin(ctx context.Context, req *kvdpb.RestoreBeginRequest) (*kvdpb.StandbyStatus, error) {
+	if req.Restore == nil && !req.DryRun || len(req.Name)+len(req.Restore.GetTimeline()) > maxText {
+		return nil, status.Errorf(codes.InvalidArgument, "kvd: the request must identify a backup in at most %d bytes", maxText)
+	}
+	now, err := r.Standby.Status(ctx, nil)
+	if err == nil {
+		err = r.checkEmpty(ctx)
+	}
+	if err != nil || req.DryRun {
+		return now, err
+	}
+	return r.Standby.change(ctx, &kvdpb.StandbyCommand{Step: &kvdpb.StandbyCommand_Follow{
+		Follow: &kvdpb.StandbyFollow{Source: req.Source, Name: req.Name, Restore: req.Restore}}})
+}
+
+// checkEmpty returns an error unless a restore can begin or resume. The placement group checks for
+// writes again, atomically.
+func (r *Restorer) checkEmpty(ctx context.Context) error {
+	refuse := func(why string) error {
+		return status.Errorf(codes.FailedPrecondition, "kvd: the destination %s: restore into a new cluster or a new tenant", why)
+	}
+	switch v := r.Standby.cfg.Placement.View(); {
+	case v.Level() < version.Level8:
+		return status.Errorf(codes.FailedPrecondition, "kvd: the cluster is at level %d, and a restore needs level %d: "+
+			"start and upgrade all members, and see `kvctl cluster versions`", v.Level(), version.Level8)
+	case v.Standby().GetRestore() != nil:
+		return nil
+	case v.Standby() != nil:
+		return refuse("is the standby of a migration")
+	case v.WindowEnd > clusterstate.FirstRevision+1:
+		return refuse("has been written to")
+	case len(v.Tenants()) > 0: // the backup's users would take control of them
+		return refuse("has tenants")
+	}
+	leases, _, err := r.Leases(ctx)
+	if len(leases) > 0 {
+		return refuse("has leases")
+	}
+	return err
+}
+
+// checkSession returns an error unless session is the current session of a restore. That also
+// proves that all members understand the requests of level 8.
+func (r *Restorer) checkSession(ctx context.Context, session uint64) error {
+	if err := r.Standby.checkSession(ctx, session); err != nil {
+		return err
+	}
+	if r.Standby.cfg.Placement.View().Standby().GetRestore() == nil {
+		return status.Error(codes.FailedPrecondition, "kvd: no backup is being restored into the cluster")
+	}
+	return nil
+}
+
+// request returns an empty request to the owners of a range.
+func request(v *clusterstate.View, keys *kvdpb.RestoreRange) *kvdpb.HistoryRequest {
+	req := &kvdpb.HistoryRequest{Start: keyspace.User(keys.GetStart()), End: keyspace.Max(), Auth: v.Auth.Version(), Exact: v.Standby().GetExact()}
+	if len(keys.GetEnd()) > 0 {
+		req.End = keyspace.User(keys.End)
+	}
+	return req
+}
+
+// Import implements kvdpb.RestoreAdminServer.
+func (r *Restorer) Import(stream grpc.ClientStreamingServer[kvdpb.RestoreBatch, kvdpb.RestoreRangeStatus]) error {
+	ctx, s := stream.Context(), r.Standby
+	batch, err := stream.Recv()
+	if err != nil {
+		return err
+	}
+	if err := r.checkSession(ctx, batch.Session); err != nil {
+		return err
+	}
+	size, err := receiveRest(stream, batch)
+	if err != nil {
+		return err
+	}
+	last := s.cfg.Placement.View().Standby().GetRestore().GetRevision()
+	for _, e := range batch.Events {
+		if e.Revision > last { // the shard would reject the clients' first writes
+			return status.Errorf(codes.InvalidArgument, "kvd: revision %d is not part of the restore of revision %d", e.Revision, last)
+		}
+	}
+	if err := s.cfg.Room(ctx, size); err != nil {
+		return err
+	}
+	if err = s.takeLeases(ctx, batch.Session, batch.Leases); err == nil && len(batch.Events) > 0 {
+		err = s.retry(ctx, batch.Session, func(ctx context.Context, v *clusterstate.View) error {
+			req := request(v, batch.Range)
+			req.Events = batch.Events
+			_, err := r.Send(ctx, req)
+			return err
+		})
+	}
+	if err != nil {
+		return err
+	}
+	return stream.SendAndClose(&kvdpb.RestoreRangeStatus{})
+}
+
+// receiveRest adds the stream's remaining messages to batch, and returns the total size.
+func receiveRest(stream kvdpb.RestoreAdmin_ImportServer, batch *kvdpb.RestoreBatch) (int, error) {
+	for size := proto.Size(batch); size <= maxHeldBytes; {
+		part, err := stream.Recv()
+		if errors.Is(err, io.EOF) {
+			return size, nil
+		}
+		if err != nil {
+			return 0, err
+		}
+		size += proto.Size(part)
+		batch.Events, batch.Leases = append(batch.Events, part.Events...), append(batch.Leases, part.Leases...)
+	}
+	return 0, status.Errorf(codes.InvalidArgument, "kvd: the batch is larger than %d bytes", maxHeldBytes)
+}
+
+// Inspect implements kvdpb.RestoreAdminServer. It has no timeout, because it may hash large shards.
+func (r *Restorer) Inspect(ctx context.Context, req *kvdpb.RestoreInspectRequest) (*kvdpb.RestoreRangeStatus, error) {
+	if err := r.checkSession(ctx, req.Session); err != nil {
+		return nil, err
+	}
+	if h := req.Hash; h != nil && (h.From < 0 || h.To < h.From) {
+		return nil, status.Errorf(codes.InvalidArgument, "kvd: cannot hash the history from revision %d to %d", h.From, h.To)
+	}
+	query := request(r.Standby.cfg.Placement.View(), req.Range)
+	query.Hash = req.Hash
+	answers, err := r.Send(ctx, query)
+	if auth.IsOld(err) {
+		err = status.Error(codes.Unavailable, "kvd: the restore's session has changed")
+	}
+	if err != nil {
+		return nil, err
+	}
+	resp := &kvdpb.RestoreRangeStatus{Reached: math.MaxInt64}
+	for _, a := range answers {
+		resp.Reached, resp.Hash = min(resp.Reached, a.Revision), resp.Hash+a.Hash
+	}
+	return resp, nil
+}
+
+// Finish implements kvdpb.RestoreAdminServer.
+func (r *Restorer) Finish(ctx context.Context, req *kvdpb.RestoreFinishRequest) (_ *kvdpb.StandbyStatus, err error) {
+	s := r.Standby
+	if err := r.checkSession(ctx, req.Session); err != nil {
+		return nil, err
+	}
+	finish := &kvdpb.StandbyFinish{Users: req.Users, Bump: req.Bump, AtMs: time.Now().UnixMilli()}
+	if req.Users.GetEnabled() {
+		if finish.Users.Secret, err = s.cfg.Secret(); err != nil {
+			return nil, status.Errorf(codes.Internal, "kvd: generate the token secret: %v", err)
+		}
+	} else if s.cfg.Placement.View().Auth.Enabled() {
+		finish.Users = nil // a restore never disables authentication
+	}
+	now, err := s.change(ctx, &kvdpb.StandbyCommand{Session: req.Session, Step: &kvdpb.StandbyCommand_Finish{Finish: finish}})
+	if err != nil {
+		return nil, err
+	}
+	s.cfg.Logger.Info("restored a backup: the cluster now serves clients", zap.Int64("revision", now.Restored.GetRevision()),
+		zap.Int64("bump", req.Bump), zap.String("timeline", now.Restored.GetRestore().GetTimeline()))
+	s.cfg.CaughtUp(ctx)
+	return now, nil
+}
