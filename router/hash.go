@@ -40,19 +40,32 @@ func (r *Router) HashKV(ctx context.Context, rev int64) (Hash, error) {
 	return h, clientError(err)
 }
 
+// hashProgress lets a retry skip the shards that are already hashed. In a large store, some shard
+// is likely to split or move during every attempt.
+type hashProgress struct {
+	// current was the cluster's revision when the hashing at revision began.
+	revision, current int64
+	// sums holds the checksums at revision, by the start and end of their key ranges.
+	sums map[[2]string]uint32
+}
+
 func (r *reader) hash(ctx context.Context, rev int64) (Hash, error) {
 	f := r.shardClient.takeFlight()
 	defer r.shardClient.putFlight(f)
+	var done hashProgress
 	for attempt := 0; ; attempt++ {
 		at, g, err := r.shardClient.readAt(ctx, rev)
 		if err != nil {
 			return Hash{}, err
 		}
-		h := Hash{Revision: at, CompactRevision: g.Stamp.CompactRevision, Current: g.First}
+		if len(done.sums) == 0 || done.revision < g.Stamp.CompactRevision {
+			done = hashProgress{revision: at, current: g.First, sums: map[[2]string]uint32{}}
+		}
+		h := Hash{Revision: done.revision, CompactRevision: g.Stamp.CompactRevision, Current: done.current}
 		if rev != 0 && rev == h.CompactRevision && r.cfg.CompactedBefore != nil {
 			h.CompactRevision = r.cfg.CompactedBefore(rev)
 		}
-		busy, err := r.hashAt(ctx, &h)
+		busy, err := r.hashAt(ctx, &h, &done)
 		if err == nil {
 			return h, nil
 		}
@@ -71,7 +84,7 @@ func (r *reader) hash(ctx context.Context, rev int64) (Hash, error) {
 
 // hashAt computes h.Sum over all shards at h.Revision. It returns the time that it spent hashing,
 // which excludes the initial wait for the shard owners.
-func (r *reader) hashAt(ctx context.Context, h *Hash) (busy time.Duration, err error) {
+func (r *reader) hashAt(ctx context.Context, h *Hash, done *hashProgress) (busy time.Duration, err error) {
 	m := r.cfg.Placement.Map()
 	live := m.Live()
 	if len(live) == 0 {
@@ -90,9 +103,13 @@ func (r *reader) hashAt(ctx context.Context, h *Hash) (busy time.Duration, err e
 	}
 	began := time.Now()
 	for _, res := range got {
-		sum, err := r.hashShard(ctx, res, h)
-		if err != nil {
-			return time.Since(began), err
+		span := [2]string{string(res.Span.Start), string(res.Span.End)}
+		sum, ok := done.sums[span]
+		if !ok {
+			if sum, err = r.hashShard(ctx, res, h); err != nil {
+				return time.Since(began), err
+			}
+			done.sums[span] = sum
 		}
 		h.Sum += sum
 	}

@@ -1,6 +1,7 @@
 package router
 
 import (
+	"context"
 	"testing"
 	"time"
 
@@ -45,4 +46,22 @@ func TestHashKVWaitsUntilRangeMapReflectsSplitOrMerge(t *testing.T) {
 			require.Equal(t, want, got)
 		})
 	}
+}
+
+func (closedView) StateHash(context.Context, keyspace.Span, int64) (uint32, error) {
+	return 0, ErrStaleView
+}
+
+func TestHashKVRetriesOnlyUnfinishedShards(t *testing.T) {
+	m := newWorld(t, 1, "f", "m").member(1)
+	for _, key := range []string{"a", "g", "x"} {
+		put(t, m.router, key, key)
+	}
+	want, err := m.router.HashKV(t.Context(), 0)
+	require.NoError(t, err)
+	m.views, m.closesAt = 0, 3
+	got, err := m.router.HashKV(t.Context(), 0)
+	require.NoError(t, err)
+	require.Equal(t, want, got)
+	require.EqualValues(t, 4, m.views)
 }
