@@ -41,7 +41,13 @@ const (
 )
 
 const (
-	maxTables    = 4096
+	// The stores keep up to maxTables files open. They also get half of the descriptors beyond
+	// plentiful, up to maxExtraTables. A store has about one file per 4 MiB of large values, and an
+	// open file takes about 1 KiB of memory.
+	maxTables      = 4096
+	plentiful      = 64 << 10
+	maxExtraTables = 128 << 10
+
 	maxLogTables = 1000
 	maxSeeds     = 64
 	// waitTimeout is how long a store waits for a descriptor, and pollInterval how often it checks.
@@ -135,7 +141,7 @@ func New(cfg Config) (*Budget, error) {
 	left := cfg.Limit - process - store*cfg.Stores - link*cfg.Others() - monitors - extraPeers - spares
 	// Pebble reopens SSTables on demand, so a low limit on open SSTables is enough when file
 	// descriptors are scarce.
-	b.Tables = min(max(left/8, left-2*maxTables, 8), maxTables)
+	b.Tables = min(max(left/8, left-2*maxTables, 8), maxTables) + min(max(left-plentiful, 0)/2, maxExtraTables)
 	b.LogTables = min(max(left/32, 4), maxLogTables)
 	b.Seeds = min(max(left/1024, 1), maxSeeds)
 	b.refill()

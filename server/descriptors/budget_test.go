@@ -42,6 +42,8 @@ func TestFileDescriptorLimitIsDividedIntoBudgets(t *testing.T) {
 	stores := 2
 	b, _ := newBudget(t, 20000, &stores, 2)
 	require.Equal(t, maxTables, b.Tables, "where there are many, the store has as many tables open as it likes")
+	b, _ = newBudget(t, 512<<10, &stores, 2)
+	require.Equal(t, maxTables+maxExtraTables, b.Tables, "systemd's default limit")
 }
 
 func TestLowFileDescriptorLimitIsReported(t *testing.T) {
