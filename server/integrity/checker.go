@@ -18,8 +18,7 @@ import (
 const (
 	// DefaultPeriod is how often each shard is compared if no period is configured.
 	DefaultPeriod = 10 * time.Minute
-	// compareTimeout limits one comparison. A replica may lag, and a large shard takes seconds to
-	// read.
+	// compareTimeout limits the comparison of one part of a shard. A replica may lag.
 	compareTimeout = 2 * time.Minute
 	// raiseTimeout limits one attempt to raise an alarm.
 	raiseTimeout = 10 * time.Second
@@ -87,12 +86,17 @@ type Checker struct {
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
 
+	// open is openReplica, except in tests.
+	open func(context.Context, *kvdpb.HashCall) (snapshot, error)
+
 	compared, differed atomic.Uint64
+	failures           failures
 }
 
 // New returns a checker that does nothing until Start.
 func New(cfg Config) *Checker {
 	c := &Checker{cfg: cfg, log: cfg.Logger, paced: cfg.Period <= 0}
+	c.open, c.failures.shards = c.openReplica, map[uint64]streak{}
 	if c.log == nil {
 		c.log = zap.NewNop()
 	}
@@ -137,10 +141,10 @@ func (c *Checker) run() {
 				return
 			}
 		}
-		for _, id := range c.owned() {
-			start := time.Now()
-			c.check(id)
-			if c.paced && !checkPace.Wait(c.ctx, time.Since(start)) {
+		owned := c.owned()
+		c.failures.keep(owned)
+		for _, id := range owned {
+			if c.check(id); c.ctx.Err() != nil {
 				return
 			}
 		}
@@ -176,30 +180,51 @@ func (c *Checker) owned() (ids []uint64) {
 // check compares the replicas of a shard. It raises the CORRUPT alarm for each member whose replica
 // has diverged in two consecutive comparisons and has not been replaced since.
 func (c *Checker) check(id uint64) {
-	c.confirmAndRaise(func(ctx context.Context) *comparison { return c.compare(ctx, id) },
-		func(member uint64, first *comparison) bool { return c.sameReplica(id, member, first) })
+	p := c.newPass(id)
+	for more := true; more; more = p.next() {
+		start := time.Now()
+		diverged := c.confirmAndRaise(p.compare, func(member uint64, first *comparison) bool { return c.sameReplica(id, member, first) })
+		if c.ctx.Err() != nil || c.paced && !checkPace.Wait(c.ctx, time.Since(start)) {
+			return
+		}
+		if diverged {
+			break // The local replica may be the faulty one, and must not judge further parts.
+		}
+	}
+	level := zap.DebugLevel
+	if c.failures.record(id, p.err, time.Now()) {
+		level = zap.WarnLevel
+	}
+	if p.err != nil {
+		c.log.Log(level, "the corruption check of a shard did not finish", zap.Uint64("shard", id), zap.Error(p.err))
+	}
 }
 
 // confirmAndRaise raises the CORRUPT alarm for each member that has diverged in two consecutive
 // comparisons. sameReplica reports whether the member still has the replica that was compared.
-func (c *Checker) confirmAndRaise(compare func(context.Context) *comparison, sameReplica func(member uint64, first *comparison) bool) {
-	ctx, cancel := context.WithTimeout(c.ctx, compareTimeout)
-	defer cancel()
-	first := compare(ctx)
-	if first == nil || len(first.wrong()) == 0 {
-		return
+func (c *Checker) confirmAndRaise(compare func(context.Context) *comparison, sameReplica func(member uint64, first *comparison) bool) (diverged bool) {
+	bounded := func() *comparison {
+		ctx, cancel := context.WithTimeout(c.ctx, compareTimeout)
+		defer cancel()
+		return compare(ctx)
 	}
-	second := compare(ctx)
+	first := bounded()
+	if first == nil || len(first.wrong()) == 0 {
+		return false
+	}
+	second := bounded()
 	if second == nil {
-		return
+		return false
 	}
 	again := second.wrong()
 	for member := range first.wrong() {
 		if again[member] && sameReplica(member, first) {
+			diverged = true
 			c.differed.Add(1)
 			c.raise(member, second)
 		}
 	}
+	return diverged
 }
 
 // sameReplica reports whether a member still has the replica that was compared. A rebuilt replica

@@ -8,6 +8,11 @@
 // memory or in kvd. Hashes are compared only if the replicas have the same generation and the same
 // compaction revision. Otherwise the replica is checked again in the next round.
 //
+// A large shard is compared in parts of its key range, each at its own index and with its own
+// timeout, so a check of any size finishes as long as it makes progress. If a member of an older
+// release has a replica, the shard is compared whole. [Checker.Unchecked] lists the shards whose
+// checks keep failing.
+//
 // Lease records are compared too. They have no revision, so they are compared only if both replicas
 // have the same shard state. That state includes a count of the lease decisions that the replica
 // has applied.

@@ -28,16 +28,15 @@ func (c *Checker) Verify(ctx context.Context) error {
 		}
 		id := d.Shard
 		bounded, cancel := context.WithTimeout(ctx, initialTimeout)
-		found := c.compareOpen(bounded, id)
+		found, unfinished := c.compareOpen(bounded, id)
 		cancel()
 		if err := ctx.Err(); err != nil {
 			return fmt.Errorf("compare shard %d with other members: %w", id, err)
 		}
-		if found == nil {
-			c.log.Info("a shard could not be compared with other members at start", zap.Uint64("shard", id))
-			continue
+		if unfinished != nil {
+			c.log.Info("a shard could not be compared with other members at start", zap.Uint64("shard", id), zap.Error(unfinished))
 		}
-		if found.alone() {
+		if found != nil {
 			return fmt.Errorf("the data of shard %d at revision %d differs from that of all other members that were queried: %v",
 				id, found.revision, found.show())
 		}
@@ -45,14 +44,22 @@ func (c *Checker) Verify(ctx context.Context) error {
 	return nil
 }
 
-// compareOpen waits until the local replica of a shard is open, and then compares the shard.
-func (c *Checker) compareOpen(ctx context.Context, id uint64) *comparison {
+// compareOpen waits until the local replica of a shard is open, and then compares the shard. It
+// returns the first part in which the local replica matches no other, or nil. The error says why
+// the comparison was incomplete.
+func (c *Checker) compareOpen(ctx context.Context, id uint64) (*comparison, error) {
 	for range timeutil.Every(ctx, openPollInterval) {
 		if r, ok := c.cfg.Replicas.Replica(id); ok && r.Descriptor() != nil {
-			return c.compare(ctx, id)
+			p := c.newPass(id)
+			for more := true; more; more = p.next() {
+				if found := p.compare(ctx); found != nil && found.alone() {
+					return found, nil
+				}
+			}
+			return nil, p.err
 		}
 	}
-	return nil
+	return nil, ctx.Err()
 }
 
 // alone reports whether this member's key hash or lease hash matches that of no other member.

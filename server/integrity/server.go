@@ -3,11 +3,13 @@ package integrity
 import (
 	"context"
 	"errors"
+	"math"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/placement"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard"
@@ -29,10 +31,6 @@ type server struct {
 
 // Hash implements kvdpb.IntegrityServer.
 func (s *server) Hash(ctx context.Context, call *kvdpb.HashCall) (*kvdpb.HashAnswer, error) {
-	r, ok := s.c.cfg.Replicas.Replica(call.Shard)
-	if !ok {
-		return nil, status.Error(codes.NotFound, "kvd: "+errNoReplica.Error())
-	}
 	if call.Revision < 0 {
 		return nil, status.Error(codes.InvalidArgument, "kvd: hash at a negative revision")
 	}
@@ -42,7 +40,7 @@ func (s *server) Hash(ctx context.Context, call *kvdpb.HashCall) (*kvdpb.HashAns
 	case <-ctx.Done():
 		return nil, status.FromContextError(ctx.Err()).Err()
 	}
-	view, err := r.Copy(ctx, call.Generation, call.Applied, call.Revision)
+	view, err := s.c.open(ctx, call)
 	if err != nil {
 		return nil, answerError(err)
 	}
@@ -50,7 +48,7 @@ func (s *server) Hash(ctx context.Context, call *kvdpb.HashCall) (*kvdpb.HashAns
 	if call.Revision > view.Revision() {
 		return nil, status.Error(codes.FailedPrecondition, "kvd: hash at a revision above the copy's")
 	}
-	answer, err := hashOf(ctx, view, call)
+	answer, _, err := hashOf(ctx, view, call, math.MaxInt64)
 	if err != nil {
 		return nil, answerError(err)
 	}
@@ -94,7 +92,9 @@ func answerError(err error) error {
 		code = codes.DeadlineExceeded
 	case errors.Is(err, context.Canceled):
 		code = codes.Canceled
-	case errors.Is(err, shard.ErrStaleCopy):
+	case errors.Is(err, errNoReplica):
+		code = codes.NotFound
+	case errors.Is(err, shard.ErrStaleCopy), errors.Is(err, mvcc.ErrCompacted):
 		code = codes.FailedPrecondition
 	}
 	return status.Error(code, "kvd: "+err.Error())

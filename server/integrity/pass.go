@@ -1,0 +1,127 @@
+package integrity
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"sync"
+
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+// partBytes is how much of a shard one comparison reads. It bounds the duration of a request, and
+// the time for which a snapshot keeps replaced files on disk.
+const partBytes = 64 << 20
+
+var (
+	errNoParts   = errors.New("its release can hash only whole shards")
+	errCompacted = errors.New("the history was compacted during the check")
+)
+
+// pass compares the replicas of one shard, in consecutive parts of its key range.
+type pass struct {
+	c        *Checker
+	shard    uint64
+	maxBytes int64
+	// The current part is [start, end). nil stands for the shard's own bounds.
+	start, end []byte
+	// timedOut holds the members that are not queried again, because they would delay every part.
+	timedOut map[uint64]bool
+	// err is the latest reason why a part of a replica was not compared.
+	err error
+}
+
+func (c *Checker) newPass(shard uint64) *pass {
+	return &pass{c: c, shard: shard, maxBytes: partBytes, timedOut: map[uint64]bool{}}
+}
+
+// next moves past the part that was compared last, and reports whether there is another one.
+func (p *pass) next() bool {
+	p.start = p.end
+	return p.end != nil
+}
+
+// compare hashes the current part on all available replicas. It returns nil if fewer than two could
+// be compared.
+func (p *pass) compare(ctx context.Context) *comparison {
+	c := p.c
+	d := c.cfg.Descriptor(p.shard)
+	if p.end = nil; d == nil {
+		return nil
+	}
+	own, call, err := p.hashOwn(ctx)
+	if err != nil {
+		p.err = err
+		return nil
+	}
+	found := &comparison{shard: p.shard, revision: call.Revision, own: c.cfg.Member,
+		replicas: len(d.Replicas), ids: make(map[uint64]uint64, len(d.Replicas)),
+		hashes: hashes{c.cfg.Member: uint64(own.Hash)}, leases: hashes{c.cfg.Member: own.LeaseHash}}
+	answers, errs := make([]*kvdpb.HashAnswer, len(d.Replicas)), make([]error, len(d.Replicas))
+	var wg sync.WaitGroup
+	for i, r := range d.Replicas {
+		found.ids[r.Member] = r.Replica
+		if r.Member != c.cfg.Member && !r.Joining && !p.timedOut[r.Member] {
+			wg.Go(func() { answers[i], errs[i] = c.ask(ctx, r.Member, call, own) })
+		}
+	}
+	wg.Wait()
+	for i, r := range d.Replicas {
+		switch err := errs[i]; {
+		case errors.Is(err, errNoParts):
+			p.start, p.maxBytes = nil, math.MaxInt64
+			return p.compare(ctx)
+		case err != nil:
+			p.err = fmt.Errorf("member %s: %w", hex(r.Member), err)
+			p.timedOut[r.Member] = ctx.Err() != nil
+		case answers[i] != nil:
+			found.add(r.Member, answers[i], own)
+		}
+	}
+	if len(found.hashes) < 2 {
+		return nil
+	}
+	c.compared.Add(1)
+	return found
+}
+
+// hashOwn hashes the current state of the local replica from p.start on, and sets p.end. It also
+// returns the request that makes other members hash the same state.
+func (p *pass) hashOwn(ctx context.Context) (*kvdpb.HashAnswer, *kvdpb.HashCall, error) {
+	view, err := p.c.open(ctx, &kvdpb.HashCall{Shard: p.shard})
+	if err != nil {
+		return nil, nil, err
+	}
+	defer view.Close()
+	call := &kvdpb.HashCall{Shard: p.shard, Generation: view.Generation(), Applied: view.Applied(), Revision: view.Revision(),
+		Start: p.start, End: view.Span().End}
+	// Hash only the history since the compaction revision, because the other members may discard
+	// older history before they hash it.
+	if compacted := p.c.cfg.Compacted; compacted != nil {
+		call.CompactRevision = min(compacted(), call.Revision)
+	}
+	answer, rest, err := hashOf(ctx, view, call, p.maxBytes)
+	if p.end = rest; rest != nil || p.start == nil {
+		call.End = rest
+	}
+	return answer, call, err
+}
+
+// ask returns another member's hash, if it can be compared with own.
+func (c *Checker) ask(ctx context.Context, member uint64, call *kvdpb.HashCall, own *kvdpb.HashAnswer) (*kvdpb.HashAnswer, error) {
+	conn, err := c.cfg.Conn(member)
+	if err != nil {
+		return nil, err
+	}
+	switch other, err := kvdpb.NewIntegrityClient(conn).Hash(ctx, call); {
+	case err != nil:
+		return nil, err
+	case len(call.End) > 0 && !other.Partial:
+		return nil, errNoParts
+	case other.CompactRevision != own.CompactRevision:
+		return nil, errCompacted
+	default:
+		return other, nil
+	}
+}
