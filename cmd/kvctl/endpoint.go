@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -17,6 +18,9 @@ import (
 	"github.com/kvd-io/kvd/internal/cli/output"
 	"github.com/kvd-io/kvd/internal/cli/reach"
 )
+
+// hashTimeout is the default timeout of "endpoint hashkv", which reads every live value.
+const hashTimeout = time.Hour
 
 // newEndpointCommand wraps etcdctl's endpoint command. The wrapper reports why an endpoint is
 // unreachable, instead of waiting for it until the timeout.
@@ -54,6 +58,9 @@ func askEach(cmd *cobra.Command, global *command.GlobalFlags, complaint string) 
 				continue
 			}
 			fmt.Fprintf(cmd.ErrOrStderr(), complaint, output.Key([]byte(config.Endpoints[i])), cause)
+		}
+		if cmd.Name() == "hashkv" {
+			cli.SetDefaultTimeout(cmd, global, hashTimeout)
 		}
 		cli.PinFlags(cmd) // needed because etcdctl reads the environment variables again
 		if err := cli.PrepareForEtcdctl(cmd, global); err != nil {
