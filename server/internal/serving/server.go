@@ -74,6 +74,7 @@ func Open(of *cluster.Cluster, hosted Hosted) (c *Server, err error) {
 	c.openInsight()
 	c.Health = health.Open(of, health.Sources{
 		Storage: c.storage, Usage: c.usage, Backup: c.backups.Archiver.Describe, Tenants: hosted.Tenants, HostAlarms: r.hostAlarms,
+		Unchecked: c.integrity.Unchecked,
 	})
 	if err := c.openAPI(r); err != nil {
 		return nil, err
