@@ -91,6 +91,9 @@ type Config struct {
 	// again. Zero means 32 MiB. Regardless of the limit, each replica's log may grow to 1 MiB, or
 	// more if its entries are large (see compaction.go).
 	SnapshotBytes int64
+	// MaxSnapshotBytes, if positive, caps the default of SnapshotBytes. It is meant for small
+	// disks, because the logs take several times SnapshotBytes.
+	MaxSnapshotBytes int64
 	// Home returns the ID of the member that hosts a replica. A replica never moves to another
 	// member. Home returns 0 for a replica that does not exist yet, and that replica's messages are
 	// dropped. If Home is nil or returns known == false, the first member that sends a message from
@@ -201,7 +204,7 @@ func (c *Config) fill() error {
 	c.Election = cmp.Or(c.Election, max(defaultElection, 10*c.Heartbeat))
 	c.SnapshotEntries = cmp.Or(c.SnapshotEntries, defaultSnapshotEntries)
 	c.CompactionOverhead = cmp.Or(c.CompactionOverhead, defaultCompactionOverhead)
-	c.SnapshotBytes = cmp.Or(c.SnapshotBytes, defaultSnapshotBytes)
+	c.SnapshotBytes = cmp.Or(c.SnapshotBytes, min(defaultSnapshotBytes, max(c.MaxSnapshotBytes, 0)), defaultSnapshotBytes)
 	if c.Home == nil {
 		c.Home = func(uint64, uint64) (uint64, bool) { return 0, false }
 	}

@@ -4,10 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/server/internal/forcenew"
 	"github.com/kvd-io/kvd/server/internal/joining"
+	"github.com/kvd-io/kvd/server/space"
 )
 
 // logConfig returns the part of the Raft configuration that locates and identifies the log.
@@ -26,6 +28,9 @@ func (h *Host) openRaft(context.Context) (err error) {
 	cfg.Mesh, cfg.Level, cfg.UnsafeNoFsync = h.Mesh, h.Dir.Level, h.Config.UnsafeNoFsync
 	cfg.Heartbeat, cfg.Election, cfg.PreVote = h.Config.HeartbeatInterval, h.Config.ElectionTimeout, h.Config.PreVote
 	cfg.SnapshotEntries, cfg.CompactionOverhead = h.Config.SnapshotCount, h.Config.SnapshotCatchUpEntries
+	if h.Disks.wal == "" { // the log competes with the stores for space
+		cfg.MaxSnapshotBytes = space.MemtableShare(h.Disks.Dirs[0], math.MaxInt64)
+	}
 	cfg.Home, cfg.OnLeader, cfg.OnReplica = h.residents.home, h.residents.onLeader, h.residents.onReplica
 	cfg.Room, cfg.AwaitSpace = h.Disks.awaitStartupSpace, h.Disks.awaitSpace
 	cfg.OpenLogTables, cfg.AwaitDescriptor = h.Descriptors.LogTables, h.Descriptors.Crowded
