@@ -79,7 +79,7 @@ func (s *Plan) leavesHeadroom(d *kvdpb.Descriptor, st *memberState) bool {
 func (s *Plan) cancelStuck() {
 	for _, d := range s.view.Map.Live() {
 		r := d.Changing()
-		if !r.GetJoining() || !s.measure() || !s.space.Stuck[replication.Copy{Shard: d.Shard, Member: r.Member}] {
+		if !r.GetJoining() || !s.measure() || !s.stuck(d, r) {
 			continue
 		}
 		sound := replication.Voters(d, func(id uint64) bool { return id != r.Member && s.stateOf(id).belongs && !s.stateOf(id).gone })
@@ -88,6 +88,12 @@ func (s *Plan) cancelStuck() {
 			s.remove(d, r)
 		}
 	}
+}
+
+// stuck reports whether a joining replica waits for disk space. A member below its reserve pauses
+// its replicas, and then reports no copy. A learner's replica has nowhere else to go.
+func (s *Plan) stuck(d *kvdpb.Descriptor, r *kvdpb.Replica) bool {
+	return s.space.Stuck[replication.Copy{Shard: d.Shard, Member: r.Member}] || !r.Learner && s.space.Disks[r.Member].Free < 0
 }
 
 // limitRise keeps the default replica count at three unless all additional replicas fit. Once the

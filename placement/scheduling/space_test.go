@@ -147,3 +147,14 @@ func TestLearnerReceivesNoMoreThanItsQuota(t *testing.T) {
 	c.settle()
 	require.Equal(t, 2, c.replicasOn(2))
 }
+
+func TestMoveIsCanceledIfItsReceiverFallsBelowTheReserve(t *testing.T) {
+	c := newSizedCluster(t, 3, 2, 1000)
+	c.add(4, 1000, false)
+	begin(t, c.State, c.decide())
+	require.Empty(t, c.decide())
+	c.disks[4] = -1
+	commands := c.decide()
+	require.Len(t, commands, 1)
+	require.NotNil(t, commands[0].GetRemoveReplica())
+}
