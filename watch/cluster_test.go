@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
@@ -126,9 +127,8 @@ func (c *cluster) Snapshot(id uint64) (Snapshot, error) {
 	if s == nil || !s.opened {
 		return nil, ErrNoReplica
 	}
-	// Take a copy, because the log keeps growing.
+	// Take a copy, because the log keeps growing. Existing entries never change.
 	frozen := *s
-	frozen.log = slices.Clone(s.log[:s.applied])
 	return &simSnapshot{s: &frozen, applied: int(s.applied), compacted: s.compacted}, nil
 }
 
@@ -295,12 +295,17 @@ type client struct {
 	known map[string]*mvccpb.KeyValue
 	done  chan struct{}
 	stop  context.CancelFunc
+
+	member uint64
+	// created is closed once the watch exists and start is final.
+	created chan struct{}
 }
 
 // watch starts a client with one watch. A slow client pauses at random while reading.
 func (c *cluster) watch(h *Hub, key, end string, start int64, prev, slow bool) *client {
 	cl := &client{span: keyspace.UserSpan([]byte(key), []byte(end)), start: start, prev: prev, done: make(chan struct{})}
 	cl.known = map[string]*mvccpb.KeyValue{}
+	cl.member, cl.created = h.cfg.MemberID, make(chan struct{})
 	s := h.NewStream()
 	ctx, cancel := context.WithCancel(context.Background())
 	cl.stop = func() {
@@ -326,8 +331,9 @@ func (c *cluster) watch(h *Hub, key, end string, start int64, prev, slow bool) *
 func (cl *client) take(r *Response) {
 	cl.mu.Lock()
 	defer cl.mu.Unlock()
-	if r.Created && cl.start == 0 {
-		cl.start = r.Revision + 1
+	if r.Created {
+		cl.start = cmp.Or(cl.start, r.Revision+1)
+		close(cl.created)
 	}
 	if r.Canceled && cl.err == nil {
 		cl.err = fmt.Errorf("canceled: %s", show(r))
@@ -352,21 +358,25 @@ func (cl *client) take(r *Response) {
 
 // finish waits until the client has received all events up to rev, and checks them.
 func (c *cluster) finish(cl *client, rev int64) {
-	var want []string
-	require.Eventually(c.t, func() bool {
+	defer cl.stop()
+	<-cl.created
+	want := c.truth(cl.span, cl.start, rev)
+	assert.Eventually(c.t, func() bool {
 		cl.mu.Lock()
 		defer cl.mu.Unlock()
-		if cl.start == 0 {
-			return false
-		}
-		want = c.truth(cl.span, cl.start, rev)
 		return cl.err != nil || len(cl.got) >= len(want)
 	}, time.Minute, time.Millisecond)
 	cl.mu.Lock()
+	defer cl.mu.Unlock()
 	require.NoError(c.t, cl.err)
-	require.Equal(c.t, want, cl.got)
-	cl.mu.Unlock()
-	cl.stop()
+	n := 0
+	for n < min(len(want), len(cl.got)) && want[n] == cl.got[n] {
+		n++
+	}
+	if n < max(len(want), len(cl.got)) {
+		c.t.Fatalf("watch of %v from revision %d on member %d: after %d correct events, got %v, want %v\nmember 1:\n%smember 2:\n%s",
+			cl.span, cl.start, cl.member, n, cl.got[n:], want[n:], c.hub.dump(), c.far.dump())
+	}
 }
 
 func TestWatchesGetAllEventsDuringSplitsAndDisconnects(t *testing.T) {

@@ -42,6 +42,8 @@
 //   - Block a replica. Sink calls take only locks that are held briefly, and never wait for the
 //     disk, the network or a client.
 //   - Use an owner's response for a different span, or before its raft index is applied locally.
+//   - Rely on a later write to wake a group. Code that discards or satisfies a group's request to
+//     an owner must wake the group.
 //   - Drop an event because a queue is full.
 //   - Read the store of a segment that has ended, because its data may be gone.
 //

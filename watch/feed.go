@@ -197,7 +197,7 @@ func (f *feeds) follow(ctx context.Context, s *segment, member uint64) error {
 		if err != nil {
 			return err
 		}
-		if err := f.take(s, frame, first); err != nil {
+		if err := f.take(ctx, s, frame, first); err != nil {
 			return err
 		}
 	}
@@ -205,7 +205,7 @@ func (f *feeds) follow(ctx context.Context, s *segment, member uint64) error {
 
 // take adds the events and the resolved revision in one message from another member to the segment.
 // It rejects a message that contradicts the segment's state.
-func (f *feeds) take(s *segment, frame *kvdpb.FollowFrame, first bool) error {
+func (f *feeds) take(ctx context.Context, s *segment, frame *kvdpb.FollowFrame, first bool) error {
 	entries, err := entriesFromFeed(frame.Events, s.span)
 	if err != nil {
 		return err
@@ -213,12 +213,16 @@ func (f *feeds) take(s *segment, frame *kvdpb.FollowFrame, first bool) error {
 	src := s.source
 	src.mu.Lock()
 	defer src.mu.Unlock()
+	if err := ctx.Err(); err != nil {
+		return err // a newer feed may already supply the segment
+	}
 	if first {
 		// This is the first message of a new stream, so discard the state from the previous stream.
 		// The new sender may have applied fewer Raft entries than the previous sender, or have a
 		// different generation of the shard's descriptor.
 		src.mu.generation, src.mu.applied, src.mu.span = frame.Generation, frame.Applied, s.span
 		src.mu.answers = nil
+		s.wake() // groups that were waiting for a discarded response must query the owner again
 	}
 	if frame.Generation != src.mu.generation {
 		return fmt.Errorf("watch: the feed of shard %d changed from generation %d to %d", src.shard, src.mu.generation, frame.Generation)

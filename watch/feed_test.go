@@ -3,6 +3,7 @@ package watch
 import (
 	"context"
 	"fmt"
+	"io"
 	"runtime"
 	"testing"
 	"time"
@@ -239,7 +240,7 @@ func FuzzFeedFrame(f *testing.F) {
 		s.source.mu.segments = []*segment{s}
 		for first := true; ; first = false {
 			before := s.resolved()
-			err := h.feeds.take(s, &frame, first)
+			err := h.feeds.take(t.Context(), s, &frame, first)
 			v := s.contents()
 			require.GreaterOrEqual(t, v.resolved, before)
 			for i, e := range v.entries {
@@ -302,4 +303,60 @@ func TestMemberWithoutReplicasReceivesAllEventsOfHugeTransaction(t *testing.T) {
 	c.write(puts)
 	c.write(deletes)
 	c.finish(w, c.write(map[string]*string{"b": new("after")}))
+}
+
+// A replaced segment lacks the events that its replica applies later. If its feed reported their
+// Raft index, the receiver would accept an owner's resolved revision and skip those events.
+func TestFeedOfReplacedSegmentReportsNoIndexBeyondItsEvents(t *testing.T) {
+	w := newWorld(t, Config{})
+	defer w.close()
+	w.addShard(1, "", "")
+	w.openReplica(1, 0)
+	w.hub.interest.Add(1)
+	old := w.hub.topology.Load().segments[0]
+	w.write(2, map[string]*string{"a": new("before")})
+	w.split("m", 2)
+	w.write(3, map[string]*string{"a": new("after")})
+	w.apply(1, 3)
+	for _, sent := range []int64{0, 1, 2} {
+		frame, _, err := (&feedServer{hub: w.hub}).frame(old, old.span, &cursor{rev: sent}, true)
+		require.NoError(t, err)
+		require.EqualValues(t, 2, frame.Resolved)
+		require.Less(t, frame.Applied, uint64(3))
+	}
+}
+
+// A canceled feed may still hold its first message when the next feed is already running. That
+// message must not reset the applied index, which the new sender would not repeat.
+func TestCanceledFeedDoesNotOverwriteItsSuccessor(t *testing.T) {
+	w := newWorld(t, Config{})
+	defer w.close()
+	s := newSegment(keyspace.Users(), w.hub.newSource(7, false))
+	canceled, cancel := context.WithCancel(t.Context())
+	cancel()
+	require.NoError(t, w.hub.feeds.take(t.Context(), s, &kvdpb.FollowFrame{Generation: 1, Applied: 9}, true))
+	err := w.hub.feeds.take(canceled, s, &kvdpb.FollowFrame{Generation: 1, Applied: 8}, true)
+	require.EqualValues(t, 9, s.source.mu.applied)
+	require.ErrorIs(t, err, context.Canceled)
+}
+
+// A replica that skips a split and a merge by installing a snapshot keeps its segment. Its feeds
+// must end, because their receivers would ignore all owner responses of the new generation.
+func TestFeedEndsWhenOnlyTheGenerationChanges(t *testing.T) {
+	c := newCluster(t, Config{})
+	defer c.close()
+	c.addShard(1, "", "")
+	d := c.Overlapping(keyspace.Users())[0]
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	stream, err := kvdpb.NewFeedClient(c.conn).Follow(ctx, &kvdpb.FollowRequest{Shard: 1, Start: d.Start, End: d.End, From: 1})
+	require.NoError(t, err)
+	_, err = stream.Recv()
+	require.NoError(t, err)
+	d.Generation += 2
+	c.hub.Restored(1, d, 5, 1)
+	for err == nil {
+		_, err = stream.Recv()
+	}
+	require.ErrorIs(t, err, io.EOF)
 }

@@ -53,10 +53,7 @@ func (f *feedServer) serving(id uint64, start, end []byte) (*segment, uint64, ke
 	if len(segs) != 1 || !segs[0].source.local || segs[0].source.shard != id || !segs[0].span.ContainsSpan(span) {
 		return nil, 0, span, status.Errorf(codes.FailedPrecondition, "watch: no replica of shard %d here covers %v", id, span)
 	}
-	src := segs[0].source
-	src.mu.Lock()
-	defer src.mu.Unlock()
-	return segs[0], src.mu.generation, span, nil
+	return segs[0], segs[0].source.generation(), span, nil
 }
 
 // errStopping ends the event streams that this member serves to other members, when it shuts down.
@@ -97,7 +94,9 @@ func (f *feedServer) Follow(req *kvdpb.FollowRequest, stream grpc.ServerStreamin
 			}
 			continue
 		}
-		if ended {
+		// The generation can change while the segment stays. The receiver needs the new generation
+		// to use the owner's responses, and learns it by reconnecting.
+		if ended || s.source.generation() != generation {
 			return nil
 		}
 		select {
@@ -169,11 +168,15 @@ func (f *feedServer) frame(s *segment, span keyspace.Span, told *cursor, first b
 	applied := s.source.mu.applied
 	s.source.mu.Unlock()
 	v := s.contents()
+	if v.frozen {
+		// The replica may have applied further events, which a replaced segment does not receive.
+		applied = told.applied
+	}
 	if !v.covers(told.rev) {
 		*told = cursor{rev: v.resolved, applied: applied}
 		return &kvdpb.FollowFrame{Jump: true, Resolved: v.resolved, Applied: applied}, false, nil
 	}
-	if v.resolved <= told.rev && !first && (v.frozen || applied == told.applied) {
+	if v.resolved <= told.rev && !first && applied == told.applied {
 		return nil, v.frozen, nil
 	}
 	to := max(v.resolved, told.rev)

@@ -159,6 +159,13 @@ func (g *group) wantMoreLocked(out *outcome) {
 			}
 		}
 	}
+	resolved := int64(math.MaxInt64)
+	for _, s := range g.mu.segments {
+		resolved = min(resolved, s.expect(want))
+	}
+	if resolved > g.pos.Load() && out.want == 0 {
+		g.task.wake() // another group has advanced the segments since this group read them
+	}
 	out.want, out.segments = max(out.want, want), g.mu.segments
 }
 

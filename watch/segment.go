@@ -51,9 +51,11 @@ type segment struct {
 		// The replica that now supplies the events may be behind that revision, and then sends some
 		// events again. So the [revisionTracker] must not advance this segment until the segment
 		// has reached that revision.
-		since  int64
-		frozen bool
-		subs   map[*task]struct{}
+		since int64
+		// expected is the highest revision for which a live group has queried the shard's owner.
+		expected int64
+		frozen   bool
+		subs     map[*task]struct{}
 	}
 }
 
@@ -86,7 +88,8 @@ func (s *segment) contentsLocked() contents {
 
 // contentsUpTo is like contents, but first raises the segment's resolved revision to rev. The
 // caller has learned from the [revisionTracker] that all events up to rev have arrived.
-// contentsUpTo wakes no task, because each waiting group consults the tracker itself.
+// contentsUpTo wakes the subscribers only if a group is waiting for the shard's owner, whose
+// response may now change nothing. The tracker wakes all other waiting groups.
 func (s *segment) contentsUpTo(rev int64) contents {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -97,9 +100,20 @@ func (s *segment) contentsUpTo(rev int64) contents {
 		if s.mu.have >= s.mu.resolved {
 			s.mu.have = max(s.mu.have, rev)
 		}
+		if s.mu.resolved < s.mu.expected {
+			s.wakeLocked()
+		}
 		s.mu.resolved = rev
 	}
 	return s.contentsLocked()
+}
+
+// expect makes every advance toward rev wake the subscribers, and returns the resolved revision.
+func (s *segment) expect(rev int64) int64 {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.mu.expected = max(s.mu.expected, rev)
+	return s.mu.resolved
 }
 
 // covers reports whether the segment's in-memory buffer holds all events with revisions in (pos,

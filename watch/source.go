@@ -84,6 +84,12 @@ func (s *source) creditLocked(r shard.Resolved) {
 	}
 }
 
+func (s *source) generation() uint64 {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.mu.generation
+}
+
 func (s *source) follow(t *task) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -1,6 +1,7 @@
 package watch
 
 import (
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -159,7 +160,7 @@ func (l *revisionTracker) await(rev int64, t *task, again bool) revisionState {
 	}
 	g := l.mu.waiting[rev]
 	switch {
-	case again && g != nil:
+	case again && g != nil && slices.Contains(g.tasks, t):
 		return coming
 	case again, l.timeout == 0:
 		return unknown

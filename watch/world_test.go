@@ -397,15 +397,23 @@ func (s *simShard) history(applied int) []change {
 }
 
 func (s *simShard) stateAt(key []byte, rev int64, applied int) *mvccpb.KeyValue {
-	var kv *mvccpb.KeyValue
-	for _, c := range s.history(applied) {
-		if c.rev <= rev && string(c.kv.Key) == string(key) {
-			if kv = c.kv; c.delete {
-				kv = nil
+	var newest change
+	scan := func(changes []change) {
+		for _, c := range changes {
+			if c.rev > newest.rev && c.rev <= rev && string(c.kv.Key) == string(key) {
+				newest = c
 			}
 		}
 	}
-	return kv
+	scan(s.base)
+	for i := range applied {
+		scan(s.log[i].changes)
+		scan(s.log[i].absorbed)
+	}
+	if newest.delete {
+		return nil
+	}
+	return newest.kv
 }
 
 // apply makes the local replica apply n more entries, one at a time.
@@ -604,7 +612,17 @@ func (h *Hub) dump() string {
 		v := s.contents()
 		fmt.Fprintf(&b, "segment %v shard %d local %v: floor %d resolved %d have %d entries %d\n",
 			s.span, s.source.shard, s.source.local, v.floor, v.resolved, v.have, len(v.entries))
+		s.source.mu.Lock()
+		fmt.Fprintf(&b, "  generation %d, applied %d, queued responses %v\n", s.source.mu.generation, s.source.mu.applied, s.source.mu.answers)
+		s.source.mu.Unlock()
 	}
+	h.resolve.mu.Lock()
+	for s, w := range h.resolve.mu.wanted {
+		fmt.Fprintf(&b, "querying shard %d for revision %d\n", s.source.shard, w.rev)
+	}
+	h.resolve.mu.Unlock()
+	h.groups.Lock()
+	defer h.groups.Unlock()
 	var groups []*group
 	for _, g := range h.groups.live {
 		groups = append(groups, g)
@@ -613,14 +631,20 @@ func (h *Hub) dump() string {
 		groups = append(groups, cs...)
 	}
 	for _, g := range groups {
+		g.mu.Lock()
 		fmt.Fprintf(&b, "group live %v over %v at %d: %d active, futures", g.live, g.span, g.pos.Load(), g.mu.active.size)
 		for _, w := range g.mu.futures {
 			fmt.Fprintf(&b, " %d", w.next)
 		}
+		g.mu.Unlock()
 		b.WriteString("\n")
 	}
+	h.streams.Lock()
+	defer h.streams.Unlock()
 	for s := range h.streams.open {
+		s.mu.Lock()
 		fmt.Fprintf(&b, "stream: cost %d, %d watchers, %d stalled\n", s.cost.Load(), len(s.mu.watchers), len(s.mu.stalled))
+		s.mu.Unlock()
 	}
 	return b.String()
 }
