@@ -48,7 +48,7 @@ func (r *Request) Execute(ctx context.Context, m proto.Message, size int, run fu
 	}
 	if r.Tenant != nil {
 		r.flight.begin(r.Tenant, m, size)
-		defer func() { r.flight.end(mayWrite(m), err == nil) }()
+		defer func() { r.flight.end(err == nil) }()
 	}
 	for {
 		if err = r.awaitTurn(ctx, m, size); err != nil {

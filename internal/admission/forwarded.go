@@ -43,7 +43,7 @@ func (f *forwarded) Done(err error) (again bool) {
 		return true
 	}
 	f.end().Release()
-	f.flight.end(f.stage == ForwardedWrite, err == nil)
+	f.flight.end(err == nil)
 	return false
 }
 

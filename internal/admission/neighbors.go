@@ -19,9 +19,11 @@ const (
 	fastestDecay = 256
 	// announceInterval is the shortest time between two calls of Tenant.Announce.
 	announceInterval = 100 * time.Millisecond
-	// A request is frequent if it begins at most maxGap after its tenant's previous one has ended.
-	// Only frequent requests cause throttling, which would cost too much for an occasional one.
-	maxGap = 25 * time.Millisecond
+	// A request is frequent if it continues a series of about minSeries requests with pauses below
+	// maxGap. Only frequent requests cause throttling. It would cost too much for occasional ones,
+	// such as the read and write with which a nearly idle tenant renews a lock.
+	maxGap    = 25 * time.Millisecond
+	minSeries = 8
 	// A tenant with more than maxQueued requests waiting for concurrency slots counts as busy
 	// itself, so other tenants are not throttled in its favor.
 	maxQueued = 2
@@ -33,11 +35,14 @@ type neighbor struct {
 	// inFlight counts the tenant's KV requests in progress, including those that wait for a
 	// concurrency slot.
 	inFlight atomic.Int64
-	// fastest holds the tenant's lowest recent latency for small reads (index 0) and small writes
-	// (index 1). It estimates the latency on an idle host, including the links, and is 0 at first.
-	fastest [2]atomic.Int64
-	// lastEnd is the time at which this tenant's last small request ended.
-	lastEnd atomic.Int64
+	// fastest holds the tenant's lowest recent latency for each kind of small request. It estimates
+	// the latency on an idle host, including the links, and is 0 at first.
+	fastest struct{ write, linearizable, serializable atomic.Int64 }
+	// lastActive is the time at which a small request of this tenant last began or ended.
+	lastActive atomic.Int64
+	// series grows by maxGap with each small request, and shrinks by the pause before it. So one
+	// longer pause does not end a long series.
+	series atomic.Int64
 	// announceAt is the earliest time for the next call of Tenant.Announce.
 	announceAt time.Duration
 }
@@ -52,8 +57,9 @@ type flight struct {
 	// timed is set if the request should be quick, so that its latency shows a delay by other
 	// tenants.
 	timed bool
-	// frequent is set if the request began less than maxGap after the tenant's previous small
-	// request ended.
+	// fastest is the field of neighbor.fastest for this kind of request.
+	fastest *atomic.Int64
+	// frequent is set if the request continues a series (see minSeries).
 	frequent bool
 	// small is true until the request turns out to be large.
 	small atomic.Bool
@@ -67,7 +73,25 @@ func (f *flight) begin(t *Tenant, m proto.Message, size int) {
 	}
 	f.small.Store(size < LargeMessage)
 	f.timed = !f.crowded && !mayScan(m)
-	f.frequent = f.began-time.Duration(t.lastEnd.Load()) < maxGap
+	f.frequent = size < LargeMessage && t.continueSeries(f.began)
+	switch {
+	case mayWrite(m):
+		f.fastest = &t.fastest.write
+	case serializable(m):
+		f.fastest = &t.fastest.serializable
+	default:
+		f.fastest = &t.fastest.linearizable
+	}
+}
+
+// continueSeries records that a small request begins, and reports whether the request is frequent.
+// Concurrent requests may lose an update, which does no harm.
+func (n *neighbor) continueSeries(now time.Duration) bool {
+	const steady = minSeries * maxGap
+	pause := now - time.Duration(n.lastActive.Swap(int64(now)))
+	series := min(max(time.Duration(n.series.Load())+maxGap-pause, 0), 2*steady)
+	n.series.Store(int64(series))
+	return pause < maxGap && series >= steady
 }
 
 // large marks the request as large, so that its latency is ignored.
@@ -75,7 +99,7 @@ func (f *flight) large() { f.small.Store(false) }
 
 // end marks the request as finished. It records the latency only if the request was small and
 // succeeded, because a failure has many possible causes besides load from other tenants.
-func (f *flight) end(write, succeeded bool) {
+func (f *flight) end(succeeded bool) {
 	t := f.tenant
 	if t.inFlight.Add(-1); f.crowded {
 		t.host.crowded.Add(-1)
@@ -83,11 +107,8 @@ func (f *flight) end(write, succeeded bool) {
 	if !f.small.Load() {
 		return
 	}
-	now, fastest := t.host.now(), &t.fastest[0]
-	if write {
-		fastest = &t.fastest[1]
-	}
-	if t.lastEnd.Store(int64(now)); !succeeded || !f.timed {
+	now, fastest := t.host.now(), f.fastest
+	if t.lastActive.Store(int64(now)); !succeeded || !f.timed {
 		return
 	}
 	// Concurrent requests may lose an update of the estimate, which does no harm.
@@ -114,6 +135,17 @@ func (t *Tenant) noteDelay(began, now, excess time.Duration) {
 	if !busy {
 		t.throttleOthers(began, excess)
 	}
+}
+
+// serializable reports whether a request has only serializable reads, which need no quorum.
+func serializable(m proto.Message) bool {
+	switch r := m.(type) {
+	case *pb.RangeRequest:
+		return r.GetSerializable()
+	case *pb.TxnRequest:
+		return !anyOp(r, func(op *pb.RequestOp) bool { return !op.GetRequestRange().GetSerializable() })
+	}
+	return false
 }
 
 // mayScan reports whether a request filters or compares a range of keys. Its response

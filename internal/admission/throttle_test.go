@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
@@ -42,7 +43,7 @@ func TestThrottlingNeedsPressureAndADelayedSmallRequest(t *testing.T) {
 			m.short = func() bool { return c.short }
 			busy, neighbor := m.tenant(), m.tenant()
 			m.hang(20, busy, put, writeUnit, memlimit.Size{})
-			m.send(neighbor, c.req, c.usual, slow)
+			m.send(neighbor, c.req, append(series(c.usual), slow)...)
 			require.Equal(t, c.want, m.limitOf(busy, LargeWrite) < minWriteBytes, name)
 			require.EqualValues(t, minWriteBytes, m.limitOf(neighbor, LargeWrite), name)
 			require.EqualValues(t, 2*cpus, m.limitOf(busy, LargeRead), "%s: the queue is unused", name)
@@ -116,8 +117,42 @@ func TestDelayThrottlesOnlyTheHostsUnderPressure(t *testing.T) {
 			neighbor.Tenant = idle.Tenant()
 			neighbor.Tenant.Announce = m.Tenant().Delayed
 			m.hang(20, busy, put, writeUnit, memlimit.Size{})
-			m.send(neighbor, put, quick, slow)
+			m.send(neighbor, put, append(series(quick), slow)...)
 			require.Equal(t, short, m.limitOf(busy, LargeWrite) < minWriteBytes)
+		})
+	}
+}
+
+func TestShortSeriesOfRequestsCauseNoThrottling(t *testing.T) {
+	for name, send := range loads {
+		onMachine(t, func(t *testing.T, m *machine) {
+			neighbors := make([]*Control, 10)
+			for i := range neighbors {
+				neighbors[i] = m.neighbor()
+			}
+			m.sleep(time.Second)()
+			began, done := time.Now(), m.startBusy(send)
+			for i := range 30 { // each neighbor sends two requests every two seconds
+				m.sleep(200*time.Millisecond - 2*slow)()
+				m.send(neighbors[i%len(neighbors)], put, slow, slow)
+			}
+			assert.Greater(t, share(done, began), 0.95, name)
+		})
+	}
+}
+
+func TestSerializableReadsDoNotMakeASlowLinkLookLikeADelay(t *testing.T) {
+	get, local := &pb.RangeRequest{Key: []byte("a")}, &pb.RangeRequest{Key: []byte("a"), Serializable: true}
+	txn := &pb.TxnRequest{Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestRange{RequestRange: local}}}}
+	for _, serializable := range []proto.Message{local, txn} {
+		onMachine(t, func(t *testing.T, m *machine) {
+			busy, neighbor := m.tenant(), m.neighbor()
+			m.hang(20, busy, put, writeUnit, memlimit.Size{})
+			m.send(neighbor, serializable, quick)
+			m.send(neighbor, get, slow, slow, slow, slow)
+			require.EqualValues(t, minWriteBytes, m.limitOf(busy, LargeWrite))
+			m.send(neighbor, serializable, slow)
+			require.Less(t, m.limitOf(busy, LargeWrite), float64(minWriteBytes))
 		})
 	}
 }

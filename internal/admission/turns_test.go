@@ -85,8 +85,13 @@ func (m *machine) compute() {
 // neighbor returns a tenant that has seen the latency of the idle machine.
 func (m *machine) neighbor() *Control {
 	c := m.tenant()
-	m.send(c, put, time.Millisecond)
+	m.send(c, put, series(time.Millisecond)...)
 	return c
+}
+
+// series returns enough equal latencies to make the next request frequent.
+func series(latency time.Duration) []time.Duration {
+	return slices.Repeat([]time.Duration{latency}, minSeries)
 }
 
 // send runs small requests with the given latencies, one after another.
