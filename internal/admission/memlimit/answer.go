@@ -180,7 +180,9 @@ func (a *Answer) Complete(size int64, hadEffects bool) (holds bool, err error) {
 	if err != nil && !hadEffects {
 		return false, err
 	}
-	if a.settleLocked(err == nil); a.taken > exemptBytes {
+	// A blocked cluster keeps its estimate. A request that outgrows a lower one would find that
+	// queued frozen clients have taken the rest of the freed memory.
+	if a.settleLocked(err == nil); a.taken > exemptBytes && (!a.share.blocked || a.taken > a.share.lastLarge) {
 		a.share.lastLarge = a.taken
 	}
 	return true, nil
