@@ -36,6 +36,8 @@ const (
 	sharingInterval = 15 * time.Second
 	// Sharing ends once the free disk space is less than sharingHeadroom times the shared files.
 	sharingHeadroom = 3
+	// Copies leave a member's default disk reserve free: 5% of the disk, up to 1 GiB.
+	copyReserveShare, maxCopyReserve = 20, 1 << 30
 	// A store is short of space if the free disk space is less than shortHeadroom times its blob
 	// files.
 	shortHeadroom = 8
@@ -67,6 +69,9 @@ func (c blobCharges) wasteful(all blobCharges) bool {
 }
 
 func (c blobCharges) garbage() float64 { return 1 - float64(c.live)/float64(c.private+c.shared) }
+
+// copyBytes returns by how much the disk usage grows if only this store copies its values.
+func (c blobCharges) copyBytes() int64 { return max(c.live-c.private, 0) }
 
 // blobChargesIn computes the blob file space that is attributed to the database in dir. It leaves
 // the live field unset. A file that it cannot stat has usually just been deleted, and is left out.
@@ -123,26 +128,36 @@ func (g *generation) mayShare(m *pebble.Metrics, e effort) *blobCharges {
 		return nil
 	}
 	c.live = g.liveBlobBytes(m)
-	all := c
+	all, copies, stores := c, c.copyBytes(), int64(1)
 	for _, s := range g.store.engine.stores() {
 		if other := s.current.Load(); other != nil && other != g {
 			if o := other.garbage.sharing.Load(); o != nil {
 				all.private, all.shared, all.live = all.private+o.private, all.shared+o.shared, all.live+o.live
+				copies, stores = copies+o.copyBytes(), stores+1
 			}
 		}
 	}
 	disk, err := fs.GetDiskUsage(g.store.dir)
-	switch free := int64(disk.AvailBytes); {
-	case err != nil || c.wasteful(all):
-		return nil
-	case free < all.shared/2:
-		// Another program has used up the disk space that copying the values needs, so keep sharing
-		// the blob files. The copies would fill the disk before any shared file could be deleted.
-		return &c
-	case free < sharingHeadroom*all.shared || e == requestedEffort:
+	if err != nil {
 		return nil
 	}
-	return &c
+	free, need := int64(disk.AvailBytes), c.copyBytes()
+	if !c.wasteful(all) {
+		if free >= sharingHeadroom*all.shared && e != requestedEffort {
+			return &c
+		}
+		// Start only if the other stores can follow. Only the last copy frees files as it proceeds.
+		need = max(need, copies-copies/stores)
+	}
+	usable := free - min(int64(disk.TotalBytes)/copyReserveShare, maxCopyReserve)
+	if c.wasteful(all) {
+		// Only copying frees the garbage, so a full disk needs a part of its reserve to recover.
+		usable = max(usable, free/2)
+	}
+	if need > max(usable, 0) {
+		return &c
+	}
+	return nil
 }
 
 // sharingEnds reports whether a store that shares its blob files should now copy its values. Only

@@ -17,11 +17,11 @@ import (
 // free space.
 type reportedDisk struct {
 	vfs.FS
-	free atomic.Uint64
+	free, total atomic.Uint64
 }
 
 func (d *reportedDisk) GetDiskUsage(string) (vfs.DiskUsage, error) {
-	return vfs.DiskUsage{AvailBytes: d.free.Load()}, nil
+	return vfs.DiskUsage{AvailBytes: d.free.Load(), TotalBytes: d.total.Load()}, nil
 }
 
 // splitStore is a test fixture: a store of large values that was split one or more times. parts
@@ -145,6 +145,29 @@ func TestSharedBlobFilesAreNotCopiedOntoAFullDisk(t *testing.T) {
 	require.NoError(t, s.parts[0].Reclaim(t.Context()))
 	s.settle(t)
 	s.check(t, splitStoreBytes, true)
+}
+
+func TestSharingContinuesUnlessTheCopiesFit(t *testing.T) {
+	s := newSplitStore(t)
+	shares := func(free uint64) bool {
+		s.disk.free.Store(free)
+		g := s.parts[0].current.Load()
+		return g.mayShare(g.db.Metrics(), requestedEffort) != nil
+	}
+	s.disk.total.Store(10 * splitStoreBytes)
+	require.True(t, shares(splitStoreBytes*3/4), "the copy would use the disk's reserve")
+	s.disk.total.Store(0)
+
+	require.False(t, shares(16*splitStoreBytes))
+	s.splitFirst(t, s.keys/4)
+	require.True(t, shares(splitStoreBytes*6/10), "no file is freed until two stores have copied")
+
+	s.disk.free.Store(0)
+	dataset{keys: s.keys / 4}.deleteMost(t, s.parts[0])
+	finishCollecting(t, s.parts[0])
+	s.disk.total.Store(10 * splitStoreBytes)
+	require.True(t, shares(splitStoreBytes/100), "mostly garbage, but the rest does not fit")
+	require.False(t, shares(splitStoreBytes/8), "mostly garbage, and the rest fits")
 }
 
 func TestSplitStoresStopSharingBlobFilesToFreeDiskSpace(t *testing.T) {
