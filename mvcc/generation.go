@@ -111,6 +111,7 @@ func (s *Store) openGeneration(name string) (*generation, error) {
 	charges := blobChargesIn(fs, dir)
 	g.layout = s.engine.layoutOf(dir, charges.private+charges.shared)
 	g.layout.configure(opts)
+	g.slots.extraValueFiles = g.layout.extraValueFiles(opts.MemTableSize)
 	s.rewrites.linkedAtOpen.Store(charges.shared >= minSharedBytes)
 	db, err := openDB(fs, dir, opts)
 	if err != nil {

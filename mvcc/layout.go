@@ -60,3 +60,16 @@ func (l layout) deepTableBytes() int64 {
 	}
 	return tableBytes
 }
+
+// compressesWell reports whether a database's large values have shrunk to less than half.
+func compressesWell(m *pebble.Metrics) bool { return m.BlobFiles.LiveSize < m.BlobFiles.ValueSize/2 }
+
+// extraValueFiles returns how many blob files a database with compressible values may have per
+// valueFileBytes, in addition to the usual one. Small memtables would otherwise exceed the limit,
+// and a compaction would move the values from the large blocks of level 0 into small blocks.
+func (l layout) extraValueFiles(memtable uint64) int64 {
+	if l != mixedValues {
+		return 0
+	}
+	return int64(3 * valueFileBytes / 2 / memtable)
+}

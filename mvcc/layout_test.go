@@ -53,3 +53,24 @@ func TestValuesAreRegroupedOnlyIfThatIsSafeForTheDisk(t *testing.T) {
 	disk.free.Store(1 << 30)
 	require.False(t, g.shouldRegroup(&m), "no space for a second copy")
 }
+
+// A store that is opened empty next to many others has small memtables, and so many blob files.
+func TestSmallMemtablesKeepValuesInLargeBlocks(t *testing.T) {
+	e := newTestEngineOn(t, newMem())
+	e.opts.MemtableBudget = 4 * minMemtableBytes
+	s := openStore(t, e, "db")
+	e.opts.MemtableBudget = DefaultMemtableBudget
+	g, value := s.current.Load(), noise(testRand(1), 12_000)
+	const perFlush = minMemtableBytes * 3 / 4 / 12_000
+	const keys = (minValueFiles + 32) * perFlush
+	for i := range keys {
+		apply(t, s, int64(i+2), put(benchKey(i*7919%keys), value, 1))
+		if (i+1)%perFlush == 0 {
+			require.NoError(t, s.Flush())
+		}
+	}
+	require.NoError(t, g.compactTables(t.Context(), false))
+	blobs := g.db.Metrics().BlobFiles
+	t.Logf("%d files, %d of %d bytes", blobs.LiveCount, blobs.LiveSize, blobs.ValueSize)
+	require.Less(t, blobs.LiveSize, blobs.ValueSize/4)
+}

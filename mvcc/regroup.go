@@ -11,7 +11,7 @@ import (
 // files and their blocks.
 func (g *generation) shouldRegroup(m *pebble.Metrics) bool {
 	b := &m.BlobFiles
-	if g.layout != largeValues && b.LiveSize < b.ValueSize/2 {
+	if g.layout != largeValues && compressesWell(m) {
 		return false // The values compress well, and would grow in the small blocks of a compaction.
 	}
 	// No old file is deleted until nearly all values are copied. Leave most of the space to writes.

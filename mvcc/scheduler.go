@@ -229,6 +229,8 @@ type dbSlots struct {
 	// The cache is needed because Pebble asks for the value separation policy while it holds a lock
 	// under which its metrics cannot be read. valueBytes is not guarded by slots.mu.
 	valueBytes atomic.Int64
+	// extraValueFiles is set before the database is opened; see [layout.extraValueFiles].
+	extraValueFiles int64
 	// calls counts the scheduler's calls into the Pebble database that are in progress.
 	calls  int
 	idle   sync.Cond
@@ -318,8 +320,14 @@ func (d *dbSlots) hurry() (done func()) {
 //
 // The size includes the values that belong to other stores which share the files. A split halves a
 // store's own values, but not its number of files. Counting only its own values would therefore
-// halve the limit and force a rewrite.
-func (d *dbSlots) noteValueBytes(m *pebble.Metrics) { d.valueBytes.Store(int64(m.BlobFiles.ValueSize)) }
+// halve the limit and force a rewrite. The size is scaled up if the database may have extra files.
+func (d *dbSlots) noteValueBytes(m *pebble.Metrics) {
+	size := int64(m.BlobFiles.ValueSize)
+	if compressesWell(m) {
+		size *= 1 + d.extraValueFiles
+	}
+	d.valueBytes.Store(size)
+}
 
 // due reports whether the database's next compaction should start now, or be delayed (see
 // [compactionPacer]). It returns false if no compaction is waiting.
