@@ -31,7 +31,7 @@ func (s *Sorter) merge(ctx context.Context, fn func(*runReader) error) error {
 	}
 	h := &runHeap{}
 	for i, run := range s.runs {
-		r := &runReader{index: s.section(run.index, run.values), values: s.section(run.values, run.end), number: i}
+		r := &runReader{index: s.section(run, run.index, run.values), values: s.section(run, run.values, run.end), number: i}
 		if err := r.next(); err != nil {
 			return err
 		}
@@ -67,10 +67,14 @@ type section struct {
 
 // section returns a buffered reader for the bytes [from, to) of the file. Its buffer gets a share
 // of Options.MergeBytes in proportion to the section's length.
-func (s *Sorter) section(from, to int64) section {
+func (s *Sorter) section(r run, from, to int64) section {
 	share := float64(to-from) / float64(s.runs[len(s.runs)-1].end) * float64(s.opts.MergeBytes)
 	size := min(max(int64(share), minBuffer), maxBuffer, to-from)
-	return section{reader: bufio.NewReaderSize(io.NewSectionReader(s.file, from, to-from), int(size)), left: to - from}
+	var content io.Reader = io.NewSectionReader(s.file, from, to-from)
+	if r.memory != nil {
+		content = bytes.NewReader(r.memory.Bytes()[from-r.index : to-r.index])
+	}
+	return section{reader: bufio.NewReaderSize(content, int(size)), left: to - from}
 }
 
 // ReadByte implements io.ByteReader.

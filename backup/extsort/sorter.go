@@ -25,7 +25,7 @@ type Options struct {
 	MergeBytes int
 	// Space limits the temporary file. It may be nil.
 	Space Space
-	// MemoryFallback keeps all rows in memory if no file can be created in Dir.
+	// MemoryFallback keeps the remaining rows in memory if the file cannot be created or grow.
 	MemoryFallback bool
 }
 
@@ -70,8 +70,8 @@ type Sorter struct {
 	runs []run
 	// linked is set if the file could not be removed while it is open.
 	linked bool
-	// onDisk is set once the rows have outgrown the buffer, or unbounded if they stay in it anyway.
-	onDisk, unbounded bool
+	// outgrown is set once the rows have outgrown the buffer.
+	outgrown bool
 }
 
 // buffer holds rows in memory.
@@ -109,7 +109,11 @@ func (b *buffer) each(ctx context.Context, fn func(key, value []byte) error) err
 // run is one sorted batch of rows in the temporary file. It starts with an index, which holds each
 // row's key length, value length and key. The values follow the index, so that a merge can list
 // keys without reading values.
-type run struct{ index, values, end int64 }
+type run struct {
+	index, values, end int64
+	// memory holds the bytes from index to end if they are not in the file.
+	memory *bytes.Buffer
+}
 
 // New returns an empty sorter.
 func New(o Options) *Sorter {
@@ -120,7 +124,8 @@ func New(o Options) *Sorter {
 // Add adds a row; the bytes are copied. A write error may be reported only by a later call.
 func (s *Sorter) Add(key, value []byte) error {
 	b, limit := &s.filling, s.opts.Bytes/2
-	if len(b.arena)+(len(b.rows)+1)*rowOverhead+len(key)+len(value) > limit && s.canSpill() {
+	if len(b.arena)+(len(b.rows)+1)*rowOverhead+len(key)+len(value) > limit {
+		s.outgrown = true
 		if err := s.startSpill(); err != nil {
 			return err
 		}
@@ -133,15 +138,6 @@ func (s *Sorter) Add(key, value []byte) error {
 	b.rows = append(b.rows, row{at: len(b.arena), key: len(key), value: len(value), number: len(b.rows)})
 	b.arena = append(append(b.arena, key...), value...)
 	return nil
-}
-
-// canSpill reports whether a full buffer is written to the file. The first call decides.
-func (s *Sorter) canSpill() bool {
-	if !s.onDisk && !s.unbounded {
-		s.unbounded = s.opts.MemoryFallback && s.create() != nil
-		s.onDisk = !s.unbounded
-	}
-	return s.onDisk
 }
 
 // create creates the temporary file if there is none. The file is unlinked at once, so that not
@@ -184,27 +180,37 @@ func (s *Sorter) spillAll() error {
 	return err
 }
 
-// spill sorts the rows of a buffer, and appends them to the temporary file as one sorted run.
-func (s *Sorter) spill(b *buffer) error {
+// reserve prepares the temporary file for the rows of a buffer.
+func (s *Sorter) reserve(b *buffer) error {
 	if s.opts.Space != nil {
 		if err := s.opts.Space.Allow(int64(len(b.arena) + len(b.rows)*rowOverhead)); err != nil {
 			return err
 		}
 	}
-	if err := s.create(); err != nil {
+	return s.create()
+}
+
+// spill sorts the rows of a buffer, and appends them to the temporary file as one sorted run.
+func (s *Sorter) spill(b *buffer) error {
+	err := s.reserve(b)
+	if err != nil && !s.opts.MemoryFallback {
 		return err
 	}
 	b.sort()
-	var at int64
+	var last run
 	if len(s.runs) > 0 {
-		at = s.runs[len(s.runs)-1].end
+		last = s.runs[len(s.runs)-1]
 	}
+	at, written := last.end, run{index: last.end}
 	w := bufio.NewWriterSize(s.file, min(max(s.opts.Bytes, minBuffer), maxBuffer))
+	if err != nil || last.memory != nil { // the file must have no gaps
+		written.memory = &bytes.Buffer{}
+		w.Reset(written.memory)
+	}
 	write := func(data []byte) {
 		at += int64(len(data))
 		_, _ = w.Write(data) // Flush returns the first error
 	}
-	written := run{index: at}
 	for _, r := range b.rows {
 		write(binary.AppendUvarint(binary.AppendUvarint(w.AvailableBuffer(), uint64(r.key)), uint64(r.value)))
 		write(b.key(r))
@@ -231,7 +237,7 @@ func (s *Sorter) spill(b *buffer) error {
 // Sort calls fn with all rows in order. The bytes are valid only during the call. Sort may be
 // called again, but nothing may be added afterward.
 func (s *Sorter) Sort(ctx context.Context, fn func(key, value []byte) error) error {
-	if !s.onDisk {
+	if !s.outgrown {
 		return s.filling.each(ctx, fn)
 	}
 	var value, packed []byte
@@ -245,7 +251,7 @@ func (s *Sorter) Sort(ctx context.Context, fn func(key, value []byte) error) err
 
 // SortSizes is like Sort, but passes only the length of each value, and reads no values.
 func (s *Sorter) SortSizes(ctx context.Context, fn func(key []byte, size int) error) error {
-	if !s.onDisk {
+	if !s.outgrown {
 		return s.filling.each(ctx, func(key, value []byte) error { return fn(key, len(value)) })
 	}
 	return s.merge(ctx, func(r *runReader) error { return fn(r.key, r.valueLen) })

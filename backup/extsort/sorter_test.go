@@ -14,6 +14,16 @@ import (
 
 type pair struct{ k, v []byte }
 
+// fullOnce is a disk that is full for one run, after the given number of runs.
+type fullOnce struct{ after int }
+
+func (f *fullOnce) Allow(int64) error {
+	if f.after--; f.after == -1 {
+		return io.ErrShortWrite
+	}
+	return nil
+}
+
 // TestSortMatchesInMemorySort compares a sorter whose buffer holds only a few rows with a stable
 // in-memory sort.
 func TestSortMatchesInMemorySort(t *testing.T) {
@@ -21,6 +31,9 @@ func TestSortMatchesInMemorySort(t *testing.T) {
 		dir, err := os.MkdirTemp(t.TempDir(), "sort")
 		require.NoError(rt, err)
 		s := New(Options{Dir: dir, Bytes: rapid.IntRange(1, 400).Draw(rt, "bytes"), MergeBytes: rapid.SampledFrom([]int{1, 3 * minBuffer}).Draw(rt, "merge")})
+		if rapid.Bool().Draw(rt, "full") {
+			s.opts.Space, s.opts.MemoryFallback = &fullOnce{rapid.IntRange(0, 5).Draw(rt, "after")}, true
+		}
 		var want []pair
 		for i := range rapid.IntRange(0, 120).Draw(rt, "rows") {
 			key := rapid.SliceOfN(rapid.ByteRange('a', 'c'), 0, 3).Draw(rt, "key")
