@@ -63,7 +63,7 @@ func (h *Health) Problem(cluster suggest.Cluster) *kvdpb.Problem {
 		if h.standby.Incomplete {
 			p.Advice = "start over with a new cluster, because --force-new-cluster may have lost data"
 		} else if h.standby.Progress == nil || h.silence >= maxLag {
-			p.Advice = "it reports no progress; to resume it, repeat the command `backup restore --into-cluster`"
+			p.Advice = "it reports no progress; to resume it, repeat `backup restore --into-cluster` with all its original flags"
 		}
 	case h.diverged():
 		p.Kind, p.Advice = kvdpb.Problem_STANDBY_DIVERGED, "do not cut over to this cluster; for the next step, run"

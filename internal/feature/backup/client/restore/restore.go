@@ -101,17 +101,28 @@ func (j *job) attempt(ctx context.Context) (int64, error) {
 	if err != nil {
 		return 0, err
 	}
-	if r := j.before.Standby.GetRestore(); r.GetTimeline() == w.Catalog.Line.String() && (j.Newest || r.Revision == w.Revision) {
-		// A newer base snapshot has less history than the shards have already received.
-		w.Revision, w.Catalog = r.Revision, w.Catalog.With(nil, nil)
-		w.Catalog.Bases = slices.DeleteFunc(w.Catalog.Bases, func(b archive.Base) bool { return b.Revision > r.BaseRevision })
-		j.Say("Resuming the restore of revision %d.", r.Revision)
-	}
+	j.resume(&w)
 	skipped, err := w.Replay(ctx, j.dir, func(from *archive.Replay) error { return j.restore(ctx, &w, from) })
 	for _, bad := range skipped {
 		j.Say("Warning: used other files instead of one that is unusable: %v", bad)
 	}
 	return w.Revision, err
+}
+
+// resume makes w select the data of the destination's unfinished restore, if the flags allow it.
+func (j *job) resume(w *archive.Wanted) {
+	r := j.before.Standby.GetRestore()
+	if r.GetTimeline() != w.Catalog.Line.String() || !j.Newest && r.Revision != w.Revision {
+		return
+	}
+	j.Say("Resuming the restore of revision %d.", r.Revision)
+	if r.Revision < w.Revision {
+		j.Say("Warning: the backup continues to revision %d, but the changes after revision %d will not be restored. "+
+			"To restore the newest state, start over with empty members.", w.Revision, r.Revision)
+	}
+	// A newer base snapshot has less history than the shards have already received.
+	w.Revision, w.Catalog = r.Revision, w.Catalog.With(nil, nil)
+	w.Catalog.Bases = slices.DeleteFunc(w.Catalog.Bases, func(b archive.Base) bool { return b.Revision > r.BaseRevision })
 }
 
 // read is the first pass over the backup.

@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/grpc"
 
+	"github.com/kvd-io/kvd/backup/archive"
 	"github.com/kvd-io/kvd/backup/etcdfile"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
@@ -55,4 +56,19 @@ func TestVerifyNeedsBothHashesToMatch(t *testing.T) {
 	require.NoError(t, verify(6, 14))
 	require.ErrorIs(t, verify(5, 14), errMismatch)
 	require.ErrorIs(t, verify(6, 13), errMismatch)
+}
+
+func TestResumingAnOlderRevisionWarns(t *testing.T) {
+	resume := func(newest int64) (said string) {
+		w := archive.Wanted{Catalog: &archive.Catalog{}, Revision: newest}
+		j := &job{
+			Config: Config{Newest: true, Say: func(format string, args ...any) { said += fmt.Sprintf(format, args...) }},
+			before: &kvdpb.StandbyStatus{Standby: &kvdpb.Standby{Restore: &kvdpb.StandbyRestore{Timeline: w.Catalog.Line.String(), Revision: 20}}},
+		}
+		j.resume(&w)
+		require.EqualValues(t, 20, w.Revision)
+		return said
+	}
+	require.NotContains(t, resume(20), "Warning")
+	require.Contains(t, resume(37), "the changes after revision 20 will not be restored")
 }
