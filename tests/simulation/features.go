@@ -144,7 +144,16 @@ func moveIntoTenant(r *round) {
 
 func startBackup(r *round) {
 	r.shareDirectory("backup")
+	r.chooseBackupFormat()
 	r.changeSetting("backup-target", backupTarget)
+}
+
+// chooseBackupFormat selects compressed base snapshots for odd seeds. By default, stores as small
+// as the simulation's use etcd's format.
+func (r *round) chooseBackupFormat() {
+	if r.seed%2 == 1 {
+		r.changeSetting("backup-format", "compressed")
+	}
 }
 
 // shareDirectory creates a directory that all machines can use.

@@ -99,6 +99,7 @@ func rebuildFromBackup(s *spread) {
 	r.host = &storeModel{changes: map[string][]change{}}
 	r.shareDirectory("backup")
 	r.shareDirectory("own")
+	r.chooseBackupFormat()
 	for range 1 + r.rng.IntN(2) {
 		r.createTenant()
 		r.writeKeys()
