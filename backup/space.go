@@ -8,6 +8,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvd-io/kvd/backup/extsort"
+	"github.com/kvd-io/kvd/internal/disk/scratch"
 )
 
 // spareSpace keeps temporary files out of the member's disk reserve. It is Config.SpareBytes.
@@ -18,9 +19,23 @@ func (spare spareSpace) Allow(bytes int64) error {
 	if spare == nil || bytes <= spare() {
 		return nil
 	}
-	return status.Error(codes.FailedPrecondition, "kvd: not enough disk space on this member to sort a snapshot without reaching its "+
-		"disk reserve. Use a member with more free space, or the continuous backup (`kvctl backup start`), whose compressed format "+
-		"is not sorted on disk")
+	return noSpaceError{}
+}
+
+// noSpaceError is scratch.ErrNoSpace with advice and a gRPC code.
+type noSpaceError struct{}
+
+func (noSpaceError) Error() string {
+	return "kvd: not enough disk space on this member to sort a snapshot without reaching its disk reserve. " +
+		"Use a member with more free space, or the continuous backup (`kvctl backup start`), " +
+		"which sorts nothing on disk if the setting backup-format is compressed"
+}
+
+func (noSpaceError) Unwrap() error { return scratch.ErrNoSpace }
+
+// GRPCStatus returns the status that a client receives.
+func (e noSpaceError) GRPCStatus() *status.Status {
+	return status.New(codes.FailedPrecondition, e.Error())
 }
 
 // checkSpace rejects a snapshot before anything is written if the current versions in this member's

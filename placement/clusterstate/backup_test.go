@@ -100,3 +100,16 @@ func TestTenantHistoryIsRetainedUntilHostClusterBackupStoresIt(t *testing.T) {
 	noted = do(s, &kvdpb.NoteBackup{}).Backup.Included
 	require.Equal(t, []int64{1, 0}, []int64{int64(noted.Lines), noted.Storing})
 }
+
+func TestRunningBackupKeepsItsFormatAtLevel8(t *testing.T) {
+	for target, format := range map[string]string{"": "", "file:///mnt/backups": "prefer-etcd"} {
+		s, old := historyState(t), &kvdpb.ClusterSettings{BackupTarget: &target}
+		want(t, none, s.setSettings(&kvdpb.SetClusterSettings{Version: s.Elastic.settingsVersion, Settings: old}))
+		concurrent := &kvdpb.SetClusterSettings{Version: s.Elastic.settingsVersion, Settings: old}
+		want(t, none, do(s, &kvdpb.RaiseLevel{Level: uint32(version.Level8), Members: s.Everybody()}))
+		s.setSettings(concurrent)
+		require.Equal(t, format, s.Elastic.Settings.GetBackupFormat())
+		require.NoError(t, CheckSettings(s.Elastic.Settings))
+		require.Nil(t, old.BackupFormat, "earlier views share the old settings")
+	}
+}

@@ -3,6 +3,8 @@ package clusterstate
 import (
 	"slices"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/kvd-io/kvd/internal/base/protocheck"
 	"github.com/kvd-io/kvd/internal/store/replication"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -30,6 +32,7 @@ func (s *State) raiseLevel(c *kvdpb.RaiseLevel) *kvdpb.PlacementResult {
 	}
 	if s.Level < version.Level8 && level >= version.Level8 {
 		s.Elastic.replicasScale = replication.HasScalingMark(s.Shards[FirstShard])
+		s.keepBackupFormat()
 	}
 	s.Level = level
 	if s.incarnation == 0 {
@@ -37,6 +40,15 @@ func (s *State) raiseLevel(c *kvdpb.RaiseLevel) *kvdpb.PlacementResult {
 	}
 	s.Changed()
 	return applied()
+}
+
+// keepBackupFormat keeps a backup that was started below level 8 readable by its operator's tools.
+func (s *State) keepBackupFormat() {
+	if old := s.Elastic.Settings; old.GetBackupTarget() != "" && old.GetBackupFormat() == "" {
+		s.Elastic.Settings = proto.CloneOf(old)
+		s.Elastic.Settings.BackupFormat = new("prefer-etcd")
+		s.Elastic.settingsVersion++
+	}
 }
 
 // Understood returns an error if a command comes from a newer build and this build cannot apply it

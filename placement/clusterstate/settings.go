@@ -161,7 +161,9 @@ var settings = []setting{
 		func(c *kvdpb.ClusterSettings) **string { return &c.BackupEncryptTo }).from(version.Level3),
 	toggle("backup-tenants", "include all present and future tenants in the continuous backup", false,
 		func(c *kvdpb.ClusterSettings) **bool { return &c.BackupTenants }).from(version.Level5),
-	text("backup-format", "format of the continuous backup's daily snapshots, etcd or compressed; empty compresses stores above 4 MiB", checkFormat,
+	text("backup-format",
+		"format of the continuous backup's daily snapshots: etcd, compressed, or prefer-etcd (etcd while it fits on a member); "+
+			"empty compresses stores above 4 MiB", checkFormat,
 		func(c *kvdpb.ClusterSettings) **string { return &c.BackupFormat }).from(version.Level8),
 	number("history-seconds",
 		"how long compacted history stays readable with kvctl get --at; shortened automatically when space runs low",
@@ -182,8 +184,8 @@ func checkTarget(url string) error {
 }
 
 func checkFormat(format string) error {
-	if format != "" && format != "etcd" && format != "compressed" {
-		return fmt.Errorf("%q is neither etcd nor compressed", format)
+	if format != "" && format != "etcd" && format != "prefer-etcd" && format != "compressed" {
+		return fmt.Errorf("%q is not etcd, prefer-etcd or compressed", format)
 	}
 	return nil
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/kvd-io/kvd/backup/archive"
 	"github.com/kvd-io/kvd/backup/archive/seal"
 	"github.com/kvd-io/kvd/backup/etcdfile"
+	"github.com/kvd-io/kvd/internal/disk/scratch"
 	"github.com/kvd-io/kvd/version"
 )
 
@@ -29,7 +30,15 @@ func (a *Archiver) snapshot(ctx context.Context) (*Snapshot, error) {
 	if a.cfg.scan == nil || a.cfg.View().Level() < version.Level8 || format == "etcd" {
 		return a.cfg.Save(ctx)
 	}
-	if format == "" {
+	switch format {
+	case "prefer-etcd":
+		f, err := a.cfg.Save(ctx)
+		if !scratch.IsFull(err) {
+			return f, err
+		}
+		a.log.Warn("a base snapshot in etcd's format does not fit on this member's disk; using the compressed format, " +
+			"which etcdutl and older releases of kvctl cannot read. Add disk space, or set backup-format to compressed")
+	case "":
 		if err := a.checkSmall(ctx); err == nil {
 			return a.cfg.Save(ctx)
 		} else if !errors.Is(err, errLargeStore) {

@@ -82,7 +82,12 @@ func (b *Backups) configurationOf(v *clusterstate.View, own *kvdpb.Tenant) *kvdp
 // includedSettings returns the settings for this tenant's part of the host cluster's backup. It
 // implements Included.Settings.
 func (b *Backups) includedSettings() *kvdpb.ClusterSettings {
-	return tenantBackupSettings(b.c.HostCluster.View().Settings, b.c.Tenant())
+	host := b.c.HostCluster.View()
+	settings := tenantBackupSettings(host.Settings, b.c.Tenant())
+	if host.Level() < version.Level8 { // the tenant must not change the format before its host does
+		settings.BackupFormat = new("etcd")
+	}
+	return settings
 }
 
 // tenantBackupSettings returns the settings with which the host cluster's backup stores a tenant's
