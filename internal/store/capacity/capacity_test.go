@@ -36,6 +36,7 @@ func TestRemainingSpace(t *testing.T) {
 		"four equal disks":      {cluster("", small, small, small, small), 400},
 		"one huge disk":         {cluster("", small, small, small, large), 450},
 		"a new member":          {cluster("", used, used, used, small), 300},
+		"a replaced member":     {cluster("", used, used, small), 200},
 		"a quota":               {cluster("", large, large, disk{Free: 9000, Quota: 50}), 50},
 		"the smallest zone":     {cluster("abcc", small, large, large, large), 300},
 		"two zones":             {cluster("abbb", small, large, large, large), 300},
@@ -74,6 +75,17 @@ func TestMovesForSpace(t *testing.T) {
 	full.Quota = 900
 	require.True(t, relieves(full, neighbor, item))
 	require.False(t, relieves(full, neighbor, Item{Bytes: 60, Tenant: true}), "the quota does not count tenants")
+}
+
+func TestMemberThatMayBePausedHasNoSpace(t *testing.T) {
+	reported := func(data, wal int64) disk {
+		s := replication.NewSpace()
+		s.AddReport(1, &kvdpb.MemberReport{StoreBytes: 60, Disks: []*kvdpb.DiskRoom{{Free: data, Reserve: 100}, {Free: wal, Reserve: 100}}})
+		return s.Disks[1]
+	}
+	require.EqualValues(t, 900, reported(1000, 125).Free)
+	require.Negative(t, reported(124, 1000).Free, "above the reserve, but not recovered")
+	require.True(t, cluster("", reported(1000, 50), disk{Free: 1000}).Relieves(1, 2, Item{Bytes: 60}), "a full WAL disk")
 }
 
 func TestShardLimitFollowsTheDisks(t *testing.T) {

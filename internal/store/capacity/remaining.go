@@ -1,12 +1,18 @@
 package capacity
 
-import "github.com/kvd-io/kvd/internal/store/replication"
+import (
+	"slices"
+
+	"github.com/kvd-io/kvd/internal/store/replication"
+)
 
 // Stored returns the size of the data on disk, including tenants and counting one replica.
 func (c *Cluster) Stored() int64 {
 	var reported, shards, tenants int64
+	var each []int64
 	for id, m := range c.members {
 		reported += c.space.Disks[id].Stored
+		each = append(each, c.space.Disks[id].Stored)
 		tenants += m.tenants
 	}
 	replicas, complete := int64(max(c.layout.Replicas, 1)), true
@@ -16,6 +22,11 @@ func (c *Cluster) Stored() int64 {
 	}
 	if !complete {
 		shards = max(shards, reported/replicas)
+		// The average is too low while replicas are missing or outdated, but a quorum is current.
+		if quorum := int(replicas/2 + 1); len(each) >= quorum {
+			slices.Sort(each)
+			shards = max(shards, each[len(each)-quorum])
+		}
 	}
 	return shards + tenants/replicas
 }

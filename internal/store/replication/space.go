@@ -33,6 +33,13 @@ func (s *Space) AddReport(member uint64, report *kvdpb.MemberReport) {
 		d := report.Disks[0] // the disk of the data directory
 		disk.Free, disk.Total, disk.FileSystem = min(d.Free-d.Reserve, Unlimited), d.Total, d.FileSystem
 	}
+	for _, d := range report.Disks {
+		// Until both the data disk and the WAL disk have 1.25 times their reserve, the member
+		// accepts no new replica, and its replicas may be paused.
+		if d.Free-d.Reserve < d.Reserve/4 {
+			disk.Free = min(disk.Free, -1)
+		}
+	}
 	s.Disks[member] = disk
 	for _, c := range report.Copies {
 		if key := (Copy{Shard: c.Shard, Member: member}); c.Tenant == "" {
@@ -47,7 +54,8 @@ type Copy struct{ Shard, Member uint64 }
 
 // Disk is the space of one member.
 type Disk struct {
-	// Free is the space above the disk reserve, and Stored the size of the member's replicas.
+	// Free is the space above the disk reserve, and Stored the size of the member's replicas. Free
+	// is negative if any disk of the member is too full for copies.
 	Free, Stored int64
 	// Quota limits Stored. Zero means no limit.
 	Quota int64
