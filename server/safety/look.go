@@ -58,8 +58,8 @@ type Tenants interface {
 	Lacks() error
 }
 
-// Config configures a Safety. Tenants, MissingTenants, Receiving, Paused, Fitness and Election are
-// optional.
+// Config configures a Safety. Tenants, MissingTenants, Receiving, Paused, PeerPaused, Fitness and
+// Election are optional.
 type Config struct {
 	Tenants Tenants
 	// MissingTenants returns an error while tenants wait for copies: for copies to this host if own
@@ -70,6 +70,8 @@ type Config struct {
 	Receiving func() []uint64
 	// Paused reports whether a shard's local replica takes no writes because the disk is full.
 	Paused func(shard uint64) bool
+	// PeerPaused reports whether another member has paused its replicas. It must not block.
+	PeerPaused func(member uint64) bool
 	// Member is this member's id.
 	Member    uint64
 	Placement Placement

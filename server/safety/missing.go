@@ -106,7 +106,7 @@ func (s *Safety) missing(starting bool) error {
 			listed, unlisted := countVoters(v, d)
 			weak := newest && (repairs || unlisted > 0) && replication.Weaker(listed, wanted) && !lost(v, d)
 			lacking := d.VoterOn(me.Id) == nil
-			if weak && (allUp && s.elects(d) || !spare && lacking) || lacking && d.ReplicaOn(me.Id).GetRebuild() {
+			if weak && (allUp && s.elects(d) && !s.peerPaused(all) || !spare && lacking) || lacking && d.ReplicaOn(me.Id).GetRebuild() {
 				shards = append(shards, d.Shard)
 			}
 		}
@@ -123,6 +123,13 @@ func (s *Safety) missing(starting bool) error {
 		return s.cfg.MissingTenants(own, newest && allUp)
 	}
 	return nil
+}
+
+// peerPaused reports whether another of the members has paused its replicas. Like a member that is
+// down, it is not ready itself, and its copies cannot finish.
+func (s *Safety) peerPaused(members []*kvdpb.Member) bool {
+	return s.cfg.PeerPaused != nil &&
+		slices.ContainsFunc(members, func(m *kvdpb.Member) bool { return m.Id != s.cfg.Member && s.cfg.PeerPaused(m.Id) })
 }
 
 // countVoters counts a shard's voters on the members that clients see, and on those that they do

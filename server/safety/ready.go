@@ -29,7 +29,7 @@ const (
 
 var errLooking = errors.New("the member has just started and is checking whether its replicas are up to date")
 
-var errPaused = errors.New("the member's disk is full, so its replicas are paused")
+var errPaused = errors.New("the member's disk is full, so its replicas are paused until it has space again")
 
 // readiness tracks whether this member is ready, which means that a rolling restart may continue
 // with the next member. Once it has caught up, a member stays ready even if its log lags later,
@@ -44,7 +44,7 @@ type readiness struct {
 }
 
 // Ready returns nil if this member has its replicas and they have caught up. Otherwise its error
-// says what is missing. It contacts no other member.
+// says what is missing. It waits for no other member.
 func (s *Safety) Ready() error {
 	if s.ready.lastResort.Load() {
 		return nil

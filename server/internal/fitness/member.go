@@ -21,6 +21,8 @@ const (
 	refreshAfter = 400 * time.Millisecond
 	reportExpiry = 1500 * time.Millisecond
 	checkTimeout = time.Second
+	// pausedExpiry replaces reportExpiry for readiness probes, which often come every 10 seconds.
+	pausedExpiry = 15 * time.Second
 )
 
 // Link is the state of a member's connection to the sequencer.
@@ -158,7 +160,17 @@ func Stores(r *kvdpb.FitnessResponse) bool {
 	return r != nil && r.OutOfInodes == "" && r.PausedForSpace == ""
 }
 
+// Paused reports whether another member has recently reported paused replicas. Like Accepts, it
+// does not block.
+func (m *Member) Paused(member uint64) bool {
+	return m.cachedWithin(member, pausedExpiry).GetPausedForSpace() != ""
+}
+
 func (m *Member) cached(member uint64) *kvdpb.FitnessResponse {
+	return m.cachedWithin(member, reportExpiry)
+}
+
+func (m *Member) cachedWithin(member uint64, expiry time.Duration) *kvdpb.FitnessResponse {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	p := m.peers[member]
@@ -171,7 +183,7 @@ func (m *Member) cached(member uint64) *kvdpb.FitnessResponse {
 		p.refreshing = true
 		go m.refresh(member, p)
 	}
-	if age >= m.scaled(reportExpiry) {
+	if age >= m.scaled(expiry) {
 		return nil
 	}
 	return p.report

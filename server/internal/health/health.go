@@ -49,7 +49,7 @@ func Open(c *cluster.Cluster, s Sources) *Health {
 		Tenants: s.Tenants, Tenant: c.Tenant, HostAlarms: s.HostAlarms,
 	}, safety.Config{
 		Voters: func() (map[uint64]uint64, error) { return c.Groups.KnownVoters(placement.Shard) },
-		Conn:   c.Ask, Fitness: h.askFitness, Paused: c.Paused,
+		Conn:   c.Ask, Fitness: h.askFitness, Paused: c.Paused, PeerPaused: c.Fitness.Paused,
 	}, healthnode.Config{
 		Conn: c.Conn, Peers: c.Mesh.Peers, Decisions: c.Operations.Decisions,
 		Space: s.Storage.Guard, Dirs: c.Host.Disks.Dirs, Size: s.Storage.LiveBytes, HistoryShare: s.Storage.HistoryShare,
