@@ -17,7 +17,9 @@
 //  3. A paused replica resumes when space returns, or when the other voters cannot commit without
 //     it. If two hosts pause at once, each sees the other's report and resumes.
 //  4. If a shard lacks a quorum for a while and the missed data does not fit, the replica gives up
-//     its store and only votes, like a corrupt one. Clients can then read and delete again.
+//     its store and only votes, like a corrupt one. Clients can then read and delete again. The
+//     snapshot that it skips was committed by a quorum without it, and its log keeps all later
+//     entries. A voter that returns can therefore catch up from that log alone.
 //
 // To Raft, a pause is only message loss. A wrong decision can therefore delay or reject requests,
 // but every acknowledged write is in the logs of a quorum. Below level 8, members do not report
