@@ -55,7 +55,8 @@ func TestMembersJoinWithoutMemberAdd(t *testing.T) {
 	require.NoError(t, os.RemoveAll(filepath.Join(c.dir, "m0")))
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	_, err := Start(ctx, c.config(t, 0, "--join="+c.peers[1]))
+	var err error
+	c.members[0], err = Start(ctx, c.config(t, 0, "--join="+c.peers[1]))
 	require.ErrorContains(t, err, "has already been bootstrapped and its data directory is gone")
 	require.Eventually(t, func() bool {
 		_, err := c.client(t, 1).MemberRemove(t.Context(), lost)

@@ -174,7 +174,7 @@ func firstIdentity(ctx context.Context, cfg *config.Config) (*Identity, *datadir
 	}
 	var j *runningCluster
 	if b.New {
-		j, err = joinIfRunning(ctx, cfg)
+		j, err = joinIfRunning(ctx, cfg, b)
 	} else {
 		j, err = join(ctx, cfg, b)
 	}

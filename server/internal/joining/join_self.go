@@ -83,7 +83,7 @@ func hasMemberAt(members []*kvdpb.Member, urls []string) bool {
 // cluster is not yet running at the --join URLs. Otherwise it joins the cluster in one of two ways:
 //   - A member that is merely starting late keeps its initial identity.
 //   - A member that was removed after losing its data directory gets a new identity.
-func joinIfRunning(ctx context.Context, cfg *config.Config) (*runningCluster, error) {
+func joinIfRunning(ctx context.Context, cfg *config.Config, b *config.Bootstrap) (*runningCluster, error) {
 	urls := joinURLs(cfg)
 	if len(urls) == 0 {
 		return nil, nil
@@ -92,9 +92,20 @@ func joinIfRunning(ctx context.Context, cfg *config.Config) (*runningCluster, er
 	if err != nil {
 		return nil, err
 	}
+	// The only initial member has quorum by itself. If it mistook slow peers for absent ones, it
+	// would serve a second, empty cluster, so it waits longer.
+	alone, timeout := len(b.Members) == 1, probeTimeout
+	if alone {
+		timeout = requestTimeout
+	}
+	began := time.Now()
 	// Ask for the peer's local view, because the cluster may have no quorum without this member.
-	resp, err := describeAny(ctx, urls, clientTLS, probeTimeout, true)
+	resp, err := describeAny(ctx, urls, clientTLS, timeout, true)
 	if err != nil {
+		if alone && time.Since(began) >= timeout {
+			cfg.Logger.Warn("no member responded in time at the --join URLs, so this member bootstraps a new cluster; "+
+				"if the cluster already exists, stop this member and replace it", zap.Error(err))
+		}
 		return nil, nil // no member is running yet, so the cluster is new
 	}
 	me := memberAt(ctx, cfg.Logger, cfg.AdvertisePeerURLs, resp.Members)
