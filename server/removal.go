@@ -18,9 +18,6 @@ const (
 	// minRemovalRetry and maxRemovalRetry bound the pause between checks for this member's removal.
 	minRemovalRetry = 100 * time.Millisecond
 	maxRemovalRetry = time.Second
-	// disconnectDelay is how long the other members stay connected to a removed member. The removed
-	// member needs these connections to finish its clients' last requests while it shuts down.
-	disconnectDelay = 2 * serving.ClientGrace
 )
 
 // awaitRemoval detects that this member's removal is complete. Once the member is leaving and has
@@ -64,9 +61,11 @@ func (m *Member) hasShards() (has bool) {
 	return has
 }
 
-// disconnectRemoved closes the connections to removed members after disconnectDelay. A member that
+// disconnectRemoved closes the connections to removed members after a delay. A member that
 // has not noticed its removal then reconnects and learns of it.
 func (m *Member) disconnectRemoved(ctx context.Context) {
+	// A removed member needs the connections to finish its clients' last requests.
+	disconnectDelay := 2 * serving.ClientGrace(m.host.Config.ElectionTimeout)
 	var pending sync.WaitGroup
 	defer pending.Wait()
 	var leaving []*kvdpb.Member

@@ -101,7 +101,7 @@ func (f *Factory) open(place tenantnode.Place) (*seat, error) {
 	return &seat{
 		Server: server, caughtUp: make(chan struct{}),
 		startAPI: sync.OnceFunc(func() { c.LogError("serve clients", server.API.Start()) }),
-		stopAPI:  sync.OnceFunc(func() { server.API.Stop(serving.ClientGrace) }),
+		stopAPI:  sync.OnceFunc(func() { server.API.Stop(serving.ClientGrace(c.Config.ElectionTimeout)) }),
 	}, nil
 }
 

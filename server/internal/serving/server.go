@@ -8,6 +8,7 @@ import (
 
 	"github.com/kvd-io/kvd/api"
 	"github.com/kvd-io/kvd/api/usage"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/internal/feature"
 	diagnosticsnode "github.com/kvd-io/kvd/internal/feature/diagnostics/node"
 	tenantnode "github.com/kvd-io/kvd/internal/feature/tenant/node"
@@ -21,8 +22,14 @@ import (
 	"github.com/kvd-io/kvd/server/space"
 )
 
-// ClientGrace is how long running requests may continue once the member is stopping.
-const ClientGrace = time.Second
+// maxClientGrace leaves time to transfer the shards within the 20 seconds that a shutdown may take.
+const maxClientGrace = 3 * time.Second
+
+// ClientGrace returns how long running requests may continue once the member is stopping. It grows
+// with the election timeout, because requests take longer on slow links and disks.
+func ClientGrace(election time.Duration) time.Duration {
+	return min(timeutil.ScaleTimeout(time.Second, election), maxClientGrace)
+}
 
 // Hosted holds the components that only the host cluster has. It is zero for a tenant.
 type Hosted struct {
@@ -120,7 +127,7 @@ func (c *Server) Serve() error {
 // HandOver stops the client API, calls clientsGone, and transfers this member's work to the others.
 func (c *Server) HandOver(clientsGone func()) {
 	c.Cluster.HandOver(func() {
-		c.API.Stop(ClientGrace)
+		c.API.Stop(ClientGrace(c.Config.ElectionTimeout))
 		clientsGone()
 		c.backups.Archiver.Flush(context.Background())
 	})
