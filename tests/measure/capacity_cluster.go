@@ -98,7 +98,8 @@ func (c *diskCluster) add(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	m.SetArgs("--initial-cluster=", "--join="+c.members[0].PeerURL)
+	known := c.members[0]
+	m.SetArgs("--initial-cluster="+known.Name+"="+known.PeerURL, "--join="+known.PeerURL)
 	if err := c.attachDisk(m); err != nil {
 		return err
 	}
