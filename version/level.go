@@ -67,6 +67,9 @@ const (
 	// Level8 adds the following:
 	//   - The bases of the continuous backup are compressed and stored per shard.
 	//   - One member's full disk stops no writes while every shard has a quorum with space.
+	//   - A backup can be restored into a running cluster.
+	//   - A shard records whether the scheduler split it off.
+	//   - The default replica count has its own field.
 	Level8
 
 	// Newest is the highest compatibility level that this build supports.
