@@ -340,7 +340,7 @@ capacity: build ## Write 30 GB of pods to members with 3 to 5 GB disks, replace 
 	unshare --mount $(MEASURE) capacity $(ARGS)
 
 test-capacity:
-	$(MAKE) capacity ARGS='-size 2GB -disk 500MB'
+	$(MAKE) capacity ARGS='-size 2GB -disk 500MB -rate 600'
 
 .PHONY: operations
 operations: build ## Run splits, merges, transfers, moves and a rolling restart under load; fail on any error or wait above 1 s.
