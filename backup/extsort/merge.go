@@ -31,7 +31,7 @@ func (s *Sorter) merge(ctx context.Context, fn func(*runReader) error) error {
 	}
 	h := &runHeap{}
 	for i, run := range s.runs {
-		r := &runReader{index: s.section(run, run.index, run.values), values: s.section(run, run.values, run.end), number: i}
+		r := &runReader{index: s.section(run, run.index, run.values), values: s.section(run, run.values, run.end), number: i, compressed: run.compressed}
 		if err := r.next(); err != nil {
 			return err
 		}
@@ -104,6 +104,7 @@ func readError(err error) error {
 
 // runReader reads one sorted run of rows from the sorter's file.
 type runReader struct {
+	compressed    bool
 	index, values section
 	// number is the index of this sorted run in the file. Among rows with equal keys, the row from
 	// the run with the lower index comes first.
@@ -134,7 +135,7 @@ func (r *runReader) next() error {
 // readValue reads the current row's value. Values are read sequentially, so the caller must call it
 // for every row or for none. packed is a buffer for the compressed value.
 func (r *runReader) readValue(buffer []byte, packed *[]byte) ([]byte, error) {
-	if r.valueLen < minCompressed {
+	if !r.compressed || r.valueLen < minCompressed {
 		return r.values.read(buffer, r.valueLen)
 	}
 	size, err := binary.ReadUvarint(&r.values)

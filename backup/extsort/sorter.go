@@ -50,6 +50,9 @@ const (
 	// minCompressed is the size from which a value is compressed. Such a value is preceded by its
 	// compressed size.
 	minCompressed = 512
+	// Runs are not compressed while plainFactor times the file's size is still available.
+	// Compression makes a snapshot of large values take half as long again.
+	plainFactor = 8
 )
 
 // Sorter takes rows in any order and returns them sorted by key. It is not safe for concurrent use.
@@ -111,6 +114,7 @@ func (b *buffer) each(ctx context.Context, fn func(key, value []byte) error) err
 // keys without reading values.
 type run struct {
 	index, values, end int64
+	compressed         bool
 	// memory holds the bytes from index to end if they are not in the file.
 	memory *bytes.Buffer
 }
@@ -207,6 +211,7 @@ func (s *Sorter) spill(b *buffer) error {
 		written.memory = &bytes.Buffer{}
 		w.Reset(written.memory)
 	}
+	written.compressed = written.memory != nil || s.opts.Space != nil && s.opts.Space.Allow(plainFactor*(at+int64(len(b.arena)))) != nil
 	write := func(data []byte) {
 		at += int64(len(data))
 		_, _ = w.Write(data) // Flush returns the first error
@@ -218,7 +223,7 @@ func (s *Sorter) spill(b *buffer) error {
 	written.values = at
 	var packed []byte
 	for _, r := range b.rows {
-		if r.value < minCompressed {
+		if !written.compressed || r.value < minCompressed {
 			write(b.value(r))
 			continue
 		}

@@ -88,8 +88,30 @@ func TestSortHandlesRowLargerThanBuffer(t *testing.T) {
 		return nil
 	}))
 	require.Equal(t, []int{5, 1 << 20}, got)
-	require.Less(t, s.runs[1].end, int64(1<<10), "the value is compressed")
 	require.NoError(t, s.Close())
+}
+
+type freeSpace int64
+
+func (free freeSpace) Allow(bytes int64) error {
+	if bytes > int64(free) {
+		return io.ErrShortWrite
+	}
+	return nil
+}
+
+func TestSortCompressesOnlyIfSpaceIsLimited(t *testing.T) {
+	value := bytes.Repeat([]byte("x"), 1<<20)
+	for free, compressed := range map[freeSpace]bool{2 << 20: true, 1 << 30: false} {
+		s := New(Options{Dir: t.TempDir(), Bytes: 64, Space: free})
+		require.NoError(t, s.Add([]byte("a"), value))
+		require.NoError(t, s.Sort(t.Context(), func(_, got []byte) error {
+			require.Equal(t, value, got)
+			return nil
+		}))
+		require.Equal(t, compressed, s.runs[0].end < 1<<10)
+		require.NoError(t, s.Close())
+	}
 }
 
 func TestSortFailsIfTemporaryFileIsTruncated(t *testing.T) {
