@@ -18,10 +18,10 @@ func TestAssertionsAreEnabledByTheTestTargetOfTheMakefile(t *testing.T) {
 		t.Skip("make is not installed")
 	}
 	// Reading the file makes Go's test cache depend on it.
-	_, err := os.ReadFile("../../Makefile")
+	_, err := os.ReadFile("../../../Makefile")
 	require.NoError(t, err)
 	for _, race := range []string{"RACE=", "RACE=1"} {
-		dryRun := exec.Command("make", "-n", "-C", "../..", "test", race, "UNITS=unit-packages", "ARGS=")
+		dryRun := exec.Command("make", "-n", "-C", "../../..", "test", race, "UNITS=unit-packages", "ARGS=")
 		dryRun.Env = append(os.Environ(), "MAKEFLAGS=")
 		out, err := dryRun.CombinedOutput()
 		require.NoError(t, err, "%s", out)

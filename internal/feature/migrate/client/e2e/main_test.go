@@ -58,7 +58,7 @@ func etcd(dir string) (string, error) {
 	}
 	path := filepath.Join(dir, "etcd")
 	build := exec.Command("go", "build", "-buildvcs=false", "-o", path, "go.etcd.io/etcd/server/v3")
-	build.Dir = filepath.Join("..", "..", "..", "..", "tests", "backup")
+	build.Dir = filepath.Join("..", "..", "..", "..", "..", "tests", "backup")
 	if out, err := build.CombinedOutput(); err != nil {
 		return "", fmt.Errorf("building etcd: %w\n%s", err, out)
 	}
