@@ -111,6 +111,8 @@ func TestStatusReportsEachFault(t *testing.T) {
 	p := start(t, cluster.Options{Members: 5, Args: []string{"--unsafe-no-fsync", "--initial-split-keys=b,c,d,e", "--strict-reconfig-check=false"}})
 	testcluster.SetReplicas(t, p.Cluster, 3)
 	p.waitHealthy(t)
+	// Otherwise the replicas would leave a member that is short of space, and end the fault.
+	p.do(t, "cluster", "settings", "set", "balance-replicas", "off")
 	restart := func(m *cluster.Member, args ...string) {
 		m.SetArgs(args...)
 		ctx := testcluster.Context(t)
