@@ -82,7 +82,8 @@ func NoLeases(ctx context.Context, cli *clientv3.Client) error {
 	if n := len(list.Leases); n > 0 {
 		return fmt.Errorf("%d leases are left, such as %d", n, list.Leases[0].ID)
 	}
-	all, err := cli.Get(ctx, "\x00", clientv3.WithFromKey())
+	// The values could take too long on a slow link. kvd returns leases in a keys-only range.
+	all, err := cli.Get(ctx, "\x00", clientv3.WithFromKey(), clientv3.WithKeysOnly())
 	if err != nil {
 		return err
 	}
