@@ -2,6 +2,7 @@ package simulation
 
 import (
 	"context"
+	"fmt"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -37,7 +38,13 @@ func failSnapshotThenSetClocksBack(s *spread) {
 		m.SetWallClock(24 * time.Hour)
 	}
 	s.awaitService(others)
-	for range 250 {
+	for i := range 250 {
+		// Roles are part of the cluster state, whose snapshots are streamed. A shard is copied as
+		// files, and a failure of that copy does not trip Dragonboat's circuit breaker.
+		s.until(recoveryTimeout, "the cluster state's log grows", func(ctx context.Context) error {
+			_, err := others[0].cli.RoleAdd(ctx, fmt.Sprint("r", i))
+			return err
+		})
 		s.until(recoveryTimeout, "the log grows", func(ctx context.Context) error { return s.putAndGet(ctx, others[0], s.keys[0]) })
 		time.Sleep(40 * time.Millisecond)
 	}
