@@ -8,8 +8,8 @@ import (
 )
 
 // linkedSymbols lists, by directory, the private symbols of dependencies that kvd uses through
-// go:linkname. The compiler does not check their types, so an upgrade can break them silently. This
-// list may only shrink.
+// a linkname directive. The compiler does not check their types, so an upgrade can break them
+// silently. This list may only shrink.
 var linkedSymbols = map[string][]string{
 	"internal/disk/pebblemem": {
 		"github.com/cockroachdb/pebble/v2.(*DB).freeMemTable",
