@@ -6,6 +6,7 @@ import (
 	"net"
 	"net/netip"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -160,18 +161,13 @@ func TestPeerRestartClosesStaleConnection(t *testing.T) {
 	require.NoError(t, a.WaitConnected(testContext(t), 2, ChannelRaft))
 
 	b := n.member(2, func(c *Config) { c.Incarnation = 2 })
-	got := make(chan string, 1)
-	b.Handle(ChannelRaft, func(_ uint64, f []byte) { got <- string(f) })
+	var got atomic.Value // The handler must not block, because the frame can arrive several times.
+	b.Handle(ChannelRaft, func(_ uint64, f []byte) { got.Store(string(f)) })
 	require.NoError(t, b.Start())
 	connect(t, b, a, ChannelRaft)
 	eventually(t, "the next run is reached", func() bool {
 		_ = a.Send(2, ChannelRaft, []byte("hello"))
-		select {
-		case s := <-got:
-			return s == "hello"
-		default:
-			return false
-		}
+		return got.Load() == "hello"
 	})
 }
 
