@@ -23,7 +23,7 @@ func TestPanicDoesNotExitWithUsageCode(t *testing.T) {
 	if end := ends[os.Getenv("END_BY")]; end != nil {
 		panicsAbort()
 		done := make(chan struct{})
-		go func() { defer close(done); end() }()
+		go func() { end(); close(done) }() // A deferred close would let the test exit during the panic.
 		<-done
 		return
 	}
