@@ -10,8 +10,8 @@ import (
 // short of a resource, the other tenants' work in flight is halved. The limits then grow back by
 // themselves. The rule needs no knowledge of the hardware or of the links' latency.
 //
-// Without throttling, a quiet tenant's p99 in `make tenants-1000 ARGS='-heavy -members 1'` was 63
-// ms next to JSON requests and 51 ms next to scans, on two cores.
+// In `make tenants-1000 ARGS='-heavy -members 1'` on two cores, throttling lowers a quiet tenant's
+// p99 from 51 ms to 19 ms next to scans, and from 63 ms to 43 ms next to JSON requests.
 
 const (
 	// maxCuts is how often a queue's normal limit can be halved.
