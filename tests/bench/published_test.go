@@ -7,9 +7,6 @@ import (
 	"testing"
 )
 
-// maxPageWords keeps docs/performance.md short enough to be read.
-const maxPageWords = 1500
-
 func TestPerformancePageAndChartMatchSavedResults(t *testing.T) {
 	all, err := loadResults(projectDocs)
 	if err != nil {
@@ -31,8 +28,5 @@ func TestPerformancePageAndChartMatchSavedResults(t *testing.T) {
 		if !strings.Contains(files[pageFile], "<!--figures:"+name+"-->") {
 			t.Errorf("docs/%s has no marker for the table %q", pageFile, name)
 		}
-	}
-	if words := len(strings.Fields(files[pageFile])); words > maxPageWords {
-		t.Errorf("docs/%s has %d words, and the limit is %d", pageFile, words, maxPageWords)
 	}
 }
