@@ -1,6 +1,7 @@
 package memlimit
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"sync/atomic"
@@ -40,6 +41,8 @@ type Answer struct {
 	ready   chan struct{}
 	// waited is how long the request was queued, over all its attempts.
 	waited time.Duration
+	// queuedAt is when the request was first queued.
+	queuedAt time.Time
 }
 
 // Take implements Taker.
@@ -72,7 +75,7 @@ func (a *Answer) reserveLocked() error {
 	case a.taken-exemptBytes > r.bytes:
 		a.wanted = 0
 		return r.errTooLarge
-	case need <= r.bytes && (s.waiting.Len() == 0 || s.blocked || a.rankLocked() <= s.first().rank) && need-a.held <= s.availableLocked(a.held):
+	case need <= r.bytes && (s.waiting.Len() == 0 || s.blocked || a.rankLocked() <= s.first().rank) && need-a.held <= a.availableLocked():
 		a.holdLocked(need)
 		return nil
 	}
@@ -81,6 +84,15 @@ func (a *Answer) reserveLocked() error {
 		a.expected = max(a.expected, min(s.lastLarge, r.bytes))
 	}
 	return errFull
+}
+
+// availableLocked returns how much more memory the response may reserve. A borrower may hold no
+// more than remains free.
+func (a *Answer) availableLocked() int64 {
+	if r := a.share.room; a == a.share.borrower {
+		return (r.bytes - r.mu.used - a.held) / 2
+	}
+	return a.share.availableLocked(a.held)
 }
 
 func (a *Answer) holdLocked(bytes int64) {
@@ -139,13 +151,13 @@ func (a *Answer) Again(ctx context.Context) (*Answer, error) {
 	s, r := a.share, a.share.room
 	r.mu.Lock()
 	a.releaseLocked()
-	next := &Answer{Urgent: a.Urgent, share: s, copies: a.copies, arrival: a.arrival,
+	began := time.Now()
+	next := &Answer{Urgent: a.Urgent, share: s, copies: a.copies, arrival: a.arrival, queuedAt: cmp.Or(a.queuedAt, began),
 		wanted: a.wanted, expected: a.expected, awaited: a.expected, rank: a.rankLocked(), ready: make(chan struct{})}
 	next.counted.Store(true)
 	place := s.enqueueLocked(next)
 	r.grantLocked()
 	r.mu.Unlock()
-	began := time.Now()
 	select {
 	case <-next.ready:
 		next.waited = a.waited + time.Since(began) // read only after Sending
@@ -253,6 +265,9 @@ func (a *Answer) releaseLocked() {
 	}
 	r := a.share.room
 	a.released = true
+	if a.share.borrower == a {
+		a.share.borrower = nil
+	}
 	delete(r.mu.sending, a)
 	a.share.overdraft.Add(-a.overdraft)
 	r.tidyLocked(a.held)

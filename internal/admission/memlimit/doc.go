@@ -46,6 +46,10 @@
 // responses hold most of a cluster's memory, any of its requests that fits may run, the newest
 // first. A client that has just sent a request is the least likely to be frozen.
 //
+// A request that arrives after the stall was evident may also borrow up to half of the free memory,
+// beyond its cluster's share. A cluster has one borrower at a time, so clients that keep freezing
+// cannot fill the Room. The loan does not shorten the timeouts of the cluster's other responses.
+//
 // # Tenants
 //
 // A tenant also has a [Budget] for all other memory that its clients occupy. Large requests wait

@@ -33,14 +33,16 @@ func (r *Room) evict() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.mu.starved = false
-	stalled := map[*Share]int64{}
+	stalled, longest := map[*Share]int64{}, map[*Share]time.Duration{}
 	for a := range r.mu.sending {
-		if a.stalled() >= blockedAfter {
+		if d := a.stalled(); d >= blockedAfter && a.held > 0 {
+			longest[a.share] = max(longest[a.share], d)
 			stalled[a.share] += a.held
 		}
 	}
 	for s := range r.mu.queued {
-		s.blocked = stalled[s] > s.used/2
+		s.blocked = stalled[s] > s.ownLocked()/2
+		s.stalledAt = time.Now().Add(blockedAfter - longest[s])
 		waited := time.Since(s.served)
 		restricts := waited >= starveAfter && (waited-starveAfter)%restrictEvery < restrictFor
 		r.mu.starved = r.mu.starved || (restricts && s.used <= r.bytes/minorDivisor)
@@ -80,8 +82,11 @@ func (r *Room) victimLocked() (victim *Answer) {
 	fair := r.bytes / int64(len(active))
 	for a, began := range r.mu.sending {
 		sending, stalled := time.Since(began), a.stalled()
-		unfair := least <= fair && a.share.used > fair && (stalled >= unfairStallTimeout || sending >= unfairSendTimeout)
+		unfair := least <= fair && a.share.ownLocked() > fair && (stalled >= unfairStallTimeout || sending >= unfairSendTimeout)
 		timeout := max(stallTimeout-a.waited, minStallTimeout)
+		if a == a.share.borrower && least <= fair && a.share.used > fair {
+			timeout = minStallTimeout
+		}
 		if a.held > 0 && (unfair || stalled >= timeout) && (victim == nil || a.held > victim.held) {
 			victim = a
 		}

@@ -146,3 +146,53 @@ func TestFrozenClientsInTheQueueDoNotBlockHealthyOnes(t *testing.T) {
 		})
 	}
 }
+
+// freeze starts clients that never read their responses, and waits until they count as stalled.
+func freeze(t *testing.T, s *Share, clients int, megas int64) {
+	for range clients {
+		go stall(t, s, megas)
+		synctest.Wait()
+	}
+	time.Sleep(blockedAfter + time.Second)
+}
+
+func TestListAsLargeAsTheFrozenOnesDoesNotWaitForTheirTimeout(t *testing.T) {
+	for _, clients := range []int{2, 12, 100} {
+		for _, megas := range []int64{8, 36, 48, 60} {
+			synctest.Test(t, func(t *testing.T) {
+				s, _ := tenantAndNeighbor(192)
+				freeze(t, s, clients, megas)
+				for range 3 {
+					requireBuiltWithin(t, 2*evictInterval, s, megas)
+				}
+				require.Zero(t, s.Stats().Aborted)
+			})
+		}
+	}
+}
+
+func TestClientsThatKeepFreezingBorrowOnlyOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, neighbor := tenantAndNeighbor(192)
+		for range 8 {
+			freeze(t, s, 3, 36)
+		}
+		require.EqualValues(t, 3*36*mega, s.Stats().Bytes)
+		require.Zero(t, timeToBuild(t, neighbor, 80))
+		require.Zero(t, s.Stats().Aborted)
+	})
+}
+
+func TestWaitingNeighborAbortsOnlyAStalledBorrower(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, neighbor := tenantAndNeighbor(192)
+		freeze(t, s, 3, 36)
+		const readsFor = unfairSendTimeout + 2*time.Second
+		borrower := stall(t, s, 34)
+		for at := time.Second; at <= readsFor; at += time.Second {
+			time.AfterFunc(at, borrower.Progress)
+		}
+		require.Equal(t, readsFor+minStallTimeout, timeToBuild(t, neighbor, 95))
+		require.Equal(t, Stats{Bytes: 2 * 36 * mega, Waiting: 1, Aborted: 1}, s.Stats())
+	})
+}

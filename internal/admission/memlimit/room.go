@@ -77,6 +77,10 @@ type Share struct {
 	// blocked is set while requests wait and stalled clients hold most of the cluster's memory. The
 	// queue is then not served in order.
 	blocked bool
+	// stalledAt is when the first of those clients began to count as stalled.
+	stalledAt time.Time
+	// borrower is the one response that may exceed the cluster's share because of them, or nil.
+	borrower *Answer
 	// served is when the queue last advanced, or stopped being empty.
 	served time.Time
 	// lastLarge is the size of the last large response. A request that has to wait for memory uses
@@ -198,6 +202,24 @@ func (s *Share) availableLocked(held int64) int64 {
 	return max(always, (free-s.used)/2)
 }
 
+// loanLocked returns how much memory a queued request may borrow beyond its cluster's share. See
+// "Clients that do not read" in the package documentation.
+func (s *Share) loanLocked(w *Answer) int64 {
+	r := s.room
+	if !s.blocked || s.borrower != nil || r.mu.starved || w.queuedAt.Before(s.stalledAt) {
+		return 0
+	}
+	return (r.bytes - r.mu.used) / 2
+}
+
+// ownLocked returns the memory that the cluster holds, without the borrowed part.
+func (s *Share) ownLocked() int64 {
+	if s.borrower == nil {
+		return s.used
+	}
+	return s.used - s.borrower.held
+}
+
 // minorPart returns the size of a reservation if it is minor, and otherwise 0.
 func (r *Room) minorPart(bytes int64) int64 {
 	if bytes > r.bytes/minorDivisor {
@@ -245,9 +267,12 @@ func (s *Share) dequeueLocked(place *list.Element) {
 func (r *Room) grantLocked() {
 	for s, place := r.nextLocked(); s != nil; s, place = r.nextLocked() {
 		w := place.Value.(*Answer)
+		if w.wanted > s.availableLocked(0) {
+			s.borrower = w
+		}
 		s.dequeueLocked(place)
 		s.served = time.Now()
-		w.holdLocked(min(w.expected, s.availableLocked(0)))
+		w.holdLocked(min(w.expected, w.availableLocked()))
 		w.wanted = 0 // this attempt has not failed yet
 		close(w.ready)
 	}
@@ -276,7 +301,7 @@ func (s *Share) nextLocked() *list.Element {
 		return s.waiting.Front()
 	}
 	for e := s.waiting.Back(); e != nil && s.blocked; e = e.Prev() {
-		if e.Value.(*Answer).wanted <= available {
+		if w := e.Value.(*Answer); w.wanted <= max(available, s.loanLocked(w)) {
 			return e
 		}
 	}
