@@ -180,8 +180,9 @@ func TestBusyTenantsUseIdleCPUsWithoutDelayingQuietTenants(t *testing.T) {
 					took = append(took, m.small(neighbor))
 				}
 				slices.Sort(took)
-				require.Equal(t, time.Millisecond, took[950], "the neighbor's p95")
-				require.Greater(t, share(done, began), 0.5)
+				// The limit grows back until a request is delayed again, which hits 2% of them.
+				require.Equal(t, time.Millisecond, took[975], "the neighbor's p97.5")
+				require.Greater(t, share(done, began), 0.57)
 
 				timeutil.Sleep(m.ctx, maxHold+maxCuts*recovery+time.Microsecond)
 				require.EqualValues(t, 2*cpus, m.running.Load(), "the throttling ends with the neighbor's requests")
