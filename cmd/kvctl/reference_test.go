@@ -18,6 +18,8 @@ var update = flag.Bool("update", false, "rewrite docs/kvctl.md")
 
 const referenceHead = `# kvctl reference
 
+[Manual index](README.md)
+
 ` + "`make generate`" + ` writes this page from kvctl's help texts. kvctl has all of etcdctl's commands, with
 [a few differences](compatibility.md#differences-between-kvctl-and-etcdctl). Scripts should rely only on
 [stable output](promises.md#stable-output).

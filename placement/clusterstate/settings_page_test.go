@@ -21,6 +21,8 @@ var update = flag.Bool("update", false, "rewrite docs/cluster-settings.md")
 // settingsHead is the page's introduction. It uses single quotes in place of backquotes.
 const settingsHead = `# Cluster settings
 
+[Manual index](README.md)
+
 Cluster settings apply to all members and take effect without a restart. List them with 'kvctl cluster settings', and
 change them with 'kvctl cluster settings set NAME VALUE' or 'kvctl cluster settings reset NAME'.
 [Automatic balancing](balancing.md) explains most of them. Flags are in [Member configuration](configuration.md).

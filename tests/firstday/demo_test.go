@@ -72,6 +72,12 @@ func TestCommandsSuggestedByKvdDemoAndReadmeWork(t *testing.T) {
 	second := newShell(t, "/nonexistent", exports...)
 	require.Len(t, exports, 2, "the README mentions two export lines")
 	second.run(t, readPage(t, "README.md").block(t, "kvctl put hello world"))
+	// The README's revision is that of the first write, unless a failover has skipped revisions.
+	created := regexp.MustCompile(`(\d+) +created`).FindStringSubmatch(second.run(t, "kvctl history hello"))
+	require.NotNil(t, created)
+	t.Logf("revision %s created the key", created[1])
+	undo := strings.Replace(readPage(t, "README.md").block(t, "kvctl undo"), "--to-rev 2", "--to-rev "+created[1], 1)
+	require.Regexp(t, `(?s)^1\n.* deleted .*\nhello\nworld\n$`, second.run(t, undo))
 	first.run(t, lines[last])
 	require.Equal(t, "world\n", second.run(t, "kvctl get hello --print-value-only"))
 

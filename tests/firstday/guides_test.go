@@ -173,10 +173,11 @@ func topologyGuides(t *testing.T, programs string) {
 	follow(t, "operations.md", sh, nil, func(_ *testing.T, g *guide) { g.run("safe-to-stop") })
 	follow(t, "upgrades.md", sh, nil, func(t *testing.T, g *guide) {
 		g.retry("snapshot save")
+		g.retry("raise-level off")
 		g.run("safe-to-stop")
 		p.running["m1"].stop()
 		p.serve(t, "", "m1")
-		g.retry("raise-level off")
+		sh.retry(t, "kvctl status")
 		require.Contains(t, g.run("cluster versions"), "m3")
 		g.run("reset raise-level")
 	})

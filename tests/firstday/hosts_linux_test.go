@@ -46,6 +46,7 @@ exec cp "${@:1:$#-1}" "$HOSTS/${to%%:*}${to#*:}"`,
 case $1 in
 enable | start) setpriv --reuid kvd --regid kvd --clear-groups $(cat /etc/exec-start) </dev/null >>/var/lib/journal 2>&1 & echo $! >/var/lib/pid ;;
 stop) pid=$(cat /var/lib/pid); kill "$pid"; tail --pid "$pid" --sleep-interval 0.05 --follow /dev/null ;;
+restart) systemctl stop; systemctl start ;;
 esac`,
 }
 

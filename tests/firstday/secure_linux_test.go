@@ -49,9 +49,7 @@ func TestCommandsInTLSGuideWorkUnchanged(t *testing.T) {
 		for _, i := range []string{"2", "4"} {
 			require.Equal(t, "world\n", g.sh.run(t, asUser("app", i)+"get /app/hello --print-value-only"))
 		}
-		g.sh.run(t, "kvctl user delete app")
-		_, err := g.sh.try(t, asUser("app", "4")+"get /app/hello")
-		require.ErrorContains(t, err, "permission denied")
+		revokeAccess(t, g)
 		for _, h := range hosts {
 			h.powerOff()
 		}
@@ -154,6 +152,24 @@ func renewUnderLoad(t *testing.T, g *guide, n *network) {
 			_ = conn.Close()
 		}
 	}
+}
+
+// revokeAccess deletes a user whose certificate has leaked, and then rotates the CAs.
+func revokeAccess(t *testing.T, g *guide) {
+	g.sh.run(t, "cp -r prod/users/app prod/users/leaked; kvctl cert add-user prod web --read /app/")
+	g.run("user delete")
+	_, err := g.sh.try(t, asUser("leaked", "4")+"get /app/hello")
+	require.ErrorContains(t, err, "permission denied")
+
+	for _, step := range []string{"cert init new", "mkdir both", "context use new", "m$i/peer-ca.crt", "systemctl restart"} {
+		g.run(step)
+	}
+	g.retry("user list")
+	const get = "kvctl --endpoints https://10.0.0.4:2379 --cacert new/ca/client-ca.crt " +
+		"--cert %s/client.crt --key %[1]s/client.key get /app/hello --print-value-only"
+	require.Equal(t, "world\n", g.sh.retry(t, fmt.Sprintf(get, "new/users/web")))
+	_, err = g.sh.try(t, fmt.Sprintf(get, "prod/users/leaked"))
+	require.ErrorContains(t, err, "requires a valid client certificate")
 }
 
 // awaitMembers waits until the cluster is healthy and has exactly these voting members.

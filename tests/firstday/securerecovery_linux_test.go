@@ -116,8 +116,8 @@ done`)
 	p.check(t, "prod", "/app/early")
 }
 
-// replaceCAs runs the procedure "Revoke access" in docs/security.md, which replaces the certificate
-// authorities.
+// replaceCAs runs the procedure "Rotate the CAs" in docs/security.md, and checks that a client can
+// write after each step.
 func (p *prepared) replaceCAs(t *testing.T) {
 	p.init(t, "new")
 	p.sh.run(t, "kvctl cert add-user new app")
