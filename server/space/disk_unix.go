@@ -10,17 +10,19 @@ import (
 	"os"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/kvd-io/kvd/internal/disk/fssize"
 )
 
 // Room returns the size and free space of the disks that hold the directories.
 func Room(dirs ...string) ([]Disk, error) {
 	var disks []Disk
 	for _, dir := range dirs {
-		var st unix.Statfs_t
-		if err := unix.Statfs(dir, &st); err != nil {
+		size, err := fssize.Of(dir)
+		if err != nil {
 			return nil, fmt.Errorf("check the free disk space of %q: %w", dir, err)
 		}
-		disks = append(disks, diskOf(&st))
+		disks = append(disks, Disk(size))
 	}
 	return disks, nil
 }

@@ -6,6 +6,8 @@ import (
 	"syscall"
 
 	"github.com/dustin/go-humanize"
+
+	"github.com/kvd-io/kvd/internal/disk/fssize"
 )
 
 // ErrNoSpace means that a file does not fit on its disk.
@@ -17,8 +19,9 @@ type Dir string
 // Allow returns ErrNoSpace if that many more bytes do not fit. It allows everything if the file
 // system does not report its free space.
 func (d Dir) Allow(bytes int64) error {
-	if free, known := freeBytes(string(d)); known && uint64(max(bytes, 0)) > free {
-		return fmt.Errorf("%w in %s: at least %s more is needed, and %s is free", ErrNoSpace, d, humanize.IBytes(uint64(bytes)), humanize.IBytes(free))
+	if size, err := fssize.Of(string(d)); err == nil && size.Total != 0 && uint64(max(bytes, 0)) > uint64(size.Free) {
+		return fmt.Errorf("%w in %s: at least %s more is needed, and %s is free",
+			ErrNoSpace, d, humanize.IBytes(uint64(bytes)), humanize.IBytes(uint64(size.Free)))
 	}
 	return nil
 }

@@ -1,4 +1,4 @@
-package space
+package fssize
 
 import (
 	"testing"
@@ -10,7 +10,7 @@ import (
 func TestDiskSizeIsComputedFromStatfsFragmentSizeNotBlockSize(t *testing.T) {
 	// A network file system reports a transfer size of 1 MiB and a block size of 4 KiB.
 	st := unix.Statfs_t{Bsize: 1 << 20, Frsize: 4096, Blocks: 1000, Bfree: 600, Bavail: 500}
-	require.Equal(t, Disk{Total: 1000 * 4096, Free: 500 * 4096}, diskOf(&st))
+	require.Equal(t, Size{Total: 1000 * 4096, Free: 500 * 4096}, sizeOf(&st))
 	st.Frsize = 0
-	require.Equal(t, Disk{Total: 1000 << 20, Free: 500 << 20}, diskOf(&st))
+	require.Equal(t, Size{Total: 1000 << 20, Free: 500 << 20}, sizeOf(&st))
 }
