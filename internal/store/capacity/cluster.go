@@ -22,6 +22,8 @@ type Cluster struct {
 	space  *replication.Space
 	// members omits the members that were not measured.
 	members map[uint64]*member
+	// stored is the result of Stored, which planned moves do not change.
+	stored int64
 }
 
 type member struct {
@@ -59,6 +61,7 @@ func New(layout Layout, space *replication.Space) *Cluster {
 	c.addMembers()
 	c.addShards()
 	c.addTenants()
+	c.stored = c.sumStored()
 	return c
 }
 

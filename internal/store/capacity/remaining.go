@@ -7,7 +7,9 @@ import (
 )
 
 // Stored returns the size of the data on disk, including tenants and counting one replica.
-func (c *Cluster) Stored() int64 {
+func (c *Cluster) Stored() int64 { return c.stored }
+
+func (c *Cluster) sumStored() int64 {
 	var reported, shards, tenants int64
 	var each []int64
 	for id, m := range c.members {

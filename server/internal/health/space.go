@@ -30,20 +30,7 @@ func (h *Health) measureSpace(ctx context.Context) *replication.Space {
 			s.Tenants = h.sources.Tenants.Sizes(ctx)
 		})
 	}
-	infos, _, _ := h.c.Router.Shards(ctx) // fails only if there are no shards
-	for _, i := range infos {
-		if i.Status == nil {
-			continue
-		}
-		s.Shards[i.Descriptor.Shard] = i.Status.SizeBytes
-		for _, r := range i.Descriptor.Replicas {
-			held := i.Status.SizeBytes
-			if r.Joining {
-				held = i.Joining.GetSizeBytes()
-			}
-			s.Held[replication.Copy{Shard: i.Descriptor.Shard, Member: r.Member}] = held
-		}
-	}
+	complete := h.MeasureShards(ctx, s)
 	members := poll.Members[kvdpb.ConditionsClient]{
 		Self: h.c.Identity.Member, Alive: h.c.Alive, Conn: h.c.Conn, Client: kvdpb.NewConditionsClient,
 		Timeout: timeout,
@@ -57,7 +44,7 @@ func (h *Health) measureSpace(ctx context.Context) *replication.Space {
 		}
 	}
 	for key, held := range s.Held {
-		if disk, ok := s.Disks[key.Member]; ok && len(s.Shards) == len(infos) {
+		if disk, ok := s.Disks[key.Member]; ok && complete {
 			disk.Shards += held
 			s.Disks[key.Member] = disk
 		}

@@ -38,14 +38,28 @@ func (h *Health) measureData(ctx context.Context) *replication.Space {
 		asking.Go(func() { s.Tenants = h.c.Tenants.Sizes(ctx) })
 	}
 	if len(v.Departing) > 0 {
-		infos, _, _ := h.c.Router.Shards(ctx) // fails only if there are no shards
-		for _, i := range infos {
-			if i.Status != nil {
-				s.Shards[i.Descriptor.Shard] = i.Status.SizeBytes
-			}
-		}
+		h.MeasureShards(ctx, s)
 	}
 	return s
+}
+
+// MeasureShards fills in s.Shards and s.Held, and reports whether every shard was measured.
+func (h *Health) MeasureShards(ctx context.Context, s *replication.Space) (complete bool) {
+	infos, _, _ := h.c.Router.Shards(ctx) // fails only if there are no shards
+	for _, i := range infos {
+		if i.Status == nil {
+			continue
+		}
+		s.Shards[i.Descriptor.Shard] = i.Status.SizeBytes
+		for _, r := range i.Descriptor.Replicas {
+			held := i.Status.SizeBytes
+			if r.Joining {
+				held = i.Joining.GetSizeBytes()
+			}
+			s.Held[replication.Copy{Shard: i.Descriptor.Shard, Member: r.Member}] = held
+		}
+	}
+	return len(s.Shards) == len(infos)
 }
 
 // capacityOf returns nil if the space of a member is unknown.
