@@ -76,7 +76,8 @@ func (p *Picture) Impairments() (all []*kvdpb.Problem) {
 			all = append(all, &kvdpb.Problem{
 				Kind: kvdpb.Problem_DISK_NEARLY_FULL, MemberId: member,
 				What: fmt.Sprintf("the disk of %s is full: its replicas are paused and do not count toward quorum", Name(p.View, member)),
-				Advice: "free up disk space or add a member, and the member recovers automatically; " +
+				Advice: "treat the member as down: if a shard loses quorum without it, reads can fail as well as writes. " +
+					"Free up disk space or add a member, and the member recovers automatically; " +
 					"to check disk usage, run this on that member's host",
 				Command: "df -h " + shellquote.Quote(dir, ":"),
 			})

@@ -21,6 +21,10 @@
 //     snapshot that it skips was committed by a quorum without it, and its log keeps all later
 //     entries. A voter that returns can therefore catch up from that log alone.
 //
+// Rule 4 applies only to copies. If the leader still has the missed log entries, the replica must
+// store them before the shard can commit again. If they fill the disk, they block the log that all
+// groups on the host share, and reads fail until space or the other voter returns.
+//
 // To Raft, a pause is only message loss. A wrong decision can therefore delay or reject requests,
 // but every acknowledged write is in the logs of a quorum. Below level 8, members do not report
 // their space, so a full disk always raises the alarm.

@@ -42,7 +42,7 @@ func TestFullDiskStopsWritesOnlyWithoutAQuorumWithSpace(t *testing.T) {
 
 	filler := filepath.Join(disk, "filler")
 	require.ErrorIs(t, os.WriteFile(filler, make([]byte, 128<<20), 0o600), unix.ENOSPC)
-	p.waitForStatus(t, 1, "the disk of "+full.Name+" is full", "df -h ", "survives 0 member failures")
+	p.waitForStatus(t, 1, "the disk of "+full.Name+" is full", "df -h ", "survives 0 member failures", "reads can fail")
 	testcluster.Eventually(t, func(ctx context.Context) error {
 		if err := full.Health(ctx); err == nil || !strings.Contains(err.Error(), "disk is full") {
 			return fmt.Errorf("the health check returned %v", err)

@@ -74,9 +74,29 @@ func (j *problemFinder) cluster() {
 	case j.s.LeaderMemberId == 0:
 		j.found(&kvdpb.Problem{
 			Kind: kvdpb.Problem_NO_LEADER, What: "no leader: an election is in progress, and writes wait until it finishes",
-			Advice: "an election takes 1 to 2 seconds; check again", Command: j.to.Command("status"),
+			Advice: j.electionAdvice("an election takes 1 to 2 seconds"), Command: j.to.Command("status"),
 		})
 	}
+}
+
+// electionAdvice advises waiting for an election, unless the quorum may depend on a member that
+// has no disk space to record its vote or to catch up.
+func (j *problemFinder) electionAdvice(duration string) string {
+	var down, full []string
+	for _, m := range j.s.Members {
+		switch {
+		case m.Learner || m.Name == "":
+		case !m.Up:
+			down = append(down, m.Name)
+		case slices.ContainsFunc(m.Report.GetDisks(), func(d *kvdpb.DiskRoom) bool { return d.Free < d.Reserve }):
+			full = append(full, m.Name)
+		}
+	}
+	if len(down) == 0 || len(full) == 0 {
+		return duration + "; check again"
+	}
+	return fmt.Sprintf("a full disk can block the election, and then reads fail too: restart %s or free up disk space on %s, and check again",
+		strings.Join(down, ", "), strings.Join(full, ", "))
 }
 
 func (j *problemFinder) shards() {
@@ -90,7 +110,7 @@ func (j *problemFinder) shards() {
 			"without a majority of running replicas: quorum is lost, so the affected keys cannot be read or written",
 			"start the members that are down; to see which members hold the replicas, run", j.to.Command("shard list"))
 		shards(kvdpb.Problem_SHARDS_ELECTING, j.k.electing, "without a serving owner: requests for the affected keys are waiting",
-			"electing an owner takes a few seconds; check again", j.to.Command("shard list"))
+			j.electionAdvice("electing an owner takes a few seconds"), j.to.Command("shard list"))
 		j.blocked()
 	}
 	shards(kvdpb.Problem_UNDER_REPLICATED, j.k.thin, "with fewer replicas than configured",

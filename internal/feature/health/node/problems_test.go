@@ -232,3 +232,16 @@ func TestBusiestPrefixesAreSummedOverMembers(t *testing.T) {
 	require.EqualValues(t, 50, absent(reports, 3))
 	require.EqualValues(t, unknownSeconds, absent(reports, 2))
 }
+
+func TestStatusDoesNotPromiseAnElectionThatNeedsAFullDisk(t *testing.T) {
+	s, k := well(), &census{}
+	s.LeaderMemberId, s.Members[0].Report.Disks[0].Free = 0, 0
+	k.electing.add(7)
+	for _, p := range findProblems(s, k, name)[:2] {
+		require.Contains(t, p.Advice, "seconds; check again")
+	}
+	s.Members[1].Up, s.Members[1].Report, s.VotersUp = false, nil, 2
+	for _, p := range findProblems(s, k, name)[:2] {
+		require.Contains(t, p.Advice, "restart m2 or free up disk space on m1")
+	}
+}
