@@ -52,9 +52,11 @@ type Standby struct {
 	// Since level 7.
 	BeganWithoutAuth bool `protobuf:"varint,11,opt,name=began_without_auth,json=beganWithoutAuth,proto3" json:"began_without_auth,omitempty"`
 	// restore is set if the source is a backup instead of a running cluster. Since level 8.
-	Restore       *StandbyRestore `protobuf:"bytes,12,opt,name=restore,proto3" json:"restore,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Restore *StandbyRestore `protobuf:"bytes,12,opt,name=restore,proto3" json:"restore,omitempty"`
+	// restore_options are those of the restore's latest session. Since level 8.
+	RestoreOptions *RestoreOptions `protobuf:"bytes,13,opt,name=restore_options,json=restoreOptions,proto3" json:"restore_options,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Standby) Reset() {
@@ -171,6 +173,13 @@ func (x *Standby) GetRestore() *StandbyRestore {
 	return nil
 }
 
+func (x *Standby) GetRestoreOptions() *RestoreOptions {
+	if x != nil {
+		return x.RestoreOptions
+	}
+	return nil
+}
+
 // StandbyRestore identifies the contents of a backup that is restored into a running cluster.
 type StandbyRestore struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -251,6 +260,72 @@ func (x *StandbyRestore) GetHash() uint32 {
 	return 0
 }
 
+// RestoreOptions are the operator's choices that do not affect the imported history. The cluster
+// only stores them, so that kvctl can resume a restore with the same options.
+type RestoreOptions struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// bump is the intended StandbyFinish.bump.
+	Bump int64 `protobuf:"varint,1,opt,name=bump,proto3" json:"bump,omitempty"`
+	// Users, roles and leases can change without a new revision. newest selects their last state at
+	// the restored revision, and at_micros their state at that Unix time. If neither is set, they
+	// are restored as they were when the revision was written.
+	Newest        bool  `protobuf:"varint,2,opt,name=newest,proto3" json:"newest,omitempty"`
+	AtMicros      int64 `protobuf:"varint,3,opt,name=at_micros,json=atMicros,proto3" json:"at_micros,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RestoreOptions) Reset() {
+	*x = RestoreOptions{}
+	mi := &file_kvdpb_standby_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RestoreOptions) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RestoreOptions) ProtoMessage() {}
+
+func (x *RestoreOptions) ProtoReflect() protoreflect.Message {
+	mi := &file_kvdpb_standby_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RestoreOptions.ProtoReflect.Descriptor instead.
+func (*RestoreOptions) Descriptor() ([]byte, []int) {
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *RestoreOptions) GetBump() int64 {
+	if x != nil {
+		return x.Bump
+	}
+	return 0
+}
+
+func (x *RestoreOptions) GetNewest() bool {
+	if x != nil {
+		return x.Newest
+	}
+	return false
+}
+
+func (x *RestoreOptions) GetAtMicros() int64 {
+	if x != nil {
+		return x.AtMicros
+	}
+	return 0
+}
+
 // StandbyFences records a standby's cutover attempts. Each attempt is recorded before it fences the
 // source.
 type StandbyFences struct {
@@ -266,7 +341,7 @@ type StandbyFences struct {
 
 func (x *StandbyFences) Reset() {
 	*x = StandbyFences{}
-	mi := &file_kvdpb_standby_proto_msgTypes[2]
+	mi := &file_kvdpb_standby_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -278,7 +353,7 @@ func (x *StandbyFences) String() string {
 func (*StandbyFences) ProtoMessage() {}
 
 func (x *StandbyFences) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[2]
+	mi := &file_kvdpb_standby_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -291,7 +366,7 @@ func (x *StandbyFences) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyFences.ProtoReflect.Descriptor instead.
 func (*StandbyFences) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{2}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *StandbyFences) GetClaims() []uint64 {
@@ -329,7 +404,7 @@ type StandbyProgress struct {
 
 func (x *StandbyProgress) Reset() {
 	*x = StandbyProgress{}
-	mi := &file_kvdpb_standby_proto_msgTypes[3]
+	mi := &file_kvdpb_standby_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -341,7 +416,7 @@ func (x *StandbyProgress) String() string {
 func (*StandbyProgress) ProtoMessage() {}
 
 func (x *StandbyProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[3]
+	mi := &file_kvdpb_standby_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -354,7 +429,7 @@ func (x *StandbyProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyProgress.ProtoReflect.Descriptor instead.
 func (*StandbyProgress) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{3}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *StandbyProgress) GetFeeder() string {
@@ -416,7 +491,7 @@ type StandbyComparison struct {
 
 func (x *StandbyComparison) Reset() {
 	*x = StandbyComparison{}
-	mi := &file_kvdpb_standby_proto_msgTypes[4]
+	mi := &file_kvdpb_standby_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -428,7 +503,7 @@ func (x *StandbyComparison) String() string {
 func (*StandbyComparison) ProtoMessage() {}
 
 func (x *StandbyComparison) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[4]
+	mi := &file_kvdpb_standby_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -441,7 +516,7 @@ func (x *StandbyComparison) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyComparison.ProtoReflect.Descriptor instead.
 func (*StandbyComparison) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{4}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *StandbyComparison) GetKeys() int64 {
@@ -499,7 +574,7 @@ type StandbyOrigin struct {
 
 func (x *StandbyOrigin) Reset() {
 	*x = StandbyOrigin{}
-	mi := &file_kvdpb_standby_proto_msgTypes[5]
+	mi := &file_kvdpb_standby_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -511,7 +586,7 @@ func (x *StandbyOrigin) String() string {
 func (*StandbyOrigin) ProtoMessage() {}
 
 func (x *StandbyOrigin) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[5]
+	mi := &file_kvdpb_standby_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -524,7 +599,7 @@ func (x *StandbyOrigin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyOrigin.ProtoReflect.Descriptor instead.
 func (*StandbyOrigin) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{5}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *StandbyOrigin) GetSource() uint64 {
@@ -599,7 +674,7 @@ type StandbyCommand struct {
 
 func (x *StandbyCommand) Reset() {
 	*x = StandbyCommand{}
-	mi := &file_kvdpb_standby_proto_msgTypes[6]
+	mi := &file_kvdpb_standby_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -611,7 +686,7 @@ func (x *StandbyCommand) String() string {
 func (*StandbyCommand) ProtoMessage() {}
 
 func (x *StandbyCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[6]
+	mi := &file_kvdpb_standby_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -624,7 +699,7 @@ func (x *StandbyCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyCommand.ProtoReflect.Descriptor instead.
 func (*StandbyCommand) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{6}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *StandbyCommand) GetSession() uint64 {
@@ -805,14 +880,16 @@ type StandbyFollow struct {
 	// requires again, and is ignored below level 7.
 	Lifted bool `protobuf:"varint,8,opt,name=lifted,proto3" json:"lifted,omitempty"`
 	// restore is set by RestoreAdmin.Begin. Since level 8.
-	Restore       *StandbyRestore `protobuf:"bytes,9,opt,name=restore,proto3" json:"restore,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Restore *StandbyRestore `protobuf:"bytes,9,opt,name=restore,proto3" json:"restore,omitempty"`
+	// restore_options is used only with restore. Since level 8.
+	RestoreOptions *RestoreOptions `protobuf:"bytes,10,opt,name=restore_options,json=restoreOptions,proto3" json:"restore_options,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *StandbyFollow) Reset() {
 	*x = StandbyFollow{}
-	mi := &file_kvdpb_standby_proto_msgTypes[7]
+	mi := &file_kvdpb_standby_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -824,7 +901,7 @@ func (x *StandbyFollow) String() string {
 func (*StandbyFollow) ProtoMessage() {}
 
 func (x *StandbyFollow) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[7]
+	mi := &file_kvdpb_standby_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -837,7 +914,7 @@ func (x *StandbyFollow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyFollow.ProtoReflect.Descriptor instead.
 func (*StandbyFollow) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{7}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *StandbyFollow) GetSource() uint64 {
@@ -903,6 +980,13 @@ func (x *StandbyFollow) GetRestore() *StandbyRestore {
 	return nil
 }
 
+func (x *StandbyFollow) GetRestoreOptions() *RestoreOptions {
+	if x != nil {
+		return x.RestoreOptions
+	}
+	return nil
+}
+
 // StandbyFinish completes a restore, and opens the cluster to clients.
 type StandbyFinish struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -917,7 +1001,7 @@ type StandbyFinish struct {
 
 func (x *StandbyFinish) Reset() {
 	*x = StandbyFinish{}
-	mi := &file_kvdpb_standby_proto_msgTypes[8]
+	mi := &file_kvdpb_standby_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -929,7 +1013,7 @@ func (x *StandbyFinish) String() string {
 func (*StandbyFinish) ProtoMessage() {}
 
 func (x *StandbyFinish) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[8]
+	mi := &file_kvdpb_standby_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -942,7 +1026,7 @@ func (x *StandbyFinish) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyFinish.ProtoReflect.Descriptor instead.
 func (*StandbyFinish) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{8}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *StandbyFinish) GetUsers() *AuthState {
@@ -976,7 +1060,7 @@ type StandbyCopy struct {
 
 func (x *StandbyCopy) Reset() {
 	*x = StandbyCopy{}
-	mi := &file_kvdpb_standby_proto_msgTypes[9]
+	mi := &file_kvdpb_standby_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -988,7 +1072,7 @@ func (x *StandbyCopy) String() string {
 func (*StandbyCopy) ProtoMessage() {}
 
 func (x *StandbyCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[9]
+	mi := &file_kvdpb_standby_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1001,7 +1085,7 @@ func (x *StandbyCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyCopy.ProtoReflect.Descriptor instead.
 func (*StandbyCopy) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{9}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *StandbyCopy) GetExact() int64 {
@@ -1023,7 +1107,7 @@ type StandbyAdvance struct {
 
 func (x *StandbyAdvance) Reset() {
 	*x = StandbyAdvance{}
-	mi := &file_kvdpb_standby_proto_msgTypes[10]
+	mi := &file_kvdpb_standby_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1035,7 +1119,7 @@ func (x *StandbyAdvance) String() string {
 func (*StandbyAdvance) ProtoMessage() {}
 
 func (x *StandbyAdvance) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[10]
+	mi := &file_kvdpb_standby_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1048,7 +1132,7 @@ func (x *StandbyAdvance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyAdvance.ProtoReflect.Descriptor instead.
 func (*StandbyAdvance) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{10}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *StandbyAdvance) GetFrom() int64 {
@@ -1076,7 +1160,7 @@ type StandbyOpen struct {
 
 func (x *StandbyOpen) Reset() {
 	*x = StandbyOpen{}
-	mi := &file_kvdpb_standby_proto_msgTypes[11]
+	mi := &file_kvdpb_standby_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1088,7 +1172,7 @@ func (x *StandbyOpen) String() string {
 func (*StandbyOpen) ProtoMessage() {}
 
 func (x *StandbyOpen) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[11]
+	mi := &file_kvdpb_standby_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1101,7 +1185,7 @@ func (x *StandbyOpen) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyOpen.ProtoReflect.Descriptor instead.
 func (*StandbyOpen) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{11}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *StandbyOpen) GetRevision() int64 {
@@ -1138,7 +1222,7 @@ type HistoryEvent struct {
 
 func (x *HistoryEvent) Reset() {
 	*x = HistoryEvent{}
-	mi := &file_kvdpb_standby_proto_msgTypes[12]
+	mi := &file_kvdpb_standby_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1150,7 +1234,7 @@ func (x *HistoryEvent) String() string {
 func (*HistoryEvent) ProtoMessage() {}
 
 func (x *HistoryEvent) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[12]
+	mi := &file_kvdpb_standby_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1163,7 +1247,7 @@ func (x *HistoryEvent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryEvent.ProtoReflect.Descriptor instead.
 func (*HistoryEvent) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{12}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *HistoryEvent) GetRevision() int64 {
@@ -1244,7 +1328,7 @@ type HistoryRequest struct {
 
 func (x *HistoryRequest) Reset() {
 	*x = HistoryRequest{}
-	mi := &file_kvdpb_standby_proto_msgTypes[13]
+	mi := &file_kvdpb_standby_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1256,7 +1340,7 @@ func (x *HistoryRequest) String() string {
 func (*HistoryRequest) ProtoMessage() {}
 
 func (x *HistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[13]
+	mi := &file_kvdpb_standby_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1269,7 +1353,7 @@ func (x *HistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryRequest.ProtoReflect.Descriptor instead.
 func (*HistoryRequest) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{13}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *HistoryRequest) GetShard() uint64 {
@@ -1332,7 +1416,7 @@ type HistoryHash struct {
 
 func (x *HistoryHash) Reset() {
 	*x = HistoryHash{}
-	mi := &file_kvdpb_standby_proto_msgTypes[14]
+	mi := &file_kvdpb_standby_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1344,7 +1428,7 @@ func (x *HistoryHash) String() string {
 func (*HistoryHash) ProtoMessage() {}
 
 func (x *HistoryHash) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[14]
+	mi := &file_kvdpb_standby_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1357,7 +1441,7 @@ func (x *HistoryHash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryHash.ProtoReflect.Descriptor instead.
 func (*HistoryHash) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{14}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *HistoryHash) GetFrom() int64 {
@@ -1392,7 +1476,7 @@ type HistoryAnswer struct {
 
 func (x *HistoryAnswer) Reset() {
 	*x = HistoryAnswer{}
-	mi := &file_kvdpb_standby_proto_msgTypes[15]
+	mi := &file_kvdpb_standby_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1404,7 +1488,7 @@ func (x *HistoryAnswer) String() string {
 func (*HistoryAnswer) ProtoMessage() {}
 
 func (x *HistoryAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[15]
+	mi := &file_kvdpb_standby_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1417,7 +1501,7 @@ func (x *HistoryAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryAnswer.ProtoReflect.Descriptor instead.
 func (*HistoryAnswer) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{15}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *HistoryAnswer) GetFailure() []byte {
@@ -1463,7 +1547,7 @@ type StandbyStatusRequest struct {
 
 func (x *StandbyStatusRequest) Reset() {
 	*x = StandbyStatusRequest{}
-	mi := &file_kvdpb_standby_proto_msgTypes[16]
+	mi := &file_kvdpb_standby_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1475,7 +1559,7 @@ func (x *StandbyStatusRequest) String() string {
 func (*StandbyStatusRequest) ProtoMessage() {}
 
 func (x *StandbyStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[16]
+	mi := &file_kvdpb_standby_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1488,7 +1572,7 @@ func (x *StandbyStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyStatusRequest.ProtoReflect.Descriptor instead.
 func (*StandbyStatusRequest) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{16}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{17}
 }
 
 // StandbyStatus is the state and progress of a standby.
@@ -1516,7 +1600,7 @@ type StandbyStatus struct {
 
 func (x *StandbyStatus) Reset() {
 	*x = StandbyStatus{}
-	mi := &file_kvdpb_standby_proto_msgTypes[17]
+	mi := &file_kvdpb_standby_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1528,7 +1612,7 @@ func (x *StandbyStatus) String() string {
 func (*StandbyStatus) ProtoMessage() {}
 
 func (x *StandbyStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[17]
+	mi := &file_kvdpb_standby_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1541,7 +1625,7 @@ func (x *StandbyStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyStatus.ProtoReflect.Descriptor instead.
 func (*StandbyStatus) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{17}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *StandbyStatus) GetStandby() *Standby {
@@ -1615,7 +1699,7 @@ type MigrationCapabilities struct {
 
 func (x *MigrationCapabilities) Reset() {
 	*x = MigrationCapabilities{}
-	mi := &file_kvdpb_standby_proto_msgTypes[18]
+	mi := &file_kvdpb_standby_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1627,7 +1711,7 @@ func (x *MigrationCapabilities) String() string {
 func (*MigrationCapabilities) ProtoMessage() {}
 
 func (x *MigrationCapabilities) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[18]
+	mi := &file_kvdpb_standby_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1640,7 +1724,7 @@ func (x *MigrationCapabilities) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MigrationCapabilities.ProtoReflect.Descriptor instead.
 func (*MigrationCapabilities) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{18}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *MigrationCapabilities) GetStopsRenewals() bool {
@@ -1676,7 +1760,7 @@ type StandbyTellRequest struct {
 
 func (x *StandbyTellRequest) Reset() {
 	*x = StandbyTellRequest{}
-	mi := &file_kvdpb_standby_proto_msgTypes[19]
+	mi := &file_kvdpb_standby_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1688,7 +1772,7 @@ func (x *StandbyTellRequest) String() string {
 func (*StandbyTellRequest) ProtoMessage() {}
 
 func (x *StandbyTellRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[19]
+	mi := &file_kvdpb_standby_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1701,7 +1785,7 @@ func (x *StandbyTellRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyTellRequest.ProtoReflect.Descriptor instead.
 func (*StandbyTellRequest) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{19}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *StandbyTellRequest) GetSession() uint64 {
@@ -1735,7 +1819,7 @@ type StandbyCopyRequest struct {
 
 func (x *StandbyCopyRequest) Reset() {
 	*x = StandbyCopyRequest{}
-	mi := &file_kvdpb_standby_proto_msgTypes[20]
+	mi := &file_kvdpb_standby_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1747,7 +1831,7 @@ func (x *StandbyCopyRequest) String() string {
 func (*StandbyCopyRequest) ProtoMessage() {}
 
 func (x *StandbyCopyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[20]
+	mi := &file_kvdpb_standby_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1760,7 +1844,7 @@ func (x *StandbyCopyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyCopyRequest.ProtoReflect.Descriptor instead.
 func (*StandbyCopyRequest) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{20}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *StandbyCopyRequest) GetSession() uint64 {
@@ -1799,7 +1883,7 @@ type StandbyWrite struct {
 
 func (x *StandbyWrite) Reset() {
 	*x = StandbyWrite{}
-	mi := &file_kvdpb_standby_proto_msgTypes[21]
+	mi := &file_kvdpb_standby_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1811,7 +1895,7 @@ func (x *StandbyWrite) String() string {
 func (*StandbyWrite) ProtoMessage() {}
 
 func (x *StandbyWrite) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[21]
+	mi := &file_kvdpb_standby_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1824,7 +1908,7 @@ func (x *StandbyWrite) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyWrite.ProtoReflect.Descriptor instead.
 func (*StandbyWrite) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{21}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *StandbyWrite) GetSession() uint64 {
@@ -1880,7 +1964,7 @@ type StandbyLease struct {
 
 func (x *StandbyLease) Reset() {
 	*x = StandbyLease{}
-	mi := &file_kvdpb_standby_proto_msgTypes[22]
+	mi := &file_kvdpb_standby_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1892,7 +1976,7 @@ func (x *StandbyLease) String() string {
 func (*StandbyLease) ProtoMessage() {}
 
 func (x *StandbyLease) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[22]
+	mi := &file_kvdpb_standby_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1905,7 +1989,7 @@ func (x *StandbyLease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyLease.ProtoReflect.Descriptor instead.
 func (*StandbyLease) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{22}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *StandbyLease) GetId() int64 {
@@ -1936,7 +2020,7 @@ type StandbyUsersRequest struct {
 
 func (x *StandbyUsersRequest) Reset() {
 	*x = StandbyUsersRequest{}
-	mi := &file_kvdpb_standby_proto_msgTypes[23]
+	mi := &file_kvdpb_standby_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1948,7 +2032,7 @@ func (x *StandbyUsersRequest) String() string {
 func (*StandbyUsersRequest) ProtoMessage() {}
 
 func (x *StandbyUsersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[23]
+	mi := &file_kvdpb_standby_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1961,7 +2045,7 @@ func (x *StandbyUsersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyUsersRequest.ProtoReflect.Descriptor instead.
 func (*StandbyUsersRequest) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{23}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *StandbyUsersRequest) GetSession() uint64 {
@@ -1996,7 +2080,7 @@ type StandbyKeysRequest struct {
 
 func (x *StandbyKeysRequest) Reset() {
 	*x = StandbyKeysRequest{}
-	mi := &file_kvdpb_standby_proto_msgTypes[24]
+	mi := &file_kvdpb_standby_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2008,7 +2092,7 @@ func (x *StandbyKeysRequest) String() string {
 func (*StandbyKeysRequest) ProtoMessage() {}
 
 func (x *StandbyKeysRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[24]
+	mi := &file_kvdpb_standby_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2021,7 +2105,7 @@ func (x *StandbyKeysRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyKeysRequest.ProtoReflect.Descriptor instead.
 func (*StandbyKeysRequest) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{24}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *StandbyKeysRequest) GetSession() uint64 {
@@ -2048,7 +2132,7 @@ type StandbyKeysResponse struct {
 
 func (x *StandbyKeysResponse) Reset() {
 	*x = StandbyKeysResponse{}
-	mi := &file_kvdpb_standby_proto_msgTypes[25]
+	mi := &file_kvdpb_standby_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2060,7 +2144,7 @@ func (x *StandbyKeysResponse) String() string {
 func (*StandbyKeysResponse) ProtoMessage() {}
 
 func (x *StandbyKeysResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[25]
+	mi := &file_kvdpb_standby_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2073,7 +2157,7 @@ func (x *StandbyKeysResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyKeysResponse.ProtoReflect.Descriptor instead.
 func (*StandbyKeysResponse) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{25}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *StandbyKeysResponse) GetKeys() [][]byte {
@@ -2101,7 +2185,7 @@ type StandbyOpenRequest struct {
 
 func (x *StandbyOpenRequest) Reset() {
 	*x = StandbyOpenRequest{}
-	mi := &file_kvdpb_standby_proto_msgTypes[26]
+	mi := &file_kvdpb_standby_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2113,7 +2197,7 @@ func (x *StandbyOpenRequest) String() string {
 func (*StandbyOpenRequest) ProtoMessage() {}
 
 func (x *StandbyOpenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[26]
+	mi := &file_kvdpb_standby_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2126,7 +2210,7 @@ func (x *StandbyOpenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyOpenRequest.ProtoReflect.Descriptor instead.
 func (*StandbyOpenRequest) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{26}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *StandbyOpenRequest) GetSession() uint64 {
@@ -2150,14 +2234,16 @@ type RestoreBeginRequest struct {
 	Name    string          `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	Restore *StandbyRestore `protobuf:"bytes,3,opt,name=restore,proto3" json:"restore,omitempty"`
 	// dry_run only checks that the cluster is empty, or has an unfinished restore.
-	DryRun        bool `protobuf:"varint,4,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	DryRun bool `protobuf:"varint,4,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	// options replaces the options of earlier sessions.
+	Options       *RestoreOptions `protobuf:"bytes,5,opt,name=options,proto3" json:"options,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RestoreBeginRequest) Reset() {
 	*x = RestoreBeginRequest{}
-	mi := &file_kvdpb_standby_proto_msgTypes[27]
+	mi := &file_kvdpb_standby_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2169,7 +2255,7 @@ func (x *RestoreBeginRequest) String() string {
 func (*RestoreBeginRequest) ProtoMessage() {}
 
 func (x *RestoreBeginRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[27]
+	mi := &file_kvdpb_standby_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2182,7 +2268,7 @@ func (x *RestoreBeginRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreBeginRequest.ProtoReflect.Descriptor instead.
 func (*RestoreBeginRequest) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{27}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *RestoreBeginRequest) GetSource() uint64 {
@@ -2213,6 +2299,13 @@ func (x *RestoreBeginRequest) GetDryRun() bool {
 	return false
 }
 
+func (x *RestoreBeginRequest) GetOptions() *RestoreOptions {
+	if x != nil {
+		return x.Options
+	}
+	return nil
+}
+
 // RestoreRange is a range of user keys that begins and ends at shard boundaries. An empty end is
 // the end of the key space.
 type RestoreRange struct {
@@ -2225,7 +2318,7 @@ type RestoreRange struct {
 
 func (x *RestoreRange) Reset() {
 	*x = RestoreRange{}
-	mi := &file_kvdpb_standby_proto_msgTypes[28]
+	mi := &file_kvdpb_standby_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2237,7 +2330,7 @@ func (x *RestoreRange) String() string {
 func (*RestoreRange) ProtoMessage() {}
 
 func (x *RestoreRange) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[28]
+	mi := &file_kvdpb_standby_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2250,7 +2343,7 @@ func (x *RestoreRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreRange.ProtoReflect.Descriptor instead.
 func (*RestoreRange) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{28}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *RestoreRange) GetStart() []byte {
@@ -2282,7 +2375,7 @@ type RestoreBatch struct {
 
 func (x *RestoreBatch) Reset() {
 	*x = RestoreBatch{}
-	mi := &file_kvdpb_standby_proto_msgTypes[29]
+	mi := &file_kvdpb_standby_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2294,7 +2387,7 @@ func (x *RestoreBatch) String() string {
 func (*RestoreBatch) ProtoMessage() {}
 
 func (x *RestoreBatch) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[29]
+	mi := &file_kvdpb_standby_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2307,7 +2400,7 @@ func (x *RestoreBatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreBatch.ProtoReflect.Descriptor instead.
 func (*RestoreBatch) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{29}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *RestoreBatch) GetSession() uint64 {
@@ -2349,7 +2442,7 @@ type RestoreInspectRequest struct {
 
 func (x *RestoreInspectRequest) Reset() {
 	*x = RestoreInspectRequest{}
-	mi := &file_kvdpb_standby_proto_msgTypes[30]
+	mi := &file_kvdpb_standby_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2361,7 +2454,7 @@ func (x *RestoreInspectRequest) String() string {
 func (*RestoreInspectRequest) ProtoMessage() {}
 
 func (x *RestoreInspectRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[30]
+	mi := &file_kvdpb_standby_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2374,7 +2467,7 @@ func (x *RestoreInspectRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreInspectRequest.ProtoReflect.Descriptor instead.
 func (*RestoreInspectRequest) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{30}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *RestoreInspectRequest) GetSession() uint64 {
@@ -2410,7 +2503,7 @@ type RestoreRangeStatus struct {
 
 func (x *RestoreRangeStatus) Reset() {
 	*x = RestoreRangeStatus{}
-	mi := &file_kvdpb_standby_proto_msgTypes[31]
+	mi := &file_kvdpb_standby_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2422,7 +2515,7 @@ func (x *RestoreRangeStatus) String() string {
 func (*RestoreRangeStatus) ProtoMessage() {}
 
 func (x *RestoreRangeStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[31]
+	mi := &file_kvdpb_standby_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2435,7 +2528,7 @@ func (x *RestoreRangeStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreRangeStatus.ProtoReflect.Descriptor instead.
 func (*RestoreRangeStatus) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{31}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *RestoreRangeStatus) GetReached() int64 {
@@ -2465,7 +2558,7 @@ type RestoreFinishRequest struct {
 
 func (x *RestoreFinishRequest) Reset() {
 	*x = RestoreFinishRequest{}
-	mi := &file_kvdpb_standby_proto_msgTypes[32]
+	mi := &file_kvdpb_standby_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2477,7 +2570,7 @@ func (x *RestoreFinishRequest) String() string {
 func (*RestoreFinishRequest) ProtoMessage() {}
 
 func (x *RestoreFinishRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[32]
+	mi := &file_kvdpb_standby_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2490,7 +2583,7 @@ func (x *RestoreFinishRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreFinishRequest.ProtoReflect.Descriptor instead.
 func (*RestoreFinishRequest) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{32}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *RestoreFinishRequest) GetSession() uint64 {
@@ -2518,7 +2611,7 @@ var File_kvdpb_standby_proto protoreflect.FileDescriptor
 
 const file_kvdpb_standby_proto_rawDesc = "" +
 	"\n" +
-	"\x13kvdpb/standby.proto\x12\x05kvdpb\x1a\x10kvdpb/auth.proto\x1a\x12kvdpb/tenant.proto\"\xb5\x03\n" +
+	"\x13kvdpb/standby.proto\x12\x05kvdpb\x1a\x10kvdpb/auth.proto\x1a\x12kvdpb/tenant.proto\"\xf5\x03\n" +
 	"\aStandby\x12\x16\n" +
 	"\x06source\x18\x01 \x01(\x04R\x06source\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x18\n" +
@@ -2536,13 +2629,18 @@ const file_kvdpb_standby_proto_rawDesc = "" +
 	"\town_users\x18\n" +
 	" \x01(\bR\bownUsers\x12,\n" +
 	"\x12began_without_auth\x18\v \x01(\bR\x10beganWithoutAuth\x12/\n" +
-	"\arestore\x18\f \x01(\v2\x15.kvdpb.StandbyRestoreR\arestore\"\x9f\x01\n" +
+	"\arestore\x18\f \x01(\v2\x15.kvdpb.StandbyRestoreR\arestore\x12>\n" +
+	"\x0frestore_options\x18\r \x01(\v2\x15.kvdpb.RestoreOptionsR\x0erestoreOptions\"\x9f\x01\n" +
 	"\x0eStandbyRestore\x12\x1a\n" +
 	"\btimeline\x18\x01 \x01(\tR\btimeline\x12#\n" +
 	"\rbase_revision\x18\x02 \x01(\x03R\fbaseRevision\x12\x1c\n" +
 	"\tcompacted\x18\x03 \x01(\x03R\tcompacted\x12\x1a\n" +
 	"\brevision\x18\x04 \x01(\x03R\brevision\x12\x12\n" +
-	"\x04hash\x18\x05 \x01(\aR\x04hash\"C\n" +
+	"\x04hash\x18\x05 \x01(\aR\x04hash\"Y\n" +
+	"\x0eRestoreOptions\x12\x12\n" +
+	"\x04bump\x18\x01 \x01(\x03R\x04bump\x12\x16\n" +
+	"\x06newest\x18\x02 \x01(\bR\x06newest\x12\x1b\n" +
+	"\tat_micros\x18\x03 \x01(\x03R\batMicros\"C\n" +
 	"\rStandbyFences\x12\x16\n" +
 	"\x06claims\x18\x01 \x03(\x06R\x06claims\x12\x1a\n" +
 	"\bcomplete\x18\x02 \x01(\bR\bcomplete\"\x9d\x01\n" +
@@ -2585,7 +2683,7 @@ const file_kvdpb_standby_proto_rawDesc = "" +
 	"keep_users\x18\t \x01(\bH\x00R\tkeepUsers\x12.\n" +
 	"\x06finish\x18\n" +
 	" \x01(\v2\x14.kvdpb.StandbyFinishH\x00R\x06finishB\x06\n" +
-	"\x04step\"\x8c\x02\n" +
+	"\x04step\"\xcc\x02\n" +
 	"\rStandbyFollow\x12\x16\n" +
 	"\x06source\x18\x01 \x01(\x04R\x06source\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x16\n" +
@@ -2595,7 +2693,9 @@ const file_kvdpb_standby_proto_rawDesc = "" +
 	"\x05claim\x18\x06 \x01(\x06R\x05claim\x12\x1b\n" +
 	"\tkeep_auth\x18\a \x01(\bR\bkeepAuth\x12\x16\n" +
 	"\x06lifted\x18\b \x01(\bR\x06lifted\x12/\n" +
-	"\arestore\x18\t \x01(\v2\x15.kvdpb.StandbyRestoreR\arestore\"`\n" +
+	"\arestore\x18\t \x01(\v2\x15.kvdpb.StandbyRestoreR\arestore\x12>\n" +
+	"\x0frestore_options\x18\n" +
+	" \x01(\v2\x15.kvdpb.RestoreOptionsR\x0erestoreOptions\"`\n" +
 	"\rStandbyFinish\x12&\n" +
 	"\x05users\x18\x01 \x01(\v2\x10.kvdpb.AuthStateR\x05users\x12\x12\n" +
 	"\x04bump\x18\x02 \x01(\x03R\x04bump\x12\x13\n" +
@@ -2679,12 +2779,13 @@ const file_kvdpb_standby_proto_rawDesc = "" +
 	"\x04more\x18\x02 \x01(\bR\x04more\"J\n" +
 	"\x12StandbyOpenRequest\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x1a\n" +
-	"\brevision\x18\x02 \x01(\x03R\brevision\"\x8b\x01\n" +
+	"\brevision\x18\x02 \x01(\x03R\brevision\"\xbc\x01\n" +
 	"\x13RestoreBeginRequest\x12\x16\n" +
 	"\x06source\x18\x01 \x01(\x04R\x06source\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12/\n" +
 	"\arestore\x18\x03 \x01(\v2\x15.kvdpb.StandbyRestoreR\arestore\x12\x17\n" +
-	"\adry_run\x18\x04 \x01(\bR\x06dryRun\"6\n" +
+	"\adry_run\x18\x04 \x01(\bR\x06dryRun\x12/\n" +
+	"\aoptions\x18\x05 \x01(\v2\x15.kvdpb.RestoreOptionsR\aoptions\"6\n" +
 	"\fRestoreRange\x12\x14\n" +
 	"\x05start\x18\x01 \x01(\fR\x05start\x12\x10\n" +
 	"\x03end\x18\x02 \x01(\fR\x03end\"\xad\x01\n" +
@@ -2735,113 +2836,117 @@ func file_kvdpb_standby_proto_rawDescGZIP() []byte {
 	return file_kvdpb_standby_proto_rawDescData
 }
 
-var file_kvdpb_standby_proto_msgTypes = make([]protoimpl.MessageInfo, 33)
+var file_kvdpb_standby_proto_msgTypes = make([]protoimpl.MessageInfo, 34)
 var file_kvdpb_standby_proto_goTypes = []any{
 	(*Standby)(nil),               // 0: kvdpb.Standby
 	(*StandbyRestore)(nil),        // 1: kvdpb.StandbyRestore
-	(*StandbyFences)(nil),         // 2: kvdpb.StandbyFences
-	(*StandbyProgress)(nil),       // 3: kvdpb.StandbyProgress
-	(*StandbyComparison)(nil),     // 4: kvdpb.StandbyComparison
-	(*StandbyOrigin)(nil),         // 5: kvdpb.StandbyOrigin
-	(*StandbyCommand)(nil),        // 6: kvdpb.StandbyCommand
-	(*StandbyFollow)(nil),         // 7: kvdpb.StandbyFollow
-	(*StandbyFinish)(nil),         // 8: kvdpb.StandbyFinish
-	(*StandbyCopy)(nil),           // 9: kvdpb.StandbyCopy
-	(*StandbyAdvance)(nil),        // 10: kvdpb.StandbyAdvance
-	(*StandbyOpen)(nil),           // 11: kvdpb.StandbyOpen
-	(*HistoryEvent)(nil),          // 12: kvdpb.HistoryEvent
-	(*HistoryRequest)(nil),        // 13: kvdpb.HistoryRequest
-	(*HistoryHash)(nil),           // 14: kvdpb.HistoryHash
-	(*HistoryAnswer)(nil),         // 15: kvdpb.HistoryAnswer
-	(*StandbyStatusRequest)(nil),  // 16: kvdpb.StandbyStatusRequest
-	(*StandbyStatus)(nil),         // 17: kvdpb.StandbyStatus
-	(*MigrationCapabilities)(nil), // 18: kvdpb.MigrationCapabilities
-	(*StandbyTellRequest)(nil),    // 19: kvdpb.StandbyTellRequest
-	(*StandbyCopyRequest)(nil),    // 20: kvdpb.StandbyCopyRequest
-	(*StandbyWrite)(nil),          // 21: kvdpb.StandbyWrite
-	(*StandbyLease)(nil),          // 22: kvdpb.StandbyLease
-	(*StandbyUsersRequest)(nil),   // 23: kvdpb.StandbyUsersRequest
-	(*StandbyKeysRequest)(nil),    // 24: kvdpb.StandbyKeysRequest
-	(*StandbyKeysResponse)(nil),   // 25: kvdpb.StandbyKeysResponse
-	(*StandbyOpenRequest)(nil),    // 26: kvdpb.StandbyOpenRequest
-	(*RestoreBeginRequest)(nil),   // 27: kvdpb.RestoreBeginRequest
-	(*RestoreRange)(nil),          // 28: kvdpb.RestoreRange
-	(*RestoreBatch)(nil),          // 29: kvdpb.RestoreBatch
-	(*RestoreInspectRequest)(nil), // 30: kvdpb.RestoreInspectRequest
-	(*RestoreRangeStatus)(nil),    // 31: kvdpb.RestoreRangeStatus
-	(*RestoreFinishRequest)(nil),  // 32: kvdpb.RestoreFinishRequest
-	(*AuthState)(nil),             // 33: kvdpb.AuthState
-	(*TenantLimits)(nil),          // 34: kvdpb.TenantLimits
+	(*RestoreOptions)(nil),        // 2: kvdpb.RestoreOptions
+	(*StandbyFences)(nil),         // 3: kvdpb.StandbyFences
+	(*StandbyProgress)(nil),       // 4: kvdpb.StandbyProgress
+	(*StandbyComparison)(nil),     // 5: kvdpb.StandbyComparison
+	(*StandbyOrigin)(nil),         // 6: kvdpb.StandbyOrigin
+	(*StandbyCommand)(nil),        // 7: kvdpb.StandbyCommand
+	(*StandbyFollow)(nil),         // 8: kvdpb.StandbyFollow
+	(*StandbyFinish)(nil),         // 9: kvdpb.StandbyFinish
+	(*StandbyCopy)(nil),           // 10: kvdpb.StandbyCopy
+	(*StandbyAdvance)(nil),        // 11: kvdpb.StandbyAdvance
+	(*StandbyOpen)(nil),           // 12: kvdpb.StandbyOpen
+	(*HistoryEvent)(nil),          // 13: kvdpb.HistoryEvent
+	(*HistoryRequest)(nil),        // 14: kvdpb.HistoryRequest
+	(*HistoryHash)(nil),           // 15: kvdpb.HistoryHash
+	(*HistoryAnswer)(nil),         // 16: kvdpb.HistoryAnswer
+	(*StandbyStatusRequest)(nil),  // 17: kvdpb.StandbyStatusRequest
+	(*StandbyStatus)(nil),         // 18: kvdpb.StandbyStatus
+	(*MigrationCapabilities)(nil), // 19: kvdpb.MigrationCapabilities
+	(*StandbyTellRequest)(nil),    // 20: kvdpb.StandbyTellRequest
+	(*StandbyCopyRequest)(nil),    // 21: kvdpb.StandbyCopyRequest
+	(*StandbyWrite)(nil),          // 22: kvdpb.StandbyWrite
+	(*StandbyLease)(nil),          // 23: kvdpb.StandbyLease
+	(*StandbyUsersRequest)(nil),   // 24: kvdpb.StandbyUsersRequest
+	(*StandbyKeysRequest)(nil),    // 25: kvdpb.StandbyKeysRequest
+	(*StandbyKeysResponse)(nil),   // 26: kvdpb.StandbyKeysResponse
+	(*StandbyOpenRequest)(nil),    // 27: kvdpb.StandbyOpenRequest
+	(*RestoreBeginRequest)(nil),   // 28: kvdpb.RestoreBeginRequest
+	(*RestoreRange)(nil),          // 29: kvdpb.RestoreRange
+	(*RestoreBatch)(nil),          // 30: kvdpb.RestoreBatch
+	(*RestoreInspectRequest)(nil), // 31: kvdpb.RestoreInspectRequest
+	(*RestoreRangeStatus)(nil),    // 32: kvdpb.RestoreRangeStatus
+	(*RestoreFinishRequest)(nil),  // 33: kvdpb.RestoreFinishRequest
+	(*AuthState)(nil),             // 34: kvdpb.AuthState
+	(*TenantLimits)(nil),          // 35: kvdpb.TenantLimits
 }
 var file_kvdpb_standby_proto_depIdxs = []int32{
-	3,  // 0: kvdpb.Standby.progress:type_name -> kvdpb.StandbyProgress
-	4,  // 1: kvdpb.Standby.comparison:type_name -> kvdpb.StandbyComparison
-	2,  // 2: kvdpb.Standby.fences:type_name -> kvdpb.StandbyFences
+	4,  // 0: kvdpb.Standby.progress:type_name -> kvdpb.StandbyProgress
+	5,  // 1: kvdpb.Standby.comparison:type_name -> kvdpb.StandbyComparison
+	3,  // 2: kvdpb.Standby.fences:type_name -> kvdpb.StandbyFences
 	1,  // 3: kvdpb.Standby.restore:type_name -> kvdpb.StandbyRestore
-	2,  // 4: kvdpb.StandbyOrigin.fences:type_name -> kvdpb.StandbyFences
-	1,  // 5: kvdpb.StandbyOrigin.restore:type_name -> kvdpb.StandbyRestore
-	7,  // 6: kvdpb.StandbyCommand.follow:type_name -> kvdpb.StandbyFollow
-	9,  // 7: kvdpb.StandbyCommand.copy:type_name -> kvdpb.StandbyCopy
-	10, // 8: kvdpb.StandbyCommand.advance:type_name -> kvdpb.StandbyAdvance
-	33, // 9: kvdpb.StandbyCommand.users:type_name -> kvdpb.AuthState
-	11, // 10: kvdpb.StandbyCommand.open:type_name -> kvdpb.StandbyOpen
-	3,  // 11: kvdpb.StandbyCommand.progress:type_name -> kvdpb.StandbyProgress
-	4,  // 12: kvdpb.StandbyCommand.comparison:type_name -> kvdpb.StandbyComparison
-	8,  // 13: kvdpb.StandbyCommand.finish:type_name -> kvdpb.StandbyFinish
-	1,  // 14: kvdpb.StandbyFollow.restore:type_name -> kvdpb.StandbyRestore
-	33, // 15: kvdpb.StandbyFinish.users:type_name -> kvdpb.AuthState
-	12, // 16: kvdpb.HistoryRequest.events:type_name -> kvdpb.HistoryEvent
-	14, // 17: kvdpb.HistoryRequest.hash:type_name -> kvdpb.HistoryHash
-	0,  // 18: kvdpb.StandbyStatus.standby:type_name -> kvdpb.Standby
-	5,  // 19: kvdpb.StandbyStatus.origin:type_name -> kvdpb.StandbyOrigin
-	18, // 20: kvdpb.StandbyStatus.capabilities:type_name -> kvdpb.MigrationCapabilities
-	5,  // 21: kvdpb.StandbyStatus.restored:type_name -> kvdpb.StandbyOrigin
-	34, // 22: kvdpb.MigrationCapabilities.tenant_limits:type_name -> kvdpb.TenantLimits
-	3,  // 23: kvdpb.StandbyTellRequest.progress:type_name -> kvdpb.StandbyProgress
-	4,  // 24: kvdpb.StandbyTellRequest.comparison:type_name -> kvdpb.StandbyComparison
-	12, // 25: kvdpb.StandbyWrite.events:type_name -> kvdpb.HistoryEvent
-	22, // 26: kvdpb.StandbyWrite.leases:type_name -> kvdpb.StandbyLease
-	33, // 27: kvdpb.StandbyUsersRequest.users:type_name -> kvdpb.AuthState
-	1,  // 28: kvdpb.RestoreBeginRequest.restore:type_name -> kvdpb.StandbyRestore
-	28, // 29: kvdpb.RestoreBatch.range:type_name -> kvdpb.RestoreRange
-	12, // 30: kvdpb.RestoreBatch.events:type_name -> kvdpb.HistoryEvent
-	22, // 31: kvdpb.RestoreBatch.leases:type_name -> kvdpb.StandbyLease
-	28, // 32: kvdpb.RestoreInspectRequest.range:type_name -> kvdpb.RestoreRange
-	14, // 33: kvdpb.RestoreInspectRequest.hash:type_name -> kvdpb.HistoryHash
-	33, // 34: kvdpb.RestoreFinishRequest.users:type_name -> kvdpb.AuthState
-	13, // 35: kvdpb.Histories.Write:input_type -> kvdpb.HistoryRequest
-	13, // 36: kvdpb.LargeHistories.Write:input_type -> kvdpb.HistoryRequest
-	7,  // 37: kvdpb.StandbyAdmin.Follow:input_type -> kvdpb.StandbyFollow
-	20, // 38: kvdpb.StandbyAdmin.Copy:input_type -> kvdpb.StandbyCopyRequest
-	21, // 39: kvdpb.StandbyAdmin.Write:input_type -> kvdpb.StandbyWrite
-	23, // 40: kvdpb.StandbyAdmin.Users:input_type -> kvdpb.StandbyUsersRequest
-	24, // 41: kvdpb.StandbyAdmin.Keys:input_type -> kvdpb.StandbyKeysRequest
-	26, // 42: kvdpb.StandbyAdmin.Open:input_type -> kvdpb.StandbyOpenRequest
-	19, // 43: kvdpb.StandbyAdmin.Tell:input_type -> kvdpb.StandbyTellRequest
-	16, // 44: kvdpb.StandbyAdmin.Status:input_type -> kvdpb.StandbyStatusRequest
-	27, // 45: kvdpb.RestoreAdmin.Begin:input_type -> kvdpb.RestoreBeginRequest
-	29, // 46: kvdpb.RestoreAdmin.Import:input_type -> kvdpb.RestoreBatch
-	30, // 47: kvdpb.RestoreAdmin.Inspect:input_type -> kvdpb.RestoreInspectRequest
-	32, // 48: kvdpb.RestoreAdmin.Finish:input_type -> kvdpb.RestoreFinishRequest
-	15, // 49: kvdpb.Histories.Write:output_type -> kvdpb.HistoryAnswer
-	15, // 50: kvdpb.LargeHistories.Write:output_type -> kvdpb.HistoryAnswer
-	17, // 51: kvdpb.StandbyAdmin.Follow:output_type -> kvdpb.StandbyStatus
-	17, // 52: kvdpb.StandbyAdmin.Copy:output_type -> kvdpb.StandbyStatus
-	17, // 53: kvdpb.StandbyAdmin.Write:output_type -> kvdpb.StandbyStatus
-	17, // 54: kvdpb.StandbyAdmin.Users:output_type -> kvdpb.StandbyStatus
-	25, // 55: kvdpb.StandbyAdmin.Keys:output_type -> kvdpb.StandbyKeysResponse
-	17, // 56: kvdpb.StandbyAdmin.Open:output_type -> kvdpb.StandbyStatus
-	17, // 57: kvdpb.StandbyAdmin.Tell:output_type -> kvdpb.StandbyStatus
-	17, // 58: kvdpb.StandbyAdmin.Status:output_type -> kvdpb.StandbyStatus
-	17, // 59: kvdpb.RestoreAdmin.Begin:output_type -> kvdpb.StandbyStatus
-	31, // 60: kvdpb.RestoreAdmin.Import:output_type -> kvdpb.RestoreRangeStatus
-	31, // 61: kvdpb.RestoreAdmin.Inspect:output_type -> kvdpb.RestoreRangeStatus
-	17, // 62: kvdpb.RestoreAdmin.Finish:output_type -> kvdpb.StandbyStatus
-	49, // [49:63] is the sub-list for method output_type
-	35, // [35:49] is the sub-list for method input_type
-	35, // [35:35] is the sub-list for extension type_name
-	35, // [35:35] is the sub-list for extension extendee
-	0,  // [0:35] is the sub-list for field type_name
+	2,  // 4: kvdpb.Standby.restore_options:type_name -> kvdpb.RestoreOptions
+	3,  // 5: kvdpb.StandbyOrigin.fences:type_name -> kvdpb.StandbyFences
+	1,  // 6: kvdpb.StandbyOrigin.restore:type_name -> kvdpb.StandbyRestore
+	8,  // 7: kvdpb.StandbyCommand.follow:type_name -> kvdpb.StandbyFollow
+	10, // 8: kvdpb.StandbyCommand.copy:type_name -> kvdpb.StandbyCopy
+	11, // 9: kvdpb.StandbyCommand.advance:type_name -> kvdpb.StandbyAdvance
+	34, // 10: kvdpb.StandbyCommand.users:type_name -> kvdpb.AuthState
+	12, // 11: kvdpb.StandbyCommand.open:type_name -> kvdpb.StandbyOpen
+	4,  // 12: kvdpb.StandbyCommand.progress:type_name -> kvdpb.StandbyProgress
+	5,  // 13: kvdpb.StandbyCommand.comparison:type_name -> kvdpb.StandbyComparison
+	9,  // 14: kvdpb.StandbyCommand.finish:type_name -> kvdpb.StandbyFinish
+	1,  // 15: kvdpb.StandbyFollow.restore:type_name -> kvdpb.StandbyRestore
+	2,  // 16: kvdpb.StandbyFollow.restore_options:type_name -> kvdpb.RestoreOptions
+	34, // 17: kvdpb.StandbyFinish.users:type_name -> kvdpb.AuthState
+	13, // 18: kvdpb.HistoryRequest.events:type_name -> kvdpb.HistoryEvent
+	15, // 19: kvdpb.HistoryRequest.hash:type_name -> kvdpb.HistoryHash
+	0,  // 20: kvdpb.StandbyStatus.standby:type_name -> kvdpb.Standby
+	6,  // 21: kvdpb.StandbyStatus.origin:type_name -> kvdpb.StandbyOrigin
+	19, // 22: kvdpb.StandbyStatus.capabilities:type_name -> kvdpb.MigrationCapabilities
+	6,  // 23: kvdpb.StandbyStatus.restored:type_name -> kvdpb.StandbyOrigin
+	35, // 24: kvdpb.MigrationCapabilities.tenant_limits:type_name -> kvdpb.TenantLimits
+	4,  // 25: kvdpb.StandbyTellRequest.progress:type_name -> kvdpb.StandbyProgress
+	5,  // 26: kvdpb.StandbyTellRequest.comparison:type_name -> kvdpb.StandbyComparison
+	13, // 27: kvdpb.StandbyWrite.events:type_name -> kvdpb.HistoryEvent
+	23, // 28: kvdpb.StandbyWrite.leases:type_name -> kvdpb.StandbyLease
+	34, // 29: kvdpb.StandbyUsersRequest.users:type_name -> kvdpb.AuthState
+	1,  // 30: kvdpb.RestoreBeginRequest.restore:type_name -> kvdpb.StandbyRestore
+	2,  // 31: kvdpb.RestoreBeginRequest.options:type_name -> kvdpb.RestoreOptions
+	29, // 32: kvdpb.RestoreBatch.range:type_name -> kvdpb.RestoreRange
+	13, // 33: kvdpb.RestoreBatch.events:type_name -> kvdpb.HistoryEvent
+	23, // 34: kvdpb.RestoreBatch.leases:type_name -> kvdpb.StandbyLease
+	29, // 35: kvdpb.RestoreInspectRequest.range:type_name -> kvdpb.RestoreRange
+	15, // 36: kvdpb.RestoreInspectRequest.hash:type_name -> kvdpb.HistoryHash
+	34, // 37: kvdpb.RestoreFinishRequest.users:type_name -> kvdpb.AuthState
+	14, // 38: kvdpb.Histories.Write:input_type -> kvdpb.HistoryRequest
+	14, // 39: kvdpb.LargeHistories.Write:input_type -> kvdpb.HistoryRequest
+	8,  // 40: kvdpb.StandbyAdmin.Follow:input_type -> kvdpb.StandbyFollow
+	21, // 41: kvdpb.StandbyAdmin.Copy:input_type -> kvdpb.StandbyCopyRequest
+	22, // 42: kvdpb.StandbyAdmin.Write:input_type -> kvdpb.StandbyWrite
+	24, // 43: kvdpb.StandbyAdmin.Users:input_type -> kvdpb.StandbyUsersRequest
+	25, // 44: kvdpb.StandbyAdmin.Keys:input_type -> kvdpb.StandbyKeysRequest
+	27, // 45: kvdpb.StandbyAdmin.Open:input_type -> kvdpb.StandbyOpenRequest
+	20, // 46: kvdpb.StandbyAdmin.Tell:input_type -> kvdpb.StandbyTellRequest
+	17, // 47: kvdpb.StandbyAdmin.Status:input_type -> kvdpb.StandbyStatusRequest
+	28, // 48: kvdpb.RestoreAdmin.Begin:input_type -> kvdpb.RestoreBeginRequest
+	30, // 49: kvdpb.RestoreAdmin.Import:input_type -> kvdpb.RestoreBatch
+	31, // 50: kvdpb.RestoreAdmin.Inspect:input_type -> kvdpb.RestoreInspectRequest
+	33, // 51: kvdpb.RestoreAdmin.Finish:input_type -> kvdpb.RestoreFinishRequest
+	16, // 52: kvdpb.Histories.Write:output_type -> kvdpb.HistoryAnswer
+	16, // 53: kvdpb.LargeHistories.Write:output_type -> kvdpb.HistoryAnswer
+	18, // 54: kvdpb.StandbyAdmin.Follow:output_type -> kvdpb.StandbyStatus
+	18, // 55: kvdpb.StandbyAdmin.Copy:output_type -> kvdpb.StandbyStatus
+	18, // 56: kvdpb.StandbyAdmin.Write:output_type -> kvdpb.StandbyStatus
+	18, // 57: kvdpb.StandbyAdmin.Users:output_type -> kvdpb.StandbyStatus
+	26, // 58: kvdpb.StandbyAdmin.Keys:output_type -> kvdpb.StandbyKeysResponse
+	18, // 59: kvdpb.StandbyAdmin.Open:output_type -> kvdpb.StandbyStatus
+	18, // 60: kvdpb.StandbyAdmin.Tell:output_type -> kvdpb.StandbyStatus
+	18, // 61: kvdpb.StandbyAdmin.Status:output_type -> kvdpb.StandbyStatus
+	18, // 62: kvdpb.RestoreAdmin.Begin:output_type -> kvdpb.StandbyStatus
+	32, // 63: kvdpb.RestoreAdmin.Import:output_type -> kvdpb.RestoreRangeStatus
+	32, // 64: kvdpb.RestoreAdmin.Inspect:output_type -> kvdpb.RestoreRangeStatus
+	18, // 65: kvdpb.RestoreAdmin.Finish:output_type -> kvdpb.StandbyStatus
+	52, // [52:66] is the sub-list for method output_type
+	38, // [38:52] is the sub-list for method input_type
+	38, // [38:38] is the sub-list for extension type_name
+	38, // [38:38] is the sub-list for extension extendee
+	0,  // [0:38] is the sub-list for field type_name
 }
 
 func init() { file_kvdpb_standby_proto_init() }
@@ -2851,7 +2956,7 @@ func file_kvdpb_standby_proto_init() {
 	}
 	file_kvdpb_auth_proto_init()
 	file_kvdpb_tenant_proto_init()
-	file_kvdpb_standby_proto_msgTypes[6].OneofWrappers = []any{
+	file_kvdpb_standby_proto_msgTypes[7].OneofWrappers = []any{
 		(*StandbyCommand_Follow)(nil),
 		(*StandbyCommand_Copy)(nil),
 		(*StandbyCommand_Advance)(nil),
@@ -2868,7 +2973,7 @@ func file_kvdpb_standby_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvdpb_standby_proto_rawDesc), len(file_kvdpb_standby_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   33,
+			NumMessages:   34,
 			NumExtensions: 0,
 			NumServices:   4,
 		},

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -72,26 +73,29 @@ func TestRestoreIntoRunningCluster(t *testing.T) {
 	out, err = command(c, restore...).CombinedOutput()
 	require.Error(t, err)
 	require.Contains(t, string(out), "too small")
-	first := command(c, append(restore, "--skip-space-check")...)
-	require.NoError(t, first.Start())
-	testcluster.Eventually(t, func(ctx context.Context) error {
-		if resp, err := to.AlarmList(ctx); err != nil || len(resp.Alarms) == 0 {
-			return fmt.Errorf("the quota is not reached: %w", err)
+	interrupt := func(c *cluster.Cluster, flags ...string) {
+		to, first := testcluster.Client(t, c), command(c, slices.Concat(restore, flags, []string{"--skip-space-check"})...)
+		require.NoError(t, first.Start())
+		testcluster.Eventually(t, func(ctx context.Context) error {
+			if resp, err := to.AlarmList(ctx); err != nil || len(resp.Alarms) == 0 {
+				return fmt.Errorf("the quota is not reached: %w", err)
+			}
+			return nil
+		})
+		require.NoError(t, first.Process.Signal(os.Interrupt))
+		require.Error(t, first.Wait())
+		for _, m := range c.Members {
+			require.NoError(t, m.Kill())
+			m.SetArgs("--quota-backend-bytes=0")
+			require.NoError(t, m.Start())
 		}
-		return nil
-	})
-	require.NoError(t, first.Process.Signal(os.Interrupt))
-	require.Error(t, first.Wait())
-	for _, m := range c.Members {
-		require.NoError(t, m.Kill())
-		m.SetArgs("--quota-backend-bytes=0")
-		require.NoError(t, m.Start())
+		for _, m := range c.Members {
+			require.NoError(t, m.WaitReady(ctx))
+		}
+		must(c, "alarm", "disarm")
+		require.NoError(t, c.StartAll(ctx)) // waits until all members are healthy
 	}
-	for _, m := range c.Members {
-		require.NoError(t, m.WaitReady(ctx))
-	}
-	must(c, "alarm", "disarm")
-	require.NoError(t, c.StartAll(ctx)) // waits until all members are healthy
+	interrupt(c)
 	_, err = to.Put(ctx, "k0", "early")
 	require.ErrorContains(t, err, "a backup is being restored")
 	_, err = to.Get(ctx, "k0", clientv3.WithSerializable())
@@ -109,6 +113,15 @@ func TestRestoreIntoRunningCluster(t *testing.T) {
 	require.NoError(t, err)
 	require.Empty(t, got.Kvs)
 	require.Equal(t, last+1, got.Header.Revision)
+
+	// A run that omits the bump of the interrupted run still applies it.
+	c = testcluster.Start(t, cluster.Options{Members: 1, Args: []string{"--quota-backend-bytes=1000000"}})
+	interrupt(c, "--bump-revision=1000", "--mark-compacted")
+	serves := fmt.Sprintf("serves clients at revision %d.", last+1000)
+	require.Contains(t, must(c, restore...), serves)
+	require.Contains(t, must(c, append(restore, "--user=root:secret")...), serves)
+	_, err = testcluster.As(t, c, "root", "secret").Get(ctx, "k0", clientv3.WithRev(last+999))
+	require.ErrorContains(t, err, "compacted")
 }
 
 // describeStore returns a store's hash and the events after its compaction revision.

@@ -168,11 +168,11 @@ func (f *restoreFlags) toCluster(cmd *cobra.Command, global *command.GlobalFlags
 		_, wanted, err = f.resolve(ctx, cmd)
 		return wanted, err
 	}
-	revision, err := restore.Run(ctx, cfg)
+	revision, bump, err := restore.Run(ctx, cfg)
 	if err != nil {
 		return err
 	}
 	cfg.Say("This command restores no settings, rate limits or tenants, and starts no backup. For those, see: kvctl backup rebuild --help")
-	_, err = fmt.Fprintf(cmd.OutOrStdout(), "Restored the state at revision %d. The cluster serves clients at revision %d.\n", revision, revision+cfg.Bump)
+	_, err = fmt.Fprintf(cmd.OutOrStdout(), "Restored the state at revision %d. The cluster serves clients at revision %d.\n", revision, revision+bump)
 	return err
 }

@@ -43,7 +43,7 @@ func (r *Restorer) Begin(ctx context.Context, req *kvdpb.RestoreBeginRequest) (*
 		return now, err
 	}
 	return r.Standby.change(ctx, &kvdpb.StandbyCommand{Step: &kvdpb.StandbyCommand_Follow{
-		Follow: &kvdpb.StandbyFollow{Source: req.Source, Name: req.Name, Restore: req.Restore}}})
+		Follow: &kvdpb.StandbyFollow{Source: req.Source, Name: req.Name, Restore: req.Restore, RestoreOptions: req.Options}}})
 }
 
 // checkEmpty returns an error unless a restore can begin or resume. The placement group checks for

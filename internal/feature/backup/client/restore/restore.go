@@ -8,6 +8,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
@@ -26,9 +27,10 @@ type Config struct {
 	// Resolve lists the backup and selects the state to restore.
 	Resolve func() (archive.Wanted, error)
 	// Newest means that the operator has chosen no point in time. An unfinished restore then keeps
-	// its revision, even if the backup has grown since.
+	// its point in time, even if the backup has grown since.
 	Newest bool
-	// Bump, unless 0, is added to the revision, and all earlier revisions are compacted.
+	// Bump, unless 0, is added to the revision, and all earlier revisions are compacted. If it is
+	// 0, an unfinished restore keeps its bump.
 	Bump int64
 	// ShardBytes is the uncompressed size of a shard. 0 chooses one that suits the cluster.
 	ShardBytes     int64
@@ -49,6 +51,8 @@ type job struct {
 	// authentication enabled.
 	before  *kvdpb.StandbyStatus
 	secured bool
+	// options combines the flags with the options of the unfinished restore.
+	options *kvdpb.RestoreOptions
 	// begun is set once the destination may hold an unfinished restore of this data.
 	begun    bool
 	session  atomic.Uint64
@@ -59,15 +63,16 @@ type job struct {
 // files, so they can disappear during a long restore.
 const maxListings = 5
 
-// Run restores a backup, or resumes an unfinished restore, and returns the restored revision
-// without the bump. It returns no error only if the data is verified and the cluster is open.
-func Run(ctx context.Context, cfg Config) (revision int64, err error) {
+// Run restores a backup, or resumes an unfinished restore, and returns the restored revision and
+// the bump that was added. It returns no error only if the data is verified and the cluster is
+// open.
+func Run(ctx context.Context, cfg Config) (revision, bump int64, err error) {
 	j := &job{
 		Config: cfg, admin: kvdpb.NewRestoreAdminClient(cfg.Conn), standby: kvdpb.NewStandbyAdminClient(cfg.Conn),
 		shards: kvdpb.NewShardAdminClient(cfg.Conn),
 	}
 	if j.dir, err = os.MkdirTemp(cfg.TempDir, "kvctl-"); err != nil {
-		return 0, err
+		return 0, 0, err
 	}
 	defer os.RemoveAll(j.dir)
 	var monitor sync.WaitGroup
@@ -82,14 +87,14 @@ func Run(ctx context.Context, cfg Config) (revision int64, err error) {
 	}
 	switch {
 	case err == nil, errors.Is(err, errMismatch), errors.Is(err, errUnconfirmed):
-		return revision, err
+		return revision, j.options.GetBump(), err
 	case ctx.Err() != nil:
 		err = errors.New("interrupted")
 	}
 	if !j.begun {
-		return 0, fmt.Errorf("nothing was changed: %w", plain(err))
+		return 0, 0, fmt.Errorf("nothing was changed: %w", plain(err))
 	}
-	return 0, fmt.Errorf("the restore is incomplete, and the cluster rejects clients: %w\n"+
+	return 0, 0, fmt.Errorf("the restore is incomplete, and the cluster rejects clients: %w\n"+
 		"To resume it, run this command again", plain(err))
 }
 
@@ -101,6 +106,7 @@ func (j *job) attempt(ctx context.Context) (int64, error) {
 	if err != nil {
 		return 0, err
 	}
+	j.options = j.optionsFor(&w)
 	j.resume(&w)
 	skipped, err := w.Replay(ctx, j.dir, func(from *archive.Replay) error { return j.restore(ctx, &w, from) })
 	for _, bad := range skipped {
@@ -123,6 +129,38 @@ func (j *job) resume(w *archive.Wanted) {
 	// A newer base snapshot has less history than the shards have already received.
 	w.Revision, w.Catalog = r.Revision, w.Catalog.With(nil, nil)
 	w.Catalog.Bases = slices.DeleteFunc(w.Catalog.Bases, func(b archive.Base) bool { return b.Revision > r.BaseRevision })
+	j.inherit(w, j.before.Standby.RestoreOptions)
+}
+
+// optionsFor returns the options that the flags select.
+func (c *Config) optionsFor(w *archive.Wanted) *kvdpb.RestoreOptions {
+	o := &kvdpb.RestoreOptions{Bump: c.Bump, Newest: c.Newest}
+	if !c.Newest && !w.At.IsZero() {
+		o.AtMicros = w.At.UnixMicro()
+	}
+	return o
+}
+
+// inherit applies the options of the interrupted run for which this run has no flags.
+func (j *job) inherit(w *archive.Wanted, earlier *kvdpb.RestoreOptions) {
+	if earlier == nil {
+		return
+	}
+	switch {
+	case earlier.Bump == 0 || earlier.Bump == j.Bump:
+	case j.Bump == 0:
+		j.options.Bump = earlier.Bump
+		j.Say("Keeping --bump-revision %d --mark-compacted from the interrupted run.", earlier.Bump)
+	default:
+		j.Say("Warning: --bump-revision %d replaces the interrupted run's value, %d.", j.Bump, earlier.Bump)
+	}
+	if j.Newest && !earlier.Newest {
+		j.options.Newest, j.options.AtMicros, w.At = false, earlier.AtMicros, time.Time{}
+		if earlier.AtMicros != 0 {
+			w.At = time.UnixMicro(earlier.AtMicros)
+		}
+		j.Say("Keeping the point in time of the interrupted run, also for users, roles and leases.")
+	}
 }
 
 // read is the first pass over the backup.
@@ -158,13 +196,16 @@ func (j *job) restore(ctx context.Context, w *archive.Wanted, from *archive.Repl
 	}
 	if j.finished(j.before, id) {
 		j.Say("An earlier run has completed this restore, and no key has changed since.")
+		j.options.Bump = j.before.Restored.Bump
 		return nil
 	}
 	if err := j.checkSize(ctx, min(state.CompressedBytes, s.bytes), max(s.largest, proto.Size(users))); err != nil {
 		return err
 	}
 	err = j.retry(ctx, func() error {
-		now, err := j.admin.Begin(ctx, &kvdpb.RestoreBeginRequest{Source: w.Catalog.Line.Cluster, Name: "backup " + id.Timeline, Restore: id})
+		now, err := j.admin.Begin(ctx, &kvdpb.RestoreBeginRequest{
+			Source: w.Catalog.Line.Cluster, Name: "backup " + id.Timeline, Restore: id, Options: j.options,
+		})
 		j.begun = j.begun || err == nil || temporary(err) || ctx.Err() != nil
 		j.session.Store(now.GetStandby().GetSession())
 		return err
@@ -187,15 +228,17 @@ func (j *job) restore(ctx context.Context, w *archive.Wanted, from *archive.Repl
 	return j.finish(ctx, id, users)
 }
 
-// finished reports whether the cluster has completed this restore.
+// finished reports whether the cluster has completed this restore. A run without a bump accepts
+// any bump, because it may repeat a run that inherited one.
 func (j *job) finished(now *kvdpb.StandbyStatus, id *kvdpb.StandbyRestore) bool {
-	return now.GetStandby() == nil && proto.Equal(now.GetRestored().GetRestore(), id) && now.Restored.Bump == j.Bump
+	return now.GetStandby() == nil && proto.Equal(now.GetRestored().GetRestore(), id) &&
+		(j.options.Bump == 0 || now.Restored.Bump == j.options.Bump)
 }
 
 var errUnconfirmed = errors.New("the data is verified, but the cluster has not confirmed that it is open")
 
 func (j *job) finish(ctx context.Context, id *kvdpb.StandbyRestore, users *kvdpb.AuthState) error {
-	req := &kvdpb.RestoreFinishRequest{Session: j.session.Swap(0), Users: users, Bump: j.Bump}
+	req := &kvdpb.RestoreFinishRequest{Session: j.session.Swap(0), Users: users, Bump: j.options.Bump}
 	err := j.retry(ctx, func() error {
 		_, err := j.admin.Finish(ctx, req)
 		if err != nil { // perhaps only the response was lost

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strconv"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 	"google.golang.org/grpc"
@@ -71,4 +72,25 @@ func TestResumingAnOlderRevisionWarns(t *testing.T) {
 	}
 	require.NotContains(t, resume(20), "Warning")
 	require.Contains(t, resume(37), "the changes after revision 20 will not be restored")
+}
+
+func TestResumeKeepsTheOptionsThatTheFlagsOmit(t *testing.T) {
+	unfinished := &kvdpb.Standby{}
+	run := func(flags Config, at time.Time) []any {
+		w := archive.Wanted{Catalog: &archive.Catalog{}, Revision: 20, At: at}
+		flags.Say = t.Logf
+		j := &job{Config: flags, options: flags.optionsFor(&w), before: &kvdpb.StandbyStatus{Standby: unfinished}}
+		j.resume(&w)
+		unfinished.Restore, unfinished.RestoreOptions = &kvdpb.StandbyRestore{Timeline: w.Catalog.Line.String(), Revision: 20}, j.options
+		return []any{int(j.options.Bump), w.At}
+	}
+	bare, chosen, end := Config{Newest: true}, time.Unix(100, 0), time.Unix(900, 0)
+	run(bare, end)
+	require.Equal(t, []any{0, end}, run(bare, end))
+	for i, at := range []time.Time{chosen, {}} { // --at, then --rev
+		want := []any{1000 + i, at}
+		require.Equal(t, want, run(Config{Bump: int64(1000 + i)}, at), "flags take precedence")
+		require.Equal(t, want, run(bare, end))
+		require.Equal(t, want, run(bare, end), "after a second interruption")
+	}
 }
