@@ -144,6 +144,8 @@ type fakeGroup struct {
 		committed int
 		// hold keeps new proposals uncommitted until the test commits them.
 		hold bool
+		// delay is how long a proposal takes to commit.
+		delay time.Duration
 		// lose, if set, makes the group accept proposals without appending them. Its value is the
 		// outcome that those proposals get. With the value silence, they never get an outcome.
 		lose    multiraft.OutcomeKind
@@ -430,8 +432,10 @@ func (n *fakeNode) Propose(cmd []byte) (Proposal, error) {
 		return p, nil
 	}
 	g.mu.entries = append(g.mu.entries, e)
-	if !g.mu.hold {
-		g.mu.committed = len(g.mu.entries)
+	if index := len(g.mu.entries); g.mu.delay > 0 {
+		time.AfterFunc(g.mu.delay, func() { g.do(func() { g.mu.committed = max(g.mu.committed, index) }) })
+	} else if !g.mu.hold {
+		g.mu.committed = index
 	}
 	g.changeLocked()
 	return p, nil

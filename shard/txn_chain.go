@@ -18,45 +18,79 @@ import (
 // it in one [commitGroup]. It does for parallel commits what [writeChain] does for one shard, and
 // has the same invariants. Most chains have only a head.
 //
-// A request that waits only for the chain joins it in three steps:
-//
-//  1. The chain takes over (absorbs) the request's latches in the shard where the request waits.
-//     The request keeps the latches that it already holds in earlier shards.
-//  2. The chain takes the request's latches in later shards, but only if they are free or already
-//     its own. The chain never waits for a latch, so it cannot cause a deadlock.
-//  3. The request is evaluated on the effects of the chain's earlier requests.
-//
-// If step 2 or 3 fails, the request queues for its latches again, and joins no other chain. So no
-// client sees an error that an uncommitted write has caused.
+// A chain starts from a [latchSet], and also takes over (absorbs) the latches of the single-shard
+// writes that wait only for that set. Each request is evaluated on the effects of the earlier ones.
+// If that fails, the request queues for its latches again, and commits alone. So no client sees an
+// error that an uncommitted write has caused.
 //
 // TestBatchedCrossShardWritesMatchSerialExecution compares chains with the same requests sent one
 // at a time.
 type txnChain struct {
 	// links are the chain's requests, in the order of their evaluation. A single-shard write is
 	// represented as a cross-shard transaction that has only one shard.
-	links []*parallelTxn
-	// holders holds the chain's latches, with one element per shard, in the same order as
-	// out.Parts. That includes the latches that the chain has taken over from waiting requests.
-	holders []*parallelPart
+	links   []*parallelTxn
+	latches *latchSet
+	// shards lists the shards of the chain's requests, in the same order as out.Parts.
+	shards []*tenure
 	// writes lists, in its field Chain, the requests that modify keys. Each of them gets one
 	// revision.
 	writes pipeline.Write
 	out    pipeline.CrossWrite
 }
 
-// commitInChain commits an evaluated transaction, together with the requests that wait for it.
-func (x *parallelTxn) commitInChain() {
-	c := &txnChain{}
-	c.add(x)
-	if x.w.waited && x.w.chainable {
-		c.addWaiters()
+// commit evaluates the transactions of a set that holds its latches, and commits them as a chain.
+func (s *latchSet) commit() {
+	c := &txnChain{latches: s}
+	var postponed []*parallelTxn
+	if rest := c.addHead(); len(c.links) > 0 && s.queue != nil && c.links[0].w.chainable {
+		postponed = c.addFollowers(rest)
 	}
-	if len(c.writes.Chain) == 0 {
-		x.w.t.readings.get(c.context(), func(g ownership.Grant, err error) { c.confirm(0, g, err) })
+	for _, g := range s.guards {
+		if !slices.Contains(c.shards, g.t) {
+			g.release()
+		}
+	}
+	for _, x := range postponed {
+		x.requeue()
+	}
+	if len(c.links) == 0 {
 		return
 	}
-	c.out.Sender, c.out.Ctx, c.out.Auth, c.out.Revisions = c, c.context(), x.w.req.Auth, len(c.writes.Chain)
-	x.w.t.cfg.Workers.committer.EnqueueCross(&c.out)
+	head := c.links[0].w
+	if len(c.writes.Chain) == 0 {
+		head.t.readings.get(c.context(), func(g ownership.Grant, err error) { c.confirm(0, g, err) })
+		return
+	}
+	c.out.Sender, c.out.Auth, c.out.Revisions = c, head.req.Auth, len(c.writes.Chain)
+	head.t.cfg.Workers.committer.EnqueueCross(&c.out)
+}
+
+// addHead adds the first transaction whose evaluation succeeds, fails those before it, and returns
+// those after it.
+func (c *txnChain) addHead() (rest []*parallelTxn) {
+	s := c.latches
+	for i, x := range s.txns {
+		err := pipeline.ErrNotStaged
+		if s.holds(x) && (s.queue == nil || x.canCommit()) {
+			err = x.compute(x.w.req.Ctx, x)
+		}
+		if err == nil {
+			c.add(x)
+			return s.txns[i+1:]
+		}
+		x.Abandon(err)
+	}
+	return nil
+}
+
+// Canceled returns an error once the clients of all requests have given up.
+func (c *txnChain) Canceled() (err error) {
+	for _, x := range c.links {
+		if err = x.w.req.Ctx.Err(); err == nil {
+			break
+		}
+	}
+	return err
 }
 
 // context returns the context that can cancel the chain. A chain of several requests cannot be
@@ -82,10 +116,11 @@ func (c *txnChain) add(x *parallelTxn) {
 		if invariants.Enabled && len(p.out.Txn.Effects) > 0 {
 			p.checkEffects()
 		}
-		j := c.indexOf(p.t)
+		p.shared = c.latches.find(p.t)
+		j := slices.Index(c.shards, p.t)
 		if j < 0 {
-			j = len(c.holders)
-			c.holders, c.out.Parts = append(c.holders, p), append(c.out.Parts, pipeline.CrossPart{Pipeline: p.t.pipeline})
+			j = len(c.shards)
+			c.shards, c.out.Parts = append(c.shards, p.t), append(c.out.Parts, pipeline.CrossPart{Pipeline: p.t.pipeline})
 		}
 		c.out.Parts[j].Writes++
 		c.out.Parts[j].Bytes += command.TxnOverhead + p.out.Bytes
@@ -93,58 +128,56 @@ func (c *txnChain) add(x *parallelTxn) {
 	}
 }
 
-// indexOf returns the position in c.holders of the shard that t owns, or -1.
-func (c *txnChain) indexOf(t *tenure) int {
-	return slices.IndexFunc(c.holders, func(p *parallelPart) bool { return p.t == t })
-}
-
-// addWaiters adds to the chain the requests that are waiting for its latches. It stops when no more
-// requests can join, or when the chain has reached the size limit of a batch.
-func (c *txnChain) addWaiters() {
-	head := c.links[0].w
-	limits, floor := &head.t.cfg.Limits, head.t.reachedRevision()
-	accept := func(waiter latch.Waiter) bool {
-		switch next := waiter.(type) {
-		case *write:
-			return next.canFollow(head, c.writes.Bytes, floor)
-		case *parallelPart:
-			return next.txn.w.canFollow(head, c.writes.Bytes, floor) && len(c.holders)+len(next.txn.parts)-1 <= pipeline.MaxGroupShards
-		}
-		return false
+// addFollowers adds the given transactions and the waiting single-shard writes to the chain, in the
+// order of their arrival. It returns the requests that need a later commit.
+func (c *txnChain) addFollowers(txns []*parallelTxn) (postponed []*parallelTxn) {
+	floor := c.links[0].w.t.reachedRevision()
+	for _, g := range c.latches.guards {
+		floor = max(floor, g.t.appliedRevision())
 	}
+	txns = append(txns, c.absorbWrites(floor)...)
+	slices.SortStableFunc(txns, byArrival)
 	reader := &chainReader{}
-	for len(c.links) < limits.BatchWrites && reader.bytes < maxChainReadBytes {
-		absorbed := c.absorb(accept)
-		if absorbed == nil {
-			return
+	for i, x := range txns {
+		if reader.bytes >= maxChainReadBytes {
+			return append(postponed, txns[i:]...)
 		}
-		next := absorbed.txn
-		reader.advance(c.writes.Chain, next)
+		if err := x.w.req.Ctx.Err(); err != nil {
+			x.Abandon(err)
+			continue
+		}
+		reader.advance(c.writes.Chain, x)
 		var ctx context.Context
-		ctx, next.discard = memlimit.Temporary(next.w.req.Ctx)
-		if next.canCommit() && c.latchAfter(absorbed) && next.compute(ctx, reader) == nil && c.writes.Bytes+next.effectBytes() <= maxParallelBytes {
-			c.add(next)
+		ctx, x.discard = memlimit.Temporary(x.w.req.Ctx)
+		if c.latches.holds(x) && x.canCommit() && revisionBound(x.w.req.Txn) <= floor &&
+			x.compute(ctx, reader) == nil && c.writes.Bytes+x.effectBytes() <= maxParallelBytes {
+			c.add(x)
 		} else {
-			next.requeue()
+			x.w.chainable, postponed = false, append(postponed, x)
 		}
 	}
+	return postponed
 }
 
-// absorb finds a request that waits for the chain's latches in some shard, and moves the request's
-// latches in that shard to the chain. It returns the request's state in that shard, or nil if there
-// is no such request for which accept returns true.
-func (c *txnChain) absorb(accept func(latch.Waiter) bool) *parallelPart {
-	for _, h := range c.holders {
-		switch next := h.t.latches.Absorb(&h.guard, accept).(type) {
-		case *write:
-			next.endLatchWait()
-			return next.asPart()
-		case *parallelPart:
-			next.endLatchWait()
-			return next
+// absorbWrites takes over the latches of the single-shard writes that wait only for the chain, up
+// to the size limit of a batch. floor is a revision that the cluster has reached.
+func (c *txnChain) absorbWrites(floor int64) (absorbed []*parallelTxn) {
+	s, head := c.latches, c.links[0].w
+	accept := func(waiter latch.Waiter) bool {
+		w, ok := waiter.(*write)
+		return ok && w.canFollow(head, s.size, floor)
+	}
+	for _, g := range s.guards {
+		for len(s.txns)+len(absorbed) < head.t.cfg.Limits.BatchWrites {
+			w, ok := g.t.latches.Absorb(&g.guard, accept).(*write)
+			if !ok {
+				break
+			}
+			w.endLatchWait()
+			absorbed, s.size = append(absorbed, w.asTxn()), s.size+w.out.Size
 		}
 	}
-	return nil
+	return absorbed
 }
 
 // canCommit reports whether all shards of the transaction can commit now. A transaction that needs
@@ -159,48 +192,31 @@ func (x *parallelTxn) canCommit() bool {
 	return true
 }
 
-// latchAfter acquires the remaining latches of a request that is joining the chain. The argument
-// absorbed is the request's state in the shard where the chain has already taken over its latches.
-// The remaining latches are those in shards with higher keys. latchAfter never waits, and returns
-// false if a latch is not available.
-func (c *txnChain) latchAfter(absorbed *parallelPart) bool {
-	for i := absorbed.index + 1; i < len(absorbed.txn.parts); i++ {
-		p := &absorbed.txn.parts[i]
-		guard := &p.guard
-		if j := c.indexOf(p.t); j >= 0 {
-			guard = &c.holders[j].guard
-		}
-		if !p.t.latches.TryAdd(guard, p.latches) {
-			return false
-		}
-	}
-	return true
-}
-
-// asPart wraps a single-shard write as a cross-shard transaction with only one shard, so that the
+// asTxn wraps a single-shard write as a cross-shard transaction with only one shard, so that the
 // write can join a [txnChain]. The chain has already taken over the write's latches.
-func (w *write) asPart() *parallelPart {
+func (w *write) asTxn() *parallelTxn {
 	x := &parallelTxn{w: w, parts: make([]parallelPart, 1)}
 	p := &x.parts[0]
-	p.txn, p.first, p.t, p.req, p.reader.t = x, w.t, w.t, w.req, w.t
+	p.first, p.t, p.req, p.reader.t = w.t, w.t, w.req, w.t
 	p.spans, p.latches, p.leases, p.out.Size = w.spans, w.latches, w.leases, w.out.Size
-	return p
+	return x
 }
 
 // requeue makes a request that could not join a [txnChain] wait for its latches again.
 func (x *parallelTxn) requeue() {
-	x.discard()
-	x.w.chainable, x.w.out.Txn.Effects = false, nil
+	if x.discard != nil {
+		x.discard()
+	}
+	x.discard, x.w.out.Txn.Effects = nil, nil
 	if len(x.parts) == 1 {
 		x.w.acquire(false)
 		return
 	}
 	for i := range x.parts {
 		p := &x.parts[i]
-		p.t.latches.Release(&p.guard)
 		p.out.Txn, p.out.Bytes = command.Txn{}, 0
 	}
-	x.acquire(0)
+	x.acquire()
 }
 
 // assign gives the chain's requests consecutive revisions, starting at the given revision. It
@@ -231,7 +247,7 @@ func (c *txnChain) succeed() {
 //
 // g is the sequencer's response, with the current revision and the time on the sequencer's clock.
 // It was requested while all latches were held, so the requests saw the state at that revision.
-// confirm first waits until the read lease of each shard in c.holders[i:] is valid at that time.
+// confirm first waits until the read lease of each shard in c.shards[i:] is valid at that time.
 func (c *txnChain) confirm(i int, g ownership.Grant, err error) {
 	moved := func(x *parallelTxn) bool { return !x.serveable() }
 	switch {
@@ -241,8 +257,8 @@ func (c *txnChain) confirm(i int, g ownership.Grant, err error) {
 		c.Abandon(err)
 	case !c.links[0].w.req.checked(g.Stamp.AuthVersion):
 		c.Abandon(ownership.ErrOldAuth)
-	case i < len(c.holders):
-		lease := &c.holders[i].t.readLease
+	case i < len(c.shards):
+		lease := &c.shards[i].readLease
 		lease.observe(g.Stamp)
 		lease.ensure(c.context(), g.Stamp, func(err error) { c.confirm(i+1, g, err) })
 	default:
@@ -260,6 +276,8 @@ func (c *txnChain) confirm(i int, g ownership.Grant, err error) {
 func (c *txnChain) Abandon(err error) {
 	for _, x := range c.links {
 		if len(x.parts) == 1 && errors.Is(err, pipeline.ErrNotStaged) {
+			x.parts[0].shared.release()
+			x.w.chainable = false
 			x.w.t.cfg.Workers.Go(x.requeue)
 		} else {
 			x.Abandon(err)

@@ -14,15 +14,22 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/kvd-io/kvd/mvcc/keyspace"
-	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/version"
 )
 
-// twoShards starts two shards that meet at a key, and have their owners on the same member.
-func twoShards(t *testing.T, at string) (left, right *Replica, seq *fakeSequencer) {
+// localShards starts shards that meet at the given keys, and have their owners on the same member.
+func localShards(t *testing.T, splits ...string) (shards []*Replica, seq *fakeSequencer) {
 	seq = newFakeSequencer()
 	hosts := newStoryHosts(1)
-	start := func(desc *kvdpb.Descriptor) *Replica {
+	for i := range len(splits) + 1 {
+		desc := wholeShard()
+		desc.Shard += uint64(i)
+		if i > 0 {
+			desc.Start = keyspace.User([]byte(splits[i-1]))
+		}
+		if i < len(splits) {
+			desc.End = keyspace.User([]byte(splits[i]))
+		}
 		g := newFakeGroup(t)
 		n := g.addNode(seq, func(c *Config) {
 			c.Shard, c.Descriptor, c.Workers, c.Txns = desc.Shard, desc, hosts.workers[0], hosts
@@ -31,11 +38,14 @@ func twoShards(t *testing.T, at string) (left, right *Replica, seq *fakeSequence
 		hosts.add(n.replica)
 		g.lead(n)
 		until(t, "serving", n.replica.Serving)
-		return n.replica
+		shards = append(shards, n.replica)
 	}
-	l, r := leftShard(), rightShard()
-	l.End, r.Start = keyspace.User([]byte(at)), keyspace.User([]byte(at))
-	return start(l), start(r), seq
+	return shards, seq
+}
+
+func twoShards(t *testing.T, at string) (left, right *Replica, seq *fakeSequencer) {
+	shards, seq := localShards(t, at)
+	return shards[0], shards[1], seq
 }
 
 func putKeys(keys ...string) *Request {

@@ -282,8 +282,6 @@ func (g *commitGroup) answer() {
 // Once all participating shards have applied it, decisionApplied removes the record of the outcome
 // from each shard.
 func (g *commitGroup) decisionApplied(p *txnPart) {
-	p.x.acknowledged.CompareAndSwap(&p.done, nil)
-	close(p.done)
 	if invariants.Enabled {
 		for _, m := range p.members {
 			m.checkLatched()
@@ -292,6 +290,8 @@ func (g *commitGroup) decisionApplied(p *txnPart) {
 	for _, m := range p.members {
 		m.letGo()
 	}
+	p.x.acknowledged.CompareAndSwap(&p.done, nil)
+	close(p.done)
 	if g.unapplied.Add(-1) == 0 {
 		for _, p := range g.parts {
 			p.x.forget(p.id, true)

@@ -22,9 +22,9 @@ import (
 )
 
 // parallelTxn is a cross-shard transaction whose shards all have their owner on this member. It
-// takes the same steps as a single-shard write: it acquires its latches (shard by shard in key
-// order, like every coordinator), is evaluated, and waits for the member's group commit. It then
-// commits in a [txnChain], as part of a [commitGroup].
+// takes the same steps as a single-shard write: it acquires its latches ([txnQueues]), is
+// evaluated, and waits for the member's group commit. It then commits in a [txnChain], as part of a
+// [commitGroup].
 //
 // This is an optimization that may always be refused. The request then fails with a
 // WrongRangeError, which guarantees that nothing was written, and the gateway falls back to the
@@ -47,14 +47,23 @@ type parallelTxn struct {
 	discard func()
 }
 
-// parallelPart is the state of a cross-shard transaction ([parallelTxn]) in one of its shards. It
-// holds the transaction's latches in that shard. The transaction's effects in that shard are in the
-// field out.Txn.
+// parallelPart is the state of a cross-shard transaction ([parallelTxn]) in one of its shards. The
+// transaction's effects in that shard are in the field out.Txn.
 type parallelPart struct {
 	holder
-	txn    *parallelTxn
-	index  int
 	reader latchedReader
+	// shared holds the latches of the whole chain in this shard, in place of holder.guard. It is
+	// set while the transaction belongs to a [txnChain].
+	shared *shardGuard
+}
+
+// letGo releases the chain's latches in this shard, and stops counting the transaction against the
+// shard's admission limits.
+func (p *parallelPart) letGo() {
+	if p.shared != nil {
+		p.shared.release()
+	}
+	p.t.pipeline.Discharge(p.out.Size)
 }
 
 const (
@@ -95,7 +104,7 @@ func (w *write) beginParallel(heavy bool) bool {
 	x := &parallelTxn{w: w, parts: make([]parallelPart, len(owners)), heavy: heavy}
 	for i, t := range owners {
 		p, from, to := &x.parts[i], starts[i], starts[i+1]
-		p.txn, p.index, p.first, p.t, p.req, p.reader.t = x, i, t, t, w.req, t
+		p.first, p.t, p.req, p.reader.t = t, t, w.req, t
 		p.spans, p.latches = spans[from:to:to], latches[from:to:to]
 	}
 	w.chainable = !heavy
@@ -132,7 +141,7 @@ func (x *parallelTxn) admit() {
 		p.t.r.samples.wrote(p.spans[0].Start)
 	}
 	if len(x.w.leases) == 0 {
-		x.acquire(0)
+		x.acquire()
 		return
 	}
 	x.findLeases(x.w.req.Txn)
@@ -163,7 +172,7 @@ func (x *parallelTxn) findLeases(txn *pb.TxnRequest) {
 // transaction uses there (see [attachments]). It then acquires the transaction's latches.
 func (x *parallelTxn) register(i int) {
 	if i == len(x.parts) {
-		x.acquire(0)
+		x.acquire()
 		return
 	}
 	p := &x.parts[i]
@@ -179,37 +188,16 @@ func (x *parallelTxn) register(i int) {
 	})
 }
 
-// acquire acquires the transaction's latches in the shards of x.parts[i:], and then evaluates the
-// transaction.
-func (x *parallelTxn) acquire(i int) {
-	for ; i < len(x.parts); i++ {
-		p := &x.parts[i]
-		switch p.acquireLatches(p) {
-		case latch.Closed:
-			x.Abandon(pipeline.ErrNotStaged)
-			return
-		case latch.Queued:
-			return
+func (x *parallelTxn) acquire() { x.w.t.cfg.Workers.queues.submit(x) }
+
+// uses reports whether the transaction has keys in the shard that t owns.
+func (x *parallelTxn) uses(t *tenure) bool {
+	for i := range x.parts {
+		if x.parts[i].t == t {
+			return true
 		}
 	}
-	if x.heavy {
-		x.w.t.cfg.Workers.Go(x.evaluate)
-		return
-	}
-	x.evaluate()
-}
-
-func (p *parallelPart) latchWaitCanceled(err error) { p.txn.Abandon(err) }
-
-// Latched implements latch.Waiter.
-func (p *parallelPart) Latched(_ *latch.Guard, ok bool) {
-	p.endLatchWait()
-	if !ok {
-		p.txn.Abandon(pipeline.ErrNotStaged)
-		return
-	}
-	p.txn.w.waited = true
-	p.t.cfg.Workers.Go(func() { p.txn.acquire(p.index + 1) })
+	return false
 }
 
 // serveable reports whether all shards still serve their keys. A split or merge may have frozen
@@ -221,15 +209,6 @@ func (x *parallelTxn) serveable() bool {
 		}
 	}
 	return true
-}
-
-// evaluate computes the transaction's effects under its latches, and commits them.
-func (x *parallelTxn) evaluate() {
-	if err := x.compute(x.w.req.Ctx, x); err != nil {
-		x.Abandon(err)
-		return
-	}
-	x.commitInChain()
 }
 
 // compute evaluates the request into w.result, and sorts its effects by shard.

@@ -159,7 +159,7 @@ type txnPart struct {
 
 	// group is set if this owner prepared these writes as part of a parallel commit, which commits
 	// a group of transactions together. members then lists the group's transactions in this shard.
-	// Each of those transactions holds its own latches, and the field w holds none.
+	// Their chains hold the latches, and the field w holds none.
 	group   *commitGroup
 	members []*parallelPart
 	// done is closed when the commit or abort of the parallel commit has been applied in this

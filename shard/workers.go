@@ -15,6 +15,7 @@ type Workers struct {
 	limit     int
 	committer pipeline.GroupCommitter
 	owned     ownedShards
+	queues    txnQueues
 
 	mu struct {
 		sync.Mutex

@@ -1,7 +1,6 @@
 package pipeline
 
 import (
-	"context"
 	"errors"
 	"slices"
 	"time"
@@ -17,15 +16,19 @@ import (
 // one Prepare in each pipeline. That Prepare blocks the shard's queued writes until the group's
 // commit or abort decision is queued. The type commitGroup in package shard makes that decision.
 //
-// A waiting CrossWrite never delays single-shard writes. It does delay later cross-shard writes
-// that need one of its pipelines, so that they cannot starve it. That delay is at most
-// maxCrossWait.
+// A waiting CrossWrite never delays single-shard writes. It does delay later cross-shard
+// transactions that need one of its pipelines, so that they cannot starve it. It waits until its
+// clients give up or one of its shards becomes unavailable. There is no other time limit, because
+// the alternative is the anchor commit, which would add work to a member that is already slow.
 type CrossWrite struct {
-	// Sender is notified if the write is dropped before it is proposed. The write then has no
-	// revision in any log.
-	Sender interface{ Abandon(error) }
-	// Ctx is the client's context, and Auth the auth version that the write was checked under.
-	Ctx   context.Context
+	Sender interface {
+		// Canceled returns an error if no client waits for the write any longer.
+		Canceled() error
+		// Abandon is called if the write is dropped before it is proposed. The write then has no
+		// revision in any log.
+		Abandon(error)
+	}
+	// Auth is the auth version that the write was checked under.
 	Auth  uint64
 	Parts []CrossPart
 	// Revisions is how many consecutive revisions the write needs. It is above 1 if conflicting
@@ -34,6 +37,8 @@ type CrossWrite struct {
 	Revision  int64
 
 	queued time.Time
+	// overdue is set once the write counts in Pipeline.overdueWrites.
+	overdue bool
 }
 
 // CrossPart describes a [CrossWrite] in one of its shards. It holds the shard's pipeline, and the
@@ -51,9 +56,9 @@ const (
 	// MaxGroupShards limits the number of shards in one parallel commit, because the log entry in
 	// each shard lists all of them.
 	MaxGroupShards = 64
-	// maxCrossWait limits how long a CrossWrite waits until all of its pipelines are ready to
-	// request revisions.
-	maxCrossWait = 250 * time.Millisecond
+	// crossCheckInterval is how often the committer looks for waiting cross-shard writes that are
+	// canceled or overdue, or have an unavailable shard.
+	crossCheckInterval = 50 * time.Millisecond
 )
 
 // boarding is a pipeline's temporary state while the committer selects the cross-shard writes for
@@ -107,7 +112,7 @@ func (c *GroupCommitter) expireLaterLocked() {
 		return
 	}
 	c.mu.expiring = true
-	time.AfterFunc(maxCrossWait/4, func() {
+	time.AfterFunc(crossCheckInterval, func() {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		c.mu.expiring = false
@@ -184,27 +189,25 @@ func (c *GroupCommitter) formGroup() (group []*CrossWrite, participants []partic
 				p.beginBoarding()
 				locked = append(locked, p)
 			}
-			fits, over = fits && p.hasRoom(part.Bytes), over || p.boarding.unavailable || p.env.Over()
+			fits, over = fits && p.hasRoom(part.Bytes), over || p.boarding.unavailable
 			if p.boarding.writes == 0 {
 				added++
 			}
 		}
 		fits = fits && shards+added <= MaxGroupShards
 		switch {
-		case over || w.Ctx.Err() != nil || !fits && now.Sub(w.queued) >= maxCrossWait:
+		case over || w.Sender.Canceled() != nil:
 			dropped = append(dropped, w)
 		case fits:
 			group, shards, revisions = append(group, w), shards+added, revisions+w.Revisions
+			w.stopWaiting()
 			for _, part := range w.Parts {
-				part.Pipeline.crossWrites.Add(-1)
 				part.Pipeline.boarding.writes += part.Writes
 				part.Pipeline.boarding.bytes += part.Bytes
 			}
 		default:
 			rest = append(rest, w)
-			for _, part := range w.Parts {
-				part.Pipeline.boarding.open = false
-			}
+			w.keepWaiting(now)
 		}
 	}
 	for _, p := range locked {
@@ -231,12 +234,34 @@ func (c *GroupCommitter) formGroup() (group []*CrossWrite, participants []partic
 	return group, participants
 }
 
+// keepWaiting reserves the pipelines of a write that cannot join the group that is being formed.
+func (w *CrossWrite) keepWaiting(now time.Time) {
+	becomesOverdue := !w.overdue && now.Sub(w.queued) >= gateAfter
+	for _, part := range w.Parts {
+		part.Pipeline.boarding.open = false
+		if becomesOverdue {
+			w.overdue = true
+			part.Pipeline.overdueWrites.Add(1)
+		}
+	}
+}
+
+// stopWaiting removes the write from its pipelines' counts. The caller must then open their gates.
+func (w *CrossWrite) stopWaiting() {
+	for _, part := range w.Parts {
+		part.Pipeline.crossWrites.Add(-1)
+		if w.overdue {
+			part.Pipeline.overdueWrites.Add(-1)
+		}
+	}
+}
+
 // beginBoarding locks the mutex p.turn, and records whether the pipeline can join the next group of
-// cross-shard writes. A pipeline cannot join if it has single-shard writes ready to send. Those
-// writes go first, so that a stream of cross-shard writes cannot starve them.
+// cross-shard writes. If single-shard writes are ready too, the two kinds take turns, so that
+// neither can starve the other.
 func (p *Pipeline) beginBoarding() {
 	p.turn.Lock()
-	unavailable := !p.env.CanStage()
+	unavailable := !p.env.Serves() || !p.env.CanStage()
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.ownWorkLocked() {
@@ -244,8 +269,8 @@ func (p *Pipeline) beginBoarding() {
 		// wake it.
 		p.Kick()
 	}
-	p.boarding = boarding{locked: true, open: p.env.Serves() && p.openLocked() && p.mu.absorb == nil && !p.writesReadyLocked()}
-	p.boarding.unavailable = unavailable
+	yields := p.mu.stagedLast && p.writesReadyLocked()
+	p.boarding = boarding{locked: true, open: p.openLocked() && p.mu.absorb == nil && !yields, unavailable: unavailable || p.mu.stopped}
 }
 
 func (p *Pipeline) hasRoom(bytes int) bool {
@@ -262,7 +287,7 @@ func (p *Pipeline) beginAsking() (ticket uint64) {
 		p.openGateLocked()
 	}
 	p.mu.ticket++
-	p.mu.asking = p.mu.ticket
+	p.mu.asking, p.mu.stagedLast = p.mu.ticket, true
 	return p.mu.ticket
 }
 
@@ -296,16 +321,16 @@ func (p *Pipeline) launchStaged(prepare Step, ticket uint64) *batch {
 // drop fails a cross-shard write that was waiting to be proposed. [Pipeline.Gate] may have delayed
 // new transactions in favor of this write, so drop also lets those transactions proceed.
 func (w *CrossWrite) drop() {
+	w.stopWaiting()
 	for _, part := range w.Parts {
 		p := part.Pipeline
-		p.crossWrites.Add(-1)
 		p.mu.Lock()
 		if p.mu.absorb == nil {
 			p.openGateLocked()
 		}
 		p.mu.Unlock()
 	}
-	if err := w.Ctx.Err(); err != nil {
+	if err := w.Sender.Canceled(); err != nil {
 		w.Sender.Abandon(err)
 		return
 	}

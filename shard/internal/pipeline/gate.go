@@ -11,7 +11,8 @@ const gateAfter = 10 * time.Millisecond
 // Gate keeps cross-shard transactions from starving the shard's queued writes. A prepared
 // transaction blocks those writes, and if transactions overlap, some transaction may always be
 // prepared. So once the writes have been blocked for gateAfter, Gate delays each new transaction
-// before it takes latches in this shard.
+// before it takes latches in this shard. A [CrossWrite] needs several shards to be free at the same
+// time, so once it is overdue, Gate delays new transactions in all of them until it has left.
 //
 // Gate returns false if the transaction need not wait. Otherwise it calls pass on another
 // goroutine, once writes have left the queue or the ownership ends.
@@ -23,8 +24,8 @@ const gateAfter = 10 * time.Millisecond
 func (p *Pipeline) Gate(pass func()) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.mu.absorb != nil && !p.mu.stopped {
-		// A merge is waiting for the prepared transactions to be decided, so delay new ones.
+	if (p.mu.absorb != nil || p.overdueWrites.Load() > 0) && !p.mu.stopped {
+		// A merge or a cross-shard write waits for the prepared transactions, so delay new ones.
 		p.mu.gated = append(p.mu.gated, pass)
 		return true
 	}

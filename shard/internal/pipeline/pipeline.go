@@ -32,7 +32,8 @@ type Pipeline struct {
 	//   - delays: the pipeline has a commit decision that is being delayed.
 	joined, asks, watched, delays bool
 	// crossWrites counts the cross-shard writes that wait in the committer and need this pipeline.
-	crossWrites atomic.Int64
+	// overdueWrites counts those that have waited for gateAfter.
+	crossWrites, overdueWrites atomic.Int64
 	// boarding is this pipeline's temporary state while the committer selects cross-shard writes to
 	// commit together. Only the committer's goroutine uses it.
 	boarding boarding
@@ -65,6 +66,8 @@ type Pipeline struct {
 		held      []uint64
 		heldSince time.Time
 		gated     []func()
+		// stagedLast means that the last revisions were requested for cross-shard writes.
+		stagedLast bool
 		// absorb is set once the command that merges the right neighbor into this shard is queued.
 		absorb *absorption
 		// stopped means that no more writes leave the queue. handed means that [Pipeline.Take] has

@@ -108,7 +108,10 @@ func (p *Pipeline) gather() (writes []*Write, ticket uint64, decisionDue bool) {
 		}
 		clear(p.mu.queue[:n])
 		p.mu.queue = p.mu.queue[n:]
-		p.openGateLocked()
+		p.mu.stagedLast = false
+		if p.overdueWrites.Load() == 0 {
+			p.openGateLocked()
+		}
 		if len(writes) > 0 {
 			p.mu.ticket++
 			p.mu.asking = p.mu.ticket

@@ -1,0 +1,145 @@
+package shard
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/kvd-io/kvd/mvcc/keyspace"
+)
+
+// competingLoad runs clients on eight shards whose commits take one round trip of virtual time. The
+// first digit of a key selects its shard. The result has the sorted latencies in round trips.
+func competingLoad(t *testing.T, roundTrip time.Duration, choose func(*rand.Rand) []string) (took []float64) {
+	shards, _ := localShards(t, "1", "2", "3", "4", "5", "6", "7")
+	for i, r := range shards {
+		g := r.cfg.Raft.(*fakeNode).g
+		g.do(func() { g.mu.delay = roundTrip + time.Duration(i)*roundTrip/1000 })
+	}
+	var mu sync.Mutex
+	var clients sync.WaitGroup
+	for client := range uint64(100) {
+		rng := rand.New(rand.NewPCG(1, client))
+		clients.Go(func() {
+			for range 20 {
+				time.Sleep(time.Duration(rng.Int64N(int64(roundTrip))))
+				keys, began := choose(rng), time.Now()
+				a := <-call(shards[slices.Min(keys)[0]-'0'], putKeys(keys...))
+				assert.NoError(t, a.err)
+				mu.Lock()
+				took = append(took, float64(time.Since(began))/float64(roundTrip))
+				mu.Unlock()
+			}
+		})
+	}
+	clients.Wait()
+	requireNothingWaits(t, shards...)
+	slices.Sort(took)
+	return took
+}
+
+// requireNothingWaits checks that no queue, latch or admission is left over.
+func requireNothingWaits(t *testing.T, shards ...*Replica) {
+	for _, r := range shards {
+		owner := r.tenure.Load()
+		release, err := owner.Exclude(t.Context(), owner.Served())
+		require.NoError(t, err)
+		release()
+		require.NoError(t, owner.pipeline.Drain(t.Context()))
+	}
+	queues := &shards[0].cfg.Workers.queues
+	queues.mu.Lock()
+	defer queues.mu.Unlock()
+	require.Empty(t, queues.byKey)
+}
+
+// someOf chooses n of the given number of keys, which are spread evenly over the shards.
+func someOf(rng *rand.Rand, n, keys int) (chosen []string) {
+	for len(chosen) < n {
+		i := rng.IntN(keys)
+		if key := fmt.Sprint(i*8/keys, "/", i); !slices.Contains(chosen, key) {
+			chosen = append(chosen, key)
+		}
+	}
+	return chosen
+}
+
+func TestCompetingTransactionsTakeFewRoundTrips(t *testing.T) {
+	for _, c := range []struct {
+		name   string
+		maxP90 float64
+		choose func(*rand.Rand) []string
+	}{
+		{"a hot key in the first shard", 4, func(r *rand.Rand) []string { return append(someOf(r, 1, 5000), "0") }},
+		{"a hot key in the last shard", 4, func(r *rand.Rand) []string { return append(someOf(r, 1, 5000), "7z") }},
+		{"two of 5000 keys", 3, func(r *rand.Rand) []string { return someOf(r, 2, 5000) }},
+		{"two of 100 keys", 11, func(r *rand.Rand) []string { return someOf(r, 2, 100) }},
+		{"two of ten keys", 8, func(r *rand.Rand) []string { return someOf(r, 2, 10) }},
+		{"one or two of ten keys", 14, func(r *rand.Rand) []string { return someOf(r, 1+r.IntN(2), 10) }},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				took := competingLoad(t, 300*time.Millisecond, c.choose)
+				p90 := took[len(took)*9/10]
+				t.Logf("p90: %.1f round trips", p90)
+				require.LessOrEqual(t, p90, c.maxP90)
+			})
+		})
+	}
+}
+
+func TestKeyThatStaysLatchedBlocksOnlyTheTransactionsThatNeedIt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		left, right, _ := twoShards(t, "m")
+		answers, release := queueForHotKey(t, left, putKeys("hot", "x"), putKeys("a", "x"), putKeys("a", "y"))
+		await(t, answers[1])
+		await(t, answers[2])
+		require.Empty(t, answers[0])
+		release()
+		require.EqualValues(t, 4, await(t, answers[0]).Revision)
+		requireNothingWaits(t, left, right)
+	})
+}
+
+func TestCanceledTransactionsLeaveTheirQueueAndReleaseTheirLatches(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		left, right, _ := twoShards(t, "m")
+		release, err := right.tenure.Load().Exclude(t.Context(), keyspace.UserSpan([]byte("z"), nil))
+		require.NoError(t, err)
+		ctx, cancel := context.WithCancel(t.Context())
+		var canceled []<-chan answer
+		for _, req := range []*Request{putKeys("a", "z"), putKeys("b", "z")} {
+			req.Ctx = ctx
+			canceled = append(canceled, call(left, req))
+		}
+		waiting := call(left, putKeys("a", "y"))
+		cancel()
+		for _, a := range canceled {
+			require.ErrorIs(t, (<-a).err, context.Canceled)
+		}
+		require.EqualValues(t, 2, await(t, waiting).Revision)
+		release()
+		requireNothingWaits(t, left, right)
+	})
+}
+
+func TestLostShardFailsOnlyTheQueuedTransactionsThatNeedIt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		shards, _ := localShards(t, "m", "t")
+		answers, release := queueForHotKey(t, shards[0], putKeys("hot", "x"), putKeys("hot", "n"), putKeys("hot", "y"))
+		shards[2].tenure.Load().End()
+		release()
+		require.ErrorAs(t, (<-answers[0]).err, new(*WrongRangeError))
+		require.EqualValues(t, 2, await(t, answers[1]).Revision)
+		require.ErrorAs(t, (<-answers[2]).err, new(*WrongRangeError))
+		requireNothingWaits(t, shards[:2]...)
+	})
+}
