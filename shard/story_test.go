@@ -119,13 +119,6 @@ var storyCommands = map[string]func(*story) string{
 	"resume":  func(s *story) string { s.node().pause(false); return "" },
 	"hold":    func(s *story) string { s.g.do(func() { s.g.mu.hold = true }); return "" },
 	"commit":  func(s *story) string { s.g.commitAll(); return "" },
-	// "sleep" advances the virtual time of all timers.
-	"sleep": func(s *story) string {
-		var ms uint64
-		s.scan("ms", &ms)
-		time.Sleep(time.Duration(ms) * time.Millisecond)
-		return ""
-	},
 	// "commit-so-far" commits the current entries, and leaves later proposals uncommitted.
 	"commit-so-far": func(s *story) string {
 		s.g.do(func() { s.g.mu.committed = len(s.g.mu.entries) })

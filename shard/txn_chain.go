@@ -1,6 +1,7 @@
 package shard
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -272,7 +273,8 @@ func (c *txnChain) confirm(i int, g ownership.Grant, err error) {
 
 // Abandon releases the latches of a chain that has not reached any shard's log, and fails its
 // requests with err. If the shards could not commit together, a single-shard write runs again on
-// its own instead, because it needs none of the other shards.
+// its own instead, because it needs none of the other shards. A request whose client has given up
+// gets the error of its own context.
 func (c *txnChain) Abandon(err error) {
 	for _, x := range c.links {
 		if len(x.parts) == 1 && errors.Is(err, pipeline.ErrNotStaged) {
@@ -280,7 +282,7 @@ func (c *txnChain) Abandon(err error) {
 			x.w.chainable = false
 			x.w.t.cfg.Workers.Go(x.requeue)
 		} else {
-			x.Abandon(err)
+			x.Abandon(cmp.Or(x.w.req.Ctx.Err(), err))
 		}
 	}
 }

@@ -264,9 +264,9 @@ func (q *txnQueue) commit(s *latchSet) {
 	s.commit()
 }
 
-// check fails the transactions that can no longer succeed. If the front is stalled, check also
-// commits the transactions whose latches are free. Doing so earlier would split the queue into many
-// small commits that wait for each other.
+// check fails the transactions that can no longer succeed. If the front is stalled or gives up,
+// check also commits the transactions whose latches are free. Doing so earlier would split the
+// queue into many small commits that wait for each other.
 func (q *txnQueue) check() {
 	q.all.mu.Lock()
 	defer q.all.mu.Unlock()
@@ -282,18 +282,24 @@ func (q *txnQueue) check() {
 	s.txns, q.behind = slices.DeleteFunc(s.txns, abandonIfFutile), slices.DeleteFunc(q.behind, abandonIfFutile)
 	if !slices.ContainsFunc(s.txns, func(x *parallelTxn) bool { return x.uses(s.awaited.t) }) {
 		q.withdrawLocked()
+		q.commitFreeLocked()
 		q.advanceLocked()
 		return
 	}
 	if time.Since(s.awaitedSince) >= s.awaited.t.cfg.scaled(stalledAfter) {
-		free := &latchSet{queue: q}
-		if q.takeLocked(free.tryAdd); len(free.txns) > 0 {
-			s.awaited.t.cfg.Workers.Go(free.commit)
-		} else {
-			free.release()
-		}
+		q.commitFreeLocked()
 	}
 	q.indexLocked(slices.Concat(s.txns, q.behind)...)
+}
+
+// commitFreeLocked commits the transactions behind the front whose latches are free.
+func (q *txnQueue) commitFreeLocked() {
+	free := &latchSet{queue: q}
+	if q.takeLocked(free.tryAdd); len(free.txns) > 0 {
+		free.txns[0].w.t.cfg.Workers.Go(free.commit)
+	} else {
+		free.release()
+	}
 }
 
 // abandonIfFutile fails a waiting transaction if its client has given up or one of its shards

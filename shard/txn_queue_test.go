@@ -143,3 +143,66 @@ func TestLostShardFailsOnlyTheQueuedTransactionsThatNeedIt(t *testing.T) {
 		requireNothingWaits(t, shards[:2]...)
 	})
 }
+
+func withTimeout(t *testing.T, timeout time.Duration, req *Request) *Request {
+	ctx, cancel := context.WithTimeout(t.Context(), timeout)
+	t.Cleanup(cancel)
+	req.Ctx = ctx
+	return req
+}
+
+func TestCanceledFrontDoesNotTieFreeKeysToALatchedKey(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		left, right, _ := twoShards(t, "m")
+		answers, release := queueForHotKey(t, left,
+			withTimeout(t, stalledAfter/2, putKeys("hot", "x")), putKeys("hot", "x"), putKeys("a", "x"))
+		require.ErrorIs(t, (<-answers[0]).err, context.DeadlineExceeded)
+		await(t, call(left, withTimeout(t, time.Minute, putReq("a", "v"))))
+		await(t, answers[2])
+		release()
+		await(t, answers[1])
+		requireNothingWaits(t, left, right)
+	})
+}
+
+// stallFirstShard starts four shards, and leaves a Prepare in the first shard uncommitted although
+// that shard appears to have quorum. The keys from "n" on are in the two unaffected shards.
+func stallFirstShard(t *testing.T) (shards []*Replica, resume func()) {
+	shards, _ = localShards(t, "k", "n", "t")
+	g := shards[0].cfg.Raft.(*fakeNode).g
+	g.do(func() { g.mu.hold = true })
+	call(shards[0], putKeys("a", "k"))
+	synctest.Wait()
+	return shards, g.commitAll
+}
+
+func TestStalledShardDoesNotBlockTheTransactionsOfOtherShards(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		shards, resume := stallFirstShard(t)
+		first := call(shards[0], putKeys("b", "n"))
+		await(t, call(shards[2], withTimeout(t, 2*time.Second, putKeys("o", "x"))))
+		second := call(shards[0], putKeys("c", "p"))
+		await(t, call(shards[2], withTimeout(t, time.Millisecond, putKeys("q", "y"))))
+		resume()
+		await(t, first)
+		await(t, second)
+		requireNothingWaits(t, shards...)
+	})
+}
+
+func TestEachRequestOfACanceledChainGetsItsOwnError(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		shards, resume := stallFirstShard(t)
+		ctx, cancel := context.WithCancel(t.Context())
+		canceled := putKeys("hot", "y")
+		canceled.Ctx = ctx
+		answers, release := queueForHotKey(t, shards[0], withTimeout(t, time.Second, putKeys("hot", "x")), canceled)
+		release()
+		synctest.Wait()
+		cancel()
+		require.ErrorIs(t, (<-answers[0]).err, context.DeadlineExceeded)
+		require.ErrorIs(t, (<-answers[1]).err, context.Canceled)
+		resume()
+		requireNothingWaits(t, shards...)
+	})
+}

@@ -37,8 +37,10 @@ type CrossWrite struct {
 	Revision  int64
 
 	queued time.Time
-	// overdue is set once the write counts in Pipeline.overdueWrites.
+	// overdue is set while the write counts in Pipeline.overdueWrites.
 	overdue bool
+	// suspended is set once a shard of the write has stalled, and resumed once that stall is over.
+	suspended, resumed bool
 }
 
 // CrossPart describes a [CrossWrite] in one of its shards. It holds the shard's pipeline, and the
@@ -59,6 +61,8 @@ const (
 	// crossCheckInterval is how often the committer looks for waiting cross-shard writes that are
 	// canceled or overdue, or have an unavailable shard.
 	crossCheckInterval = 50 * time.Millisecond
+	// A shard is stalled once the same prepared transaction has blocked it for stalledAfter.
+	stalledAfter = time.Second
 )
 
 // boarding is a pipeline's temporary state while the committer selects the cross-shard writes for
@@ -71,6 +75,7 @@ type boarding struct {
 	// unavailable is set if the shard cannot take part in a cross-shard commit now. The waiting
 	// cross-shard writes that use this pipeline must then fail.
 	unavailable bool
+	stalled     bool
 }
 
 // EnqueueCross queues a cross-shard write, which the committer will commit in a group with other
@@ -186,7 +191,7 @@ func (c *GroupCommitter) formGroup() (group []*CrossWrite, participants []partic
 		for _, part := range w.Parts {
 			p := part.Pipeline
 			if !p.boarding.locked {
-				p.beginBoarding()
+				p.beginBoarding(now)
 				locked = append(locked, p)
 			}
 			fits, over = fits && p.hasRoom(part.Bytes), over || p.boarding.unavailable
@@ -235,31 +240,52 @@ func (c *GroupCommitter) formGroup() (group []*CrossWrite, participants []partic
 }
 
 // keepWaiting reserves the pipelines of a write that cannot join the group that is being formed.
+//
+// While one of its shards is stalled, the write is suspended and reserves nothing. Otherwise the
+// stall would spread through the waiting writes to all shards of the member. A write is suspended
+// only once, so that it cannot starve if all commits are slow.
 func (w *CrossWrite) keepWaiting(now time.Time) {
-	becomesOverdue := !w.overdue && now.Sub(w.queued) >= gateAfter
+	if !w.resumed && slices.ContainsFunc(w.Parts, func(part CrossPart) bool { return part.Pipeline.boarding.stalled }) {
+		w.suspended = true
+		if w.overdue {
+			w.setOverdue(false)
+			w.openGates()
+		}
+		return
+	}
+	w.resumed = w.suspended
+	w.setOverdue(now.Sub(w.queued) >= gateAfter)
 	for _, part := range w.Parts {
 		part.Pipeline.boarding.open = false
-		if becomesOverdue {
-			w.overdue = true
+	}
+}
+
+func (w *CrossWrite) setOverdue(overdue bool) {
+	if w.overdue == overdue {
+		return
+	}
+	w.overdue = overdue
+	for _, part := range w.Parts {
+		if overdue {
 			part.Pipeline.overdueWrites.Add(1)
+		} else {
+			part.Pipeline.overdueWrites.Add(-1)
 		}
 	}
 }
 
 // stopWaiting removes the write from its pipelines' counts. The caller must then open their gates.
 func (w *CrossWrite) stopWaiting() {
+	w.setOverdue(false)
 	for _, part := range w.Parts {
 		part.Pipeline.crossWrites.Add(-1)
-		if w.overdue {
-			part.Pipeline.overdueWrites.Add(-1)
-		}
 	}
 }
 
 // beginBoarding locks the mutex p.turn, and records whether the pipeline can join the next group of
 // cross-shard writes. If single-shard writes are ready too, the two kinds take turns, so that
 // neither can starve the other.
-func (p *Pipeline) beginBoarding() {
+func (p *Pipeline) beginBoarding(now time.Time) {
 	p.turn.Lock()
 	unavailable := !p.env.Serves() || !p.env.CanStage()
 	p.mu.Lock()
@@ -271,6 +297,12 @@ func (p *Pipeline) beginBoarding() {
 	}
 	yields := p.mu.stagedLast && p.writesReadyLocked()
 	p.boarding = boarding{locked: true, open: p.openLocked() && p.mu.absorb == nil && !yields, unavailable: unavailable || p.mu.stopped}
+	if p.heldLocked() {
+		if p.oldestHold != p.mu.held[0] {
+			p.oldestHold, p.oldestHoldSeen = p.mu.held[0], now
+		}
+		p.boarding.stalled = now.Sub(p.oldestHoldSeen) >= stalledAfter
+	}
 }
 
 func (p *Pipeline) hasRoom(bytes int) bool {
@@ -322,6 +354,15 @@ func (p *Pipeline) launchStaged(prepare Step, ticket uint64) *batch {
 // new transactions in favor of this write, so drop also lets those transactions proceed.
 func (w *CrossWrite) drop() {
 	w.stopWaiting()
+	w.openGates()
+	if err := w.Sender.Canceled(); err != nil {
+		w.Sender.Abandon(err)
+		return
+	}
+	w.Sender.Abandon(ErrNotStaged)
+}
+
+func (w *CrossWrite) openGates() {
 	for _, part := range w.Parts {
 		p := part.Pipeline
 		p.mu.Lock()
@@ -330,9 +371,4 @@ func (w *CrossWrite) drop() {
 		}
 		p.mu.Unlock()
 	}
-	if err := w.Sender.Canceled(); err != nil {
-		w.Sender.Abandon(err)
-		return
-	}
-	w.Sender.Abandon(ErrNotStaged)
 }

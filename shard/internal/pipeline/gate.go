@@ -12,7 +12,8 @@ const gateAfter = 10 * time.Millisecond
 // transaction blocks those writes, and if transactions overlap, some transaction may always be
 // prepared. So once the writes have been blocked for gateAfter, Gate delays each new transaction
 // before it takes latches in this shard. A [CrossWrite] needs several shards to be free at the same
-// time, so once it is overdue, Gate delays new transactions in all of them until it has left.
+// time, so once it is overdue, Gate delays new transactions in all of them until it has left or
+// one of them stalls.
 //
 // Gate returns false if the transaction need not wait. Otherwise it calls pass on another
 // goroutine, once writes have left the queue or the ownership ends.
@@ -20,7 +21,8 @@ const gateAfter = 10 * time.Millisecond
 // This cannot deadlock. The queued writes wait only for transactions that already hold latches
 // here, and Gate does not delay those. Such a transaction waits only in shards with higher keys,
 // for latches, queued writes or Gate. So the shard with the highest keys always makes progress, and
-// by induction so do the other shards.
+// by induction so do the other shards. A CrossWrite may also wait in a shard with lower keys, but
+// only for prepared transactions, which have already passed the gates of all their shards.
 func (p *Pipeline) Gate(pass func()) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -32,11 +32,15 @@ type Pipeline struct {
 	//   - delays: the pipeline has a commit decision that is being delayed.
 	joined, asks, watched, delays bool
 	// crossWrites counts the cross-shard writes that wait in the committer and need this pipeline.
-	// overdueWrites counts those that have waited for gateAfter.
+	// overdueWrites counts those that have waited for gateAfter and are not suspended.
 	crossWrites, overdueWrites atomic.Int64
 	// boarding is this pipeline's temporary state while the committer selects cross-shard writes to
 	// commit together. Only the committer's goroutine uses it.
 	boarding boarding
+	// oldestHold is the first element of mu.held when the committer last looked, and oldestHoldSeen
+	// is when it first saw that element. Only the committer's goroutine uses them.
+	oldestHold     uint64
+	oldestHoldSeen time.Time
 
 	mu struct {
 		sync.Mutex
