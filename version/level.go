@@ -70,6 +70,7 @@ const (
 	//   - A backup can be restored into a running cluster.
 	//   - A shard records whether the scheduler split it off.
 	//   - The default replica count has its own field.
+	//   - A backup's recorded progress never moves back below the history floor.
 	Level8
 
 	// Newest is the highest compatibility level that this build supports.

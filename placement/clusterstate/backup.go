@@ -44,8 +44,8 @@ func (s *State) noteBackup(c *kvdpb.NoteBackup) *kvdpb.PlacementResult {
 			return Reject(kvdpb.PlacementResult_INVALID, "a backup up to revision %d and %d", n.GetStored(), n.GetStoring())
 		}
 	}
-	next := advanceBackup(s.backup, c)
-	if included := advanceBackup(s.backup.GetIncluded(), c.GetIncluded()); proto.Size(included) > 0 {
+	next := s.advanceBackup(s.backup, c)
+	if included := s.advanceBackup(s.backup.GetIncluded(), c.GetIncluded()); proto.Size(included) > 0 {
 		next.Included = included
 	}
 	if proto.Size(next) > 0 && !proto.Equal(next, s.backup) {
@@ -56,9 +56,15 @@ func (s *State) noteBackup(c *kvdpb.NoteBackup) *kvdpb.PlacementResult {
 
 // advanceBackup returns the result of applying the progress report c to the recorded backup
 // progress old.
-func advanceBackup(old, c *kvdpb.NoteBackup) *kvdpb.NoteBackup {
+func (s *State) advanceBackup(old, c *kvdpb.NoteBackup) *kvdpb.NoteBackup {
+	stored := cmp.Or(c.GetStored(), old.GetStored())
+	if s.Level >= version.Level8 && stored+1 < s.historyFloor {
+		// A former writer's report can arrive late. Going back to its revision would look like a
+		// gap, and the cluster would stop retaining history for the current writer.
+		stored = max(stored, old.GetStored())
+	}
 	return &kvdpb.NoteBackup{
-		Stored: cmp.Or(c.GetStored(), old.GetStored()), Storing: max(c.GetStoring(), old.GetStoring()),
+		Stored: stored, Storing: max(c.GetStoring(), old.GetStoring()),
 		Id: cmp.Or(old.GetId(), c.GetId()), Lines: max(c.GetLines(), old.GetLines()),
 		StartedMs: max(c.GetStartedMs(), old.GetStartedMs()), MarkedLines: max(c.GetMarkedLines(), old.GetMarkedLines()),
 	}

@@ -41,6 +41,24 @@ func TestHistoryIsRetainedUntilBackedUp(t *testing.T) {
 	require.Less(t, 10+40*minute-floorOf(s), int64(3*minute))
 }
 
+func TestLateReportOfAFormerBackupWriterDoesNotReleaseHistory(t *testing.T) {
+	// Below level 8, the result must stay the same as on members of older releases.
+	for level, stored := range map[version.Level]int64{version.Level7: 8, version.Level8: 72} {
+		s := historyState(t)
+		s.Level = level
+		report := func(revision int64) *kvdpb.NoteBackup {
+			return do(s, &kvdpb.NoteBackup{Stored: revision, Included: &kvdpb.NoteBackup{Stored: revision}}).Backup
+		}
+		report(72)
+		want(t, none, do(s, &kvdpb.CompactHistory{Revision: 67}))
+		want(t, none, do(s, &kvdpb.KeepHistory{Floor: 67}))
+		noted := report(8)
+		require.Equal(t, stored, noted.Stored)
+		require.Equal(t, stored, noted.Included.Stored)
+		require.EqualValues(t, 66, report(66).Stored, "another target can continue from there")
+	}
+}
+
 func TestBackupProgressIsPersisted(t *testing.T) {
 	s := historyState(t)
 	told := func(c *kvdpb.NoteBackup) []int64 {

@@ -51,8 +51,20 @@ func (a *Archiver) resume(ctx context.Context, j *job, s store.Store) (*writer, 
 	if last := c.Last(); last > 0 && last < current {
 		a.awaitDated(ctx, current)
 	}
+	oldest := a.cfg.Oldest()
+	if logged := lastLogged(c); logged+1 < oldest {
+		// The previous writer may have stored more files since the listing, which allowed the
+		// cluster to discard their history. Only a listing that is newer than oldest proves a gap.
+		newer, err := archive.LinesOf(ctx, s, id)
+		if err != nil {
+			return nil, err
+		}
+		if lastLogged(catalogOf(newer, c.Line)) > logged {
+			return a.resume(ctx, j, s)
+		}
+	}
 	w := &writer{a: a, job: j, store: s, line: c.Line, token: 1 + rand.Uint32N(archive.MergedRun-1), from: current + 1}
-	w.resumeAfter(c, a.cfg.Oldest())
+	w.resumeAfter(c, oldest)
 	if w.resumedAt = c.Latest(); w.resumedAt.IsZero() {
 		w.resumedAt = time.Now()
 	}
@@ -205,13 +217,18 @@ func catalogOf(lines []*archive.Catalog, line archive.Line) *archive.Catalog {
 	return &archive.Catalog{Line: line}
 }
 
+// lastLogged returns the last revision in the log files of c, or 0 if there are none.
+func lastLogged(c *archive.Catalog) (revision int64) {
+	for _, l := range c.Logs {
+		revision = max(revision, l.To)
+	}
+	return revision
+}
+
 // resumeAfter makes the writer continue after the last revision stored in c, provided that the
 // cluster still has all later history. oldest is the oldest revision that the cluster has.
 func (w *writer) resumeAfter(c *archive.Catalog, oldest int64) {
-	stored := int64(0)
-	for _, l := range c.Logs {
-		stored = max(stored, l.To)
-	}
+	stored := lastLogged(c)
 	// If there is no log to continue, start the log at a base snapshot. Choose the oldest snapshot
 	// whose later changes the cluster still has. Starting at a newer snapshot would leave the time
 	// between the snapshots unrestorable.

@@ -1,12 +1,16 @@
 package node
 
 import (
+	"context"
+	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvd-io/kvd/backup/archive"
+	"github.com/kvd-io/kvd/backup/archive/target"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 )
 
@@ -19,6 +23,32 @@ func TestBackupResumesFromOldestSnapshotThatLeavesNoGap(t *testing.T) {
 		w.resumeAfter(c, oldest)
 		require.Equal(t, want, w.from, "with history from revision %d", oldest)
 	}
+}
+
+func TestNewWriterLeavesNoGapIfItsPredecessorStoresFilesAfterTheListing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := newMonth(t, 0)
+		put := func() { m.change(func(s *state) { m.write(s, "k", "v", 0) }) }
+		var stored int64
+		storeAndCompact := sync.OnceFunc(func() {
+			put()
+			put()
+			stored = m.now().revision
+			require.NoError(t, m.member(1).AwaitStored(t.Context(), stored))
+			m.crash(1)
+			m.crash(2)
+			put()
+		})
+		cfg := m.config(2)
+		cfg.Oldest = func() int64 { return stored }
+		cfg.Current = func(context.Context) (int64, error) {
+			storeAndCompact()
+			return m.now().revision, nil
+		}
+		w, err := New(cfg).resume(t.Context(), &job{}, storeAt(m.root, target.Target{Directory: "/backup"}))
+		require.NoError(t, err)
+		require.Equal(t, stored+1, w.from)
+	})
 }
 
 // Two successive writers that lag behind give their first log files the timestamp of the same
