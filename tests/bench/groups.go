@@ -56,7 +56,7 @@ var groups = []group{
 		{flags: "-cells put,watch -clients 1 -pairs 15 -seconds 0.5"},
 		{flags: "-cells get,range -clients 1000 -warmup 0.7"},
 		{flags: "-cells txn-far2,txn-far8 -clients 1,100 -shards 8 -pairs 5"},
-		{flags: "-cells put", floor: putFloor},
+		{flags: "-cells put -pairs 15", floor: putFloor},
 		{flags: "-cells put-hot,put-zipf,watch"},
 		{flags: "-cells txn-hot -shards 8", floor: evenFloor},
 		{flags: "-cells put,put-hot,put-zipf,watch -clients 1000 -warmup 0.7"},
@@ -90,7 +90,7 @@ var groups = []group{
 		{flags: "-cells save -pairs 5", run: runSave},
 		{flags: "-cells keys-only -pairs 5", run: runKeysOnlyOverwritten},
 	}},
-	{name: "kubernetes", steps: []step{{flags: "-cells kubernetes -search=false -shards 1 -warmup 3 -seconds 20"}}},
+	{name: "kubernetes", steps: []step{{flags: "-cells kubernetes -search=false -shards 1 -warmup 3 -seconds 20 -pairs 5"}}},
 }
 
 // selectGroups returns the named groups, or all groups if names is empty. With onlyFloors, it
