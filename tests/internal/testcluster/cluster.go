@@ -21,6 +21,9 @@ func New(t testing.TB, o cluster.Options) *cluster.Cluster {
 	if underTest {
 		o.Binary = Kvd.Path(t)
 	}
+	// The first call of TempDir registers the removal of all of the test's directories, and cleanups
+	// run in reverse order. Members that write to such a directory thus stop before it is removed.
+	t.TempDir()
 	c, err := cluster.New(o)
 	require.NoError(t, err)
 	t.Cleanup(func() {
