@@ -73,7 +73,8 @@ func TestUnresponsiveEndpointTimesOut(t *testing.T) {
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = silent.Close() })
 	for _, scheme := range []string{"http://", "https://"} {
-		_, errs, code := kvctl("--endpoints", scheme+silent.Addr().String(), "--command-timeout=100ms", "--dial-timeout=100ms", "get", "x")
+		// The timeout covers the TCP connect. If it expires there, kvctl reports another cause.
+		_, errs, code := kvctl("--endpoints", scheme+silent.Addr().String(), "--command-timeout=1s", "--dial-timeout=1s", "get", "x")
 		require.Equal(t, cobrautl.ExitBadConnection, code, errs)
 		require.Contains(t, errs, "the server accepts connections but does not respond")
 	}
