@@ -23,17 +23,19 @@ const steadyPodRate = 100
 // continuous backup into an empty cluster. It fails if a write is rejected for lack of space, if a
 // watch or a list misses a write, or if the restored cluster has another hash.
 type capacityRun struct {
-	size             int64
-	rate, maxMembers int
-	backupDir        string
-	ledger           podLedger
-	hash             storeHash // of the original cluster
+	size          int64
+	clients, rate int
+	maxMembers    int
+	backupDir     string
+	ledger        podLedger
+	hash          storeHash // of the original cluster
 }
 
 func capacity(opts *cluster.Options) func(context.Context) error {
 	kvctl := adminFlags(opts, 9)
 	size := sizeFlag("size", 30e9, "total `size` of the writes")
 	disk := sizeFlag("disk", 4e9, "mean `size` of a member's file system; they differ from it by up to a quarter")
+	clients := flag.Int("clients", 512, "number of concurrent writers")
 	rate := flag.Int("rate", 0, "writes per second while the store grows (default: no limit)")
 	return func(ctx context.Context) (err error) {
 		if opts.Dir == "" {
@@ -42,7 +44,7 @@ func capacity(opts *cluster.Options) func(context.Context) error {
 			}
 			defer os.RemoveAll(opts.Dir)
 		}
-		r := &capacityRun{size: *size, rate: *rate, maxMembers: opts.Members}
+		r := &capacityRun{size: *size, clients: *clients, rate: *rate, maxMembers: opts.Members}
 		if r.backupDir, err = filepath.Abs(filepath.Join(opts.Dir, "backup")); err != nil {
 			return err
 		}
@@ -66,7 +68,7 @@ func (r *capacityRun) operate(ctx context.Context, c *diskCluster) error {
 		return err
 	}
 	go r.ledger.watch(ctx, c.cli)
-	w := newPodWriter(c.cli, 0)
+	w := newPodWriter(c.cli, r.clients, 0)
 	defer w.stop()
 	w.onPut = r.ledger.expect
 	if err := r.grow(ctx, c, w); err != nil {

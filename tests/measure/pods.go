@@ -24,6 +24,7 @@ func storePods(opts *cluster.Options) func(context.Context) error {
 	opts.Members = 1
 	flag.StringVar(&opts.Dir, "dir", "", "`directory` in which to keep data and logs (default: a temporary one)")
 	size := sizeFlag("size", 100e9, "total `size` of the writes")
+	clients := flag.Int("clients", 64, "number of concurrent writers")
 	live := flag.Int("live", 0, "number of pods beyond which each new pod replaces an old one (default: no limit)")
 	rate := flag.Int("rate", 0, "writes per second (default: no limit)")
 	compact := flag.Duration("compact", 0, "compact at this interval to the revision of one interval ago, as Kubernetes does with 5m")
@@ -36,7 +37,7 @@ func storePods(opts *cluster.Options) func(context.Context) error {
 			opts.Binary, args = *etcd, []string{fmt.Sprint("--quota-backend-bytes=", max(2**size, 2e9))}
 		}
 		return withCluster(ctx, *opts, args, func(b testbed) error {
-			w, background := newPodWriter(b.cli, *live), load.New(ctx)
+			w, background := newPodWriter(b.cli, *clients, *live), load.New(ctx)
 			defer w.stop()
 			if *compact > 0 {
 				b.compactEvery(ctx, background, *compact)

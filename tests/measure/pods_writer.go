@@ -17,18 +17,16 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/pods"
 )
 
-const (
-	podClients = 64
-	// podTimeout limits one write with all its retries.
-	podTimeout = 2 * time.Minute
-)
+// podTimeout limits one write with all its retries.
+const podTimeout = 2 * time.Minute
 
 // podWriter sends the writes of package pods. It repeats a failed write, as Kubernetes' controllers
 // do, unless the write was rejected for lack of space.
 type podWriter struct {
-	cli  *clientv3.Client
-	next func() (pods.Write, bool)
-	stop func()
+	cli     *clientv3.Client
+	clients int
+	next    func() (pods.Write, bool)
+	stop    func()
 	// onPut, if set, is called for each acknowledged put.
 	onPut func(revision int64, key, value []byte)
 
@@ -37,8 +35,8 @@ type podWriter struct {
 }
 
 // newPodWriter returns a writer of pods.Writes(live). The caller must call stop.
-func newPodWriter(cli *clientv3.Client, live int) *podWriter {
-	w := &podWriter{cli: cli}
+func newPodWriter(cli *clientv3.Client, clients, live int) *podWriter {
+	w := &podWriter{cli: cli, clients: max(clients, 1)}
 	w.next, w.stop = iter.Pull(pods.Writes(live))
 	return w
 }
@@ -47,7 +45,7 @@ func newPodWriter(cli *clientv3.Client, live int) *podWriter {
 func (w *podWriter) run(ctx context.Context, rate int, done func() bool) error {
 	clients, running := errgroup.WithContext(ctx)
 	// The writes of one pod share a queue, which keeps them in order.
-	queues := make([]chan pods.Write, podClients)
+	queues := make([]chan pods.Write, w.clients)
 	for i := range queues {
 		queues[i] = make(chan pods.Write, 8)
 		clients.Go(func() error {
@@ -68,7 +66,7 @@ func (w *podWriter) run(ctx context.Context, rate int, done func() bool) error {
 		}
 		write, _ := w.next()
 		select {
-		case queues[write.Pod%podClients] <- write:
+		case queues[write.Pod%w.clients] <- write:
 		case <-running.Done():
 		}
 	}
