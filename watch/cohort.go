@@ -159,7 +159,9 @@ func (g *group) readOn(out *outcome) {
 	segs, pos, to := g.mu.segments, g.pos.Load(), g.nearestLocked()-1
 	frontier := minResolved(segs)
 	waiting := g.awaitsHeaderLocked(frontier, out)
+	reader := g.takeReaderLocked()
 	g.mu.Unlock()
+	defer g.keepReader(reader)
 	if waiting {
 		return
 	}
@@ -169,7 +171,7 @@ func (g *group) readOn(out *outcome) {
 		return
 	}
 	ctx, cancel := context.WithTimeout(h.ctx, readTimeout)
-	entries, upto, err := h.readMerged(ctx, segs, g.span, pos+1, to, h.cfg.WindowBytes)
+	entries, upto, err := reader.read(ctx, g.span, pos+1, to)
 	cancel()
 	g.bulk = upto < to
 	var compacted *mvcc.CompactedError

@@ -35,7 +35,7 @@
 //   - A watch can fall behind because of an old start revision, a ring buffer that has moved on, or
 //     a client that did not read. Such a watch reads history in bounded chunks as part of a cohort
 //     (a catch-up group), and then joins its live group at an exact revision, under that group's
-//     lock.
+//     lock. A cohort on several segments reads ahead in each of them ([historyReader]).
 //
 // # What it must never do
 //

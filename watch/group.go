@@ -76,6 +76,8 @@ type group struct {
 		// send them straight back.
 		blind      bool
 		headerWait headerWait
+		// reader holds the history that a catch-up group has read but not delivered. It may be nil.
+		reader *historyReader
 		// touched is a buffer that deliverLocked reuses, to collect the index nodes that match the
 		// events.
 		touched []*node
@@ -353,6 +355,7 @@ func (g *group) dieLocked() {
 		return
 	}
 	g.mu.dead = true
+	g.dropReaderLocked()
 	h, key := g.hub, keyOf(g.span)
 	if g.live {
 		delete(h.groups.live, key)

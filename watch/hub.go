@@ -40,6 +40,8 @@ type Hub struct {
 	// seen is the highest revision known to this member, and compacted is the highest known
 	// compaction revision.
 	seen, compacted atomic.Int64
+	// readerBytes is the memory that the history readers of catch-up groups keep between steps.
+	readerBytes atomic.Int64
 	// feeding is the context of the event streams that this member serves to other members.
 	// StopFeeding and Close cancel it.
 	feeding     context.Context

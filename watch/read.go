@@ -26,31 +26,6 @@ const (
 // source's store may no longer hold its keys. The current topology has the new source.
 var errMoved = errors.New("watch: the keys have moved")
 
-// readMerged reads the events of span with revisions in [from, to] from memory, disk or another
-// member, merged in revision order. It returns whole revisions. upto is the last revision that the
-// result covers. It is less than the requested end if maxBytes or a lagging replica stopped the
-// read.
-func (h *Hub) readMerged(ctx context.Context, segs []*segment, span keyspace.Span, from, to int64, maxBytes int) (entries []*entry, upto int64, err error) {
-	if len(segs) == 0 {
-		return nil, from - 1, errMoved
-	}
-	share := max(maxBytes/len(segs), min(maxBytes, minRead))
-	lists := make([][]*entry, 0, len(segs))
-	upto = to
-	for _, s := range segs {
-		es, next, err := h.readSegment(ctx, s, s.span.Intersect(span), from, upto, share)
-		if err != nil {
-			return nil, from - 1, fmt.Errorf("read events of %v from revision %d: %w", s.span, from, err)
-		}
-		upto = min(upto, next-1)
-		lists = append(lists, es)
-	}
-	for i, es := range lists {
-		lists[i] = upTo(es, upto)
-	}
-	return merge(lists), upto, nil
-}
-
 // upTo returns the entries of a sorted list up to and including rev.
 func upTo(es []*entry, rev int64) []*entry {
 	if n := len(es); n == 0 || es[n-1].rev <= rev {
