@@ -1,6 +1,7 @@
 package watch
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -22,6 +23,9 @@ type historyReader struct {
 	cursors  []historyCursor // one for each segment
 	// from is the first revision that has not been skipped.
 	from int64
+	// end is the last revision to read, which the first read sets. If it followed new writes, the
+	// cursors would end at different revisions, and the group would always stay some steps behind.
+	end int64
 	// compacted is the compaction revision at the reader's creation.
 	compacted int64
 	// resumed is set if the reader was kept from an earlier step.
@@ -49,12 +53,14 @@ const (
 
 // read returns the events of span with revisions in [from, to], from memory, disk or another
 // member. It returns whole revisions. upto is the last revision that the result covers. It is less
-// than to if Config.WindowBytes or a lagging replica stopped the read.
+// than to if Config.WindowBytes, r.end or a lagging replica stopped the read.
 func (r *historyReader) read(ctx context.Context, span keyspace.Span, from, to int64) (entries []*entry, upto int64, err error) {
 	if len(r.segments) == 0 {
 		return nil, from - 1, errMoved
 	}
 	r.skipTo(from)
+	r.end = cmp.Or(r.end, to)
+	to = min(to, r.end)
 	upto = to
 	for i := range r.cursors {
 		if next := r.cursors[i].next; next > from {
@@ -90,12 +96,9 @@ func (r *historyReader) read(ctx context.Context, span keyspace.Span, from, to i
 // fill reads the next events of a segment into its cursor. Reads start small and double in size, so
 // that little is wasted if the client stops reading.
 func (r *historyReader) fill(ctx context.Context, c *historyCursor, s *segment, span keyspace.Span, to int64) error {
-	cfg, n := &r.hub.cfg, len(r.segments)
-	first := max(cfg.WindowBytes/n, min(cfg.WindowBytes, minRead))
 	// The limit of a read counts only keys and values, and its last revision may exceed it. Use the
 	// previous read to estimate which limit fills half of this segment's share of memory.
-	share := cfg.RingBytes / oneReaderDivisor / n
-	limit := max(first, min(2*c.limit, cfg.WindowBytes/2, c.limit*share/(2*c.bytes+1)))
+	limit := max(r.firstLimit(), min(2*c.limit, r.hub.cfg.WindowBytes/2, c.limit*r.share()/(2*c.bytes+1)))
 	entries, next, err := r.hub.readSegment(ctx, s, s.span.Intersect(span), r.from, to, limit)
 	if err != nil {
 		return err
@@ -106,6 +109,15 @@ func (r *historyReader) fill(ctx context.Context, c *historyCursor, s *segment, 
 	}
 	return nil
 }
+
+// firstLimit returns the byte limit of the first read of each segment.
+func (r *historyReader) firstLimit() int {
+	window := r.hub.cfg.WindowBytes
+	return max(window/len(r.segments), min(window, minRead))
+}
+
+// share returns the memory that the reader may use for each segment.
+func (r *historyReader) share() int { return r.hub.cfg.RingBytes / oneReaderDivisor / len(r.segments) }
 
 // exceedsWindow reports whether the events up to a revision are too large for one step.
 func (r *historyReader) exceedsWindow(upto int64) bool {
@@ -148,18 +160,19 @@ func (r *historyReader) bytes() (n int64) {
 func (g *group) takeReaderLocked() *historyReader {
 	r, segments, compacted := g.mu.reader, g.mu.segments, g.hub.compacted.Load()
 	g.dropReaderLocked()
-	if r == nil || r.compacted != compacted || !slices.Equal(r.segments, segments) {
+	if r == nil || r.end <= g.pos.Load() || r.compacted != compacted || !slices.Equal(r.segments, segments) {
 		return &historyReader{hub: g.hub, segments: segments, cursors: make([]historyCursor, len(segments)), compacted: compacted}
 	}
 	r.resumed = true
 	return r
 }
 
-// keepReader keeps a reader for the group's next step, if the hub has memory for it.
+// keepReader keeps a reader for the group's next step, if the hub has memory for it. Reading ahead
+// in only some segments would shorten the steps, so a reader needs room for all of them.
 func (g *group) keepReader(r *historyReader) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.mu.dead || len(r.segments) < 2 {
+	if g.mu.dead || len(r.segments) < 2 || r.share() < 2*r.firstLimit() {
 		return
 	}
 	r.skipTo(g.pos.Load() + 1)

@@ -3,6 +3,7 @@ package watch
 import (
 	"context"
 	"fmt"
+	"hash/crc32"
 	"strings"
 	"testing"
 
@@ -44,13 +45,15 @@ func replayHistory(t *testing.T, w *world) (events int) {
 	return events
 }
 
+func scattered(put int) int { return int(crc32.ChecksumIEEE(fmt.Append(nil, put)) % historyShards) }
+
 // inBursts sends five puts in a row to each shard.
 func inBursts(put int) int { return put / 5 * 7 % historyShards }
 
 func TestCatchUpOnManyShardsNeedsFewReads(t *testing.T) {
 	const puts = 2000
 	for name, shardOf := range map[string]func(int) int{
-		"even":           func(put int) int { return put % historyShards },
+		"scattered":      scattered,
 		"bursts":         inBursts,
 		"one busy shard": func(int) int { return 17 },
 	} {
@@ -66,7 +69,7 @@ func TestCatchUpOnManyShardsNeedsFewReads(t *testing.T) {
 }
 
 func TestCatchUpReadsAheadWithinItsMemoryLimit(t *testing.T) {
-	const puts, ringBytes, valueBytes = 200, 4 << 20, 100 << 10
+	const puts, ringBytes, valueBytes = 200, 10 << 20, 100 << 10
 	w := worldWithHistory(t, Config{RingBytes: ringBytes}, puts, valueBytes, inBursts)
 	most := int64(0)
 	w.hub.cfg.AwaitTurn = func(context.Context) (func(), error) {
@@ -102,4 +105,42 @@ func TestCompactionDiscardsEventsThatWereReadAhead(t *testing.T) {
 	require.EqualValues(t, delivered-1, events)
 	got := w.streams["a"].got
 	require.EqualValues(t, puts, got[len(got)-1].CompactRevision)
+}
+
+func TestCatchUpJoinsLiveGroupDuringSteadyWrites(t *testing.T) {
+	w := worldWithHistory(t, Config{StreamBytes: 1 << 30}, 1000, 12<<10, scattered)
+	w.sole = true
+	require.NoError(t, w.stream("live").s.Create(t.Context(), createRequest(1, "00", fmt.Sprint(historyShards), 0)))
+	w.dispatch()
+	require.NoError(t, w.stream("late").s.Create(t.Context(), createRequest(1, "00", fmt.Sprint(historyShards), 2)))
+	require.NotEmpty(t, w.hub.groups.cohorts)
+	value := strings.Repeat("v", 12<<10)
+	for step := 0; len(w.hub.groups.cohorts) > 0; step++ {
+		require.Less(t, step, 500, "the watch stays behind")
+		for range 2 {
+			i := scattered(int(w.rev))
+			w.write(w.rev+1, map[string]*string{fmt.Sprintf("%02d/new%d", i, w.rev): &value})
+			w.apply(uint64(i+1), 1)
+		}
+		w.hub.live.drain(1000)
+		w.collectRounds()
+		w.hub.history.mu.Lock()
+		if w.hub.history.mu.head < len(w.hub.history.mu.queue) {
+			w.hub.history.runNextLocked()
+		}
+		w.hub.history.mu.Unlock()
+	}
+}
+
+func TestCatchUpWithLittleMemoryNeedsNoExtraReads(t *testing.T) {
+	reads := func(ringBytes int) (n int) {
+		w := worldWithHistory(t, Config{RingBytes: ringBytes, StreamBytes: 1 << 30}, 1000, 12<<10, scattered)
+		w.onRead = func() { n++ }
+		replayHistory(t, w)
+		return n
+	}
+	without := reads(1)
+	for _, megabytes := range []int{2, 5, 8, 10} {
+		require.LessOrEqual(t, reads(megabytes<<20), without, "%d MiB", megabytes)
+	}
 }
