@@ -327,6 +327,9 @@ func (j *problemFinder) backup() {
 	switch {
 	case best == nil:
 		return
+	case best.BehindSeconds >= backupBehind && time.Since(time.UnixMilli(best.StoredMs)).Abs() < backupBehind*time.Second:
+		p.What = fmt.Sprintf("the continuous backup is behind: it is storing changes that were made %s ago", span(best.BehindSeconds))
+		p.Advice = "if the lag keeps growing, check that member's CPU and the speed of the backup storage. To follow it, run"
 	case best.BehindSeconds >= backupBehind:
 		p.What = fmt.Sprintf("the continuous backup is behind: it has pending changes and has stored nothing for %s",
 			span(best.BehindSeconds))

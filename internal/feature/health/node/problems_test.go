@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -76,6 +77,9 @@ func TestEachFaultIsReportedWithAdvice(t *testing.T) {
 		}, kvdpb.Problem_BACKUP_BEHIND,
 			"has pending changes and has stored nothing for 5 minutes: m2 reports: there is no directory /mnt here",
 			"kvctl backup status"},
+		{"backup catching up", func(s *kvdpb.StatusResponse, _ *census) {
+			s.Members[1].Report.Archiver = &kvdpb.ArchiverReport{Writing: true, BehindSeconds: 300, StoredMs: time.Now().UnixMilli()}
+		}, kvdpb.Problem_BACKUP_BEHIND, "it is storing changes that were made 5 minutes ago", "kvctl backup status"},
 		{"backup with unreachable storage", func(s *kvdpb.StatusResponse, _ *census) {
 			s.Members[1].Report.Archiver = &kvdpb.ArchiverReport{Writing: true, Error: "no directory"}
 		}, kvdpb.Problem_BACKUP_BEHIND, "have not been checked: m2 reports: no directory", "kvctl backup status"},
