@@ -336,7 +336,7 @@ pods: build ## Write 100 GB of synthetic Kubernetes pods to one member, and meas
 	$(MEASURE) pods $(ARGS)
 
 .PHONY: capacity test-capacity
-capacity: build ## Write 30 GB of pods to members with 3 to 5 GB disks, replace a disk, and restore the backup. Needs root and 45 GB.
+capacity: build ## Write 30 GB of pods to members with 3 to 5 GB disks, replace a disk, and restore the backup. Needs root and 50 GB.
 	unshare --mount $(MEASURE) capacity $(ARGS)
 
 test-capacity:

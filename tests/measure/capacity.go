@@ -1,9 +1,11 @@
 package main
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"flag"
+	"fmt"
 	"os"
 	"path/filepath"
 	"sync/atomic"
@@ -74,6 +76,9 @@ func (r *capacityRun) operate(ctx context.Context, c *diskCluster) error {
 	if err := r.grow(ctx, c, w); err != nil {
 		return err
 	}
+	if err := r.underWrites(ctx, c, w, "the backup caught up", c.awaitBackup); err != nil {
+		return err
+	}
 	// As after a day, the restore will start from a base that no member could hold uncompressed.
 	if err := r.underWrites(ctx, c, w, "stored a new base", func(ctx context.Context) error { return r.storeBase(ctx, c) }); err != nil {
 		return err
@@ -90,8 +95,11 @@ func (r *capacityRun) operate(ctx context.Context, c *diskCluster) error {
 		return err
 	}
 	logf("the watch got all %d writes, none was rejected for lack of space, and %d attempts failed", w.writes.Load(), w.retries.Load())
-	if _, err := c.kvctl(ctx, "backup", "stop"); err != nil {
+	if err := c.awaitBackup(ctx); err != nil {
 		return err
+	}
+	if out, err := c.kvctl(ctx, "backup", "stop"); err != nil || !bytes.Contains(out, []byte("It has everything")) {
+		return errors.Join(err, fmt.Errorf("the backup may be incomplete: %s", out))
 	}
 	began := time.Now()
 	if r.hash, err = c.hash(ctx, last.Header.Revision); err == nil {

@@ -126,7 +126,8 @@ func (c *diskCluster) replace(ctx context.Context) error {
 	if err := errors.Join(lost.Kill(), lost.destroyDisk()); err != nil {
 		return err
 	}
-	if _, err := c.kvctl(ctx, "member", "remove", lost.Name); err != nil {
+	// The removal is refused while a surviving replica is behind.
+	if err := c.eventually(ctx, "member", "remove", "--command-timeout=1m", lost.Name); err != nil {
 		return err
 	}
 	if err := c.add(ctx); err != nil {
@@ -136,15 +137,53 @@ func (c *diskCluster) replace(ctx context.Context) error {
 }
 
 // eventually repeats a command of kvctl until it succeeds.
-func (c *diskCluster) eventually(ctx context.Context, args ...string) (err error) {
-	waiting, cancel := context.WithTimeout(ctx, startTimeout)
+func (c *diskCluster) eventually(ctx context.Context, args ...string) error {
+	return retry(ctx, func() error {
+		_, err := c.kvctl(ctx, args...)
+		return err
+	})
+}
+
+// retry calls try until it succeeds, for up to an hour, and logs its error once a minute.
+func retry(ctx context.Context, try func() error) (err error) {
+	waiting, cancel := context.WithTimeout(ctx, time.Hour)
 	defer cancel()
+	logged := time.Now()
 	for range timeutil.Every(waiting, 2*time.Second) {
-		if _, err = c.kvctl(ctx, args...); err == nil {
-			break
+		if err = try(); err == nil {
+			return nil
+		}
+		if time.Since(logged) >= time.Minute {
+			logf("waiting: %.400s", err)
+			logged = time.Now()
 		}
 	}
-	return err
+	return errors.Join(err, waiting.Err())
+}
+
+// awaitBackup waits until the continuous backup has its normal lag of under ten seconds.
+func (c *diskCluster) awaitBackup(ctx context.Context) error {
+	return retry(ctx, func() error {
+		out, err := c.kvctl(ctx, "backup", "status", "-w", "json")
+		if err != nil {
+			return err
+		}
+		var status struct {
+			Members []struct {
+				Writing                 bool
+				Revision, BehindSeconds int64
+			}
+		}
+		if err := json.Unmarshal(out, &status); err != nil {
+			return err
+		}
+		for _, m := range status.Members {
+			if m.Writing && m.Revision > 0 && m.BehindSeconds < 10 {
+				return nil
+			}
+		}
+		return fmt.Errorf("the backup is behind: %+v", status.Members)
+	})
 }
 
 // advisesMember reports whether `kvctl status` advises to add a member.
