@@ -21,8 +21,8 @@ func New(t testing.TB, o cluster.Options) *cluster.Cluster {
 	if underTest {
 		o.Binary = Kvd.Path(t)
 	}
-	// The first call of TempDir registers the removal of all of the test's directories, and cleanups
-	// run in reverse order. Members that write to such a directory thus stop before it is removed.
+	// The first call of TempDir registers the removal of all of the test's directories, and
+	// cleanups run in reverse order. Members that write to one of them thus stop before that.
 	t.TempDir()
 	c, err := cluster.New(o)
 	require.NoError(t, err)
