@@ -359,7 +359,8 @@ func (a *Archiver) begin(ctx context.Context, where destination) *job {
 	ctx, cancel := context.WithCancel(ctx)
 	j := &job{where: where, cancel: cancel, done: make(chan struct{}), flushes: make(chan flushRequest), baseNews: make(chan struct{}, 1)}
 	j.leases.observing, j.leases.news = make(ctxMutex, 1), make(chan struct{}, 1)
-	a.update(func(p *progress) { *p = progress{job: j, waiting: time.Now()} })
+	backlog := a.cfg.Newest().Revision
+	a.update(func(p *progress) { *p = progress{job: j, waiting: time.Now(), backlog: backlog} })
 	go func() {
 		defer close(j.done)
 		defer cancel()

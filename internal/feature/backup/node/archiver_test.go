@@ -25,6 +25,7 @@ import (
 	"github.com/kvd-io/kvd/backup/archive/store/storetest"
 	"github.com/kvd-io/kvd/backup/archive/target"
 	"github.com/kvd-io/kvd/backup/etcdfile"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/internal/feature/backup/damage"
 	"github.com/kvd-io/kvd/lease"
 	"github.com/kvd-io/kvd/placement/authstate"
@@ -478,4 +479,36 @@ func TestBackupWritersAreOrderedByIDWithSequencerLast(t *testing.T) {
 	members := []*kvdpb.Member{{Id: 5, Name: "a"}, {Id: 3, Name: "b"}, {Id: 1, Name: "learner", Learner: true}, {Id: 2}, {Id: 4, Name: "c"}}
 	require.Equal(t, []uint64{4, 5, 3}, order(members, 3))
 	require.Equal(t, []uint64{3, 4, 5}, order(members, 0))
+}
+
+func TestNewWriterReportsTheLagThatItTookOver(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f, s := newFake(t), &storetest.Memory{}
+		run(t, f, s, func(*Archiver) { time.Sleep(10 * time.Second) })
+		for range 100 {
+			f.write(1)
+			time.Sleep(10 * time.Second)
+		}
+
+		cfg := f.config(s)
+		cfg.Watch = func(ctx context.Context, from int64, fn func([]*mvccpb.Event, int64) error) error {
+			return f.watch(ctx, from, func(events []*mvccpb.Event, _ int64) error {
+				for _, e := range events {
+					if !timeutil.Sleep(ctx, time.Second) {
+						return ctx.Err()
+					}
+					if err := fn([]*mvccpb.Event{e}, e.Kv.ModRevision); err != nil {
+						return err
+					}
+				}
+				return nil
+			})
+		}
+		a := New(cfg)
+		go a.Run(t.Context())
+		time.Sleep(30 * time.Second)
+		require.Greater(t, a.Describe().BehindSeconds, int64(600))
+		time.Sleep(2 * time.Minute)
+		require.Zero(t, a.Describe().BehindSeconds)
+	})
 }

@@ -30,6 +30,8 @@ type progress struct {
 	// stored is the last stored revision, and storedAt when this job last stored a file.
 	stored   int64
 	storedAt time.Time
+	// backlog is the cluster's revision at the start of this job.
+	backlog int64
 	// waiting is the time since which changes have been waiting to be stored, or zero if there are
 	// none.
 	waiting time.Time
@@ -92,11 +94,18 @@ func (a *Archiver) stored(l archive.Log) {
 	now, newest := time.Now(), a.cfg.Newest()
 	a.update(func(p *progress) {
 		before := cmp.Or(p.waiting, now)
+		// Changes from before the job's start have waited longer than the job has observed. The
+		// first file is stored at once, so only later files show that the job is behind.
+		inherited := l.To < p.backlog && !p.storedAt.IsZero()
 		p.stored, p.storedAt, p.err, p.waiting = l.To, now, nil, time.Time{}
 		if newest.Revision > l.To {
 			// l.Time is the timestamp of the first unstored revision. It comes from the same clock
 			// as newest.Time, so their difference is the lag.
-			p.waiting = now.Add(-min(max(newest.Time.Sub(l.Time), 0), now.Sub(before)))
+			lag := max(newest.Time.Sub(l.Time), 0)
+			if !inherited {
+				lag = min(lag, now.Sub(before))
+			}
+			p.waiting = now.Add(-lag)
 		}
 	})
 }
