@@ -21,19 +21,14 @@ type historyReader struct {
 	hub      *Hub
 	segments []*segment
 	cursors  []historyCursor // one for each segment
-	// from is the first revision that has not been skipped.
-	from int64
 	// end is the last revision to read, which the first read sets. If it followed new writes, the
 	// cursors would end at different revisions, and the group would always stay some steps behind.
 	end int64
 	// compacted is the compaction revision at the reader's creation.
 	compacted int64
-	// resumed is set if the reader was kept from an earlier step.
-	resumed bool
 }
 
-// historyCursor holds all events of one segment from revision historyReader.from up to, but
-// excluding, revision next.
+// historyCursor holds all undelivered events of one segment before revision next.
 type historyCursor struct {
 	entries []*entry
 	next    int64
@@ -59,6 +54,7 @@ func (r *historyReader) read(ctx context.Context, span keyspace.Span, from, to i
 		return nil, from - 1, errMoved
 	}
 	r.skipTo(from)
+	resumed := r.end != 0
 	r.end = cmp.Or(r.end, to)
 	to = min(to, r.end)
 	upto = to
@@ -74,16 +70,16 @@ func (r *historyReader) read(ctx context.Context, span keyspace.Span, from, to i
 			continue
 		}
 		end := upto
-		if r.resumed && room > 0 { // a new reader does not read ahead, because it may not be kept
+		if resumed && room > 0 { // a new reader does not read ahead, because it may not be kept
 			end = to
 		}
-		if err := r.fill(ctx, c, s, span, end); err != nil {
+		if err := r.fill(ctx, c, s, span, from, end); err != nil {
 			return nil, from - 1, fmt.Errorf("read events of %v from revision %d: %w", s.span, from, err)
 		}
 		room -= int64(c.bytes)
 		upto = min(upto, c.next-1)
 	}
-	for r.resumed && upto > from && r.exceedsWindow(upto) {
+	for resumed && upto > from && r.exceedsWindow(upto) {
 		upto = from + (upto-from)/2
 	}
 	lists := make([][]*entry, len(r.cursors))
@@ -95,11 +91,11 @@ func (r *historyReader) read(ctx context.Context, span keyspace.Span, from, to i
 
 // fill reads the next events of a segment into its cursor. Reads start small and double in size, so
 // that little is wasted if the client stops reading.
-func (r *historyReader) fill(ctx context.Context, c *historyCursor, s *segment, span keyspace.Span, to int64) error {
+func (r *historyReader) fill(ctx context.Context, c *historyCursor, s *segment, span keyspace.Span, from, to int64) error {
 	// The limit of a read counts only keys and values, and its last revision may exceed it. Use the
 	// previous read to estimate which limit fills half of this segment's share of memory.
 	limit := max(r.firstLimit(), min(2*c.limit, r.hub.cfg.WindowBytes/2, c.limit*r.share()/(2*c.bytes+1)))
-	entries, next, err := r.hub.readSegment(ctx, s, s.span.Intersect(span), r.from, to, limit)
+	entries, next, err := r.hub.readSegment(ctx, s, s.span.Intersect(span), from, to, limit)
 	if err != nil {
 		return err
 	}
@@ -134,7 +130,6 @@ func (r *historyReader) exceedsWindow(upto int64) bool {
 
 // skipTo drops the events before a revision.
 func (r *historyReader) skipTo(from int64) {
-	r.from = from
 	for i := range r.cursors {
 		c := &r.cursors[i]
 		skipped := upTo(c.entries, from-1)
@@ -163,7 +158,6 @@ func (g *group) takeReaderLocked() *historyReader {
 	if r == nil || r.end <= g.pos.Load() || r.compacted != compacted || !slices.Equal(r.segments, segments) {
 		return &historyReader{hub: g.hub, segments: segments, cursors: make([]historyCursor, len(segments)), compacted: compacted}
 	}
-	r.resumed = true
 	return r
 }
 
