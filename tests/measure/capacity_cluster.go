@@ -15,8 +15,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"golang.org/x/sys/unix"
 
-	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/probe"
 )
 
 // diskCluster is a cluster with three replicas per shard, in which every member has its own file
@@ -145,20 +145,18 @@ func (c *diskCluster) eventually(ctx context.Context, args ...string) error {
 }
 
 // retry calls try until it succeeds, for up to an hour, and logs its error once a minute.
-func retry(ctx context.Context, try func() error) (err error) {
+func retry(ctx context.Context, try func() error) error {
 	waiting, cancel := context.WithTimeout(ctx, time.Hour)
 	defer cancel()
 	logged := time.Now()
-	for range timeutil.Every(waiting, 2*time.Second) {
-		if err = try(); err == nil {
-			return nil
-		}
-		if time.Since(logged) >= time.Minute {
+	return probe.Until(waiting, 2*time.Second, func(context.Context) error {
+		err := try()
+		if err != nil && time.Since(logged) >= time.Minute {
 			logf("waiting: %.400s", err)
 			logged = time.Now()
 		}
-	}
-	return errors.Join(err, waiting.Err())
+		return err
+	})
 }
 
 // awaitBackup waits until the continuous backup has its normal lag of under ten seconds.
