@@ -84,7 +84,8 @@
 // ErrCorrupt, and affect only one store (damage.go). The Open or the read that encounters
 // corruption reports it. It is never skipped, because a manifest that is corrupt in the middle
 // would otherwise show an older state of the database (manifest.go). Any data that can be read is
-// correct.
+// correct, unless a file was swapped for a valid file of exactly the same size. Only a comparison
+// of replicas finds that.
 //
 // # Dropped, staged and absorbed spans
 //

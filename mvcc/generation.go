@@ -103,10 +103,11 @@ func (s *Store) openGeneration(name string) (*generation, error) {
 	g.slots = opts.Experimental.CompactionScheduler.(*dbSlots)
 	opts.EventListener.FlushBegin = func(pebble.FlushInfo) { g.clearUnflushed() }
 	dir := fs.PathJoin(s.dir, name)
-	checked := &rewriteCheckFS{FS: storeFS{opts.FS, s, dir}, dir: dir}
+	g.files = inventory.New(storeFS{opts.FS, s, dir}, []string{dir}, tableSuffix, valuesSuffix)
+	g.files.OnResized = s.fileResized
+	checked := &rewriteCheckFS{FS: g.files, dir: dir}
 	opts.EventListener.BlobFileRewriteBegin = checked.begin
-	g.files = inventory.New(checked, []string{dir}, tableSuffix, valuesSuffix)
-	opts.FS = g.files
+	opts.FS = checked
 	opts.MemTableSize = s.engine.memtableBytesOf(dir)
 	charges := blobChargesIn(fs, dir)
 	g.layout = s.engine.layoutOf(dir, charges.private+charges.shared)

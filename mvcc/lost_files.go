@@ -51,6 +51,14 @@ func (s *Store) checkLostFiles() {
 	}
 }
 
+// fileResized marks the store as damaged, and returns the error for the read that found a file of
+// the wrong size. It is not Pebble's corruption error, which is fatal for blob files (valuesFile).
+func (s *Store) fileResized(cause error) error {
+	err := fmt.Errorf("%w: %w", ErrCorrupt, cause)
+	s.harm(err)
+	return err
+}
+
 // storeFS marks a store as failed when a write finds its directory missing. As with other
 // corruption, the remaining stores keep running.
 type storeFS struct {

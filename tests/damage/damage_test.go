@@ -51,7 +51,10 @@ func TestCorruptReplicaStoresAreRepairedWithoutDataLoss(t *testing.T) {
 	for i, at := range rng.Perm(*rounds) {
 		k, began := Kinds[at%len(Kinds)], time.Now()
 		running, owns := rng.IntN(3) == 0, rng.IntN(2) == 0
-		if !running {
+		if running {
+			// Keep compactions from deleting the chosen file before it is corrupted.
+			require.NoError(t, m.Pause())
+		} else {
 			require.NoError(t, m.Stop(testcluster.Context(t)))
 		}
 		stores, err := Shards(m.DataDir)
@@ -60,6 +63,7 @@ func TestCorruptReplicaStoresAreRepairedWithoutDataLoss(t *testing.T) {
 		s := stores[rng.IntN(len(stores))]
 		require.NoError(t, s.Spoil(k, rng))
 		if running {
+			require.NoError(t, m.Resume())
 			w.check(t, m)
 			// Restart the member, because its reads so far may have come from memory instead of
 			// from the corrupt files.

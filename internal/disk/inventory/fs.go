@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
@@ -15,6 +16,10 @@ import (
 // FS is the file system of one database. It records which files the database needs.
 type FS struct {
 	vfs.FS
+	// OnResized, if set, is called when a read finds a table or blob file of the wrong size. The
+	// read returns its result instead of pebble.ErrCorruption.
+	OnResized func(error) error
+
 	dirs, extensions []string
 
 	mu sync.Mutex
@@ -31,6 +36,8 @@ type entry struct {
 	inode uint64
 	// size is the largest size of this file that [FS.Check] has seen, in bytes.
 	size int64
+	// finalSize is the size of a completed table or blob file. It is 0 for all other files.
+	finalSize int64
 }
 
 // New returns a file system that tracks the files directly in dirs: Pebble's current manifest, its
@@ -54,9 +61,16 @@ func (f *FS) needs(path string, open bool) bool {
 }
 
 func (f *FS) expect(path string) {
-	if f.needs(path, false) {
-		f.store(path, &entry{})
+	if !f.needs(path, false) {
+		return
 	}
+	e := &entry{}
+	if immutable(path) {
+		if info, err := f.Stat(path); err == nil {
+			e.finalSize = info.Size()
+		}
+	}
+	f.store(path, e)
 }
 
 func (f *FS) store(path string, e *entry) {
@@ -157,6 +171,15 @@ type openFile struct {
 	fs    *FS
 	path  string
 	entry *entry
+	// written counts the bytes that were appended.
+	written atomic.Int64
+}
+
+// Write implements vfs.File.
+func (o *openFile) Write(p []byte) (int, error) {
+	n, err := o.File.Write(p)
+	o.written.Add(int64(n))
+	return n, err
 }
 
 // Close implements vfs.File.
@@ -165,6 +188,8 @@ func (o *openFile) Close() error {
 	f.mu.Lock()
 	switch {
 	case f.files[o.path] != o.entry:
+	case immutable(o.path):
+		f.files[o.path] = &entry{finalSize: o.written.Load()}
 	case f.needs(o.path, false):
 		f.files[o.path] = &entry{}
 	default:

@@ -1,0 +1,53 @@
+package inventory
+
+import (
+	"fmt"
+	"path/filepath"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/vfs"
+)
+
+// immutable reports whether Pebble writes the file once, from start to end, and then only reads it.
+func immutable(path string) bool {
+	extension := filepath.Ext(path)
+	return extension == ".sst" || extension == ".blob"
+}
+
+// Open implements vfs.FS. Reads of a table or blob file fail once its size has changed.
+func (f *FS) Open(name string, opts ...vfs.OpenOption) (vfs.File, error) {
+	file, err := f.FS.Open(name, opts...)
+	if err != nil {
+		return nil, err
+	}
+	f.mu.Lock()
+	e := f.files[filepath.Clean(name)]
+	f.mu.Unlock()
+	if e == nil || e.finalSize == 0 {
+		return file, nil
+	}
+	return &immutableFile{File: file, fs: f, path: name, size: e.finalSize}, nil
+}
+
+// immutableFile is a table or blob file that is open for reading.
+type immutableFile struct {
+	vfs.File
+	fs   *FS
+	path string
+	size int64
+}
+
+// ReadAt implements io.ReaderAt. It checks the size after reading, so that it also notices a file
+// that was overwritten in the meantime.
+func (f *immutableFile) ReadAt(p []byte, at int64) (int, error) {
+	n, err := f.File.ReadAt(p, at)
+	info, statErr := f.Stat()
+	if statErr != nil || info.Size() == f.size {
+		return n, err
+	}
+	err = fmt.Errorf("%s has %d bytes and should have %d", f.path, info.Size(), f.size)
+	if f.fs.OnResized != nil {
+		return 0, f.fs.OnResized(err)
+	}
+	return 0, fmt.Errorf("%w: %w", pebble.ErrCorruption, err)
+}
