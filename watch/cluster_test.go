@@ -39,6 +39,10 @@ type cluster struct {
 	// workload is only for the test's own goroutine, so that a seed repeats the same requests.
 	// faults decides delays and lost responses.
 	workload, faults *rand.Rand
+	// roundTrip delays each call from the second member to the first.
+	roundTrip time.Duration
+	// reliable turns off the loss of responses in Resolve.
+	reliable bool
 
 	mu struct {
 		sync.Mutex
@@ -95,6 +99,7 @@ func (c *cluster) close() {
 
 // Conn implements Peers.
 func (c *cluster) Conn(member uint64) (*grpc.ClientConn, error) {
+	time.Sleep(c.roundTrip)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.mu.gone {
@@ -140,7 +145,7 @@ func (c *cluster) Resolve(ctx context.Context, rev int64, shards []uint64, answe
 			c.mu.Lock()
 			s := c.mu.world.shards[id]
 			r := c.mu.world.resolved(id)
-			serves := s.opened && c.faults.IntN(10) > 0
+			serves := s.opened && (c.reliable || c.faults.IntN(10) > 0)
 			c.mu.Unlock()
 			if serves {
 				answer(r)

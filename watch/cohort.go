@@ -1,7 +1,6 @@
 package watch
 
 import (
-	"context"
 	"errors"
 	"math"
 	"time"
@@ -170,9 +169,7 @@ func (g *group) readOn(out *outcome) {
 		// their resolved revision advances.
 		return
 	}
-	ctx, cancel := context.WithTimeout(h.ctx, readTimeout)
-	entries, upto, err := reader.read(ctx, g.span, pos+1, to)
-	cancel()
+	entries, upto, err := reader.read(h.ctx, g.span, pos+1, to)
 	g.bulk = upto < to
 	var compacted *mvcc.CompactedError
 	switch {

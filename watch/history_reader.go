@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"slices"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
@@ -14,6 +16,9 @@ import (
 // A step can deliver events only up to the lowest revision that it has read from any segment. The
 // reader keeps the later events, and the next step reads only the segments that have run out. The
 // number of reads thus depends on the amount of history, and not on the number of shards.
+//
+// Segments on other members are read in concurrent batches. Usually only one segment runs out in a
+// step, so its batch also includes the segments that will run out next.
 //
 // Resolved history never changes, so the kept events stay valid. A reader may be discarded between
 // any two steps.
@@ -26,6 +31,9 @@ type historyReader struct {
 	end int64
 	// compacted is the compaction revision at the reader's creation.
 	compacted int64
+	// batchSize is the number of concurrent reads from other members. It doubles after a success
+	// and returns to 1 after a failure, so that reads also finish in time over a slow link.
+	batchSize int
 }
 
 // historyCursor holds all undelivered events of one segment before revision next.
@@ -35,7 +43,14 @@ type historyCursor struct {
 	// limit is the byte limit of the last read, and bytes is the memory of its result. The events
 	// of a read share allocations, so that memory is in use until all of them are skipped.
 	limit, bytes int
+	// start is the first revision of the last read. Earlier entries come from the read before it,
+	// whose memory is earlierBytes.
+	start        int64
+	earlierBytes int
 }
+
+// holdsTwoReads reports whether the cursor still has events from before its last read.
+func (c *historyCursor) holdsTwoReads() bool { return len(c.entries) > 0 && c.entries[0].rev < c.start }
 
 const (
 	// Between their steps, all readers of a hub together keep at most 1/allReadersDivisor of
@@ -43,7 +58,9 @@ const (
 	allReadersDivisor = 2
 	oneReaderDivisor  = 4
 	// cursorBytes is the size of a cursor without its events.
-	cursorBytes = 48
+	cursorBytes = 64
+	// maxBatchSize limits a reader's concurrent reads from other members.
+	maxBatchSize = 16
 )
 
 // read returns the events of span with revisions in [from, to], from memory, disk or another
@@ -57,27 +74,9 @@ func (r *historyReader) read(ctx context.Context, span keyspace.Span, from, to i
 	resumed := r.end != 0
 	r.end = cmp.Or(r.end, to)
 	to = min(to, r.end)
-	upto = to
-	for i := range r.cursors {
-		if next := r.cursors[i].next; next > from {
-			upto = min(upto, next-1)
-		}
-	}
-	room := int64(r.hub.cfg.RingBytes/oneReaderDivisor) - r.bytes()
-	for i, s := range r.segments {
-		c := &r.cursors[i]
-		if c.next > from {
-			continue
-		}
-		end := upto
-		if resumed && room > 0 { // a new reader does not read ahead, because it may not be kept
-			end = to
-		}
-		if err := r.fill(ctx, c, s, span, from, end); err != nil {
-			return nil, from - 1, fmt.Errorf("read events of %v from revision %d: %w", s.span, from, err)
-		}
-		room -= int64(c.bytes)
-		upto = min(upto, c.next-1)
+	// A new reader does not read ahead, because it may not be kept.
+	if upto, err = r.refill(ctx, span, from, to, resumed); err != nil {
+		return nil, from - 1, err
 	}
 	for resumed && upto > from && r.exceedsWindow(upto) {
 		upto = from + (upto-from)/2
@@ -89,17 +88,91 @@ func (r *historyReader) read(ctx context.Context, span keyspace.Span, from, to i
 	return merge(lists), upto, nil
 }
 
-// fill reads the next events of a segment into its cursor. Reads start small and double in size, so
+// refill reads the segments whose cursors end before revision from. It returns the last revision
+// that all cursors then cover.
+func (r *historyReader) refill(ctx context.Context, span keyspace.Span, from, to int64, readAhead bool) (upto int64, err error) {
+	upto = to
+	var local, remote []int
+	for i, s := range r.segments {
+		switch next := r.cursors[i].next; {
+		case next > from:
+			upto = min(upto, next-1)
+		case s.source.local:
+			local = append(local, i)
+		default:
+			remote = append(remote, i)
+		}
+	}
+	for len(local)+len(remote) > 0 {
+		readAhead = readAhead && r.bytes() < int64(r.hub.cfg.RingBytes/oneReaderDivisor)
+		end := upto
+		if readAhead {
+			end = to
+		}
+		var batch []int
+		if len(local) > 0 {
+			batch, local = local[:1], local[1:]
+			err = r.fill(ctx, batch[0], span, from, end)
+		} else {
+			n := min(len(remote), r.batchSize)
+			batch, remote = remote[:n:n], remote[n:]
+			if readAhead {
+				batch = append(batch, r.runningLow(from, to, r.batchSize-n)...)
+			}
+			err = r.fillBatch(ctx, batch, span, from, end)
+		}
+		if err != nil {
+			return 0, err
+		}
+		for _, i := range batch {
+			upto = min(upto, r.cursors[i].next-1)
+		}
+	}
+	return upto, nil
+}
+
+// runningLow returns up to n segments on other members whose cursors will run out next, and have
+// room for another read.
+func (r *historyReader) runningLow(from, to int64, n int) (segments []int) {
+	for i, s := range r.segments {
+		if c := &r.cursors[i]; !s.source.local && from < c.next && c.next <= to && !c.holdsTwoReads() && c.bytes < r.share() {
+			segments = append(segments, i)
+		}
+	}
+	slices.SortFunc(segments, func(a, b int) int { return cmp.Compare(r.cursors[a].next, r.cursors[b].next) })
+	return segments[:min(n, len(segments))]
+}
+
+// fillBatch calls fill for several segments concurrently.
+func (r *historyReader) fillBatch(ctx context.Context, batch []int, span keyspace.Span, from, to int64) error {
+	reads, ctx := errgroup.WithContext(ctx)
+	for _, i := range batch {
+		reads.Go(func() error { return r.fill(ctx, i, span, from, to) })
+	}
+	if err := reads.Wait(); err != nil {
+		r.batchSize = 1
+		return err
+	}
+	r.batchSize = min(2*r.batchSize, maxBatchSize)
+	return nil
+}
+
+// fill appends the next events of segment i to its cursor. Reads start small and double in size, so
 // that little is wasted if the client stops reading.
-func (r *historyReader) fill(ctx context.Context, c *historyCursor, s *segment, span keyspace.Span, from, to int64) error {
+func (r *historyReader) fill(ctx context.Context, i int, span keyspace.Span, from, to int64) error {
+	ctx, cancel := context.WithTimeout(ctx, readTimeout)
+	defer cancel()
+	c, s := &r.cursors[i], r.segments[i]
+	from = max(from, c.next)
 	// The limit of a read counts only keys and values, and its last revision may exceed it. Use the
 	// previous read to estimate which limit fills half of this segment's share of memory.
 	limit := max(r.firstLimit(), min(2*c.limit, r.hub.cfg.WindowBytes/2, c.limit*r.share()/(2*c.bytes+1)))
 	entries, next, err := r.hub.readSegment(ctx, s, s.span.Intersect(span), from, to, limit)
 	if err != nil {
-		return err
+		return fmt.Errorf("read events of %v from revision %d: %w", s.span, from, err)
 	}
-	*c = historyCursor{entries: slices.Clone(entries), next: next, limit: limit} // entries may alias a ring buffer
+	// Copy the list, because it may alias a ring buffer.
+	*c = historyCursor{entries: slices.Concat(c.entries, entries), next: next, limit: limit, start: from, earlierBytes: c.bytes}
 	for _, e := range entries {
 		c.bytes += entryOverhead + e.size() + len(e.prev.Load().GetPrevKv().GetValue())
 	}
@@ -143,21 +216,41 @@ func (r *historyReader) skipTo(from int64) {
 func (r *historyReader) bytes() (n int64) {
 	for i := range r.cursors {
 		n += cursorBytes
-		if c := &r.cursors[i]; len(c.entries) > 0 {
+		c := &r.cursors[i]
+		if len(c.entries) > 0 {
 			n += int64(c.bytes)
+		}
+		if c.holdsTwoReads() {
+			n += int64(c.earlierBytes)
 		}
 	}
 	return n
 }
 
-// takeReaderLocked returns the reader for a catch-up group's next step. After a change of segments
-// or a compaction, it returns a new one, so that the stores decide again what can be read.
+// setSegments changes the segments to read. It keeps the cursors of those that remain, because a
+// large store splits or moves some shard most of the time.
+func (r *historyReader) setSegments(segments []*segment) {
+	if slices.Equal(r.segments, segments) {
+		return
+	}
+	cursors := make([]historyCursor, len(segments))
+	for i, s := range segments {
+		if old := slices.Index(r.segments, s); old >= 0 {
+			cursors[i] = r.cursors[old]
+		}
+	}
+	r.segments, r.cursors = segments, cursors
+}
+
+// takeReaderLocked returns the reader for a catch-up group's next step. After a compaction, it
+// returns a new one, so that the stores decide again what can be read.
 func (g *group) takeReaderLocked() *historyReader {
 	r, segments, compacted := g.mu.reader, g.mu.segments, g.hub.compacted.Load()
 	g.dropReaderLocked()
-	if r == nil || r.end <= g.pos.Load() || r.compacted != compacted || !slices.Equal(r.segments, segments) {
-		return &historyReader{hub: g.hub, segments: segments, cursors: make([]historyCursor, len(segments)), compacted: compacted}
+	if r == nil || r.end <= g.pos.Load() || r.compacted != compacted {
+		r = &historyReader{hub: g.hub, compacted: compacted, batchSize: 1}
 	}
+	r.setSegments(segments)
 	return r
 }
 

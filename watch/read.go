@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	// readTimeout limits the read of one chunk of history.
+	// readTimeout limits the read of one chunk of history from one segment.
 	readTimeout = 10 * time.Second
 	// minRead is the minimum number of bytes to read from each segment, when the byte limit of one
 	// history read is divided among several segments.
