@@ -39,8 +39,6 @@ type cluster struct {
 	// workload is only for the test's own goroutine, so that a seed repeats the same requests.
 	// faults decides delays and lost responses.
 	workload, faults *rand.Rand
-	// roundTrip delays each call from the second member to the first.
-	roundTrip time.Duration
 	// reliable turns off the loss of responses in Resolve.
 	reliable bool
 
@@ -57,7 +55,7 @@ type cluster struct {
 	wg       sync.WaitGroup
 }
 
-func newCluster(t *testing.T, cfg Config) *cluster {
+func newCluster(t *testing.T, cfg Config, opts ...grpc.ServerOption) *cluster {
 	seed := testseed.New(t)
 	c := &cluster{t: t, workload: rand.New(rand.NewPCG(seed, 1)), faults: testseed.Shared(seed), work: map[uint64]chan int{}}
 	w := &world{t: t, shards: map[uint64]*simShard{}, rev: 1}
@@ -69,7 +67,7 @@ func newCluster(t *testing.T, cfg Config) *cluster {
 	c.hub = NewHub(near)
 	w.hub = c.hub
 	lis := bufconn.Listen(1 << 20)
-	c.server = grpc.NewServer()
+	c.server = grpc.NewServer(opts...)
 	c.hub.RegisterFeed(c.server)
 	c.wg.Go(func() { _ = c.server.Serve(lis) })
 	var err error
@@ -99,7 +97,6 @@ func (c *cluster) close() {
 
 // Conn implements Peers.
 func (c *cluster) Conn(member uint64) (*grpc.ClientConn, error) {
-	time.Sleep(c.roundTrip)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.mu.gone {

@@ -52,6 +52,8 @@ type group struct {
 	// bulk is set if a catch-up group's last read of history stopped before the requested revision,
 	// so that more history remains. Only the group's task uses it.
 	bulk bool
+	// batches is also used only by the group's task.
+	batches batchSizer
 
 	mu struct {
 		sync.Mutex

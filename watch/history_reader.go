@@ -31,9 +31,7 @@ type historyReader struct {
 	end int64
 	// compacted is the compaction revision at the reader's creation.
 	compacted int64
-	// batchSize is the number of concurrent reads from other members. It doubles after a success
-	// and returns to 1 after a failure, so that reads also finish in time over a slow link.
-	batchSize int
+	batches   *batchSizer
 }
 
 // historyCursor holds all undelivered events of one segment before revision next.
@@ -59,8 +57,8 @@ const (
 	oneReaderDivisor  = 4
 	// cursorBytes is the size of a cursor without its events.
 	cursorBytes = 64
-	// maxBatchSize limits a reader's concurrent reads from other members.
-	maxBatchSize = 16
+	// A batch that reads ahead aims at 1/batchDivisor of the reader's memory.
+	batchDivisor = 4
 )
 
 // read returns the events of span with revisions in [from, to], from memory, disk or another
@@ -103,23 +101,31 @@ func (r *historyReader) refill(ctx context.Context, span keyspace.Span, from, to
 			remote = append(remote, i)
 		}
 	}
+	if len(remote) > 0 {
+		r.batches.decay()
+	}
+	memory := r.hub.cfg.RingBytes / oneReaderDivisor
 	for len(local)+len(remote) > 0 {
-		readAhead = readAhead && r.bytes() < int64(r.hub.cfg.RingBytes/oneReaderDivisor)
-		end := upto
+		readAhead = readAhead && r.bytes() < int64(memory)
+		// Unless the reader is kept, a read that reaches its limit wastes the rest of its batch.
+		end, batchBytes := upto, minRead
 		if readAhead {
-			end = to
+			end, batchBytes = to, memory/batchDivisor
 		}
 		var batch []int
 		if len(local) > 0 {
 			batch, local = local[:1], local[1:]
 			err = r.fill(ctx, batch[0], span, from, end)
 		} else {
-			n := min(len(remote), r.batchSize)
+			size := r.batches.size(batchBytes)
+			n := min(len(remote), size)
 			batch, remote = remote[:n:n], remote[n:]
 			if readAhead {
-				batch = append(batch, r.runningLow(from, to, r.batchSize-n)...)
+				batch = append(batch, r.runningLow(from, to, size-n)...)
 			}
-			err = r.fillBatch(ctx, batch, span, from, end)
+			if err = r.fillBatch(ctx, batch, span, from, end); err != nil {
+				r.batches.observe(batchBytes) // the link may be slow, so retry with single reads
+			}
 		}
 		if err != nil {
 			return 0, err
@@ -150,10 +156,11 @@ func (r *historyReader) fillBatch(ctx context.Context, batch []int, span keyspac
 		reads.Go(func() error { return r.fill(ctx, i, span, from, to) })
 	}
 	if err := reads.Wait(); err != nil {
-		r.batchSize = 1
 		return err
 	}
-	r.batchSize = min(2*r.batchSize, maxBatchSize)
+	for _, i := range batch {
+		r.batches.observe(r.cursors[i].bytes)
+	}
 	return nil
 }
 
@@ -248,7 +255,7 @@ func (g *group) takeReaderLocked() *historyReader {
 	r, segments, compacted := g.mu.reader, g.mu.segments, g.hub.compacted.Load()
 	g.dropReaderLocked()
 	if r == nil || r.end <= g.pos.Load() || r.compacted != compacted {
-		r = &historyReader{hub: g.hub, compacted: compacted, batchSize: 1}
+		r = &historyReader{hub: g.hub, compacted: compacted, batches: &g.batches}
 	}
 	r.setSegments(segments)
 	return r

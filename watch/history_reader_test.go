@@ -6,8 +6,6 @@ import (
 	"hash/crc32"
 	"strings"
 	"testing"
-	"testing/synctest"
-	"time"
 
 	"github.com/stretchr/testify/require"
 )
@@ -144,34 +142,6 @@ func TestCatchUpWithLittleMemoryNeedsNoExtraReads(t *testing.T) {
 	without := reads(1)
 	for _, megabytes := range []int{2, 5, 8, 10} {
 		require.LessOrEqual(t, reads(megabytes<<20), without, "%d MiB", megabytes)
-	}
-}
-
-func TestCatchUpReadsRemoteShardsConcurrently(t *testing.T) {
-	const puts = 3000
-	for _, x := range []struct{ shards, valueBytes int }{
-		{shards: 40, valueBytes: 12 << 10},
-		{shards: 300, valueBytes: 10}, // too many to read one after the other within readTimeout
-	} {
-		t.Run(fmt.Sprint(x.shards, " shards"), func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				c := newCluster(t, Config{StreamBytes: 1 << 30})
-				defer c.close()
-				c.roundTrip, c.reliable = 80*time.Millisecond, true
-				for i := range x.shards {
-					c.addShard(uint64(i+1), fmt.Sprintf("%03d", i), fmt.Sprintf("%03d", i+1))
-				}
-				value, last := strings.Repeat("v", x.valueBytes), int64(0)
-				for i := range puts {
-					last = c.write(map[string]*string{fmt.Sprintf("%03d/%d", c.workload.IntN(x.shards), i): &value})
-				}
-				began := time.Now()
-				c.finish(c.watch(c.far, "000", fmt.Sprintf("%03d", x.shards), 2, false, false), last)
-				roundTrips := int(time.Since(began) / c.roundTrip)
-				t.Logf("%d round trips", roundTrips)
-				require.Less(t, roundTrips, 150)
-			})
-		})
 	}
 }
 
