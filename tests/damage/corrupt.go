@@ -17,8 +17,8 @@ type Store struct {
 	Dir string
 }
 
-// Shards returns the shard replica stores in a member's data directory that have at least one
-// SSTable, sorted by path.
+// Shards returns the shard replica stores in a member's data directory that have every kind of file
+// to corrupt, sorted by path. That leaves out stores that are being copied or deleted.
 func Shards(dataDir string) ([]Store, error) {
 	found, err := filepath.Glob(filepath.Join(dataDir, "shards", "*-*", "data-*"))
 	if err != nil {
@@ -30,7 +30,11 @@ func Shards(dataDir string) ([]Store, error) {
 		if _, err := fmt.Sscanf(filepath.Base(filepath.Dir(dir)), "%d-%d", &s.Shard, &s.Replica); err != nil || strings.HasSuffix(dir, "-ingest") {
 			continue
 		}
-		if tables, err := s.files(table); err == nil && len(tables) > 0 {
+		lacks := func(part string) bool {
+			paths, err := s.files(part)
+			return err != nil || len(paths) == 0
+		}
+		if !slices.ContainsFunc([]string{table, manifest, manifestMarker, options}, lacks) {
 			all = append(all, s)
 		}
 	}
@@ -67,9 +71,9 @@ var Kinds = []Kind{
 		return s.change(rng, manifest, func([]byte) []byte { return nil })
 	}},
 	{"the manifest missing", func(s Store, rng *rand.Rand) error { return s.remove(rng, manifest) }},
-	{"the marker of the manifest missing", func(s Store, rng *rand.Rand) error { return s.remove(rng, "marker.manifest") }},
+	{"the marker of the manifest missing", func(s Store, rng *rand.Rand) error { return s.remove(rng, manifestMarker) }},
 	{"garbled options", func(s Store, rng *rand.Rand) error {
-		return s.change(rng, "OPTIONS", func([]byte) []byte { return []byte("[Options]\n  bytes") })
+		return s.change(rng, options, func([]byte) []byte { return []byte("[Options]\n  bytes") })
 	}},
 	{"all files missing", func(s Store, _ *rand.Rand) error {
 		return errors.Join(os.RemoveAll(s.Dir), os.Mkdir(s.Dir, 0o700))
@@ -78,8 +82,10 @@ var Kinds = []Kind{
 
 // These substrings identify the kinds of files in a store by name.
 const (
-	table    = ".sst"
-	manifest = "MANIFEST"
+	table          = ".sst"
+	manifest       = "MANIFEST"
+	manifestMarker = "marker.manifest"
+	options        = "OPTIONS"
 )
 
 // Spoil corrupts the store in the given way.

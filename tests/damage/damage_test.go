@@ -48,6 +48,13 @@ func TestCorruptReplicaStoresAreRepairedWithoutDataLoss(t *testing.T) {
 	// read, so corrupting a second member could damage two replicas of one shard.
 	m := c.Members[rng.IntN(len(c.Members))]
 	t.Logf("-seed=%d -rounds=%d: %s has a bad disk", *seed, *rounds, m.Name)
+	testcluster.Eventually(t, func(context.Context) error {
+		stores, err := Shards(m.DataDir)
+		if err == nil && len(stores) == 0 {
+			return errors.New("no store has been flushed yet")
+		}
+		return err
+	})
 	for i, at := range rng.Perm(*rounds) {
 		k, began := Kinds[at%len(Kinds)], time.Now()
 		running, owns := rng.IntN(3) == 0, rng.IntN(2) == 0
