@@ -51,6 +51,9 @@ func (s *Store) checkpointToSend() (*transfer.Checkpoint, error) {
 	if err := s.flush(g); err != nil {
 		return nil, err
 	}
+	if err := g.files.CheckSizes(); err != nil {
+		return nil, err
+	}
 	// The directory stays under construction, so nothing in it is ever synced.
 	fs := s.engine.fs
 	dir := fs.PathJoin(s.dir, fmt.Sprint(sendPrefix, s.engine.checkpoints.Add(1)))

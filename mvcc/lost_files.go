@@ -51,8 +51,8 @@ func (s *Store) checkLostFiles() {
 	}
 }
 
-// fileResized marks the store as damaged, and returns the error for the read that found a file of
-// the wrong size. It is not Pebble's corruption error, which is fatal for blob files (valuesFile).
+// fileResized marks the store as damaged, and returns the error for a file of the wrong size.
+// It is not Pebble's corruption error, which is fatal for blob files (valuesFile).
 func (s *Store) fileResized(cause error) error {
 	err := fmt.Errorf("%w: %w", ErrCorrupt, cause)
 	s.harm(err)

@@ -104,6 +104,9 @@ func (s *Store) checkpoint(dir string, spans []pebble.CheckpointSpan, finish fun
 	if err := fs.begin(dir); err != nil {
 		return err
 	}
+	if err := g.files.CheckSizes(); err != nil {
+		return err
+	}
 	var opts []pebble.CheckpointOption
 	if spans != nil {
 		opts = append(opts, pebble.WithRestrictToSpans(spans))

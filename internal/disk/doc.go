@@ -5,8 +5,8 @@
 // A file operation passes through these wrappers, from top to bottom. Under each store
 // (mvcc/generation.go, mvcc/engine.go):
 //
-//	inventory.FS          records the files that the database needs
 //	mvcc.rewriteCheckFS   verifies a blob file before Pebble rewrites it
+//	inventory.FS          records the files that the database needs, and checks their sizes
 //	mvcc.storeFS          marks the store as failed if its directory is missing
 //	mvcc.buildFS          defers the syncs in a directory that is under construction
 //	bufferedfs            writes tables and blob files in large chunks

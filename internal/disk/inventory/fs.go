@@ -16,8 +16,8 @@ import (
 // FS is the file system of one database. It records which files the database needs.
 type FS struct {
 	vfs.FS
-	// OnResized, if set, is called when a read finds a table or blob file of the wrong size. The
-	// read returns its result instead of pebble.ErrCorruption.
+	// OnResized, if set, is called when a table or blob file has the wrong size. The operation that
+	// found it returns the result instead of pebble.ErrCorruption.
 	OnResized func(error) error
 
 	dirs, extensions []string

@@ -2,6 +2,7 @@ package inventory
 
 import (
 	"fmt"
+	"maps"
 	"path/filepath"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -41,13 +42,33 @@ type immutableFile struct {
 // that was overwritten in the meantime.
 func (f *immutableFile) ReadAt(p []byte, at int64) (int, error) {
 	n, err := f.File.ReadAt(p, at)
-	info, statErr := f.Stat()
-	if statErr != nil || info.Size() == f.size {
-		return n, err
+	if info, statErr := f.Stat(); statErr == nil && info.Size() != f.size {
+		return 0, f.fs.resized(f.path, info.Size(), f.size)
 	}
-	err = fmt.Errorf("%s has %d bytes and should have %d", f.path, info.Size(), f.size)
-	if f.fs.OnResized != nil {
-		return 0, f.fs.OnResized(err)
+	return n, err
+}
+
+// CheckSizes checks the sizes of all tables and blob files. Call it before taking a checkpoint,
+// which links to the files without reading them.
+func (f *FS) CheckSizes() error {
+	f.mu.Lock()
+	files := maps.Clone(f.files)
+	f.mu.Unlock()
+	for path, e := range files {
+		if e.finalSize == 0 {
+			continue
+		}
+		if info, err := f.Stat(path); err == nil && info.Size() != e.finalSize {
+			return f.resized(path, info.Size(), e.finalSize)
+		}
 	}
-	return 0, fmt.Errorf("%w: %w", pebble.ErrCorruption, err)
+	return nil
+}
+
+func (f *FS) resized(path string, got, want int64) error {
+	err := fmt.Errorf("%s has %d bytes and should have %d", path, got, want)
+	if f.OnResized != nil {
+		return f.OnResized(err)
+	}
+	return fmt.Errorf("%w: %w", pebble.ErrCorruption, err)
 }
