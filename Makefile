@@ -10,7 +10,7 @@ MAKEFLAGS += --no-print-directory
 export GOFLAGS := $(shell go env GOFLAGS 2>/dev/null) -trimpath
 
 MODULE  := github.com/kvd-io/kvd
-VERSION := $(shell git describe --tags --always --dirty 2>/dev/null || echo v0.0.0-dev)
+VERSION := $(shell git describe --tags --match 'v[0-9]*' --dirty 2>/dev/null || packaging/version.sh 2>/dev/null || echo v0.0.0-dev)
 COMMIT  := $(shell git rev-parse HEAD 2>/dev/null || echo unknown)
 LDFLAGS := -X $(MODULE)/version.Version=$(VERSION) -X $(MODULE)/version.Commit=$(COMMIT)
 # LDFLAGS stamps the commit, because Go's own VCS stamp would need git to trust the directory's owner. These flags let

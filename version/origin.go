@@ -1,6 +1,7 @@
 package version
 
 import (
+	"fmt"
 	"regexp"
 	"runtime/debug"
 	"strconv"
@@ -24,11 +25,23 @@ func init() {
 	}
 	if version, commit, ok := fromArchive(archived); ok {
 		Version, Commit = version, commit
-		return
-	}
-	if info, ok := debug.ReadBuildInfo(); ok {
+	} else if info, ok := debug.ReadBuildInfo(); ok {
 		Version, Commit = fromBuild(info)
 	}
+	Version = withLevel(Version, Newest)
+}
+
+// withLevel replaces a version that no tag precedes with v0.LEVEL.0-TIME+COMMIT, which sorts by
+// level and then by commit time. packaging/version.sh produces the same form.
+func withLevel(version string, level Level) string {
+	if version == unstamped {
+		return fmt.Sprintf("v0.%d.0-dev", level)
+	}
+	found := neverTagged.FindStringSubmatch(version)
+	if found == nil {
+		return version
+	}
+	return fmt.Sprintf("v0.%d.0-%s+%s%s", level, found[1], found[2], strings.ReplaceAll(found[3], "+", "."))
 }
 
 // fromArchive parses the line that `git archive` fills in: "commit seconds description". The
@@ -52,6 +65,8 @@ func fromArchive(line string) (version, commit string, ok bool) {
 
 var (
 	fullCommit = regexp.MustCompile(`^[0-9a-f]{40,64}$`)
+	// neverTagged matches the Go pseudo-version of a commit that no tag precedes.
+	neverTagged = regexp.MustCompile(`^v0\.0\.0-([0-9]{14})-([0-9a-f]{8})[0-9a-f]{4}(\+dirty)?$`)
 	// untagged matches the end of a Go pseudo-version: the commit time and the first 12 digits of
 	// the commit hash.
 	untagged = regexp.MustCompile(`[-.][0-9]{14}-([0-9a-f]{12})(\+.*)?$`)

@@ -74,3 +74,26 @@ func TestVersionIsDerivedFromGoBuildInfo(t *testing.T) {
 		require.Equal(t, c.commit, commit, name)
 	}
 }
+
+func TestUntaggedVersionIsDerivedFromTheLevel(t *testing.T) {
+	for given, want := range map[string]string{
+		unstamped:                                  "v0.7.0-dev",
+		"v0.0.0-20261221231937-663b4f5d1c69":       "v0.7.0-20261221231937+663b4f5d",
+		"v0.0.0-20261221231937-663b4f5d1c69+dirty": "v0.7.0-20261221231937+663b4f5d.dirty",
+		"v0.3.1-0.20261221231937-663b4f5d1c69":     "v0.3.1-0.20261221231937-663b4f5d1c69",
+		"v0.3.0":                                   "v0.3.0",
+	} {
+		require.Equal(t, want, withLevel(given, Level7))
+	}
+}
+
+func TestReleaseScriptAgreesOnTheUntaggedVersion(t *testing.T) {
+	head, err := exec.Command("git", "log", "-1", "--format=%H %ct").Output()
+	if err != nil || exec.Command("git", "describe", "--tags").Run() == nil {
+		t.Skip("this is not an untagged clone of the repository")
+	}
+	pseudo, _, _ := fromArchive(string(head))
+	printed, err := exec.Command("sh", "../packaging/version.sh").Output()
+	require.NoError(t, err)
+	require.Equal(t, withLevel(pseudo, Newest), strings.TrimSuffix(strings.TrimSpace(string(printed)), ".dirty"))
+}

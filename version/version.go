@@ -10,6 +10,7 @@ import (
 
 var (
 	// Version is kvd's own version, such as v0.1.0, or v0.1.0-12-gabcdef0 between two releases.
+	// Without any tag, it is v0.LEVEL.0-TIME+COMMIT.
 	Version = unstamped
 	// Commit is the git commit that was built.
 	Commit = unknown
