@@ -168,5 +168,15 @@ func (s *Settings) configFile(m Member, all []Member, token string) ([]byte, err
 		ClientTLS: files(serverPair, clientCAFile), PeerTLS: files(peerPair, peerCAFile),
 	})
 	const header = "# Written by kvctl cert, which never changes it again. The keys are kvd's flag names; see kvd(8).\n"
-	return append([]byte(header), text...), err
+	metrics := url.URL{Scheme: "http", Host: net.JoinHostPort(m.ClientURLs[0].Hostname(), "2381")}
+	return fmt.Appendf(nil, "%s%s"+productionHints, header, text, listenURL(metrics)), err
 }
+
+// productionHints are comments, because neither setting is safe for every cluster.
+const productionHints = `
+# History grows until it is compacted. Unless a client compacts, as Kubernetes does, enable this:
+# auto-compaction-retention: 1h
+
+# Serve /metrics and the health checks on a separate port, which has no access control:
+# listen-metrics-urls: %s
+`
