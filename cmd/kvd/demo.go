@@ -254,6 +254,13 @@ Paste into another terminal:
   kvctl put hello world
   kvctl get hello
 
+Delete the key and undo that. If the history shows another revision for the put, use it instead of 2:
+
+  kvctl del hello
+  kvctl history hello
+  kvctl undo hello --to-rev 2 --deleted-only --yes
+  kvctl get hello
+
 Split the key space into two shards at the key m, and check the cluster's health:
 
   kvctl shard split m
