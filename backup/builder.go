@@ -15,6 +15,7 @@ import (
 
 	"github.com/kvd-io/kvd/backup/datadir"
 	"github.com/kvd-io/kvd/backup/etcdfile"
+	"github.com/kvd-io/kvd/internal/base/activity"
 	"github.com/kvd-io/kvd/internal/disk/durable"
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
@@ -114,6 +115,8 @@ func (b *builder) stores(ctx context.Context, dir string) error {
 			mine = append(mine, i)
 		}
 	}
+	passes := (len(mine) + storesPerPass - 1) / storesPerPass
+	activity.From(ctx).Bytes("Restoring", 0, int64(passes)*b.survey.bytes)
 	for some := range slices.Chunk(mine, storesPerPass) {
 		if err := b.pass(ctx, dir, some); err != nil {
 			return err
@@ -177,10 +180,12 @@ func (b *builder) rows(ctx context.Context, imports []*mvcc.Import) error {
 	// ended holds the puts of the current revision whose keys are deleted later in the same
 	// revision.
 	ended, at := map[string]*mvcc.Put{}, int64(0)
+	tracker := activity.From(ctx)
 	return b.reader.Rows(ctx, func(rev etcdfile.Revision, kv *etcdfile.KeyValue) error {
 		if len(kv.Key) == 0 {
 			return nil
 		}
+		tracker.Add(int64(len(kv.Key) + len(kv.Value)))
 		key = keyspace.AppendUser(key[:0], kv.Key)
 		shard := b.shardOf(key)
 		if l := b.leases[kv.Lease]; l != nil && !rev.Tombstone {

@@ -14,6 +14,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/kvd-io/kvd/backup/etcdfile"
+	"github.com/kvd-io/kvd/internal/base/activity"
 	"github.com/kvd-io/kvd/placement/authstate"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -91,6 +92,7 @@ func Restore(ctx context.Context, cfg RestoreConfig) (*Restored, error) {
 		return nil, err
 	}
 	me := c.Member(cfg.Name)
+	activity.From(ctx).SetOutcome("The restore has stopped, and " + cfg.DataDir + " may be incomplete. Run the same command again.")
 	var former *replacedDir
 	if cfg.Replace {
 		if former, err = setAside(cfg.DataDir, cfg.DiscardTenants); err != nil {

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/kvd-io/kvd/backup/etcdfile"
+	"github.com/kvd-io/kvd/internal/base/activity"
 )
 
 // survey summarizes a full scan of a snapshot file.
@@ -58,6 +59,8 @@ func surveyFile(ctx context.Context, r *etcdfile.Reader, shardBytes int64) (*sur
 	}
 	s := &survey{Contents: c, ended: map[change]bool{}}
 	cut := sampler{step: max(r.Size()/samples, 1)}
+	tracker := activity.From(ctx)
+	tracker.Bytes("Checking the snapshot", 0, 0)
 	puts := revisionPuts{}
 	err = r.Rows(ctx, func(rev etcdfile.Revision, kv *etcdfile.KeyValue) error {
 		s.revision = rev.Main
@@ -73,6 +76,7 @@ func surveyFile(ctx context.Context, r *etcdfile.Reader, shardBytes int64) (*sur
 		}
 		n := int64(len(kv.Key) + len(kv.Value))
 		s.bytes += n
+		tracker.Add(n)
 		cut.add(kv.Key, n)
 		return nil
 	})

@@ -11,6 +11,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/kvd-io/kvd/internal/base/activity"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -69,7 +70,7 @@ func (r *sectionReader) open(ctx context.Context, offset, length int64) (io.Read
 		}
 	}
 	r.offset = offset + length
-	return io.LimitReader(&r.stored, length), nil
+	return activity.From(ctx).Reader(io.LimitReader(&r.stored, length)), nil
 }
 
 func (r *sectionReader) readAll(ctx context.Context, offset, length int64) ([]byte, error) {

@@ -10,6 +10,7 @@ import (
 	"github.com/kvd-io/kvd/backup/archive/seal"
 	"github.com/kvd-io/kvd/backup/archive/store"
 	"github.com/kvd-io/kvd/backup/etcdfile"
+	"github.com/kvd-io/kvd/internal/base/activity"
 	"github.com/kvd-io/kvd/internal/disk/scratch"
 	"github.com/kvd-io/kvd/internal/store/extension"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -77,7 +78,7 @@ func openEtcdBase(ctx context.Context, from Place, line Line, b Base, dir string
 			return nil, fmt.Errorf("cannot create a temporary copy of %s; set TMPDIR to a writable directory: %w", name, err)
 		}
 		defer func() { _, _ = f.Close(), os.Remove(f.Name()) }() // the reader keeps the file open
-		stored := &source{r: content}
+		stored := &source{r: activity.From(ctx).Reader(content)}
 		plain := &source{r: stored}
 		if b.Sealed {
 			plain.r, plain.err = from.Keys.Reader(stored)
@@ -115,7 +116,7 @@ func readLog(ctx context.Context, from Place, line Line, l Log, fn func(*kvdpb.A
 		return asFileError(l.Name(), fmt.Errorf("read %s: %w", name, err))
 	}
 	defer func() { _ = content.Close() }() // ignore the error: the file was only read
-	r, err := NewReader(content, name, from.Keys)
+	r, err := NewReader(activity.From(ctx).Reader(content), name, from.Keys)
 	if err != nil {
 		return err
 	}

@@ -30,7 +30,7 @@ func newCertCommand(global *command.GlobalFlags) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "cert <subcommand>",
 		Short:   "Prepares the certificates and configuration files of a secure cluster",
-		GroupID: cli.GroupID,
+		GroupID: command.NewAuthenticationGroup().ID,
 	}
 	cmd.AddCommand(newCertInitCommand(), newCertAddMemberCommand(), newCertRemoveMemberCommand(), newCertAddUserCommand(global),
 		newCertRenewCommand())

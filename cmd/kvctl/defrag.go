@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 
+	"github.com/kvd-io/kvd/internal/base/activity"
 	"github.com/kvd-io/kvd/internal/cli"
 	"github.com/kvd-io/kvd/internal/cli/exitcode"
 	"github.com/kvd-io/kvd/internal/cli/output"
@@ -62,6 +63,7 @@ func newDefragCommand(global *command.GlobalFlags) *cobra.Command {
 func defragment(cmd *cobra.Command, client *clientv3.Client, endpoint string, timeout time.Duration) error {
 	ctx, cancel := context.WithTimeout(cmd.Context(), timeout)
 	defer cancel()
+	activity.From(ctx).Phase("Defragmenting " + endpoint)
 	began := time.Now()
 	var trailer metadata.MD
 	_, err := etcdserverpb.NewMaintenanceClient(client.ActiveConnection()).Defragment(

@@ -61,6 +61,10 @@ func askEach(cmd *cobra.Command, global *command.GlobalFlags, complaint string) 
 		}
 		if cmd.Name() == "hashkv" {
 			cli.SetDefaultTimeout(cmd, global, hashTimeout)
+			// Prompt for the password here, where the progress is paused.
+			if err := cli.AddCredentials(config, global); err != nil {
+				return err
+			}
 		}
 		cli.PinFlags(cmd) // needed because etcdctl reads the environment variables again
 		if err := cli.PrepareForEtcdctl(cmd, global); err != nil {

@@ -11,6 +11,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
 
+	"github.com/kvd-io/kvd/internal/base/activity"
 	"github.com/kvd-io/kvd/internal/cli"
 	"github.com/kvd-io/kvd/internal/cli/output"
 	healthcli "github.com/kvd-io/kvd/internal/feature/health/cli"
@@ -34,11 +35,11 @@ the handover is complete.`
 		if *force {
 			remove = forceRemove(client)
 		}
-		progress := healthcli.CopyProgress{Admin: kvdpb.NewShardAdminClient(client.ActiveConnection())}
-		if warning := shortfallWarning(progress.Status(cmd.Context()), id); warning != "" {
+		copies := healthcli.CopyProgress{Admin: kvdpb.NewShardAdminClient(client.ActiveConnection())}
+		if warning := shortfallWarning(copies.Status(cmd.Context()), id); warning != "" {
 			fmt.Fprintln(cmd.ErrOrStderr(), warning)
 		}
-		defer progress.Follow(cmd.Context(), cmd.ErrOrStderr())()
+		defer copies.Follow(cmd.Context(), cmd.ErrOrStderr())()
 		// Only the removal gets the long default, so that an unreachable cluster fails quickly.
 		handoverTimeout := global.CommandTimeOut
 		if !*force { // the quorum that a forced removal waits for may never return
@@ -46,19 +47,24 @@ the handover is complete.`
 		}
 		ctx, cancel := context.WithTimeout(cmd.Context(), global.CommandTimeOut)
 		defer cancel()
+		tracker := activity.From(ctx)
+		tracker.SetOutcome(unfinishedRemoval(nil, id))
 		response, err := remove(ctx, id)
 		if cli.IsTimeout(err) {
-			s := progress.Status(cmd.Context())
-			return fmt.Errorf("%w: %s", err, progress.AppendTo(unfinishedRemoval(s, id), s))
+			s := copies.Status(cmd.Context())
+			tracker.SetOutcome(copies.AppendTo(unfinishedRemoval(s, id), s))
 		}
 		if err != nil {
 			return err
 		}
+		tracker.SetOutcome("The member is removed, and its handover continues: keep it running until it exits.")
+		resume := output.PauseProgress()
 		command.NewPrinter(global.OutputFormat, global.IsHex).MemberRemove(id, response)
+		resume()
 		ctx, cancel = context.WithTimeout(ctx, handoverTimeout)
 		defer cancel()
 		if note := awaitHandover(ctx, client.ActiveConnection(), id); note != "" {
-			output.Note(cmd.ErrOrStderr(), progress.AppendTo(note, progress.Status(cmd.Context())))
+			output.Note(cmd.ErrOrStderr(), copies.AppendTo(note, copies.Status(cmd.Context())))
 		}
 		return nil
 	})
@@ -77,14 +83,15 @@ func shortfallWarning(s *kvdpb.StatusResponse, member uint64) string {
 	return ""
 }
 
-// unfinishedRemoval returns the advice after a removal has timed out. s may be nil.
+// unfinishedRemoval returns the advice after a removal has timed out or was interrupted. s may be
+// nil.
 func unfinishedRemoval(s *kvdpb.StatusResponse, member uint64) string {
 	const again = "to wait for the removal, repeat this command with a longer --command-timeout"
 	if slices.ContainsFunc(s.GetRemovals(), func(r *kvdpb.MemberRemoval) bool { return r.MemberId == member }) {
-		return fmt.Sprintf("the removal of member %x continues: keep the member running while kvctl member list shows it; %s", member, again)
+		return fmt.Sprintf("The removal of member %x continues: keep the member running while kvctl member list shows it; %s", member, again)
 	}
 	// The member list proves nothing here, because older releases unlist a member immediately.
-	return fmt.Sprintf("the removal of member %x continues if the cluster has accepted it: keep the member running until it exits; %s", member, again)
+	return fmt.Sprintf("The removal of member %x continues if the cluster has accepted it: keep the member running until it exits; %s", member, again)
 }
 
 // forceRemove returns a function that removes a member through ShardAdmin, because etcd's API has

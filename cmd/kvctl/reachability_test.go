@@ -160,3 +160,14 @@ func TestMirrorReportsUnreachableDestination(t *testing.T) {
 	require.Equal(t, cobrautl.ExitBadArgs, code)
 	require.Contains(t, errs, "/nonexistent")
 }
+
+func TestCertificateErrorSuggestsTheBypassedContext(t *testing.T) {
+	address, authority := clitest.ServeTLS(t, "127.0.0.1", tls.NoClientCert)
+	file, endpoint := "--contexts-file="+filepath.Join(t.TempDir(), "contexts.yaml"), "--endpoints=https://"+address
+	_, errs, code := kvctl(file, "context", "set", "prod", endpoint, "--cacert", authority)
+	require.Zero(t, code, errs)
+	_, errs, _ = kvctl(file, endpoint, "--command-timeout=1m", "shard", "list")
+	require.Contains(t, errs, "add --context prod")
+	_, errs, code = kvctl(file, endpoint, "--command-timeout=1m", "shard", "list", "--context=prod")
+	require.Zero(t, code, errs)
+}

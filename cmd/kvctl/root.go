@@ -31,7 +31,7 @@ func newRoot() *cobra.Command {
 		newPutCommand(),
 		command.NewDelCommand(),
 		newTxnCommand(global),
-		command.NewCompactionCommand(),
+		newCompactionCommand(global),
 		command.NewAlarmCommand(),
 		newDefragCommand(global),
 		newEndpointCommand(global),
@@ -72,6 +72,7 @@ func newRoot() *cobra.Command {
 	root.AddCommand(diagnosticscli.NewCommands(global)...)
 	diagnosticscli.AddLeaseStatus(root, global)
 	addAuthApply(root, global)
+	trackOperations(root)
 	keepAbbreviation(root)
 	keepConsoleAbbreviation(root)
 	command.SetHelpCmdGroup(root)

@@ -14,6 +14,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/kvd-io/kvd/internal/cli/exitcode"
+	"github.com/kvd-io/kvd/internal/cli/output"
 	"github.com/kvd-io/kvd/internal/cli/reach"
 	"github.com/kvd-io/kvd/internal/net/relogin"
 )
@@ -142,6 +143,7 @@ func identity(global *command.GlobalFlags) (*clientv3.AuthConfig, error) {
 	}
 	user, password, ok := strings.Cut(global.User, ":")
 	if !ok {
+		defer output.PauseProgress()()
 		var err error
 		if password, err = speakeasy.Ask("Password: "); err != nil {
 			return nil, fmt.Errorf("cannot read the password of %s: %w", user, err)

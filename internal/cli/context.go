@@ -9,6 +9,7 @@ import (
 	"text/tabwriter"
 
 	"github.com/spf13/cobra"
+	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
 
 	"github.com/kvd-io/kvd/internal/cli/contexts"
 	"github.com/kvd-io/kvd/internal/cli/output"
@@ -22,7 +23,7 @@ func NewContextCommand() *cobra.Command {
 		Long: `Manages contexts: named endpoints with their credentials. A command uses the context in --context,
 or else the current one. Flags and variables override its settings. A command with --endpoints uses
 a context only if --context names it and it lists those endpoints.`,
-		GroupID: GroupID,
+		GroupID: command.NewUtilityGroup().ID,
 	}
 	cmd.AddCommand(
 		&cobra.Command{Use: "list", Short: "Lists the contexts", Args: cobra.NoArgs, RunE: listContexts},

@@ -12,6 +12,8 @@
 // endpoint use ClientConfig and AddCredentials. Guard, PrepareTarget, PrepareForEtcdctl, PinFlags
 // and Redirect adapt etcdctl's commands, which create their own clients.
 //
+// Operation adds a progress line to a command, and says what a timeout or Ctrl-C leaves behind.
+//
 // The subpackages parse arguments (parse), format results (output), set exit codes (exitcode),
 // diagnose unreachable endpoints (reach) and support tests (clitest).
 package cli

@@ -15,8 +15,11 @@ import (
 // IsTimeout reports whether the client or the server stopped waiting for an operation.
 func IsTimeout(err error) bool {
 	return errors.Is(err, context.DeadlineExceeded) || status.Code(err) == codes.DeadlineExceeded ||
-		errors.Is(rpctypes.Error(err), rpctypes.ErrTimeout)
+		errors.Is(rpctypes.Error(err), rpctypes.ErrTimeout) || errors.As(err, new(timeoutError))
 }
+
+// timeoutError marks a timeout whose gRPC status ExplainError has removed.
+type timeoutError struct{ error }
 
 // ExplainError converts a gRPC status to a readable error with etcdctl's exit code.
 func ExplainError(err error) error {
@@ -24,11 +27,14 @@ func ExplainError(err error) error {
 	if err == nil || !ok {
 		return err
 	}
+	if IsTimeout(answered.Err()) {
+		return exitcode.Wrap(cobrautl.ExitBadConnection, timeoutError{errors.New(answered.Message())})
+	}
 	switch answered.Code() {
 	case codes.Unimplemented:
 		return exitcode.Wrap(cobrautl.ExitBadFeature, errors.New(
 			"the server does not support this command: it is not kvd, or runs an older release"))
-	case codes.Unavailable, codes.DeadlineExceeded:
+	case codes.Unavailable:
 		return exitcode.Wrap(cobrautl.ExitBadConnection, errors.New(answered.Message()))
 	case codes.InvalidArgument:
 		return exitcode.Wrap(cobrautl.ExitBadArgs, errors.New(answered.Message()))

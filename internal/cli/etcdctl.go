@@ -22,9 +22,12 @@ func Guard(cmd *cobra.Command, global *command.GlobalFlags) {
 	if cmd.Run == nil || !HasTarget(cmd) {
 		return
 	}
-	run := cmd.Run
-	cmd.Run = nil
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+	cmd.Run, cmd.RunE = nil, Guarded(cmd.Run, global)
+}
+
+// Guarded is like Guard, but wraps the Run function of a single command.
+func Guarded(run func(*cobra.Command, []string), global *command.GlobalFlags) func(*cobra.Command, []string) error {
+	return func(cmd *cobra.Command, args []string) error {
 		if err := PrepareTarget(cmd, global); err != nil {
 			return err
 		}

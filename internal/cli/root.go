@@ -14,8 +14,13 @@ import (
 // Name is the name of the program.
 const Name = "kvctl"
 
-// GroupID is the section of the help text that lists kvd's own commands.
-const GroupID = "shard"
+// The sections of the help text that kvctl adds to etcdctl's.
+const (
+	// GroupID is the section for commands that inspect the cluster.
+	GroupID = "monitoring"
+	// RecoveryGroupID is the section for commands that save, restore or migrate data.
+	RecoveryGroupID = "recovery"
+)
 
 // NewRoot returns the root command without subcommands, and its global flags. The flags hold the
 // command's target by the time a subcommand runs.
@@ -31,13 +36,15 @@ func NewRoot() (*cobra.Command, *command.GlobalFlags) {
 			if err := resolveTarget(cmd, global); err != nil {
 				return exitcode.Wrap(cobrautl.ExitBadArgs, err)
 			}
+			suggestContextOnTLSFailure(cmd)
 			return nil
 		},
 	}
 	addGlobalFlags(root, global)
 	root.AddGroup(
 		command.NewKVGroup(),
-		&cobra.Group{ID: GroupID, Title: "Shard and cluster commands"},
+		&cobra.Group{ID: GroupID, Title: "Monitoring and diagnostics commands"},
+		&cobra.Group{ID: RecoveryGroupID, Title: "Backup, recovery and migration commands"},
 		command.NewClusterMaintenanceGroup(),
 		command.NewConcurrencyGroup(),
 		command.NewAuthenticationGroup(),

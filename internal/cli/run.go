@@ -5,6 +5,7 @@ import (
 	"errors"
 	"os"
 	"os/signal"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -30,6 +31,9 @@ func TempDir() string {
 
 // UntilInterrupted returns a context that Ctrl-C cancels, so that a command can clean up.
 func UntilInterrupted(cmd *cobra.Command) (context.Context, context.CancelFunc) {
+	if cleansUp, ok := cmd.Context().Value(cleansUpKey{}).(*atomic.Bool); ok {
+		defer cleansUp.Store(true)
+	}
 	return signal.NotifyContext(cmd.Context(), os.Interrupt, syscall.SIGTERM)
 }
 

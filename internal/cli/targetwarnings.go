@@ -6,11 +6,13 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/spf13/cobra"
 
 	"github.com/kvd-io/kvd/internal/cli/contexts"
 	"github.com/kvd-io/kvd/internal/cli/output"
+	"github.com/kvd-io/kvd/internal/cli/reach"
 )
 
 // These warnings cover targets that are valid, but may differ from what the user meant.
@@ -79,4 +81,35 @@ func warnAboutSuggestions(cmd *cobra.Command, used string) {
 	if current != "" && current != used {
 		output.Note(cmd.ErrOrStderr(), "the current context is "+current+"; add this command's connection flags to any command that it suggests")
 	}
+}
+
+// suggestContextOnTLSFailure explains a TLS failure that may be due to explicit endpoints, which
+// turn off the current context and its certificates.
+func suggestContextOnTLSFailure(cmd *cobra.Command) {
+	list, given := globalSetting(cmd, "endpoints")
+	if !given || anyGiven(cmd, ContextFlag) {
+		return
+	}
+	endpoints := contexts.SplitEndpoints(list)
+	file, err := LoadContexts(cmd)
+	if err != nil || len(file.Contexts) == 0 {
+		return
+	}
+	advice := "use --context NAME instead (see kvctl context list)"
+	for _, name := range append([]string{file.Current}, file.Names()...) {
+		unlisted := func(endpoint string) bool { return !slices.Contains(file.Contexts[name].Endpoints, endpoint) }
+		// A context with a tenant would change what the command acts on.
+		if file.Contexts[name].Tenant == "" && !slices.ContainsFunc(endpoints, unlisted) {
+			advice = "add --context " + output.ShellWord(name)
+			break
+		}
+	}
+	note := sync.OnceFunc(func() {
+		output.Note(cmd.ErrOrStderr(), "with explicit endpoints, kvctl uses no context's certificates; to use them, "+advice)
+	})
+	cmd.SetContext(reach.OnTLSFailure(cmd.Context(), func(endpoint string) {
+		if slices.Contains(endpoints, endpoint) { // and not, for example, a migration's source
+			note()
+		}
+	}))
 }

@@ -12,6 +12,9 @@ import (
 
 // IsTerminal reports whether w is a terminal.
 func IsTerminal(w io.Writer) bool {
+	if above, ok := w.(aboveProgress); ok {
+		w = above.Writer
+	}
 	f, ok := w.(*os.File)
 	if !ok {
 		return false

@@ -38,7 +38,22 @@ func tryEndpoint(ctx context.Context, endpoint string, secure *tls.Config) error
 	}
 	look, cancel := context.WithTimeout(context.WithoutCancel(ctx), diagnoseTimeout)
 	defer cancel()
-	return target.explain(look, err)
+	err = target.explain(look, err)
+	if notify, ok := ctx.Value(tlsFailureKey{}).(func(string)); ok && errors.As(err, new(certificateError)) {
+		notify(endpoint)
+	}
+	return err
+}
+
+// certificateError is a failure that the right --cacert, --cert and --key would prevent.
+type certificateError struct{ error }
+
+type tlsFailureKey struct{}
+
+// OnTLSFailure returns a context in which Any and Each call notify, possibly concurrently, for each
+// endpoint for which the client lacks the right certificates.
+func OnTLSFailure(ctx context.Context, notify func(endpoint string)) context.Context {
+	return context.WithValue(ctx, tlsFailureKey{}, notify)
 }
 
 // Endpoint holds the network address and TLS configuration for dialing an endpoint.
@@ -149,16 +164,16 @@ func (t *Endpoint) explain(ctx context.Context, err error) error {
 	case timedOut(err):
 		return errors.New("the server accepts connections but does not respond")
 	case t.TLS == nil && t.speaksTLS(ctx):
-		return errors.New("the server requires TLS: use an https:// address and set --cacert to its CA certificate")
+		return certificateError{errors.New("the server requires TLS: use an https:// address and set --cacert to its CA certificate")}
 	case errors.As(err, &record):
 		return errors.New("the server does not use TLS: use an http:// address")
 	case errors.As(err, &authority):
-		return errors.New("the server's certificate is signed by an unknown authority: set --cacert to the correct CA certificate")
+		return certificateError{errors.New("the server's certificate is signed by an unknown authority: set --cacert to the correct CA certificate")}
 	case errors.As(err, &invalid):
 		return fmt.Errorf("the server's certificate is invalid: %s", strings.TrimPrefix(invalid.Err.Error(), "x509: "))
 	case t.asked:
 		if refusal := t.refusal(ctx); refusal != nil {
-			return fmt.Errorf("the server requires a valid client certificate: set --cert and --key (%w)", refusal)
+			return certificateError{fmt.Errorf("the server requires a valid client certificate: set --cert and --key (%w)", refusal)}
 		}
 	}
 	return fmt.Errorf("the server did not respond like a kvd member: %w", err)

@@ -67,6 +67,20 @@ func TestCompactedKeysRemainReadableThroughHistoryService(t *testing.T) {
 	require.Contains(t, o.run(t, "get", "--prefix", "/apps/", "--at", at, "--order", "DESCEND", "--limit", "1", "-w", "json"), `"more":true,"count":2`)
 	require.Regexp(t, `(?s)deleted.*changed +2 .*created +1 `, o.run(t, "history", "/apps/a"))
 
+	var revisions []int64
+	for _, op := range []clientv3.Op{
+		clientv3.OpPut("/apps/a", "x"), clientv3.OpPut("/apps/z", "x"), clientv3.OpPut("/apps/z", "y"), clientv3.OpDelete("/apps/", clientv3.WithPrefix()),
+		clientv3.OpPut("/other", "1"), clientv3.OpPut("/other", "2"), clientv3.OpPut("/other", "3"),
+	} {
+		resp, err := o.cli.Txn(ctx).Then(op).Commit()
+		require.NoError(t, err)
+		revisions = append(revisions, resp.Header.Revision)
+	}
+	deletion := strconv.FormatInt(revisions[3], 10)
+	require.Regexp(t, `KEY\n.* `+deletion+` +0 +0 +2 .*/apps/a\n\(more with --before `+deletion+`\)`, o.run(t, "history", "--prefix", "/apps/", "--limit=1"))
+	require.Regexp(t, `KEY\n.* 0 +1 +0 .*/apps/z\n.* 1 +0 +0 .*/apps/z\n.* 1 +0 +0 .*/apps/a\n(?s:.*)are compacted and not listed`,
+		o.run(t, "history", "--prefix", "/apps/", "--before", deletion))
+
 	o.restrict(t, "/apps/a")
 	history = kvdpb.NewHistoryClient(o.connectAs(t, "reader").ActiveConnection())
 	read := func(key string) error {

@@ -34,7 +34,7 @@ func NewCommand(global *command.GlobalFlags) *cobra.Command {
 	backup := &cobra.Command{
 		Use:     "backup <subcommand>",
 		Short:   "Continuous backup and point-in-time recovery. Use `kvctl backup --help` to see subcommands",
-		GroupID: cli.GroupID,
+		GroupID: cli.RecoveryGroupID,
 	}
 	backup.AddCommand(
 		newBackupStartCommand(global),

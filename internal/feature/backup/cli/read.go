@@ -46,6 +46,7 @@ func askPassphrase(path string) ([]byte, error) {
 	if !output.IsTerminal(os.Stdin) {
 		return nil, errors.New("cannot ask for the passphrase: standard input is not a terminal")
 	}
+	defer output.PauseProgress()()
 	answer, err := speakeasy.Ask("Passphrase of " + path + ": ")
 	return []byte(answer), err
 }

@@ -14,6 +14,7 @@ import (
 	"go.etcd.io/etcd/pkg/v3/cobrautl"
 
 	"github.com/kvd-io/kvd/backup/archive"
+	"github.com/kvd-io/kvd/internal/base/activity"
 	"github.com/kvd-io/kvd/internal/cli"
 	"github.com/kvd-io/kvd/internal/cli/exitcode"
 	"github.com/kvd-io/kvd/internal/cli/output"
@@ -127,6 +128,7 @@ func (f *restoreFlags) toFile(cmd *cobra.Command) error {
 	if err != nil {
 		return err
 	}
+	activity.From(ctx).SetOutcome("The restore has stopped. Run the command again to start over.")
 	done, err := archive.Restore(ctx, archive.Restoring{Wanted: wanted, Output: f.output})
 	if scratch.IsFull(err) {
 		return fmt.Errorf("%w. Write the file to a larger disk, or use --into-cluster instead of -o to restore into an empty cluster", err)
@@ -167,6 +169,10 @@ func (f *restoreFlags) toCluster(cmd *cobra.Command, global *command.GlobalFlags
 	cfg.Resolve = func() (wanted archive.Wanted, err error) {
 		_, wanted, err = f.resolve(ctx, cmd)
 		return wanted, err
+	}
+	activity.From(ctx).SetOutcome("") // the error of Run describes the state of the cluster
+	if output.IsTerminal(cmd.ErrOrStderr()) {
+		cfg.Tracker = activity.From(ctx)
 	}
 	revision, bump, err := restore.Run(ctx, cfg)
 	if err != nil {

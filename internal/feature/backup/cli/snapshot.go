@@ -14,16 +14,20 @@ import (
 	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
 	"go.etcd.io/etcd/pkg/v3/cobrautl"
 	"go.uber.org/zap"
+	"go.uber.org/zap/zapcore"
 
 	"github.com/kvd-io/kvd/backup"
 	"github.com/kvd-io/kvd/backup/etcdfile"
+	"github.com/kvd-io/kvd/internal/cli"
 	"github.com/kvd-io/kvd/internal/cli/exitcode"
+	"github.com/kvd-io/kvd/internal/cli/output"
 )
 
 // NewSnapshotCommand extends etcdctl's snapshot command with kvctl's own save, and with the status
 // and restore subcommands that etcdutl has.
 func NewSnapshotCommand(global *command.GlobalFlags) *cobra.Command {
 	snapshot := command.NewSnapshotCommand()
+	snapshot.GroupID = cli.RecoveryGroupID
 	for _, cmd := range snapshot.Commands() {
 		if cmd.Name() == "save" {
 			save(cmd, global)
@@ -119,6 +123,9 @@ If the path is a directory that "snapshot save" has saved to, the newest snapsho
 			if cfg.File, err = newestIn(cfg.File); err != nil {
 				return err
 			}
+			if output.IsTerminal(cmd.ErrOrStderr()) {
+				return restoreOnTerminal(cmd, cfg)
+			}
 			logger, err := zap.NewProduction()
 			if err != nil {
 				return err
@@ -132,8 +139,7 @@ If the path is a directory that "snapshot save" has saved to, the newest snapsho
 				zap.String("cluster-id", fmt.Sprintf("%x", done.ClusterID)), zap.String("member-id", fmt.Sprintf("%x", done.MemberID)),
 				zap.Int64("revision", done.Revision), zap.Int64("compact-revision", done.Compacted),
 				zap.Int("shards", done.Shards), zap.Int("leases", done.Leases))
-			logger.Info("a snapshot holds no settings or tenants, so the restored cluster has no continuous backup; " +
-				"if it had one, start the members and run `kvctl backup rebuild URL`")
+			logger.Info(noSettingsNote)
 			return nil
 		},
 	}
@@ -160,4 +166,21 @@ If the path is a directory that "snapshot save" has saved to, the newest snapsho
 		}
 	}
 	return restore
+}
+
+const noSettingsNote = "a snapshot holds no settings or tenants, so the restored cluster has no continuous backup; " +
+	"if it had one, start the members and run `kvctl backup rebuild URL`"
+
+// restoreOnTerminal restores a snapshot, and prints sentences instead of etcdutl's JSON log.
+func restoreOnTerminal(cmd *cobra.Command, cfg backup.RestoreConfig) error {
+	terminal := cmd.ErrOrStderr()
+	cfg.Logger = zap.New(zapcore.NewCore(zapcore.NewConsoleEncoder(zap.NewDevelopmentEncoderConfig()), zapcore.AddSync(terminal), zap.WarnLevel))
+	done, err := backup.Restore(cmd.Context(), cfg)
+	if err != nil {
+		return err
+	}
+	fmt.Fprintf(terminal, "Restored %s to %s at revision %d, with %s and %s.\nThe directory belongs to member %x of cluster %x.\n",
+		cfg.File, cfg.DataDir, done.Revision, output.Count(done.Shards, "shard"), output.Count(done.Leases, "lease"), done.MemberID, done.ClusterID)
+	output.Note(terminal, noSettingsNote)
+	return nil
 }

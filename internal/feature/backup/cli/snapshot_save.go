@@ -9,7 +9,6 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/cheggaaa/pb/v3"
 	"github.com/spf13/cobra"
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
@@ -17,6 +16,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvd-io/kvd/internal/base/activity"
 	"github.com/kvd-io/kvd/internal/cli/exitcode"
 	"github.com/kvd-io/kvd/internal/cli/output"
 	"github.com/kvd-io/kvd/internal/disk/durable"
@@ -24,8 +24,8 @@ import (
 	migratecli "github.com/kvd-io/kvd/internal/feature/migrate/cli"
 )
 
-// save reimplements etcdctl's `snapshot save` with a progress bar, endpoint selection, and rotation
-// of the snapshots in a directory. Its standard output is the same as etcdctl's.
+// save reimplements etcdctl's `snapshot save` with a progress line, endpoint selection, and
+// rotation of the snapshots in a directory. Its standard output is the same as etcdctl's.
 func save(cmd *cobra.Command, global *command.GlobalFlags) {
 	keep := 0
 	cmd.Use = "save <filename or directory>"
@@ -51,7 +51,7 @@ If the path is a directory, the file is named after the current time. With --kee
 		if err != nil {
 			return explainSave(err)
 		}
-		path, version, err := receive(stream, target, cmd.ErrOrStderr())
+		path, version, err := receive(stream, target, activity.From(cmd.Context()))
 		if err != nil {
 			return explainSave(err)
 		}
@@ -85,25 +85,28 @@ func explainSave(err error) error {
 
 // receive downloads a snapshot to a temporary file next to the target. It renames the file once it
 // is complete, verified and synced.
-func receive(stream grpc.ServerStreamingClient[etcdserverpb.SnapshotResponse], target saveTarget, progress io.Writer) (path, version string, err error) {
+func receive(stream grpc.ServerStreamingClient[etcdserverpb.SnapshotResponse], target saveTarget, tracker *activity.Tracker) (path, version string, err error) {
 	f, err := target.create()
 	if err != nil {
 		return "", "", fmt.Errorf("could not open %s: %w", target.path, err)
 	}
 	part := f.Name()
+	tracker.SetOutcome("The download has stopped, and no snapshot was saved. If " + part + " remains, delete it.")
 	defer func() {
 		if err != nil {
 			err = errors.Join(err, os.Remove(part))
 		}
 	}()
-	version, sum, err := download(stream, f, progress)
+	version, sum, err := download(stream, f, tracker)
 	if err == nil {
+		tracker.Phase("Syncing the file")
 		err = f.Sync()
 	}
 	if err = errors.Join(err, f.Close()); err != nil {
 		return "", "", err
 	}
 	path = target.name(time.Now(), sum)
+	tracker.SetOutcome("The snapshot was downloaded, but may not have been saved as " + path + ". Run the command again.")
 	if err := os.Rename(part, path); err != nil {
 		return "", "", fmt.Errorf("could not rename %s to %s: %w", part, path, err)
 	}
@@ -111,12 +114,9 @@ func receive(stream grpc.ServerStreamingClient[etcdserverpb.SnapshotResponse], t
 }
 
 // download copies the stream, verifies it against its trailing checksum, and returns the checksum.
-func download(stream grpc.ServerStreamingClient[etcdserverpb.SnapshotResponse], w *os.File, progress io.Writer) (version string, checksum []byte, err error) {
-	var bar *pb.ProgressBar
-	if output.IsTerminal(progress) {
-		bar = pb.New64(0).Set(pb.Bytes, true).SetWriter(progress).Start()
-		defer func() { bar.Finish() }()
-	}
+func download(
+	stream grpc.ServerStreamingClient[etcdserverpb.SnapshotResponse], w *os.File, tracker *activity.Tracker,
+) (version string, checksum []byte, err error) {
 	sum := sha256.New()
 	// The last chunk of the stream is the checksum, but a chunk is known to be the last only when
 	// the stream ends. So each chunk is added to the hash only after the next one has arrived.
@@ -145,8 +145,8 @@ func download(stream grpc.ServerStreamingClient[etcdserverpb.SnapshotResponse], 
 		_, _ = sum.Write(last)
 		last = m.Blob
 		got += int64(len(m.Blob))
-		if bar != nil {
-			bar.SetTotal(got + int64(m.RemainingBytes)).SetCurrent(got)
+		if checked {
+			tracker.Bytes("Downloading", got, got+int64(m.RemainingBytes))
 		}
 	}
 	if len(last) != sha256.Size || string(sum.Sum(nil)) != string(last) {

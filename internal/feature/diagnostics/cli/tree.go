@@ -35,7 +35,7 @@ the TreeResponse message of kvd's API.`,
   kvctl tree /registry/
   kvctl tree users: --separator :`,
 		Args:    cobra.MaximumNArgs(1),
-		GroupID: cli.GroupID,
+		GroupID: command.NewKVGroup().ID,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			req := &kvdpb.TreeRequest{Separator: []byte(separator), Revision: revision, Limit: uint32(limit)}
 			if err := parse.CheckLimit(limit); err != nil {

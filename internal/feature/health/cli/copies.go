@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/kvd-io/kvd/internal/base/activity"
 	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/internal/cli/output"
 	"github.com/kvd-io/kvd/internal/disk/transfer"
@@ -22,12 +23,16 @@ const progressTimeout = 3 * time.Second
 func copyLines(s *kvdpb.StatusResponse, shard uint64) (lines []string) {
 	for _, m := range s.GetMembers() {
 		for _, c := range m.Report.GetCopies() {
-			if shard == 0 || c.Shard == shard && c.Tenant == "" {
+			if selects(shard, c) {
 				lines = append(lines, describeCopy(c, output.MemberName(m.Name, m.MemberId)))
 			}
 		}
 	}
 	return lines
+}
+
+func selects(shard uint64, c *kvdpb.ReplicaCopy) bool {
+	return shard == 0 || c.Shard == shard && c.Tenant == ""
 }
 
 func describeCopy(c *kvdpb.ReplicaCopy, receiver string) string {
@@ -79,8 +84,8 @@ func (p CopyProgress) lines(s *kvdpb.StatusResponse) []string {
 	return firstLines(lines)
 }
 
-// Follow prints the progress whenever it has changed, until stop is called. It prints only to a
-// terminal.
+// Follow reports the copies to the context's progress tracker, until stop is called. It queries the
+// cluster only if w is a terminal.
 func (p CopyProgress) Follow(ctx context.Context, w io.Writer) (stop func()) {
 	if !output.IsTerminal(w) {
 		return func() {}
@@ -88,15 +93,39 @@ func (p CopyProgress) Follow(ctx context.Context, w io.Writer) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var running sync.WaitGroup
 	running.Go(func() {
-		last := ""
+		tracker := activity.From(ctx)
+		idle := tracker.State().Phase
+		told := ""
 		for range timeutil.EveryAfter(ctx, output.RefreshInterval) {
-			if text := strings.Join(p.lines(p.Status(ctx)), "\n"); text != "" && text != last {
-				fmt.Fprintln(w, text)
-				last = text
+			s := p.Status(ctx)
+			// The reason for a stall would not fit on the progress line.
+			if reason := p.stallReason(s); reason != "" && reason != told {
+				output.Note(w, "a copy is waiting: "+output.OneLine(reason))
+				told = reason
+			}
+			switch lines := copyLines(s, p.Shard); len(lines) {
+			case 0:
+				tracker.Phase(idle)
+			case 1:
+				tracker.Phase("Copying " + lines[0])
+			default:
+				tracker.Phase(fmt.Sprintf("%d copies; %s", len(lines), lines[0]))
 			}
 		}
 	})
 	return func() { cancel(); running.Wait() }
+}
+
+// stallReason returns why the first waiting copy waits, or "" if none does.
+func (p CopyProgress) stallReason(s *kvdpb.StatusResponse) string {
+	for _, m := range s.GetMembers() {
+		for _, c := range m.Report.GetCopies() {
+			if selects(p.Shard, c) && c.Waiting != "" {
+				return c.Waiting
+			}
+		}
+	}
+	return ""
 }
 
 // AppendTo returns a message followed by one line per copy.

@@ -191,7 +191,8 @@ func firstLines(lines []string) []string {
 
 func showStates(w io.Writer, s *kvdpb.StatusResponse) {
 	fmt.Fprintln(w, "MEMBER\tSTATE\tVERSION\tOWNS\tREPLICAS\tSTORE\tDISK FREE\tCERTIFICATES")
-	for _, m := range s.Members {
+	byName := func(a, b *kvdpb.MemberStatus) int { return strings.Compare(a.Name, b.Name) }
+	for _, m := range slices.SortedStableFunc(slices.Values(s.Members), byName) {
 		state := "down"
 		switch {
 		case m.Up:

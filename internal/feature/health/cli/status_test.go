@@ -54,8 +54,8 @@ Alarms  none
 Doing   idle
 
 MEMBER  STATE           VERSION  OWNS  REPLICAS  STORE   DISK FREE    CERTIFICATES
-m1      up 2 h, leader  1.2      5     5         1.0 MB  50 GB (50%)  10 days left
 m\x1b2  down 30 s       ?        0     5         ?       ?            ?
+m1      up 2 h, leader  1.2      5     5         1.0 MB  50 GB (50%)  10 days left
 m3      up              older    0     0         ?       ?            ?
 `, "\n"+out)
 

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -26,21 +27,28 @@ var errNoHistory = errors.New("the endpoint does not support history: it is not 
 
 // NewHistoryCommand returns `kvctl history`.
 func NewHistoryCommand(global *command.GlobalFlags) *cobra.Command {
-	limit, before := 20, int64(0)
+	limit, before, prefix := 20, int64(0), false
 	cmd := &cobra.Command{
 		Use:   "history <key>",
-		Short: "Shows when and by whom a key was written and deleted, newest first",
+		Short: "Shows when and by whom a key or prefix was written and deleted, newest first",
 		Long: `Shows each version of a key that is still in history: its time, revision and size, and the user and address that wrote it.
 To see a value, run "kvctl get <key> --rev <revision>". Times are in this machine's zone and accurate to one second.
 
 A key that begins with a double quote is parsed as a Go string, as in "kvctl shard". With -w json, the output is a
-HistoryVersionsResponse message of kvd's API.`,
-		Example: `  kvctl history /registry/secrets/prod/db`,
+HistoryVersionsResponse message of kvd's API.
+
+With --prefix, it shows one line for each revision that changed keys with the prefix, back to the last compaction. The
+JSON output then lists these revisions in "changes".`,
+		Example: `  kvctl history /registry/secrets/prod/db
+  kvctl history --prefix /app/users/`,
 		Args:    cobra.ExactArgs(1),
-		GroupID: cli.GroupID,
+		GroupID: cli.RecoveryGroupID,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := parse.CheckLimit(limit); err != nil {
 				return err
+			}
+			if prefix {
+				return runPrefixHistory(cmd, global, args, before, limit)
 			}
 			key, err := parse.Key(args[0], false)
 			if err != nil {
@@ -63,17 +71,48 @@ HistoryVersionsResponse message of kvd's API.`,
 	}
 	cmd.Flags().IntVar(&limit, "limit", limit, "the maximum number of versions to show")
 	cmd.Flags().Int64Var(&before, "before", 0, "show only versions before this revision, to get the next page")
+	cmd.Flags().BoolVar(&prefix, "prefix", false, "show the changes of all keys with this prefix")
 	return cmd
+}
+
+func runPrefixHistory(cmd *cobra.Command, global *command.GlobalFlags, args []string, before int64, limit int) error {
+	prefix, err := parse.Prefix(args)
+	if err != nil {
+		return err
+	}
+	if before < 0 {
+		return fmt.Errorf("--before %d is not a valid revision", before)
+	}
+	return cli.WithFormat(cmd, global, func(_ context.Context, client *clientv3.Client, asJSON bool) error {
+		cli.SetDefaultTimeout(cmd, global, prefixTimeout) // only now, so that an unreachable cluster fails quickly
+		ctx, cancel := context.WithTimeout(cmd.Context(), global.CommandTimeOut)
+		defer cancel()
+		h, err := readPrefixHistory(ctx, client, prefix, before, limit)
+		switch {
+		case status.Code(err) == codes.Unimplemented:
+			return errNoHistory
+		case err != nil:
+			return err
+		case asJSON:
+			return json.NewEncoder(cmd.OutOrStdout()).Encode(h)
+		}
+		return h.show(cmd.OutOrStdout(), cli.SelectedCluster(cmd), prefix)
+	})
+}
+
+// showMillis formats the time of a revision, which is 0 if it is unknown.
+func showMillis(ms int64) string {
+	if ms <= 0 {
+		return "?"
+	}
+	return output.Time(time.UnixMilli(ms))
 }
 
 func showHistory(w io.Writer, resp *kvdpb.HistoryVersionsResponse) error {
 	columns := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(columns, "TIME\tREVISION\tWHAT\tVERSION\tSIZE\tLEASE\tWHO\tFROM")
 	for _, v := range resp.Versions {
-		when := "?"
-		if ms := v.GetMoment().GetUnixMillis(); ms > 0 {
-			when = output.Time(time.UnixMilli(ms))
-		}
+		when := showMillis(v.GetMoment().GetUnixMillis())
 		if v.Deleted {
 			fmt.Fprintf(columns, "%s\t%d\tdeleted\t\t\t\t%s\t%s\n", when, v.GetMoment().GetRevision(), showWriter(v.Writer), v.GetWriter().GetAddress())
 			continue
@@ -92,7 +131,7 @@ func showHistory(w io.Writer, resp *kvdpb.HistoryVersionsResponse) error {
 	case resp.Next > 0:
 		fmt.Fprintf(columns, "(more with --before %d)\n", resp.Next)
 	case len(resp.Versions) == 0:
-		fmt.Fprintf(columns, "(no changes since revision %d, where history begins)\n", resp.Oldest)
+		fmt.Fprintf(columns, "(no changes since revision %d, where history begins; for the keys below a prefix, add --prefix)\n", resp.Oldest)
 	case resp.Oldest > 1:
 		fmt.Fprintf(columns, "(history begins at revision %d)\n", resp.Oldest)
 	}

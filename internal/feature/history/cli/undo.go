@@ -59,7 +59,7 @@ func undoCommand(connect func(*cobra.Command) (grpc.ClientConnInterface, io.Clos
   kvctl undo /registry/ --to 14:05 --deleted-only --namespace shop
   kvctl undo /app/ --to "2026-12-01 14:05" --from s3://bucket/store`,
 		Args:    cobra.ExactArgs(1),
-		GroupID: cli.GroupID,
+		GroupID: cli.RecoveryGroupID,
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
 			if u.req.Prefix, err = parse.Prefix(args); err != nil {
 				return err

@@ -18,6 +18,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/kvd-io/kvd/internal/base/activity"
 	"github.com/kvd-io/kvd/internal/base/suggest"
 	"github.com/kvd-io/kvd/internal/cli"
 	"github.com/kvd-io/kvd/internal/cli/exitcode"
@@ -158,6 +159,7 @@ func (u *undoRun) when(ctx context.Context, revision int64) string {
 var errNotWritten = errors.New("nothing was written")
 
 func (u *undoRun) ask(ctx context.Context, plan *kvdpb.UndoPlan) error {
+	defer output.PauseProgress()()
 	if _, err := fmt.Fprintf(u.messages, "\nWrite %s%s? (yes/no) ", output.Count(undoKeys(plan.Total), "key"), u.inContext); err != nil {
 		return err
 	}
@@ -213,6 +215,12 @@ func (u *undoRun) writeAll(ctx context.Context) (err error) {
 // write executes the undo and prints how to revert it, even if it is interrupted.
 func (u *undoRun) write(ctx context.Context) error {
 	last, left := &kvdpb.UndoProgress{}, 0
+	again := proto.CloneOf(u.req)
+	again.Until = cmp.Or(u.untilStored, again.Until)
+	finish := undoLine(u.cluster, again, u.fromFlags())
+	tracker := activity.From(ctx)
+	tracker.Phase("Writing keys")
+	tracker.SetOutcome("The undo has stopped. Keys that it has already written keep their restored state. To finish the undo:\n  " + finish)
 	stream, err := u.client.Write(ctx, u.req)
 	for err == nil {
 		var m *kvdpb.UndoProgress
@@ -223,6 +231,7 @@ func (u *undoRun) write(ctx context.Context) error {
 			fmt.Fprintf(u.messages, "Writing, starting at revision %d.\n", m.First)
 		}
 		last = m
+		tracker.Count("Writing keys", m.Written, m.Total)
 		if u.asJSON {
 			err = output.WriteJSON(u.out, m)
 		} else {
@@ -233,10 +242,9 @@ func (u *undoRun) write(ctx context.Context) error {
 	if !errors.Is(err, io.EOF) {
 		err = u.explain(err)
 		if last.First != 0 {
-			again := proto.CloneOf(u.req)
-			again.Until = cmp.Or(u.untilStored, again.Until)
+			tracker.SetOutcome("") // the error is more precise
 			err = fmt.Errorf("%w\n%d of %s were written. To finish the undo:\n  %s\nTo reverse what was written:\n  %s",
-				err, last.Written, output.Count(last.Total, "key"), undoLine(u.cluster, again, u.fromFlags()), revertCommand(u.cluster, u.req, last))
+				err, last.Written, output.Count(last.Total, "key"), finish, revertCommand(u.cluster, u.req, last))
 		}
 		return err
 	}

@@ -10,8 +10,8 @@ import (
 	"github.com/spf13/cobra"
 	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
 
+	"github.com/kvd-io/kvd/internal/base/activity"
 	"github.com/kvd-io/kvd/internal/cli"
-	"github.com/kvd-io/kvd/internal/cli/output"
 	"github.com/kvd-io/kvd/internal/feature/migrate/client/back"
 )
 
@@ -46,7 +46,7 @@ func newMigrateBackCommand(global *command.GlobalFlags) *cobra.Command {
 				return err
 			}
 			defer kvd.Close()
-			reporter := &backReporter{out: cmd.OutOrStdout(), progress: cmd.ErrOrStderr(), json: global.OutputFormat == "json"}
+			reporter := &backReporter{out: cmd.OutOrStdout(), tracker: activity.From(cmd.Context()), json: global.OutputFormat == "json"}
 			settings := back.Config{From: kvd, To: etcd, MaxTxnOps: ops, OnProgress: reporter.tell,
 				Force: force, OnTrouble: newMoveTeller(cmd, global).trouble}
 			if !turn {
@@ -72,12 +72,14 @@ func newMigrateBackCommand(global *command.GlobalFlags) *cobra.Command {
 
 // backReporter prints the progress of `migrate back`.
 type backReporter struct {
-	out, progress io.Writer
-	json, caught  bool
-	told          time.Time
+	out          io.Writer
+	tracker      *activity.Tracker
+	json, caught bool
+	told         time.Time
 }
 
 func (t *backReporter) tell(p back.Progress) {
+	t.tracker.Phase(fmt.Sprintf("Revision %d of %d", p.Reached, p.Current))
 	if !t.caught && p.Reached >= p.Current {
 		t.caught = true
 		if !t.json {
@@ -88,10 +90,7 @@ func (t *backReporter) tell(p back.Progress) {
 		return
 	}
 	t.told = time.Now()
-	switch {
-	case t.json:
+	if t.json {
 		_ = json.NewEncoder(t.out).Encode(p) // ignore the error: a closed output must not stop the replication
-	case output.IsTerminal(t.progress):
-		fmt.Fprintf(t.progress, "\rRevision %d of %d", p.Reached, p.Current)
 	}
 }

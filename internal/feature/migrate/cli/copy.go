@@ -7,14 +7,13 @@ import (
 	"io"
 	"time"
 
-	"github.com/cheggaaa/pb/v3"
 	"github.com/spf13/cobra"
 	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
 	"go.etcd.io/etcd/pkg/v3/cobrautl"
 
+	"github.com/kvd-io/kvd/internal/base/activity"
 	"github.com/kvd-io/kvd/internal/cli"
 	"github.com/kvd-io/kvd/internal/cli/exitcode"
-	"github.com/kvd-io/kvd/internal/cli/output"
 	"github.com/kvd-io/kvd/internal/feature/migrate/client/prefix"
 )
 
@@ -52,7 +51,7 @@ func newMigrateCopyCommand(global *command.GlobalFlags) *cobra.Command {
 				return err
 			}
 			defer settings.To.Close()
-			reporter := newCopyTeller(cmd.OutOrStdout(), cmd.ErrOrStderr(), global.OutputFormat == "json")
+			reporter := &copyReporter{out: cmd.OutOrStdout(), tracker: activity.From(cmd.Context()), json: global.OutputFormat == "json"}
 			settings.OnProgress = reporter.tell
 			settings.OnTrouble = newMoveTeller(cmd, global).trouble
 			err = prefix.Run(cmd.Context(), settings)
@@ -72,16 +71,12 @@ func newMigrateCopyCommand(global *command.GlobalFlags) *cobra.Command {
 
 // copyReporter prints the progress of `migrate copy`.
 type copyReporter struct {
-	out, progress io.Writer
-	json, person  bool
-	bar           *pb.ProgressBar
-	last          prefix.Progress
-	told          time.Time
-	copied        bool
-}
-
-func newCopyTeller(out, progress io.Writer, asJSON bool) *copyReporter {
-	return &copyReporter{out: out, progress: progress, json: asJSON, person: !asJSON && output.IsTerminal(progress)}
+	out     io.Writer
+	tracker *activity.Tracker
+	json    bool
+	last    prefix.Progress
+	told    time.Time
+	copied  bool
 }
 
 // reportInterval is how often progress is printed while changes are replicated.
@@ -89,18 +84,13 @@ const reportInterval = time.Second
 
 func (t *copyReporter) tell(p prefix.Progress) {
 	t.last = p
-	if p.Copying && t.person {
-		if t.bar == nil {
-			t.bar = pb.New64(p.Keys).SetWriter(t.progress).Start()
-		}
-		t.bar.SetTotal(max(p.Keys, p.Done)).SetCurrent(p.Done)
-		return
+	if p.Copying {
+		t.tracker.Count("Copying keys", p.Done, p.Keys)
+	} else {
+		t.tracker.Phase(fmt.Sprintf("Revision %d of %d, %d changes written", p.Reached, p.Current, p.Changes))
 	}
 	if !p.Copying && !t.copied {
 		t.copied = true
-		if t.bar != nil {
-			t.bar.Finish()
-		}
 		if !t.json {
 			fmt.Fprintf(t.out, "Copied all keys as of revision %d. Now replicating changes.\n", p.Reached)
 		}
@@ -112,25 +102,16 @@ func (t *copyReporter) tell(p prefix.Progress) {
 	t.now()
 }
 
-// now prints the current progress.
+// now prints the current progress, if the output format is JSON.
 func (t *copyReporter) now() {
-	switch {
-	case t.json:
+	if t.json {
 		_ = json.NewEncoder(t.out).Encode(t.last) // ignore the error: a closed output must not stop the copy
-	case t.person:
-		fmt.Fprintf(t.progress, "\rRevision %d of %d, %d changes written", t.last.Reached, t.last.Current, t.last.Changes)
 	}
 }
 
 func (t *copyReporter) end(done bool) {
-	if t.bar != nil && !t.copied {
-		t.bar.Finish()
-	}
 	if t.copied {
 		t.now()
-	}
-	if t.person {
-		fmt.Fprintln(t.progress)
 	}
 	if done && !t.json {
 		fmt.Fprintf(t.out, "Copied everything up to revision %d of the source.\n", t.last.Reached)

@@ -3,8 +3,6 @@ package cli
 import (
 	"context"
 	"errors"
-	"os/signal"
-	"syscall"
 
 	"github.com/spf13/cobra"
 	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
@@ -33,7 +31,7 @@ func NewCommand(global *command.GlobalFlags) *cobra.Command {
 		Use:     "migrate <subcommand>",
 		Short:   "Migrates a live cluster, or copies a key prefix between clusters",
 		Long:    migrateHelp,
-		GroupID: cli.GroupID,
+		GroupID: cli.RecoveryGroupID,
 	}
 	migrate.AddCommand(
 		newMigrateCheckCommand(global), newMigrateStartCommand(global), newMigrateStatusCommand(global), newMigrateVerifyCommand(global),
@@ -53,7 +51,7 @@ const exitInterrupted = 130
 func interruptible(cmd *cobra.Command) {
 	run := cmd.RunE
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		ctx, stop := signal.NotifyContext(cmd.Context(), syscall.SIGINT, syscall.SIGTERM)
+		ctx, stop := cli.UntilInterrupted(cmd)
 		defer stop()
 		cmd.SetContext(ctx)
 		err := run(cmd, args)

@@ -8,10 +8,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/cheggaaa/pb/v3"
 	"github.com/spf13/cobra"
 	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
 
+	"github.com/kvd-io/kvd/internal/base/activity"
 	"github.com/kvd-io/kvd/internal/cli/output"
 	"github.com/kvd-io/kvd/internal/feature/migrate/client/standby"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -49,7 +49,6 @@ func newMigrateStartCommand(global *command.GlobalFlags) *cobra.Command {
 				warnIfUsersNeeded(cmd, global.CommandTimeOut, m.source, m.to)
 			}
 			err = replicator.Run(cmd.Context())
-			reporter.end()
 			if errors.Is(err, standby.ErrTakenOver) {
 				// Another process has taken over replication. Exit with success. Otherwise a
 				// supervisor would restart this process, and it would take replication back from
@@ -84,22 +83,20 @@ func (m *move) replicator(reporter *moveReporter) (*standby.Replicator, error) {
 
 // moveReporter prints the progress of a migration.
 type moveReporter struct {
-	out, screen  io.Writer
-	json, person bool
+	out, screen io.Writer
+	json        bool
 	// quiet suppresses the progress output, so that only errors are printed.
-	quiet bool
-	bar   *pb.ProgressBar
-	phase standby.Phase
-	told  time.Time
+	quiet   bool
+	tracker *activity.Tracker
+	phase   standby.Phase
+	told    time.Time
 	// troubled is the time at which the reporter last printed an error.
 	troubled   time.Time
 	troubledMu sync.Mutex
 }
 
 func newMoveTeller(cmd *cobra.Command, global *command.GlobalFlags) *moveReporter {
-	t := &moveReporter{out: cmd.OutOrStdout(), screen: cmd.ErrOrStderr(), json: global.OutputFormat == "json"}
-	t.person = !t.json && output.IsTerminal(t.screen)
-	return t
+	return &moveReporter{out: cmd.OutOrStdout(), screen: cmd.ErrOrStderr(), json: global.OutputFormat == "json", tracker: activity.From(cmd.Context())}
 }
 
 // say prints a line of text, unless the output format is JSON.
@@ -137,43 +134,21 @@ func (t *moveReporter) progress(p standby.Progress) {
 	changed := p.Phase != t.phase
 	if changed {
 		t.phase = p.Phase
-		t.end()
 		t.say("%s", phaseWords[p.Phase])
 	}
-	if t.person && p.Phase != standby.Following {
-		t.draw(p.Done, p.Total, p.Phase == standby.Saving)
-		return
+	switch p.Phase {
+	case standby.Saving:
+		t.tracker.Bytes("Downloading", p.Done, p.Total)
+	case standby.Following:
+		t.tracker.Phase(fmt.Sprintf("Revision %d of %d", p.Done, p.Total))
+	default:
+		t.tracker.Count("Copying", p.Done, p.Total)
 	}
 	if !changed && time.Since(t.told) < reportInterval {
 		return
 	}
 	t.told = time.Now()
 	t.write(progressJSON{p.Phase, p.Done, p.Total, p.Left().Seconds()})
-	if t.person {
-		fmt.Fprintf(t.screen, "\rRevision %d of %d ", p.Done, p.Total)
-	}
-}
-
-// draw updates the progress bar and the remaining time.
-func (t *moveReporter) draw(done, total int64, bytes bool) {
-	if !t.person {
-		return
-	}
-	if t.bar == nil {
-		t.bar = pb.New64(total).Set(pb.Bytes, bytes).SetWriter(t.screen).Start()
-	}
-	t.bar.SetTotal(max(done, total)).SetCurrent(done)
-}
-
-// end finishes the progress bar or progress line, so that further output starts on a new line.
-func (t *moveReporter) end() {
-	switch {
-	case t.bar != nil:
-		t.bar.Finish()
-		t.bar = nil
-	case t.person && !t.told.IsZero():
-		fmt.Fprintln(t.screen)
-	}
 }
 
 // troubleInterval is the minimum time between two printed errors while replication is being

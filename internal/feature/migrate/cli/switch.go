@@ -72,7 +72,6 @@ func newMigrateSwitchCommand(global *command.GlobalFlags) *cobra.Command {
 			leftBehind := m.leftBehind(cmd.Context())
 			turn.Client, turn.OnStep, turn.OnCompared = m.source, reporter.step, reporter.compared
 			turned, err := replicator.Switch(cmd.Context(), turn)
-			reporter.end()
 			if err != nil {
 				if cmd.Context().Err() != nil && (errors.Is(err, standby.ErrNotSwitched) || errors.Is(err, standby.ErrClosed)) {
 					return &alwaysPrintedError{m.advise(err)}
@@ -147,7 +146,7 @@ var stepWords = map[standby.Step]string{
 
 // step prints a step of the cutover.
 func (t *moveReporter) step(s standby.Step) {
-	t.end()
+	t.tracker.Phase("Cutting over")
 	t.say("%s", stepWords[s])
 	t.write(map[string]any{"step": s})
 }

@@ -45,6 +45,7 @@ func newMigrateVerifyCommand(global *command.GlobalFlags) *cobra.Command {
 				if err := m.verify(cmd.Context(), share, reporter); err != nil || once {
 					return m.advise(err)
 				}
+				reporter.tracker.Phase("Waiting for the next comparison")
 				if !timeutil.Sleep(cmd.Context(), verifyPause) {
 					return cmd.Context().Err()
 				}
@@ -67,7 +68,6 @@ func (m *move) verify(ctx context.Context, share float64, reporter *moveReporter
 		return err
 	}
 	done, err := standby.Verify(ctx, from, m.to, share, reporter.compared)
-	reporter.end()
 	result := comparedJSON{Keys: done.Keys, First: done.First, Last: done.Last}
 	switch {
 	case err == nil:
@@ -85,5 +85,7 @@ func (m *move) verify(ctx context.Context, share float64, reporter *moveReporter
 	return err
 }
 
-// compared updates the progress bar while the standby's keys are compared with the source's.
-func (t *moveReporter) compared(c standby.Compared) { t.draw(c.Keys, c.Total, false) }
+// compared updates the progress while the standby's keys are compared with the source's.
+func (t *moveReporter) compared(c standby.Compared) {
+	t.tracker.Count("Comparing keys", c.Keys, c.Total)
+}

@@ -34,7 +34,7 @@ A request over the limit waits for up to 1 second and then fails with this error
 
 Lease keep-alives, deletions and compactions are never limited. Requires the root role if
 authentication is enabled.`,
-		GroupID: cli.GroupID,
+		GroupID: command.NewClusterMaintenanceGroup().ID,
 	}
 	cmd.AddCommand(newLimitSetCommand(global, &limitFlags{}), newLimitListCommand(global), &cobra.Command{
 		Use: "remove <name>", Short: "Removes a rate limit", Args: cobra.ExactArgs(1),

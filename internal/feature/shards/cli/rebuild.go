@@ -11,6 +11,7 @@ import (
 	"github.com/kvd-io/kvd/internal/cli"
 	"github.com/kvd-io/kvd/internal/cli/output"
 	"github.com/kvd-io/kvd/internal/cli/parse"
+	healthcli "github.com/kvd-io/kvd/internal/feature/health/cli"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -43,6 +44,7 @@ cancel can cancel it until the old replica starts to leave.
 						return err
 					}
 				}
+				defer healthcli.CopyProgress{Admin: admin, Shard: id}.Follow(ctx, cmd.ErrOrStderr())()
 				response, err := admin.Rebuild(ctx, request)
 				if err != nil {
 					return err

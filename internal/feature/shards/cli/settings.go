@@ -22,7 +22,7 @@ func NewClusterCommand(global *command.GlobalFlags) *cobra.Command {
 	cluster := &cobra.Command{
 		Use:     "cluster <subcommand>",
 		Short:   "Cluster related commands. Use `kvctl cluster --help` to see subcommands",
-		GroupID: cli.GroupID,
+		GroupID: command.NewClusterMaintenanceGroup().ID,
 	}
 	settings := &cobra.Command{
 		Use:   "settings [list | set <name> <value> | reset <name>]",

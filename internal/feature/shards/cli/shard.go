@@ -33,7 +33,7 @@ func NewShardCommand(global *command.GlobalFlags) *cobra.Command {
 		Short: "Shard related commands. Use `kvctl shard --help` to see subcommands",
 		Long: `Shows and changes how the key space is divided into shards.
 ` + keysHelp,
-		GroupID: cli.GroupID,
+		GroupID: command.NewClusterMaintenanceGroup().ID,
 		// Without this, cobra treats an unknown subcommand as a request for help.
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) > 0 {

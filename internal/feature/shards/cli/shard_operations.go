@@ -9,6 +9,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
 
+	"github.com/kvd-io/kvd/internal/base/activity"
 	"github.com/kvd-io/kvd/internal/cli"
 	"github.com/kvd-io/kvd/internal/cli/parse"
 	healthcli "github.com/kvd-io/kvd/internal/feature/health/cli"
@@ -86,13 +87,13 @@ its progress. kvctl shard cancel can cancel it until the new replica becomes a v
 				if err != nil {
 					return err
 				}
-				progress := healthcli.CopyProgress{Admin: admin, Shard: id}
-				stop := progress.Follow(ctx, cmd.ErrOrStderr())
+				copies := healthcli.CopyProgress{Admin: admin, Shard: id}
+				stop := copies.Follow(ctx, cmd.ErrOrStderr())
 				response, err := admin.Move(ctx, &kvdpb.ShardMoveRequest{Id: id, FromMemberId: from, ToMemberId: to, NoWait: noWait})
 				stop()
 				if cli.IsTimeout(err) {
-					advice := "a move that has started continues; follow it with " + cli.SelectedCluster(cmd).Command("status --watch")
-					return fmt.Errorf("%w: %s", cli.ExplainError(err), progress.AppendTo(advice, progress.Status(cmd.Context())))
+					tracker := activity.From(ctx)
+					tracker.SetOutcome(copies.AppendTo(tracker.State().Outcome, copies.Status(cmd.Context())))
 				}
 				if err != nil {
 					return err

@@ -8,6 +8,7 @@ import (
 	"go.etcd.io/etcd/pkg/v3/cobrautl"
 
 	"github.com/kvd-io/kvd/backup/etcdfile"
+	"github.com/kvd-io/kvd/internal/base/activity"
 	"github.com/kvd-io/kvd/internal/cli"
 	"github.com/kvd-io/kvd/internal/cli/exitcode"
 	tenantclient "github.com/kvd-io/kvd/internal/feature/tenant/client"
@@ -59,5 +60,10 @@ func (f *snapshotFlags) send(ctx context.Context, admin kvdpb.TenantAdminClient,
 	}
 	_ = snapshot.Close() // the file was only read
 	m.BumpRevision, m.SkipHashCheck = f.bump, f.skipHashCheck
+	outcome := "The cluster discards the restore, unless it was already complete. Check with: kvctl tenant list --deleted"
+	if m.Replace {
+		outcome += "\nIf it was complete, check the tenant's settings, rate limits and backup, which may not have been carried over."
+	}
+	activity.From(ctx).SetOutcome(outcome)
 	return tenantclient.Upload(ctx, admin, m, f.path, cli.TempDir())
 }

@@ -31,7 +31,7 @@ host cluster. Clients connect to it by name (NAME.<tenant domain>) or through it
 
 To run any other command in a tenant as its root user, use kvctl --tenant NAME. If authentication is enabled in the host cluster,
 both kvctl tenant and kvctl --tenant require its root role.`,
-		GroupID: cli.GroupID,
+		GroupID: command.NewClusterMaintenanceGroup().ID,
 	}
 	t := tenantCommands{global}
 	cmd.AddCommand(t.create(), t.list(), t.show(), t.set(), t.rename(), t.restore(), t.delete(), t.undelete(), t.purge(), t.export(), t.apply())

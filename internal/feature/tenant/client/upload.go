@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 
 	"github.com/kvd-io/kvd/backup/etcdfile"
+	"github.com/kvd-io/kvd/internal/base/activity"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -28,6 +29,9 @@ const (
 // copy of the file without history, because the history would count against the tenant's quota.
 // That copy is written to tempDir.
 func Upload(ctx context.Context, admin kvdpb.TenantAdminClient, m *kvdpb.TenantRestoreRequest, path, tempDir string) (*kvdpb.TenantResponse, error) {
+	tracker := activity.From(ctx)
+	defer tracker.Phase(tracker.State().Phase)
+	tracker.Phase("Preparing the snapshot")
 	if m.BumpRevision > 0 {
 		if dir, err := os.MkdirTemp(tempDir, "kvctl-"); err == nil {
 			defer os.RemoveAll(dir)
@@ -54,6 +58,7 @@ func Upload(ctx context.Context, admin kvdpb.TenantAdminClient, m *kvdpb.TenantR
 	if err != nil {
 		return nil, err
 	}
+	tracker.Bytes("Uploading "+m.Name, 0, info.Size())
 	// Ignore the error of Send, because CloseAndRecv returns the actual error.
 	for chunk := make([]byte, chunkBytes); stream.Send(m) == nil; {
 		n, err := file.Read(chunk)
@@ -63,8 +68,10 @@ func Upload(ctx context.Context, admin kvdpb.TenantAdminClient, m *kvdpb.TenantR
 		if err != nil {
 			return nil, fmt.Errorf("read the snapshot: %w", err)
 		}
+		tracker.Add(int64(n))
 		m = &kvdpb.TenantRestoreRequest{Data: chunk[:n]}
 	}
+	tracker.Phase("Waiting for the members to load the snapshot")
 	return stream.CloseAndRecv()
 }
 

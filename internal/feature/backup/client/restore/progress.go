@@ -83,12 +83,35 @@ func (j *job) monitor(ctx context.Context) {
 			_, _ = j.standby.Tell(short, &kvdpb.StandbyTellRequest{Session: session, Progress: report}) // only for display
 			cancel()
 		}
+		if j.Tracker != nil {
+			if failure := j.progress.failure.Swap(nil); failure != nil {
+				j.Say("Retrying after: %s", *failure)
+			}
+			continue
+		}
 		if phase != importing {
 			done = 0
 		}
 		if elapsed := time.Since(printed); elapsed >= printEvery && ctx.Err() == nil {
 			j.Say("%s", j.progress.describe(float64(done-before)/elapsed.Seconds()))
 			printed, before = time.Now(), done
+		}
+	}
+}
+
+// track reports the progress to Config.Tracker until ctx ends. Unlike monitor, it never waits for
+// the cluster.
+func (j *job) track(ctx context.Context) {
+	for range timeutil.EveryAfter(ctx, pollEvery/8) {
+		switch phase, done, total := j.progress.now(); phase {
+		case "":
+		case checking, importing:
+			if member := j.progress.full.Load(); member != nil {
+				phase = "Waiting for disk space on " + *member
+			}
+			j.Tracker.Bytes(phase, done, total)
+		default:
+			j.Tracker.Count(phase, done, total)
 		}
 	}
 }
@@ -119,7 +142,10 @@ func (p *progress) describe(rate float64) string {
 func (j *job) checkDisks(ctx context.Context) {
 	if now, err := j.status(ctx); err == nil {
 		_, done, total := j.progress.now()
-		j.progress.full.Store(fullMember(now, total-done))
+		member := fullMember(now, total-done)
+		if before := j.progress.full.Swap(member); before == nil && member != nil {
+			j.Say("The import is paused, because %s is short of disk space. It resumes automatically. If this lasts, add a member or disk space.", *member)
+		}
 	}
 }
 

@@ -17,6 +17,7 @@ import (
 	"github.com/kvd-io/kvd/backup/archive"
 	"github.com/kvd-io/kvd/backup/archive/store"
 	"github.com/kvd-io/kvd/backup/etcdfile"
+	"github.com/kvd-io/kvd/internal/base/activity"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -38,6 +39,8 @@ type Config struct {
 	TempDir        string
 	// Say prints a line of progress or a warning. It must be safe for concurrent use.
 	Say func(format string, args ...any)
+	// Tracker, if set, receives the progress instead of Say.
+	Tracker *activity.Tracker
 }
 
 // job is the state of one restore.
@@ -80,6 +83,9 @@ func Run(ctx context.Context, cfg Config) (revision, bump int64, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	monitor.Go(func() { j.monitor(ctx) })
+	if j.Tracker != nil {
+		monitor.Go(func() { j.track(ctx) })
+	}
 	for range maxListings {
 		if revision, err = j.attempt(ctx); !j.begun || !errors.Is(err, store.ErrMissing) {
 			break

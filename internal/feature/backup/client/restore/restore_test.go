@@ -41,6 +41,25 @@ func TestImportWaitsBeforeADiskReachesItsReserve(t *testing.T) {
 	require.False(t, full(0, 150, 1000), "the member receives nothing")
 }
 
+// fullDisk reports one member whose disk has reached its reserve.
+type fullDisk struct{ kvdpb.ShardAdminClient }
+
+func (fullDisk) Status(context.Context, *kvdpb.StatusRequest, ...grpc.CallOption) (*kvdpb.StatusResponse, error) {
+	report := &kvdpb.MemberReport{Disks: []*kvdpb.DiskRoom{{Total: 2000, Free: 100, Reserve: 100}}}
+	return &kvdpb.StatusResponse{Members: []*kvdpb.MemberStatus{{Name: "m2", Replicas: 1, Report: report}}}, nil
+}
+
+func TestPauseForDiskSpaceIsAnnouncedOnce(t *testing.T) {
+	var said []string
+	j := &job{shards: fullDisk{}}
+	j.Say = func(format string, args ...any) { said = append(said, fmt.Sprintf(format, args...)) }
+	j.progress.enter(importing, 1000)
+	j.checkDisks(t.Context())
+	j.checkDisks(t.Context())
+	require.Len(t, said, 1)
+	require.Contains(t, said[0], "m2 is short of disk space")
+}
+
 // fixedHashes reports the first hashed revision as the hash of every range.
 type fixedHashes struct{ kvdpb.RestoreAdminClient }
 
