@@ -143,9 +143,12 @@ func applyContext(cmd *cobra.Command, global *command.GlobalFlags, c selectedCon
 	return nil
 }
 
+// ContextName returns the name of the context that the command uses, or "" for none.
+func ContextName(cmd *cobra.Command) string { return cmd.Root().Annotations[appliedContext] }
+
 // InContext returns " in context NAME" for a prompt, or "" if the command uses no context.
 func InContext(cmd *cobra.Command) string {
-	if name := cmd.Root().Annotations[appliedContext]; name != "" {
+	if name := ContextName(cmd); name != "" {
 		return " in context " + name
 	}
 	return ""

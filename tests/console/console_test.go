@@ -203,8 +203,13 @@ func TestKvctlServesConsoleUsingItsClientCertificate(t *testing.T) {
 	c := start(t, certs, "--unsafe-no-fsync")
 	testcluster.EnableAuth(t, testcluster.Client(t, c), "all")
 
-	kvctl := exec.CommandContext(testcluster.Context(t), testcluster.Kvctl.Path(t), "--endpoints="+strings.Join(c.Endpoints(), ","),
-		"--cacert="+certs.CA, "--cert="+certs.ClientCert, "--key="+certs.ClientKey, "--user=root:all", "console")
+	const name = "<b>Zürich</b> 100%"
+	file := "--contexts-file=" + filepath.Join(t.TempDir(), "contexts.yaml")
+	saved, err := exec.CommandContext(testcluster.Context(t), testcluster.Kvctl.Path(t), file, "context", "set", name,
+		"--endpoints="+strings.Join(c.Endpoints(), ","), "--cacert="+certs.CA, "--cert="+certs.ClientCert, "--key="+certs.ClientKey).CombinedOutput()
+	require.NoError(t, err, "%s", saved)
+
+	kvctl := exec.CommandContext(testcluster.Context(t), testcluster.Kvctl.Path(t), file, "--context="+name, "--user=root:all", "console")
 	out, err := kvctl.StdoutPipe()
 	require.NoError(t, err)
 	kvctl.Stderr = os.Stderr

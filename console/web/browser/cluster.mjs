@@ -73,13 +73,13 @@ test('a member joins, leadership and a shard are transferred, a replica moves to
   assert.ok(command.includes("--advertise-client-urls 'http://[fd00::4]:2379'"), command)
   await page.keyboard.press('Escape')
   await does('join')
-  await page.locator('tbody tr').nth(3).getByText('up').waitFor()
+  await page.locator('.choose tbody tr').nth(3).getByText('up').waitFor()
   await page.waitForFunction(() => !document.querySelector('main')?.textContent?.includes('learner'))
 
   // Any member can request a leadership transfer, regardless of which member is the leader.
   const about = page.getByRole('complementary')
   for (const name of ['m2', 'm1']) {
-    await page.getByRole('link', { name, exact: true }).click()
+    await page.locator('.choose').getByRole('link', { name, exact: true }).click()
     await about.getByRole('heading', { name, exact: true }).waitFor()
     if (await about.getByText('leader', { exact: true }).count()) continue
     await about.getByRole('button', { name: 'Make leader' }).click()
@@ -107,7 +107,7 @@ test('a member joins, leadership and a shard are transferred, a replica moves to
   await about.getByRole('listitem').filter({ hasText: /^m4\s*$/ }).waitFor()
 
   await page.goto(home + '#/members')
-  await page.getByRole('link', { name: 'm4' }).click()
+  await page.locator('.choose').getByRole('link', { name: 'm4' }).click()
   await about.getByRole('button', { name: 'Remove', exact: true }).click()
   const remove = dialog.getByRole('button', { name: 'Remove', exact: true })
   assert.ok(await remove.isDisabled(), 'a member is removed without its name being typed')
@@ -173,6 +173,9 @@ test('charts show requests, latency and errors over time for the cluster and for
     await picture(page, `pace-${name}`)
     const wide = await page.evaluate(() => document.documentElement.scrollWidth - innerWidth)
     assert.ok(wide <= 0, `the page is ${wide} pixels wider than a ${name}`)
+    await page.getByRole('link', { name: 'Members', exact: true }).click()
+    for (const title of ['CPU', 'Memory', 'Store size']) await page.getByRole('img', { name: `${title} of m2` }).locator('path[d^="M"]').waitFor({ state: 'attached' })
+    await picture(page, `resources-${name}`)
     await page.context().close()
   }
 })

@@ -3,9 +3,9 @@
 // @ts-check
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { open, setting } from './harness.mjs'
+import { open, picture, setting } from './harness.mjs'
 
-test('kvctl asks for its code, and skips sign-in if it has a user', async () => {
+test('kvctl asks for its code, skips sign-in if it has a user, and names its context', async () => {
   const page = await open('#/members')
   await page.getByLabel('Code').fill('sesame')
   await page.getByRole('button', { name: 'Sign in' }).click()
@@ -16,6 +16,11 @@ test('kvctl asks for its code, and skips sign-in if it has a user', async () => 
   await page.getByRole('link', { name: 'Keys', exact: true }).click()
   await page.getByRole('button', { name: 'New key' }).click()
   const dialog = page.getByRole('dialog')
+  const context = '<b>Zürich</b> 100%'
+  await page.locator('.identity').getByText(context).waitFor()
+  await dialog.getByText(context + ' · cluster ').waitFor()
+  await page.waitForFunction(title => document.title.startsWith(title), context + ' · Keys')
+  await picture(page, 'context')
   await dialog.getByLabel('Key', { exact: true }).fill('by kvctl')
   await dialog.getByRole('button', { name: 'Create' }).click()
   await page.getByRole('complementary').getByText('The value is empty.').waitFor()

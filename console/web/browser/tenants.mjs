@@ -35,11 +35,13 @@ function turn(page, name) {
   return page.getByRole('navigation', { name: 'Pages' }).getByRole('link', { name, exact: true }).click()
 }
 
-test('the Tenants page appears once a tenant exists, and lists unhealthy tenants first', async () => {
+test('the Tenants page appears before the first tenant exists, and lists unhealthy tenants first', async () => {
   const page = await open('#/settings')
-  await Promise.all([page.waitForResponse(/tenantadmin\/list/), turn(page, 'Overview')])
-  await page.locator('.tiles').waitFor()
-  assert.doesNotMatch(await page.locator('body').innerText(), /tenant/i)
+  await turn(page, 'Tenants')
+  await page.getByText('There are no tenants yet.').waitFor()
+  assert.ok(await page.getByRole('button', { name: 'Create a tenant' }).isEnabled())
+  await picture(page, 'tenants-none')
+  await turn(page, 'Overview')
 
   await create('team-a', { writes: 500 })
   const full = await create('team-b', { bytes: 1 << 20 })

@@ -1,5 +1,7 @@
 // Client for the JSON gateway. Its URL is relative to the console, so it works behind any proxy path prefix.
+import { setCluster } from './identity.ts'
 import { setTenantName } from './tenancy.ts'
+import type { Header } from './types.ts'
 
 /** ApiError is a failed request, with the gRPC status code and the error message. */
 export class ApiError extends Error {
@@ -121,12 +123,19 @@ function refusal(text: string, status: number): ApiError {
   return error
 }
 
+/** identify takes the names of the cluster and the tenant from the response to a member list request. */
+function identify(headers: Headers, list: { header?: Header }): void {
+  setTenantName(headers.get('Grpc-Metadata-Kvd-Tenant'))
+  const name = byKvctl() ? decodeURIComponent(headers.get('Kvd-Console-Context') ?? '') : base.host + base.pathname.slice(0, -1)
+  setCluster(name, list.header?.cluster_id)
+}
+
 /** call sends one request, such as call('kv/range', {…}). */
 export async function call<T>(method: string, request: object = {}, signal?: AbortSignal): Promise<T> {
   const response = await post(method, request, signal)
   const text = await response.text()
   const answer = parsed(text)
-  if (response.ok && method === 'cluster/member/list') setTenantName(response.headers.get('Grpc-Metadata-Kvd-Tenant'))
+  if (response.ok && method === 'cluster/member/list') identify(response.headers, answer ?? {})
   if (response.ok && answer !== undefined) return answer as T
   throw refusal(text, response.status)
 }

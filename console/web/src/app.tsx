@@ -3,8 +3,9 @@ import type { ComponentType } from 'preact'
 import { useEffect, useState } from 'preact/hooks'
 import { answered, call, explain, onStopped, rejectsCertificate, setCode, setToken, wantsCode, wantsName, whoami } from './api.ts'
 import { usePlace } from './hooks.ts'
+import { clusterNames } from './identity.ts'
 import { Badge, Field, Notice } from './parts.tsx'
-import { inTenant, recognise, tenantName } from './tenancy.ts'
+import { inTenant, recognise } from './tenancy.ts'
 import { Theme } from './theme.tsx'
 import { Backups } from './pages/backup.tsx'
 import { Heat } from './pages/heat.tsx'
@@ -35,21 +36,18 @@ const allPages: Page[] = [
   { path: 'settings', name: 'Settings', show: Settings },
 ]
 
-/**
- * useTenants reports whether the user can see any tenants. Until it finds one, it checks again on every page
- * change.
- */
+/** useTenants reports whether the user can list tenants. After an error, it checks again on every page change. */
 function useTenants(open: boolean, page: string): boolean {
-  const [some, setSome] = useState(false)
+  const [available, setAvailable] = useState(false)
   useEffect(() => {
-    if (!open) setSome(false)
-    if (!open || some || inTenant()) return
+    if (!open) setAvailable(false)
+    if (!open || available || inTenant()) return
     const asking = new AbortController()
-    // Treat errors as no tenants: the member may run an older release, or the user may not be root.
-    listTenants(asking.signal).then(all => setSome(all.length > 0), () => {})
+    // The call fails if the member runs an older release, or if the user is not root.
+    listTenants(asking.signal).then(() => setAvailable(true), () => {})
     return () => asking.abort()
   }, [open, page])
-  return some
+  return available
 }
 
 /** Stage is the sign-in state: checking access, prompting for kvctl's code, prompting for a user, or open. */
@@ -98,7 +96,7 @@ export function App() {
   const pages = allPages.filter(one => tenants || one.show !== Tenants)
   const current = pages.find(one => one.path === place.page) ?? pages[0] as Page
   useEffect(() => {
-    document.title = stage === 'open' ? [current.name, tenantName(), 'kvd'].filter(Boolean).join(' · ') : 'kvd console'
+    document.title = stage === 'open' ? [...clusterNames().slice(0, 1), current.name, ...clusterNames().slice(1), 'kvd'].join(' · ') : 'kvd console'
     // On a phone the menu may be wider than the screen.
     document.querySelector('nav a[aria-current="page"]')?.scrollIntoView({ block: 'nearest', inline: 'nearest' })
   }, [current, stage])
@@ -125,6 +123,7 @@ export function App() {
       <a class="skip" href="#content" onClick={event => { event.preventDefault(); document.getElementById('content')?.focus() }}>Skip to content</a>
       <nav aria-label="Pages">
         <a class="brand" href="#/"><img src="icon.svg" alt="" width="24" height="24" />kvd{inTenant() && <Badge>tenant</Badge>}</a>
+        <p class="identity">{clusterNames().map(name => <span key={name}>{name}</span>)}</p>
         <ul>
           {pages.map(one => (
             <li key={one.path}><a href={'#/' + one.path} aria-current={one === current ? 'page' : undefined}>{one.name}</a></li>

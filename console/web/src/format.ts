@@ -53,6 +53,11 @@ export function moment(at: Date): string {
   return at.toLocaleString([], { dateStyle: 'medium', timeStyle: 'long' })
 }
 
+/** localInput formats a time as the value of a datetime-local input. */
+export function localInput(at: Date): string {
+  return new Date(at.getTime() - 60_000 * at.getTimezoneOffset()).toISOString().slice(0, 19)
+}
+
 /** brief formats a short duration, such as a request's latency. */
 export function brief(micros: number | string | undefined): string {
   const n = Number(micros ?? 0)

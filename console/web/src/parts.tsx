@@ -5,6 +5,7 @@ import { alone, codes, ApiError, explain, forbidden } from './api.ts'
 import { clock, percent, rate, size } from './format.ts'
 import { printable } from './bytes.ts'
 import { type Polled } from './hooks.ts'
+import { clusterNames } from './identity.ts'
 import { Key, memberName, sum } from './names.tsx'
 import { forTenant, inTenant, tenantName } from './tenancy.ts'
 import type { Silent, Traffic } from './types.ts'
@@ -157,7 +158,10 @@ export function Dialog({ title, wide, close, children }: { title: string, wide?:
   return (
     <dialog ref={dialog} class={wide ? 'wide' : ''} aria-labelledby={heading} onCancel={event => { event.preventDefault(); close() }}>
       <header>
-        <h2 id={heading}>{title}</h2>
+        <div>
+          <h2 id={heading}>{title}</h2>
+          <p class="target">{clusterNames().join(' · ')}</p>
+        </div>
         <button type="button" class="quiet" aria-label="Close" onClick={close}>✕</button>
       </header>
       {children}
@@ -178,6 +182,8 @@ export interface Deed {
   confirm?: string
   /** act performs the action and returns the result to display. */
   act: () => Promise<ComponentChildren>
+  /** undo, if set, is offered next to the result. */
+  undo?: (() => void) | undefined
 }
 
 /** Doing is a confirmation dialog: it describes an action (a Deed), runs it on submit and shows the result. */
@@ -204,7 +210,10 @@ export function Doing({ deed, children, ready = true, close }: { deed: Deed, chi
         ? (
           <>
             <div class="body"><Notice tone="good" title={outcome ?? 'Done.'} /></div>
-            <footer><button type="button" class="primary" autofocus onClick={close}>Close</button></footer>
+            <footer>
+              {deed.undo && <button type="button" class="first" onClick={deed.undo}>Undo…</button>}
+              <button type="button" class="primary" autofocus onClick={close}>Close</button>
+            </footer>
           </>
           )
         : (

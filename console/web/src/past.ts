@@ -27,8 +27,8 @@ interface VersionsAnswer {
 }
 
 /** versions reads one page of a key's versions, newest first. next is the cursor for the following page. */
-export async function versions(key: Bytes, before: string, signal: AbortSignal): Promise<{ found: Version[], next: string | undefined }> {
-  const answer = await call<VersionsAnswer>('history/versions', { key: toBase64(key), before, limit: 10, values: true }, signal)
+export async function versions(key: Bytes, before: string, signal: AbortSignal, page = { limit: 10, values: true }): Promise<{ found: Version[], next: string | undefined }> {
+  const answer = await call<VersionsAnswer>('history/versions', { key: toBase64(key), before, ...page }, signal)
   const found = (answer.versions ?? []).map(one => ({
     key, value: fromBase64(one.value), created: one.create_revision ?? '0', modified: one.moment?.revision ?? '0', version: one.version ?? '0',
     lease: one.lease ?? '0', deleted: one.deleted === true, at: timeOf(one.moment), writer: writerName(one.writer ?? {}),
@@ -37,7 +37,10 @@ export async function versions(key: Bytes, before: string, signal: AbortSignal):
   return { found, next: answer.next }
 }
 
-export function reach(signal: AbortSignal): Promise<{ oldest?: Moment, timed?: Moment }> {
+/** Reach holds the oldest readable revision, and the oldest revision with a known time. */
+export interface Reach { oldest?: Moment, timed?: Moment }
+
+export function reach(signal: AbortSignal): Promise<Reach> {
   return call('history/reach', {}, signal)
 }
 
@@ -60,8 +63,8 @@ export interface UndoPlan {
 }
 export interface UndoProgress { written?: string, total?: string, first?: string, last?: string, left?: UndoDifference[], done?: boolean }
 
-export function planUndo(request: UndoRequest): Promise<UndoPlan> {
-  return call('undo/plan', request)
+export function planUndo(request: UndoRequest, signal?: AbortSignal): Promise<UndoPlan> {
+  return call('undo/plan', request, signal)
 }
 
 /** writeUndo runs an undo. It throws unless the server reports that the undo has finished. */

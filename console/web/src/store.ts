@@ -76,13 +76,16 @@ export async function countBelow(prefix: Bytes, signal?: AbortSignal): Promise<n
   return Number((await call<RangeAnswer>('kv/range', { ...below(prefix), count_only: true }, signal)).count ?? 0)
 }
 
-export async function removeBelow(prefix: Bytes): Promise<number> {
-  return Number((await call<{ deleted?: string }>('kv/deleterange', below(prefix))).deleted ?? 0)
+/** removeBelow deletes all keys with a prefix. It returns no revision if there were none. */
+export async function removeBelow(prefix: Bytes): Promise<{ deleted: number, revision: string | undefined }> {
+  const answer = await call<{ header?: Header, deleted?: string }>('kv/deleterange', below(prefix))
+  const deleted = Number(answer.deleted ?? 0)
+  return { deleted, revision: deleted > 0 ? answer.header?.revision : undefined }
 }
 
 /** children lists one page of the keys and directories directly under a prefix. */
-export async function children(prefix: Bytes, separator: Bytes, revision: string, from: string, signal?: AbortSignal): Promise<Tree> {
-  return call<Tree>('shardadmin/tree', { prefix: toBase64(prefix), separator: toBase64(separator), revision, from, limit: 500 }, signal)
+export async function children(prefix: Bytes, separator: Bytes, revision: string, from: string, signal?: AbortSignal, limit = 500): Promise<Tree> {
+  return call<Tree>('shardadmin/tree', { prefix: toBase64(prefix), separator: toBase64(separator), revision, from, limit }, signal)
 }
 
 /** grant creates a lease with the given TTL and returns its ID. */

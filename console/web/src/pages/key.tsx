@@ -76,6 +76,7 @@ function Found({ entry, gone, old, changed }: { entry: Entry, gone: boolean, old
           title: 'Delete a key', button: 'Delete', danger: true, command: `kvctl del ${word(name)}`,
           what: <p><b>One key</b> will be deleted: <Key text={name} />. It is not deleted if it has changed since revision {count(entry.modified)}.</p>,
           act: async () => { await remove(entry.key, entry.modified); return 'The key was deleted.' },
+          undo: () => setDeed('restore'),
         }} />
       )}
     </>

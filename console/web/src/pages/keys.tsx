@@ -5,8 +5,10 @@ import { count, many, size } from '../format.ts'
 import { go, href, usePhone } from '../hooks.ts'
 import { Key, word } from '../names.tsx'
 import { Doing, Empty, Heading, Notice, Rows } from '../parts.tsx'
+import { searchPageKeys, searchStep, type Searched } from '../search.ts'
 import { children, countBelow, removeBelow } from '../store.ts'
 import type { Tree, TreeNode } from '../types.ts'
+import { Changes } from './changes.tsx'
 import { About } from './key.tsx'
 import { Create } from './edit.tsx'
 import { Undo } from './undo.tsx'
@@ -14,7 +16,8 @@ import { Undo } from './undo.tsx'
 /** flat is a separator that is not expected in any key, so that keys are listed without grouping. */
 const flat = encode('\0kvd console: no separator\0')
 
-interface Place { prefix: Bytes, separator: string, revision: string }
+/** Place is what the page lists. If `find` is set, only keys that contain it after the prefix are listed. */
+interface Place { prefix: Bytes, separator: string, revision: string, find: string }
 
 /** text parses a key from the URL. A missing parameter is the empty key, and invalid quoting is taken literally. */
 function text(from: string | null): Bytes {
@@ -28,7 +31,7 @@ function text(from: string | null): Bytes {
 function where(place: Place, key?: Bytes): string {
   return href('keys', {
     in: place.prefix.length ? show(place.prefix) : undefined, by: place.separator === '/' ? undefined : place.separator || 'none',
-    at: place.revision === '0' ? undefined : place.revision, key: key && show(key),
+    at: place.revision === '0' ? undefined : place.revision, find: place.find, key: key && show(key),
   })
 }
 
@@ -39,10 +42,13 @@ export function Keys({ query }: { query: URLSearchParams }) {
   const shownKey = query.get('key')
   const separator = by === null ? '/' : by === 'none' ? '' : by
   const revision = /^\d{1,18}$/.test(at) ? at : '0'
-  const place = useMemo<Place>(() => ({ prefix: text(shownPrefix), separator, revision }), [shownPrefix, separator, revision])
+  const find = query.get('find') ?? ''
+  const place = useMemo<Place>(() => ({ prefix: text(shownPrefix), separator, revision, find }), [shownPrefix, separator, revision, find])
   const key = useMemo(() => shownKey === null ? undefined : text(shownKey), [shownKey])
   const [round, setRound] = useState(0)
-  const [deed, setDeed] = useState<'create' | 'delete' | 'undo'>()
+  const [deed, setDeed] = useState<'create' | 'delete' | 'undo' | 'changes'>()
+  const [undoOnly, setUndoOnly] = useState<string>()
+  const undo = (only?: string) => { setUndoOnly(only); setDeed('undo') }
   const refresh = useCallback(() => setRound(old => old + 1), [])
   return (
     <>
@@ -52,7 +58,8 @@ export function Keys({ query }: { query: URLSearchParams }) {
         <label class="inline">Revision <input class="short" aria-label="Revision; leave empty for the latest" inputMode="numeric" placeholder="latest" value={revision === '0' ? '' : revision}
           onChange={event => go(where({ ...place, revision: event.currentTarget.value.trim() || '0' }), true)} /></label>
         <button type="button" onClick={refresh}>Refresh</button>
-        <button type="button" onClick={() => setDeed('undo')}>Undo…</button>
+        <button type="button" onClick={() => setDeed('changes')}>Recent changes</button>
+        <button type="button" onClick={() => undo()}>Undo…</button>
         <button type="button" class="primary" onClick={() => setDeed('create')}>New key</button>
       </Heading>
       <Path place={place} remove={() => setDeed('delete')} />
@@ -61,8 +68,9 @@ export function Keys({ query }: { query: URLSearchParams }) {
         {key && <About key={shownKey + revision} name={key} revision={revision} back={where(place)} changed={refresh} />}
       </div>
       {deed === 'create' && <Create prefix={place.prefix} close={made => { setDeed(undefined); if (made) { refresh(); go(where(place, made)) } }} />}
-      {deed === 'undo' && <Undo prefix={place.prefix} revision={revision} close={() => { setDeed(undefined); refresh() }} />}
-      {deed === 'delete' && <RemoveAll prefix={place.prefix} close={() => { setDeed(undefined); refresh() }} />}
+      {deed === 'changes' && <Changes prefix={place.prefix} undo={undo} close={() => setDeed(undefined)} />}
+      {deed === 'undo' && <Undo prefix={place.prefix} revision={revision} only={undoOnly} close={() => { setDeed(undefined); refresh() }} />}
+      {deed === 'delete' && <RemoveAll prefix={place.prefix} undo={undo} close={() => { setDeed(undefined); refresh() }} />}
     </>
   )
 }
@@ -71,13 +79,15 @@ export function Keys({ query }: { query: URLSearchParams }) {
 function Path({ place, remove }: { place: Place, remove: () => void }) {
   const current = place.prefix.length ? show(place.prefix) : ''
   const [typed, setTyped] = useState(current)
+  const [find, setFind] = useState(place.find)
+  useEffect(() => setFind(place.find), [place.find])
   const [wrong, setWrong] = useState('')
   useEffect(() => { setTyped(current); setWrong('') }, [current])
   const parts = useMemo(() => cut(place.prefix, place.separator), [place])
   const look = (event: Event) => {
     event.preventDefault()
     try {
-      go(where({ ...place, prefix: read(typed) }))
+      go(where({ ...place, prefix: read(typed), find }))
       setWrong('')
     } catch (error) {
       setWrong(explain(error))
@@ -87,13 +97,15 @@ function Path({ place, remove }: { place: Place, remove: () => void }) {
     <>
       <form class="path" role="search" onSubmit={look}>
         <input type="search" aria-label="Key prefix" placeholder="Show keys that begin with…" value={typed} onInput={event => setTyped(event.currentTarget.value)} spellcheck={false} autocapitalize="none" autocomplete="off" />
+        <input type="search" aria-label="Text in the key" placeholder="…and contain" value={find} onInput={event => setFind(event.currentTarget.value)} spellcheck={false} autocapitalize="none" autocomplete="off" />
         <button type="submit">Show</button>
       </form>
       {wrong && <Notice tone="bad" title={wrong} />}
       <nav class="crumbs" aria-label="Parts of the prefix">
         <a href={where({ ...place, prefix: new Uint8Array() })} aria-current={parts.length === 0 ? 'location' : undefined}>all keys</a>
         {parts.map((part, i) => <a key={i} href={where({ ...place, prefix: part.prefix })} aria-current={i === parts.length - 1 ? 'location' : undefined}><Key text={part.name} /></a>)}
-        {place.revision === '0' && place.prefix.length > 0 && <button type="button" class="quiet" onClick={remove}>Delete these keys…</button>}
+        {/* The button deletes the whole prefix, which is more than a search shows. */}
+        {!place.find && place.revision === '0' && place.prefix.length > 0 && <button type="button" class="quiet" onClick={remove}>Delete these keys…</button>}
       </nav>
     </>
   )
@@ -130,37 +142,41 @@ function tail(prefix: Bytes, separator: string): Bytes {
   return prefix
 }
 
-interface Listed { nodes: TreeNode[], revision: string, next: string, gaps: NonNullable<Tree['gaps']> }
+interface Listed { nodes: TreeNode[], revision: string, next: string, gaps: NonNullable<Tree['gaps']>, examined: number }
+
+function nextPage({ prefix, separator, find }: Place, { revision, next }: Listed, signal: AbortSignal): Promise<Searched> {
+  if (find) return searchStep(text(find), revision, next, (at, from) => children(prefix, flat, at, from, signal, searchPageKeys))
+  return children(prefix, separator === '' ? flat : encode(separator), revision, next, signal)
+}
 
 /** Listing loads the children of a prefix page by page, all at the revision of the first page. */
 function Listing({ place, chosen }: { place: Place, chosen: Bytes | undefined }) {
-  const [listed, setListed] = useState<Listed>({ nodes: [], revision: place.revision, next: '', gaps: [] })
+  const [listed, setListed] = useState<Listed>({ nodes: [], revision: place.revision, next: '', gaps: [], examined: 0 })
   const [state, setState] = useState<'asking' | 'resting'>('asking')
   const [error, setError] = useState<unknown>()
   const phone = usePhone()
   useEffect(() => {
     if (state !== 'asking') return
     const asking = new AbortController()
-    const separator = place.separator === '' ? flat : encode(place.separator)
-    children(place.prefix, separator, listed.revision, listed.next, asking.signal).then(page => {
+    nextPage(place, listed, asking.signal).then(page => {
       setListed(old => ({
         nodes: old.nodes.concat(page.nodes ?? []), revision: page.revision ?? old.revision, next: page.next ?? '',
-        gaps: old.gaps.concat(page.gaps ?? []),
+        gaps: old.gaps.concat(page.gaps ?? []), examined: old.examined + (page.examined ?? 0),
       }))
-      // An empty page may be followed by more pages.
-      if (page.nodes?.length || !page.next) setState('resting')
+      // An empty page may be followed by more pages. A search continues only on request.
+      if (place.find || page.nodes?.length || !page.next) setState('resting')
       setError(undefined)
     }, (failure: unknown) => {
       if (!asking.signal.aborted) { setError(failure); setState('resting') }
     })
     return () => asking.abort()
   }, [state, state === 'asking' ? listed.next : ''])
-  const more = useCallback(() => { if (listed.next && error === undefined) setState('asking') }, [listed.next, error])
+  const more = useCallback(() => { if (!place.find && listed.next && error === undefined) setState('asking') }, [listed.next, error])
 
   if (error !== undefined && listed.nodes.length === 0) {
     return <Notice tone="bad" title={explain(error)}><button type="button" onClick={() => setState('asking')}>Retry</button></Notice>
   }
-  if (listed.nodes.length === 0) {
+  if (listed.nodes.length === 0 && !place.find) {
     if (state === 'asking') return <div class="waiting" role="status">Loading…</div>
     return (
       <div>
@@ -176,11 +192,17 @@ function Listing({ place, chosen }: { place: Place, chosen: Bytes | undefined })
         head={<tr><th>Name</th><th class="number roomy optional">Keys</th><th class="number">Size</th><th class="number roomy optional">Mod revision</th></tr>}
         row={node => <Node key={node.name ?? ''} node={node} place={place} chosen={chosen} />} />
       <p class="faint below">
-        {listed.next ? `The first ${count(listed.nodes.length)}` : many(listed.nodes.length, 'entry', 'entries')} at revision {count(listed.revision)}
+        {place.find && state === 'asking' ? 'Searching…' : `${extent(listed, place)} at revision ${count(listed.revision)}`}
+        {place.find && listed.next && error === undefined && <> <button type="button" disabled={state === 'asking'} onClick={() => setState('asking')}>Search more keys</button></>}
         {error !== undefined && <>. {explain(error)} <button type="button" class="quiet" onClick={() => { setError(undefined); setState('asking') }}>Retry</button></>}
       </p>
     </div>
   )
+}
+
+function extent({ nodes, next, examined }: Listed, { find }: Place): string {
+  if (find) return `${many(nodes.length, 'match', 'matches')} in ${next ? 'the first ' : ''}${many(examined, 'key')}`
+  return next ? `The first ${count(nodes.length)}` : many(nodes.length, 'entry', 'entries')
 }
 
 function Gaps({ gaps }: { gaps: NonNullable<Tree['gaps']> }) {
@@ -216,7 +238,8 @@ function Node({ node, place, chosen }: { node: TreeNode, place: Place, chosen: B
 }
 
 /** RemoveAll is the dialog that deletes all keys with a prefix. It shows their count first. */
-function RemoveAll({ prefix, close }: { prefix: Bytes, close: () => void }) {
+function RemoveAll({ prefix, undo, close }: { prefix: Bytes, undo: (revision: string) => void, close: () => void }) {
+  const [deletedAt, setDeletedAt] = useState<string>()
   const [number, setNumber] = useState<number>()
   const [error, setError] = useState<unknown>()
   useEffect(() => {
@@ -234,7 +257,12 @@ function RemoveAll({ prefix, close }: { prefix: Bytes, close: () => void }) {
         : number === undefined
           ? <p>Counting the keys…</p>
           : <p><b>{many(number, 'key')}</b> {number === 1 ? 'begins' : 'begin'} with <Key text={name} />{number > 0 && '. All keys with this prefix are deleted at once, including any that are created before you confirm'}.</p>,
-      act: async () => `${many(await removeBelow(prefix), 'key')} deleted.`,
+      act: async () => {
+        const { deleted, revision } = await removeBelow(prefix)
+        setDeletedAt(revision)
+        return `${many(deleted, 'key')} deleted.`
+      },
+      undo: deletedAt ? () => undo(deletedAt) : undefined,
     }} />
   )
 }

@@ -8,7 +8,9 @@ import { byName, memberName, nameIn, word } from '../names.tsx'
 import { Answered, Aside, Badge, Command, Dialog, Doing, Empty, Facts, Field, Heading, Notice } from '../parts.tsx'
 import { inTenant } from '../tenancy.ts'
 import type { Certificate, Member, MemberStatus, Status } from '../types.ts'
+import { Copies } from './copies.tsx'
 import { DiskRoom, MemberState, mayStop, tightest, Trouble, version } from './overview.tsx'
+import { Resources } from './resources.tsx'
 
 interface Both { status: Status, list: Member[] }
 
@@ -54,6 +56,8 @@ export function Members({ query }: { query: URLSearchParams }) {
                 </section>
                 {member && <About key={member.member_id} member={member} gone={!there} both={both} changed={polled.refresh} />}
               </div>
+              <Copies members={members} />
+              {!inTenant() && polled.at && <Resources members={members} before={polled.before?.status.members} at={polled.at} />}
               <RoundTrips members={members} />
               {adding && <Add both={both} close={() => { setAdding(false); polled.refresh() }} />}
             </>

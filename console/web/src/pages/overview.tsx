@@ -60,7 +60,7 @@ function Condition({ status, work }: { status: Status, work: Load | undefined })
         </div>
       )}
       <dl class="tiles">
-        <Tile name="Members" tone={up < members.length ? 'bad' : 'plain'} value={`${up} of ${members.length}`} note={`up; ${status.voters_up ?? 0} of ${status.voters ?? 0} voters` + survives(tolerance)} />
+        <Tile name="Members up" tone={up < members.length ? 'bad' : 'plain'} value={`${up} of ${members.length}`} note={resilience(status)} />
         <Tile name="Leader" tone={status.leader_member_id ? 'plain' : 'bad'} value={status.leader_member_id ? nameIn([...members, ...status.removals ?? []], status.leader_member_id) : 'none'}
           note={`level ${status.level ?? 0}` + (status.held_back ? ', held back' : '')} title={status.held_back} />
         <Tile name="Shards" tone={(shards.lost || shards.blocked) ? 'bad' : (shards.electing || shards.under_replicated) ? 'warn' : 'plain'}
@@ -94,10 +94,14 @@ function Condition({ status, work }: { status: Status, work: Load | undefined })
   )
 }
 
-function survives(tolerance: Status['fault_tolerance']): string {
-  if (!tolerance) return '' // an older member responded
-  const tenants = tolerance.tenant_failures === undefined ? '' : `; tenants survive ${tolerance.tenant_failures}`
-  return `; survives ${many(tolerance.failures ?? 0, 'member failure')}${tenants}`
+function resilience({ voters = 0, voters_up: votersUp = 0, fault_tolerance: tolerance }: Status): string {
+  const tolerate = (failures = 0) => failures ? `can tolerate ${many(failures, 'member failure')}` : 'cannot tolerate a member failure'
+  const sentences = []
+  // Older members report no fault tolerance.
+  if (!tolerance || votersUp < voters) sentences.push(`Voting members up: ${votersUp} of ${voters}.`)
+  if (tolerance) sentences.push(`The cluster ${tolerate(tolerance.failures)}.`)
+  if (tolerance?.tenant_failures !== undefined && tolerance.tenant_failures !== (tolerance.failures ?? 0)) sentences.push(`Tenants ${tolerate(tolerance.tenant_failures)}.`)
+  return sentences.join(' ')
 }
 
 function troubles(shards: NonNullable<Status['shards']>): string {
@@ -168,7 +172,7 @@ export function Trouble({ problem, here }: { problem: Problem, here?: 'members' 
 }
 
 function sentence(text: string, end: string): string {
-  return text.charAt(0).toUpperCase() + text.slice(1).replace(/[.:]$/, '') + end
+  return text.replace(/^(?!kvd |kvctl |etcd )./, first => first.toUpperCase()).replace(/[.:]$/, '') + end
 }
 
 function Row({ member, status }: { member: MemberStatus, status: Status }) {

@@ -58,7 +58,7 @@ export function Pace() {
         </span>
         <div class="actions">
           <select aria-label="Member to compare with the cluster" value={chosen} onChange={event => setChosen(event.currentTarget.value)}>
-            <option value="">Show outlier</option>
+            <option value="">Compare with a member…</option>
             {members.map(one => <option key={one.member_id} value={one.member_id}>{memberName(one.name, one.member_id)}</option>)}
           </select>
           <select aria-label="Time range" value={seconds} onChange={event => { setSeconds(Number(event.currentTarget.value)); setAt(undefined) }}>

@@ -71,7 +71,7 @@ export function Shards({ query }: { query: URLSearchParams }) {
               ? <Empty>No shard matches that key, ID or member name.</Empty>
               : (
                 <Rows key={order + find} items={listed.shards} offset={listed.offset} total={listed.total} height={37} name="Shards" seen={seen} head={
-                  <tr><th>ID</th><th>From key</th><th class="roomy">To key</th><th>Owner</th><th class="roomy">Replicas</th><th class="number optional">Size</th><th class="number">Keys</th><th class="number optional">Reads/s</th><th class="number optional">Writes/s</th><th>Phase</th></tr>
+                  <tr><th>ID</th><th>From key</th><th class="roomy">To key</th><th>Owner</th><th class="roomy">Replicas</th><th class="number optional" title="One replica with its history, after compression. Recent writes count uncompressed.">On disk</th><th class="number">Keys</th><th class="number optional">Reads/s</th><th class="number optional">Writes/s</th><th>Phase</th></tr>
                 } row={one => <Row key={one.id} shard={one} chosen={one.id === chosen} />} />
                 )}
             {chosen && <About key={chosen} id={chosen} split={query.get('split') ?? ''} changed={polled.refresh} />}
@@ -165,7 +165,7 @@ function Found({ shard, members, split, changed }: Both & { split: string, chang
       <Facts facts={[
         ['From key', <Key text={bound(shard.start, shard.start_internal, 'start')} />],
         ['To key', <Key text={bound(shard.end, shard.end_internal, 'end')} />],
-        ['Keys', Number(shard.keys ?? 0) < 0 ? 'unknown' : `${count(shard.keys)} in ${size(shard.size_bytes)}`],
+        ['Keys', Number(shard.keys ?? 0) < 0 ? 'unknown' : <>{count(shard.keys)} in {size(shard.size_bytes)} on disk<small class="line"><a href={href('space')}>Space</a> shows sizes before compression.</small></>],
         ['Requests', `${rate(shard.traffic?.reads)} reads/s, ${rate(shard.traffic?.writes)} writes/s`],
         ['Owner', shard.owner_member_id ? memberName(shard.owner_member_name, shard.owner_member_id) : 'none'],
         ['Preferred owner', shard.preferred_owner_member_id && nameIn(members, shard.preferred_owner_member_id)],

@@ -40,7 +40,7 @@ function Room({ answer, below }: { answer: Answer, below: string }) {
       )}
       <dl class="tiles">
         <div class="tile"><dt>Keys</dt><dd><b>{answer.estimated ? '~' : ''}{count(total?.keys)}</b><small>{below ? <>that begin with <Key text={below} /></> : 'in total'}</small></dd></div>
-        <div class="tile"><dt>Live</dt><dd><b>{size(total?.live_bytes)}{margin(total?.live_bytes, total?.live_error_bytes)}</b><small>keys and their values</small></dd></div>
+        <div class="tile"><dt>Live</dt><dd><b>{size(total?.live_bytes)}{margin(total?.live_bytes, total?.live_error_bytes)}</b><small>keys and values, uncompressed</small></dd></div>
         <div class="tile"><dt>History</dt><dd><b>{size(total?.history_bytes)}{margin(total?.history_bytes, total?.history_error_bytes)}</b><small>{many(Number(total?.history_versions ?? 0), 'older version')}; removable by compaction</small></dd></div>
         <div class="tile"><dt>On disk</dt><dd><b>{size(answer.disk_bytes)}</b><small>compressed, one replica of each shard</small></dd></div>
       </dl>

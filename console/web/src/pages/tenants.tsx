@@ -36,10 +36,10 @@ export function Tenants({ query }: { query: URLSearchParams }) {
           const chosen = all.find(one => String(one.tenant.number) === query.get('number'))
           return (
             <>
-              <p class="faint">{summary(all)}</p>
+              {all.length > 0 && <p class="faint">{summary(all)}</p>}
               <div class={chosen ? 'split tall tenants' : 'tall tenants'}>
                 {found.length === 0
-                  ? <Empty>{find ? 'No tenant matches that name, host or state.' : 'There are no tenants.'}</Empty>
+                  ? <Empty>{find ? 'No tenant matches that name, host or state.' : 'There are no tenants yet. A tenant is a separate etcd cluster, with its own keys and users, that runs on these members.'}</Empty>
                   : (
                     <Rows key={find} items={found} height={37} name="Tenants" head={
                       <tr><th>Name</th><th>State</th><th>Size</th><th class="number optional">Revision</th><th class="number roomy">Requests/s</th><th class="number optional">Clients</th><th class="optional">Hosts</th><th class="optional"><span class="unseen">Console</span></th></tr>

@@ -1,13 +1,13 @@
 // The undo dialog restores the keys under a prefix: choose a point in time, review the plan, then write.
-import { useState } from 'preact/hooks'
+import { useEffect, useState } from 'preact/hooks'
 import { explain } from '../api.ts'
 import { fromBase64, printable, show, toBase64, type Bytes } from '../bytes.ts'
 import { Difference } from '../diff.tsx'
-import { count, many, moment } from '../format.ts'
+import { count, localInput, many, moment } from '../format.ts'
 import { usePoll } from '../hooks.ts'
 import { Key, word } from '../names.tsx'
 import { Badge, Command, Dialog, Field, Notice } from '../parts.tsx'
-import { planUndo, reach, revisionAt, timeOf, writeUndo, type UndoDifference, type UndoNote, type UndoPlan, type UndoProgress, type UndoRequest } from '../past.ts'
+import { planUndo, reach, revisionAt, timeOf, writeUndo, type Reach, type UndoDifference, type UndoNote, type UndoPlan, type UndoProgress, type UndoRequest } from '../past.ts'
 import { compacted } from '../store.ts'
 import { plain } from '../values.ts'
 
@@ -23,17 +23,27 @@ function keysOf({ total }: UndoPlan): number {
   return Number(total?.back ?? 0) + Number(total?.changed ?? 0) + Number(total?.deleted ?? 0)
 }
 
-export function Undo({ prefix, revision, close }: { prefix: Bytes, revision: string, close: () => void }) {
+/** suggestedTime returns five minutes ago, or the first whole second of a shorter history. */
+function suggestedTime({ timed }: Reach): string {
+  const earliest = timeOf(timed)
+  return earliest ? localInput(new Date(Math.max(Date.now() - 5 * 60_000, earliest.getTime() + 999))) : ''
+}
+
+/** Undo asks for a point in time. If `only` is set, it starts with the plan that undoes that one revision. */
+export function Undo({ prefix, revision, only, close }: { prefix: Bytes, revision: string, only: string | undefined, close: () => void }) {
   const [choice, setChoice] = useState<Choice>({ time: '', revision: revision === '0' ? '' : revision, deletedOnly: false, withoutLease: false, namespace: '' })
   const [planned, setPlanned] = useState<Planned>()
   const [progress, setProgress] = useState<UndoProgress>()
   const [busy, setBusy] = useState(false)
   const [error, setError] = useState<unknown>()
-  const attempt = (step: () => Promise<void>) => (event: Event) => {
-    event.preventDefault()
+  const run = (step: () => Promise<void>) => {
     setBusy(true)
     setError(undefined)
     step().catch(setError).finally(() => setBusy(false))
+  }
+  const attempt = (step: () => Promise<void>) => (event: Event) => {
+    event.preventDefault()
+    run(step)
   }
   const look = async (request: UndoRequest) => {
     const plan = await planUndo(request)
@@ -41,7 +51,20 @@ export function Undo({ prefix, revision, close }: { prefix: Bytes, revision: str
     setProgress(undefined)
   }
   const keys = { prefix: toBase64(prefix), namespace: choice.namespace }
-  const choose = async () => look({ ...keys, to: choice.revision || await revisionAt(new Date(choice.time)), deleted_only: choice.deletedOnly, without_lease: choice.withoutLease })
+  const choose = async () => look({
+    ...keys, deleted_only: choice.deletedOnly, without_lease: choice.withoutLease,
+    ...only ? { to: String(BigInt(only) - 1n), until: only } : { to: choice.revision || await revisionAt(new Date(choice.time)) },
+  })
+  useEffect(() => { if (only) run(choose) }, [])
+  const { data: history } = usePoll(reach, 0)
+  useEffect(() => { if (history) setChoice(old => old.time || old.revision ? old : { ...old, time: suggestedTime(history) }) }, [history])
+  const change = (some: Partial<Choice>) => setChoice(old => ({ ...old, ...some }))
+  const form = (
+    <>
+      {only ? <p>Only the changes of revision {count(only)} are undone.</p> : <When choice={choice} history={history} change={change} />}
+      <Options choice={choice} change={change} />
+    </>
+  )
   const write = ({ request }: Planned) => writeUndo(request, told => setProgress(old => ({ ...told, left: (old?.left ?? []).concat(told.left ?? []).slice(0, named) })))
   const takeBack = () => look({ ...keys, to: String(BigInt(progress?.first ?? 1) - 1n), until: progress?.last ?? '0',
     // Other clients may have written between the revisions of the undo.
@@ -52,7 +75,7 @@ export function Undo({ prefix, revision, close }: { prefix: Bytes, revision: str
         <div class="body undo">
           <p>{prefix.length ? <>Keys that begin with <Key text={show(prefix)} /></> : <b>All keys</b>}{planned && `, as of revision ${count(planned.request.to)}`}</p>
           {error !== undefined && <Notice tone="bad" title={compacted(error) ? 'That point in time is outside the retention window.' : explain(error)} />}
-          {progress ? <Written progress={progress} /> : planned ? <Plan plan={planned.plan} /> : <Choose choice={choice} change={some => setChoice({ ...choice, ...some })} />}
+          {progress ? <Written progress={progress} /> : planned ? <Plan plan={planned.plan} /> : form}
           {planned && !progress?.done && <Command text={command(prefix, planned.request)} />}
         </div>
         <footer>
@@ -60,7 +83,7 @@ export function Undo({ prefix, revision, close }: { prefix: Bytes, revision: str
           {planned && !progress && <button type="button" disabled={busy} onClick={() => { setPlanned(undefined); setError(undefined) }}>Back</button>}
           <button type="button" onClick={close}>{progress || busy ? 'Close' : 'Cancel'}</button>
           {!progress && (
-            <button type="submit" class="primary" disabled={busy || (planned ? keysOf(planned.plan) === 0 : !choice.time && !choice.revision)}>
+            <button type="submit" class="primary" disabled={busy || (planned ? keysOf(planned.plan) === 0 : !only && !choice.time && !choice.revision)}>
               {busy ? 'Working…' : planned ? `Write ${many(keysOf(planned.plan), 'key')}` : 'Review changes'}
             </button>
           )}
@@ -77,22 +100,33 @@ function command(prefix: Bytes, request: UndoRequest): string {
   ].filter(Boolean).join(' ')
 }
 
-function Choose({ choice, change }: { choice: Choice, change: (some: Partial<Choice>) => void }) {
-  const { data } = usePoll(reach, 0)
-  const since = timeOf(data?.timed)
+interface Form { choice: Choice, change: (some: Partial<Choice>) => void }
+
+function When({ choice, history, change }: Form & { history: Reach | undefined }) {
+  const since = timeOf(history?.timed)
   return (
     <>
       <Field label="Time" hint={`Choose a time shortly before the mistake, in your time zone.${since ? ` History is available from ${moment(since)}.` : ''}`}>
         <input type="datetime-local" step={1} value={choice.time} onInput={event => change({ time: event.currentTarget.value, revision: '' })} autofocus />
       </Field>
-      <Field label="Or a revision" hint={data && `The oldest available revision is ${count(data.oldest?.revision)}.`}>
+      <Field label="Or a revision" hint={history && `The oldest available revision is ${count(history.oldest?.revision)}.`}>
         <input class="short" inputMode="numeric" pattern="[1-9][0-9]{0,17}" value={choice.revision} onInput={event => change({ revision: event.currentTarget.value.trim(), time: '' })} autocomplete="off" />
       </Field>
-      <Field label="Namespace" hint="Limits the undo to one Kubernetes namespace and its objects. Leave empty for all keys.">
-        <input value={choice.namespace} onInput={event => change({ namespace: event.currentTarget.value.trim() })} spellcheck={false} autocapitalize="none" autocomplete="off" />
-      </Field>
+    </>
+  )
+}
+
+function Options({ choice, change }: Form) {
+  return (
+    <>
       <label class="check"><input type="checkbox" checked={choice.deletedOnly} onChange={event => change({ deletedOnly: event.currentTarget.checked })} /> Only restore deleted keys; do not change or delete existing keys</label>
       <label class="check"><input type="checkbox" checked={choice.withoutLease} onChange={event => change({ withoutLease: event.currentTarget.checked })} /> Also restore keys whose lease has expired, without a lease</label>
+      <details>
+        <summary>Kubernetes options{choice.namespace && `: namespace ${choice.namespace}`}</summary>
+        <Field label="Namespace" hint="Limits the undo to one Kubernetes namespace and its objects. Leave empty for all keys.">
+          <input value={choice.namespace} onInput={event => change({ namespace: event.currentTarget.value.trim() })} spellcheck={false} autocapitalize="none" autocomplete="off" />
+        </Field>
+      </details>
     </>
   )
 }

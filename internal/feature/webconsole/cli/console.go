@@ -10,6 +10,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/url"
 	"os"
 	"os/signal"
 	"strconv"
@@ -77,6 +78,7 @@ this machine cannot use your credentials. Both are valid until you stop the comm
 			if certificateNamesUser(cmd.Context(), client, global) {
 				calls = asCertificateUser(calls)
 			}
+			calls = withContextName(calls, cli.ContextName(cmd))
 			listener, err := net.Listen("tcp", net.JoinHostPort("127.0.0.1", strconv.Itoa(port)))
 			if err != nil {
 				return exitcode.Wrap(cobrautl.ExitBadArgs, err)
@@ -111,6 +113,15 @@ func asCertificateUser(calls http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		r = r.Clone(r.Context())
 		r.Header.Del("Accept")
+		calls.ServeHTTP(w, r)
+	})
+}
+
+// withContextName adds the name of kvctl's context to each response. The console shows it as the
+// cluster's name.
+func withContextName(calls http.Handler, name string) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Kvd-Console-Context", url.PathEscape(name))
 		calls.ServeHTTP(w, r)
 	})
 }

@@ -1,0 +1,18 @@
+// Identifies the cluster, so that the consoles of two clusters do not look alike.
+import { printable } from './bytes.ts'
+import { id } from './format.ts'
+import { tenantName } from './tenancy.ts'
+
+let name = ''
+let clusterId = ''
+
+/** setCluster stores the cluster's ID and its name: kvctl's context, or the address in the browser. */
+export function setCluster(newName: string, decimalId: string | undefined): void {
+  name = printable(newName)
+  clusterId = decimalId ? id(decimalId) : ''
+}
+
+/** clusterNames returns what is known of the tenant, the name and the ID, in that order. */
+export function clusterNames(): string[] {
+  return [tenantName() && `tenant ${tenantName()}`, name, clusterId && `cluster ${clusterId}`].filter(Boolean)
+}
