@@ -20,8 +20,10 @@ func newCompactionCommand(global *command.GlobalFlags) *cobra.Command {
 	compaction.Run = nil
 	compaction.RunE = func(cmd *cobra.Command, args []string) error { return compactPhysically(cmd, global, args[0]) }
 	cli.Operation{
-		Phase:   "Compacting",
-		Outcome: "If the cluster has accepted the compaction, the members continue to free its space in the background.",
+		Phase: "Compacting",
+		// Discarding the history is a second step, which ends with the request.
+		Outcome: "The history may not have been discarded. Run the command again with a longer --command-timeout. " +
+			"If it then reports that the revision has been compacted, the members free the space in the background.",
 	}.Track(compaction)
 	own := compaction.RunE
 	compaction.RunE = func(cmd *cobra.Command, args []string) error {
