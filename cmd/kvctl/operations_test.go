@@ -39,6 +39,7 @@ func (*slowMerge) Merge(_ context.Context, req *kvdpb.ShardMergeRequest) (*kvdpb
 }
 
 func TestOnlyATimeoutSaysThatWorkContinues(t *testing.T) {
+	ownContexts(t)
 	endpoint := "--endpoints=" + clitest.ServeAlso(t, &slowMerge{}, func(*grpc.Server) {})
 	out, errs, code := kvctl(endpoint, "--dial-timeout=1m", "shard", "merge", "1")
 	require.Equal(t, cobrautl.ExitBadConnection, code)
@@ -46,4 +47,19 @@ func TestOnlyATimeoutSaysThatWorkContinues(t *testing.T) {
 	require.Equal(t, "Error: etcdserver: request timed out\nIf the cluster has started the merge, it continues. Check with: kvctl shard list\n", errs)
 	_, errs, _ = kvctl(endpoint, "--dial-timeout=1m", "shard", "merge", "2")
 	require.Equal(t, "Error: etcdserver: permission denied\n", errs)
+}
+
+func TestSuggestionsWarnAboutAnotherCurrentContext(t *testing.T) {
+	ownContexts(t)
+	endpoint := "--endpoints=" + clitest.ServeAlso(t, &slowMerge{}, func(*grpc.Server) {})
+	mustRun(t, "context set prod "+endpoint)
+	mustRun(t, "context set test "+endpoint)
+	mustRun(t, "context use prod")
+	for line, notes := range map[string]int{
+		"shard merge 1 --context test": 1, "shard merge 1 --context prod": 0, "shard merge 2 --context test": 0,
+		"history --prefix a --context test": 1, "history a --context test": 0,
+	} {
+		_, errs, _ := kvctl(strings.Fields(line + " --dial-timeout=1m --command-timeout=1m")...)
+		require.Equal(t, notes, strings.Count(errs, "the current context is prod"), "%s: %s", line, errs)
+	}
 }

@@ -58,13 +58,17 @@ func (o Operation) outcome(cmd *cobra.Command) string {
 	if dryRun, _ := cmd.Flags().GetBool("dry-run"); dryRun { // most commands lack the flag
 		return Unchanged
 	}
-	switch {
-	case o.Check == "":
+	if o.Check == "" {
 		return o.Outcome
-	case scopeOf(cmd) == hostScope:
-		return o.Outcome + " Check with: " + Name + " " + o.Check
 	}
-	return o.Outcome + " Check with: " + SelectedCluster(cmd).Command("%s", o.Check)
+	check := SelectedCluster(cmd).Command("%s", o.Check)
+	if scopeOf(cmd) == hostScope {
+		check = Name + " " + o.Check
+	}
+	if note := suggestionNote(cmd, ContextName(cmd)); note != "" && !suggests(cmd) { // or else it is already printed
+		check += "\nNote: " + output.OneLine(note)
+	}
+	return o.Outcome + " Check with: " + check
 }
 
 // Unchanged is the outcome of a command that has only read so far.

@@ -63,13 +63,30 @@ var suggesting = []string{
 	"tenant apply", "tenant delete", "tenant restore", "undo",
 }
 
-// warnAboutSuggestions prints a note if flags override the context that the user's shell selects.
+// suggests reports whether a command's regular output suggests further commands to run.
+func suggests(cmd *cobra.Command) bool {
+	if CommandName(cmd) == "history" {
+		return cmd.Flags().Changed("prefix")
+	}
+	return slices.ContainsFunc(suggesting, func(group string) bool { return strings.HasPrefix(CommandName(cmd)+" ", group+" ") })
+}
+
+// warnAboutSuggestions prints the suggestionNote of a command that suggests further commands.
+func warnAboutSuggestions(cmd *cobra.Command, used string) {
+	if !suggests(cmd) {
+		return
+	}
+	if note := suggestionNote(cmd, used); note != "" {
+		output.Note(cmd.ErrOrStderr(), note)
+	}
+}
+
+// suggestionNote returns a note if flags override the context that the user's shell selects.
 // Suggested commands name the tenant, but lack the other flags, so they would run in that context.
 // The parameter used names the context of this command.
-func warnAboutSuggestions(cmd *cobra.Command, used string) {
-	suggests := slices.ContainsFunc(suggesting, func(group string) bool { return strings.HasPrefix(CommandName(cmd)+" ", group+" ") })
-	if !suggests || !slices.ContainsFunc([]string{ContextFlag, "endpoints", "discovery-srv"}, cmd.Flags().Changed) {
-		return
+func suggestionNote(cmd *cobra.Command, used string) string {
+	if !slices.ContainsFunc([]string{ContextFlag, "endpoints", "discovery-srv"}, cmd.Flags().Changed) {
+		return ""
 	}
 	current := ""
 	for _, variable := range variablesOf(ContextFlag) {
@@ -78,9 +95,10 @@ func warnAboutSuggestions(cmd *cobra.Command, used string) {
 	if file, err := LoadContexts(cmd); err == nil {
 		current = cmp.Or(current, file.Current)
 	}
-	if current != "" && current != used {
-		output.Note(cmd.ErrOrStderr(), "the current context is "+current+"; add this command's connection flags to any command that it suggests")
+	if current == "" || current == used {
+		return ""
 	}
+	return "the current context is " + current + "; add this command's connection flags to any command that it suggests"
 }
 
 // suggestContextOnTLSFailure explains a TLS failure that may be due to explicit endpoints, which
