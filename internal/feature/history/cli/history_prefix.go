@@ -10,6 +10,7 @@ import (
 	"text/tabwriter"
 	"time"
 
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvd-io/kvd/internal/base/activity"
@@ -57,20 +58,28 @@ func readPrefixHistory(ctx context.Context, client *clientv3.Client, prefix []by
 	if err != nil {
 		return nil, err
 	}
-	h := &prefixHistory{Changes: []*prefixChange{}, Oldest: max(reach.CompactRevision, 1), Retained: max(reach.Oldest.GetRevision(), 1)}
+	h := &prefixHistory{Changes: []*prefixChange{}}
+	h.setBounds(reach)
 	newest := reach.Newest.GetRevision()
 	if before > 0 {
 		newest = min(newest, before-1)
 	}
-	for to, window := newest, int64(limit); to >= h.Oldest && len(h.Changes) <= limit; window *= 8 {
+	for to, window := newest, int64(limit); to >= h.Oldest && len(h.Changes) <= limit; {
 		activity.From(ctx).Count("Searching revisions", newest-to, newest-h.Oldest+1)
 		from := max(to-window, h.Oldest)
 		found, err := readChanges(ctx, client, prefix, from, to, limit+1)
+		if errors.Is(err, rpctypes.ErrCompacted) {
+			// A compaction has overtaken the search. Read what is left of the window.
+			if now, err := history.Reach(ctx, &kvdpb.HistoryReachRequest{}); err == nil && now.CompactRevision > from {
+				h.setBounds(now)
+				continue
+			}
+		}
 		if err != nil {
 			return nil, err
 		}
 		slices.Reverse(found)
-		h.Changes, to = append(h.Changes, found...), from-1
+		h.Changes, to, window = append(h.Changes, found...), from-1, 8*window
 	}
 	if len(h.Changes) > limit {
 		h.Changes, h.Next = h.Changes[:limit], h.Changes[limit-1].Revision
@@ -88,6 +97,10 @@ func readPrefixHistory(ctx context.Context, client *clientv3.Client, prefix []by
 		}
 	}
 	return h, nil
+}
+
+func (h *prefixHistory) setBounds(reach *kvdpb.HistoryReachResponse) {
+	h.Oldest, h.Retained = max(reach.CompactRevision, 1), max(reach.Oldest.GetRevision(), 1)
 }
 
 // readChanges returns the last limit changes of the revisions from to to, oldest first.
