@@ -85,7 +85,9 @@ default value. If one tenant fails, apply continues with the others, deletes not
   kvctl tenant apply -f tenants.yaml`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			resume := output.PauseProgress() // the user may be typing the file
 			wanted, err := readDefinitions(path, cmd.InOrStdin())
+			resume()
 			if err != nil {
 				return exitcode.Wrap(cobrautl.ExitBadArgs, err)
 			}
