@@ -169,6 +169,23 @@ test('a key can be created, edited, compared, restored and deleted', async () =>
   await page.context().close()
 })
 
+test('undoing a delete restores the deleted value, even if the key was created again', async () => {
+  const key = btoa('recreated')
+  await ask('kv/put', { key, value: btoa('original') })
+  const page = await open('#/keys?in=recreated&key=recreated')
+  const dialog = page.getByRole('dialog')
+  await page.getByRole('complementary').getByRole('button', { name: 'Delete', exact: true }).click()
+  await dialog.getByRole('button', { name: 'Delete', exact: true }).click()
+  await dialog.getByText('The key was deleted.').waitFor()
+  await ask('kv/put', { key, value: btoa('default') })
+  await page.locator('.value pre', { hasText: 'default' }).waitFor()
+  await dialog.getByRole('button', { name: 'Undo…' }).click()
+  await dialog.getByRole('button', { name: 'Restore', exact: true }).click()
+  await dialog.getByText('The value was restored').waitFor()
+  assert.equal(atob((await ask('kv/deleterange', { key, prev_kv: true })).prev_kvs[0].value), 'original')
+  await page.context().close()
+})
+
 test('the history of a deleted key shows who deleted it, and an undo shows its plan before it writes', async () => {
   /** @param {string} key @param {string} value */
   const put = (key, value) => ask('kv/put', { key: btoa('shop/' + key), value: btoa(value) })

@@ -42,7 +42,9 @@ export function About({ name, revision, back, changed }: { name: Bytes, revision
 }
 
 function Found({ entry, gone, old, changed }: { entry: Entry, gone: boolean, old: boolean, changed: () => void }) {
-  const [deed, setDeed] = useState<'edit' | 'delete' | 'restore'>()
+  const [deed, setDeed] = useState<'edit' | 'delete' | 'restore' | 'undo'>()
+  // Another client may create the key again, which replaces `entry`.
+  const [deleted, setDeleted] = useState<Entry>()
   const [tab, setTab] = useState<'value' | 'history'>('value')
   const close = () => { setDeed(undefined); changed() }
   const name = show(entry.key)
@@ -71,12 +73,13 @@ function Found({ entry, gone, old, changed }: { entry: Entry, gone: boolean, old
       </div>
       {deed === 'edit' && <Edit entry={entry} close={close} />}
       {deed === 'restore' && <Restore entry={entry} close={close} />}
+      {deed === 'undo' && deleted && <Restore entry={deleted} close={close} />}
       {deed === 'delete' && (
         <Doing close={close} deed={{
           title: 'Delete a key', button: 'Delete', danger: true, command: `kvctl del ${word(name)}`,
           what: <p><b>One key</b> will be deleted: <Key text={name} />. It is not deleted if it has changed since revision {count(entry.modified)}.</p>,
-          act: async () => { await remove(entry.key, entry.modified); return 'The key was deleted.' },
-          undo: () => setDeed('restore'),
+          act: async () => { await remove(entry.key, entry.modified); setDeleted(entry); return 'The key was deleted.' },
+          undo: () => setDeed('undo'),
         }} />
       )}
     </>
