@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/kvd-io/kvd/internal/disk/inventory"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -60,7 +61,7 @@ func (s *Store) siblingSends() bool {
 // dirsThatMayHave implements transfer.Staging.Elsewhere. Files are never shared between clusters,
 // whose stores are in different directories.
 func (s *Store) dirsThatMayHave(f *kvdpb.CopyFile) (dirs []string) {
-	if !isImmutable(f.Name) {
+	if !inventory.Immutable(f.Name) {
 		return nil
 	}
 	fs := s.engine.fs

@@ -10,12 +10,14 @@ import (
 	"github.com/cockroachdb/pebble/v2/sstable"
 	"github.com/cockroachdb/pebble/v2/sstable/block"
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/kvd-io/kvd/internal/disk/inventory"
 )
 
 // verifyFile checks the checksum of every block in a table or blob file. It marks no store as
 // corrupt. A manifest needs no check here, because Pebble verifies it while taking a checkpoint.
 func (e *Engine) verifyFile(path string) (err error) {
-	if !isImmutable(path) {
+	if !inventory.Immutable(path) {
 		return nil
 	}
 	defer func() {
@@ -36,10 +38,6 @@ func (e *Engine) verifyFile(path string) (err error) {
 		return openError(path, err)
 	}
 	return nil
-}
-
-func isImmutable(name string) bool {
-	return strings.HasSuffix(name, tableSuffix) || strings.HasSuffix(name, valuesSuffix)
 }
 
 // readAllBlocks verifies a table and closes it. Pebble's ValidateBlockChecksums would skip the

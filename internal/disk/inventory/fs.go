@@ -65,7 +65,7 @@ func (f *FS) expect(path string) {
 		return
 	}
 	e := &entry{}
-	if immutable(path) {
+	if Immutable(path) {
 		if info, err := f.Stat(path); err == nil {
 			e.finalSize = info.Size()
 		}
@@ -188,7 +188,7 @@ func (o *openFile) Close() error {
 	f.mu.Lock()
 	switch {
 	case f.files[o.path] != o.entry:
-	case immutable(o.path):
+	case Immutable(o.path):
 		f.files[o.path] = &entry{finalSize: o.written.Load()}
 	case f.needs(o.path, false):
 		f.files[o.path] = &entry{}

@@ -9,8 +9,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// immutable reports whether Pebble writes the file once, from start to end, and then only reads it.
-func immutable(path string) bool {
+// Immutable reports whether Pebble writes the file once, from start to end, and then only reads it.
+func Immutable(path string) bool {
 	extension := filepath.Ext(path)
 	return extension == ".sst" || extension == ".blob"
 }

@@ -25,6 +25,13 @@ import (
 // errNoHistory means that the endpoint lacks the History service.
 var errNoHistory = errors.New("the endpoint does not support history: it is not kvd, or runs an older release")
 
+func explainHistoryError(err error) error {
+	if status.Code(err) == codes.Unimplemented {
+		return errNoHistory
+	}
+	return err
+}
+
 // NewHistoryCommand returns `kvctl history`.
 func NewHistoryCommand(global *command.GlobalFlags) *cobra.Command {
 	limit, before, prefix := 20, int64(0), false
@@ -58,10 +65,8 @@ JSON output then lists these revisions in "changes".`,
 				resp, err := kvdpb.NewHistoryClient(client.ActiveConnection()).Versions(ctx,
 					&kvdpb.HistoryVersionsRequest{Key: key, Limit: uint32(limit), Before: before})
 				switch {
-				case status.Code(err) == codes.Unimplemented:
-					return errNoHistory
 				case err != nil:
-					return err
+					return explainHistoryError(err)
 				case asJSON:
 					return output.WriteJSON(cmd.OutOrStdout(), resp)
 				}
@@ -89,10 +94,8 @@ func runPrefixHistory(cmd *cobra.Command, global *command.GlobalFlags, args []st
 		defer cancel()
 		h, err := readPrefixHistory(ctx, client, prefix, before, limit)
 		switch {
-		case status.Code(err) == codes.Unimplemented:
-			return errNoHistory
 		case err != nil:
-			return err
+			return explainHistoryError(err)
 		case asJSON:
 			return json.NewEncoder(cmd.OutOrStdout()).Encode(h)
 		}
