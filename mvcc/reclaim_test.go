@@ -25,11 +25,14 @@ var datasets = map[string]dataset{"large values": {200, 10_000}, "small values":
 func (d dataset) key(i int) string { return fmt.Sprintf("k%05d", i) }
 
 // write stores the keys in random order, so that every file has keys from the whole key range.
-func (d dataset) write(t *testing.T, s *Store) {
+func (d dataset) write(t *testing.T, s *Store) { d.writeInParts(t, s, 2) }
+
+// writeInParts is like write, and flushes after each of the parts.
+func (d dataset) writeInParts(t *testing.T, s *Store, parts int) {
 	r := testRand(1)
 	for n, i := range r.Perm(d.keys) {
 		apply(t, s, s.LastRevision()+1, put(d.key(i), noise(r, d.valueBytes), 1))
-		if n == d.keys/2 {
+		if (n+1)%(d.keys/parts+1) == 0 {
 			require.NoError(t, s.Flush())
 		}
 	}

@@ -42,7 +42,9 @@ func newSplitStore(t *testing.T) *splitStore {
 	dir := t.TempDir() // before the engine, so that it is removed after the engine is closed
 	s.parts = []*Store{openStore(t, newTestEngineOn(t, s.disk), dir+"/store")}
 	s.spans = []keyspace.Span{keyspace.All()}
-	s.write(t, s.parts[0])
+	// Pebble may divide a large flush by key range, depending on the timing of compactions. Small
+	// flushes make every blob file span all keys, so that all stores of a split share it.
+	s.writeInParts(t, s.parts[0], 2*splitStoreBytes/tableBytes)
 	s.splitFirst(t, s.keys/2)
 	return s
 }
