@@ -88,6 +88,7 @@ func _[_ any]() {
 	var _ *backup.Cluster = &new(backup.Config).Cluster
 	var _ *backup.Replicas = &new(backup.Config).Replicas
 	var _ *func() bool = &new(backup.Config).Alone
+	var _ *func() int64 = &new(backup.Config).SpareBytes
 	var _ *func() []*etcdserverpb.AlarmMember = &new(backup.Config).Alarms
 	var _ *string = &new(backup.Config).ClusterVersion
 	var _ **zap.Logger = &new(backup.Config).Logger
@@ -184,4 +185,20 @@ func _[_ any]() {
 	var _ interface {
 		Save(context.Context) (*backup.File, error)
 	} = new(backup.Saver)
+	var _ interface {
+		Scan(context.Context) (*backup.Scan, error)
+	} = new(backup.Saver)
+}
+
+// Scan
+func _[_ any]() {
+	type _ = backup.Scan
+	var _ *int64 = &new(backup.Scan).Revision
+	var _ **etcdfile.Contents = &new(backup.Scan).Contents
+	var _ *bool = &new(backup.Scan).Alone
+	var _ = *new(backup.Scan) == *new(backup.Scan)
+	var _ interface{ Close() } = new(backup.Scan)
+	var _ interface {
+		Read(context.Context, func(shard uint64, rev etcdfile.Revision, kv *etcdfile.KeyValue) error, func(etcdfile.Lease) error) error
+	} = new(backup.Scan)
 }

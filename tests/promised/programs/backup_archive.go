@@ -29,6 +29,18 @@ func _[_ any]() {
 	var _ = archive.Base.Name
 }
 
+// BaseWriter
+func _[_ any]() {
+	type _ = archive.BaseWriter
+	var _ interface {
+		Finish(int64, *etcdfile.Contents) (int64, error)
+	} = new(archive.BaseWriter)
+	var _ interface{ Lease(etcdfile.Lease) error } = new(archive.BaseWriter)
+	var _ interface {
+		Row(uint64, etcdfile.Revision, *etcdfile.KeyValue) error
+	} = new(archive.BaseWriter)
+}
+
 // Catalog
 func _[_ any]() {
 	type _ = archive.Catalog
@@ -181,6 +193,11 @@ func _[_ any]() {
 	var _ = *new(archive.Moment) == *new(archive.Moment)
 }
 
+// NewBaseWriter
+func _[_ any]() {
+	var _ func(io.Writer, *seal.Recipients) (*archive.BaseWriter, error) = archive.NewBaseWriter
+}
+
 // NewReader
 func _[_ any]() {
 	var _ func(io.Reader, string, *seal.Identities) (*archive.Reader, error) = archive.NewReader
@@ -256,6 +273,30 @@ func _[_ any]() {
 	} = new(archive.Reader)
 }
 
+// Replay
+func _[_ any]() {
+	type _ = archive.Replay
+	var _ *int64 = &new(archive.Replay).BaseRevision
+	var _ *int64 = &new(archive.Replay).Compacted
+	var _ *bool = &new(archive.Replay).KeyOrder
+	var _ interface {
+		ReadBase(context.Context, func(etcdfile.Revision, *etcdfile.KeyValue) error) error
+	} = new(archive.Replay)
+	var _ interface {
+		ReadLog(context.Context, func(etcdfile.Revision, *etcdfile.KeyValue) error) (*archive.Replayed, error)
+	} = new(archive.Replay)
+}
+
+// Replayed
+func _[_ any]() {
+	type _ = archive.Replayed
+	var _ *etcdfile.Auth = &new(archive.Replayed).Auth
+	var _ *[]etcdfile.Lease = &new(archive.Replayed).Leases
+	var _ **kvdpb.ArchiveHash = &new(archive.Replayed).SourceHash
+	var _ *int64 = &new(archive.Replayed).CompressedBytes
+	var _ *[]string = &new(archive.Replayed).Warnings
+}
+
 // Resolve
 func _[_ any]() {
 	var _ func(context.Context, archive.Place, []*archive.Catalog, archive.Point) (archive.Wanted, error) = archive.Resolve
@@ -282,6 +323,9 @@ func _[_ any]() {
 	type _ = archive.Restoring
 	var _ *archive.Wanted = &new(archive.Restoring).Wanted
 	var _ *string = &new(archive.Restoring).Output
+	var _ interface {
+		Replay(context.Context, string, func(*archive.Replay) error) ([]error, error)
+	} = new(archive.Restoring)
 }
 
 // TenantTarget
@@ -323,6 +367,9 @@ func _[_ any]() {
 	var _ *int64 = &new(archive.Wanted).Revision
 	var _ *time.Time = &new(archive.Wanted).At
 	var _ *[]byte = &new(archive.Wanted).Prefix
+	var _ interface {
+		Replay(context.Context, string, func(*archive.Replay) error) ([]error, error)
+	} = new(archive.Wanted)
 }
 
 // Window

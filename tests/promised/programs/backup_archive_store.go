@@ -25,6 +25,11 @@ func _[_ any]() {
 	var _ = *new(store.File) == *new(store.File)
 }
 
+// IsOutage
+func _[_ any]() {
+	var _ func(error) bool = store.IsOutage
+}
+
 // Open
 func _[_ any]() {
 	var _ func(context.Context, target.Target) (store.Store, error) = store.Open

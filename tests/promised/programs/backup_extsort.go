@@ -30,6 +30,8 @@ func _[_ any]() {
 	var _ *string = &new(extsort.Options).Dir
 	var _ *int = &new(extsort.Options).Bytes
 	var _ *int = &new(extsort.Options).MergeBytes
+	var _ *extsort.Space = &new(extsort.Options).Space
+	var _ *bool = &new(extsort.Options).MemoryFallback
 	var _ = *new(extsort.Options) == *new(extsort.Options)
 }
 
@@ -44,4 +46,11 @@ func _[_ any]() {
 	var _ interface {
 		SortSizes(context.Context, func(key []byte, size int) error) error
 	} = new(extsort.Sorter)
+}
+
+// Space
+func _[_ any]() {
+	type _ = extsort.Space
+	var _ interface{ Allow(int64) error } = extsort.Space(nil)
+	var _ extsort.Space = interface{ Allow(int64) error }(nil)
 }

@@ -42,6 +42,7 @@ func _[_ any]() {
 	var _ *uint64 = &new(multiraft.Config).CompactionOverhead
 	var _ *func() version.Level = &new(multiraft.Config).Level
 	var _ *int64 = &new(multiraft.Config).SnapshotBytes
+	var _ *int64 = &new(multiraft.Config).MaxSnapshotBytes
 	var _ *func(uint64, uint64) (uint64, bool) = &new(multiraft.Config).Home
 	var _ *func(multiraft.LeaderEvent) = &new(multiraft.Config).OnLeader
 	var _ *func(multiraft.ReplicaEvent) = &new(multiraft.Config).OnReplica
@@ -51,6 +52,8 @@ func _[_ any]() {
 	var _ *func() bool = &new(multiraft.Config).AwaitSpace
 	var _ *func() bool = &new(multiraft.Config).AwaitDescriptor
 	var _ = &new(multiraft.Config).Disks
+	var _ *func(uint64) bool = &new(multiraft.Config).Paused
+	var _ *func(uint64) bool = &new(multiraft.Config).MustVote
 	var _ *func() int64 = &new(multiraft.Config).CopyRate
 	var _ *<-chan struct{} = &new(multiraft.Config).Joined
 	var _ *func(uint32) bool = &new(multiraft.Config).Throttled

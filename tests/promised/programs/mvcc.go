@@ -237,6 +237,11 @@ func _[_ any]() {
 	var _ = *new(mvcc.Head) == *new(mvcc.Head)
 }
 
+// HistorySum
+func _[_ any]() {
+	var _ func(*mvcc.Version) uint32 = mvcc.HistorySum
+}
+
 // Import
 func _[_ any]() {
 	type _ = mvcc.Import
@@ -343,6 +348,9 @@ func _[_ any]() {
 	} = new(mvcc.Snapshot)
 	var _ interface {
 		HashFrom(context.Context, keyspace.Span, int64, int64) (uint32, error)
+	} = new(mvcc.Snapshot)
+	var _ interface {
+		HashPart(context.Context, keyspace.Span, int64, int64, int64) (uint32, []byte, error)
 	} = new(mvcc.Snapshot)
 	var _ interface {
 		Head([]byte) (mvcc.Head, error)

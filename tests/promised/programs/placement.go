@@ -467,6 +467,7 @@ func _[_ any]() {
 	var _ interface {
 		SetPeerURLs(context.Context, uint64, []string) ([]*kvdpb.Member, error)
 	} = new(placement.Node)
+	var _ = (*placement.Node).Space
 	var _ interface{ StandingAlarms() []*kvdpb.Alarm } = new(placement.Node)
 	var _ interface{ Start() } = new(placement.Node)
 	var _ interface {
@@ -868,6 +869,7 @@ func _[_ any]() {
 	var _ **kvdpb.Downgrade = &new(placement.View).Downgrade
 	var _ interface{ BackupID() uint64 } = new(placement.View)
 	var _ interface{ BackupStored() (int64, bool) } = new(placement.View)
+	var _ = (*placement.View).Capacity
 	var _ interface{ CompactedBefore(int64) int64 } = new(placement.View)
 	var _ interface{ Corrupt(uint64, uint64) bool } = new(placement.View)
 	var _ interface{ Crowding(*kvdpb.Descriptor) int } = new(placement.View)
@@ -899,6 +901,8 @@ func _[_ any]() {
 	var _ interface{ PlannedReplicas() int } = new(placement.View)
 	var _ interface{ Removed(uint64) bool } = new(placement.View)
 	var _ interface{ RemovedMembers() []uint64 } = new(placement.View)
+	var _ interface{ ReplicasScale() bool } = new(placement.View)
+	var _ interface{ Restored() *kvdpb.StandbyOrigin } = new(placement.View)
 	var _ interface{ SameNews(*clusterstate.View) bool } = new(placement.View)
 	var _ interface{ SeatsOn(uint64) int } = new(placement.View)
 	var _ interface{ Standby() *kvdpb.Standby } = new(placement.View)

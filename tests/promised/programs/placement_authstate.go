@@ -59,6 +59,7 @@ func _[_ any]() {
 	var _ *uint64 = &new(authstate.Standby).Session
 	var _ *bool = &new(authstate.Standby).Copying
 	var _ *bool = &new(authstate.Standby).OwnUsers
+	var _ *bool = &new(authstate.Standby).Restoring
 	var _ = *new(authstate.Standby) == *new(authstate.Standby)
 }
 

@@ -50,6 +50,7 @@ func _[_ any]() {
 	var _ *uint64 = &new(balance.Member).ID
 	var _ *bool = &new(balance.Member).Alive
 	var _ *float64 = &new(balance.Member).CPU
+	var _ *bool = &new(balance.Member).Full
 	var _ = *new(balance.Member) == *new(balance.Member)
 }
 
@@ -89,6 +90,8 @@ func _[_ any]() {
 	var _ *int64 = &new(balance.Settings).MergeBytes
 	var _ *time.Duration = &new(balance.Settings).MergeAfter
 	var _ *int = &new(balance.Settings).MergesPerMin
+	var _ *int64 = &new(balance.Settings).MaxBytes
+	var _ *bool = &new(balance.Settings).MergeEmpty
 	var _ = *new(balance.Settings) == *new(balance.Settings)
 }
 
@@ -105,6 +108,9 @@ func _[_ any]() {
 	var _ *int64 = &new(balance.Shard).Bytes
 	var _ *float64 = &new(balance.Shard).Reads
 	var _ *float64 = &new(balance.Shard).Writes
+	var _ *int64 = &new(balance.Shard).TotalBytes
+	var _ *bool = &new(balance.Shard).Empty
+	var _ *bool = &new(balance.Shard).SplitAutomatically
 	var _ *float64 = &new(balance.Shard).CrossShard
 	var _ *[]byte = &new(balance.Shard).Middle
 	var _ *[]byte = &new(balance.Shard).Balanced

@@ -524,6 +524,7 @@ func _[_ any]() {
 	var _ **kvdpb.Downgrade = &new(clusterstate.View).Downgrade
 	var _ interface{ BackupID() uint64 } = new(clusterstate.View)
 	var _ interface{ BackupStored() (int64, bool) } = new(clusterstate.View)
+	var _ = (*clusterstate.View).Capacity
 	var _ interface{ CompactedBefore(int64) int64 } = new(clusterstate.View)
 	var _ interface{ Corrupt(uint64, uint64) bool } = new(clusterstate.View)
 	var _ interface{ Crowding(*kvdpb.Descriptor) int } = new(clusterstate.View)
@@ -555,6 +556,8 @@ func _[_ any]() {
 	var _ interface{ PlannedReplicas() int } = new(clusterstate.View)
 	var _ interface{ Removed(uint64) bool } = new(clusterstate.View)
 	var _ interface{ RemovedMembers() []uint64 } = new(clusterstate.View)
+	var _ interface{ ReplicasScale() bool } = new(clusterstate.View)
+	var _ interface{ Restored() *kvdpb.StandbyOrigin } = new(clusterstate.View)
 	var _ interface{ SameNews(*clusterstate.View) bool } = new(clusterstate.View)
 	var _ interface{ SeatsOn(uint64) int } = new(clusterstate.View)
 	var _ interface{ Standby() *kvdpb.Standby } = new(clusterstate.View)

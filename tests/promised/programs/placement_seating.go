@@ -33,6 +33,7 @@ func _[_ any]() {
 // Plan
 func _[_ any]() {
 	type _ = seating.Plan
+	var _ = &new(seating.Plan).Capacity
 	var _ interface{ Decide(bool) []*kvdpb.Tenant } = new(seating.Plan)
 	var _ interface{ ForLearners(*kvdpb.Tenant) bool } = new(seating.Plan)
 	var _ interface {

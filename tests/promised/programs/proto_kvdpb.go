@@ -493,6 +493,28 @@ func _[_ any]() {
 	var _ interface{ String() string } = new(kvdpb.ArchiveHead)
 }
 
+// ArchiveIndex
+func _[_ any]() {
+	type _ = kvdpb.ArchiveIndex
+	var _ *int64 = &new(kvdpb.ArchiveIndex).Revision
+	var _ *int64 = &new(kvdpb.ArchiveIndex).CompactRevision
+	var _ **kvdpb.ArchiveAuth = &new(kvdpb.ArchiveIndex).Auth
+	var _ *[]*kvdpb.ArchiveSection = &new(kvdpb.ArchiveIndex).Sections
+	var _ **kvdpb.ArchiveSection = &new(kvdpb.ArchiveIndex).Leases
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.ArchiveIndex)
+	var _ interface{ GetAuth() *kvdpb.ArchiveAuth } = new(kvdpb.ArchiveIndex)
+	var _ interface{ GetCompactRevision() int64 } = new(kvdpb.ArchiveIndex)
+	var _ interface{ GetLeases() *kvdpb.ArchiveSection } = new(kvdpb.ArchiveIndex)
+	var _ interface{ GetRevision() int64 } = new(kvdpb.ArchiveIndex)
+	var _ interface {
+		GetSections() []*kvdpb.ArchiveSection
+	} = new(kvdpb.ArchiveIndex)
+	var _ interface{ ProtoMessage() } = new(kvdpb.ArchiveIndex)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.ArchiveIndex)
+	var _ interface{ Reset() } = new(kvdpb.ArchiveIndex)
+	var _ interface{ String() string } = new(kvdpb.ArchiveIndex)
+}
+
 // ArchiveLease
 func _[_ any]() {
 	type _ = kvdpb.ArchiveLease
@@ -553,6 +575,32 @@ func _[_ any]() {
 	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.ArchiveObserved)
 	var _ interface{ Reset() } = new(kvdpb.ArchiveObserved)
 	var _ interface{ String() string } = new(kvdpb.ArchiveObserved)
+}
+
+// ArchiveSection
+func _[_ any]() {
+	type _ = kvdpb.ArchiveSection
+	var _ *int64 = &new(kvdpb.ArchiveSection).Offset
+	var _ *int64 = &new(kvdpb.ArchiveSection).Length
+	var _ *[]byte = &new(kvdpb.ArchiveSection).Sha256
+	var _ *[]byte = &new(kvdpb.ArchiveSection).Start
+	var _ *uint64 = &new(kvdpb.ArchiveSection).Shard
+	var _ *int64 = &new(kvdpb.ArchiveSection).Bytes
+	var _ *int64 = &new(kvdpb.ArchiveSection).LiveBytes
+	var _ *int64 = &new(kvdpb.ArchiveSection).Keys
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.ArchiveSection)
+	var _ interface{ GetBytes() int64 } = new(kvdpb.ArchiveSection)
+	var _ interface{ GetKeys() int64 } = new(kvdpb.ArchiveSection)
+	var _ interface{ GetLength() int64 } = new(kvdpb.ArchiveSection)
+	var _ interface{ GetLiveBytes() int64 } = new(kvdpb.ArchiveSection)
+	var _ interface{ GetOffset() int64 } = new(kvdpb.ArchiveSection)
+	var _ interface{ GetSha256() []byte } = new(kvdpb.ArchiveSection)
+	var _ interface{ GetShard() uint64 } = new(kvdpb.ArchiveSection)
+	var _ interface{ GetStart() []byte } = new(kvdpb.ArchiveSection)
+	var _ interface{ ProtoMessage() } = new(kvdpb.ArchiveSection)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.ArchiveSection)
+	var _ interface{ Reset() } = new(kvdpb.ArchiveSection)
+	var _ interface{ String() string } = new(kvdpb.ArchiveSection)
 }
 
 // ArchiveTenant
@@ -1505,8 +1553,10 @@ func _[_ any]() {
 	var _ **string = &new(kvdpb.ClusterSettings).BackupEncryptTo
 	var _ **bool = &new(kvdpb.ClusterSettings).BackupTenants
 	var _ **uint64 = &new(kvdpb.ClusterSettings).CopyBytesPerSecond
+	var _ **string = &new(kvdpb.ClusterSettings).BackupFormat
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.ClusterSettings)
 	var _ interface{ GetBackupEncryptTo() string } = new(kvdpb.ClusterSettings)
+	var _ interface{ GetBackupFormat() string } = new(kvdpb.ClusterSettings)
 	var _ interface{ GetBackupKeepDays() uint32 } = new(kvdpb.ClusterSettings)
 	var _ interface{ GetBackupTarget() string } = new(kvdpb.ClusterSettings)
 	var _ interface{ GetBackupTenants() bool } = new(kvdpb.ClusterSettings)
@@ -1792,6 +1842,7 @@ func _[_ any]() {
 	var _ **kvdpb.Merge = &new(kvdpb.Descriptor).Merge
 	var _ **kvdpb.MergeFailure = &new(kvdpb.Descriptor).MergeFailure
 	var _ *bool = &new(kvdpb.Descriptor).Restored
+	var _ *bool = &new(kvdpb.Descriptor).SplitAutomatically
 	var _ interface{ Changing() *kvdpb.Replica } = new(kvdpb.Descriptor)
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.Descriptor)
 	var _ interface{ GetConfig() uint64 } = new(kvdpb.Descriptor)
@@ -1809,6 +1860,7 @@ func _[_ any]() {
 	var _ interface{ GetRestored() bool } = new(kvdpb.Descriptor)
 	var _ interface{ GetSeeded() []uint64 } = new(kvdpb.Descriptor)
 	var _ interface{ GetShard() uint64 } = new(kvdpb.Descriptor)
+	var _ interface{ GetSplitAutomatically() bool } = new(kvdpb.Descriptor)
 	var _ interface{ GetStart() []byte } = new(kvdpb.Descriptor)
 	var _ interface{ ProtoMessage() } = new(kvdpb.Descriptor)
 	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.Descriptor)
@@ -1870,7 +1922,9 @@ func _[_ any]() {
 	var _ *int64 = &new(kvdpb.DiskRoom).Free
 	var _ *int64 = &new(kvdpb.DiskRoom).Reserve
 	var _ *string = &new(kvdpb.DiskRoom).Path
+	var _ *uint64 = &new(kvdpb.DiskRoom).FileSystem
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.DiskRoom)
+	var _ interface{ GetFileSystem() uint64 } = new(kvdpb.DiskRoom)
 	var _ interface{ GetFree() int64 } = new(kvdpb.DiskRoom)
 	var _ interface{ GetPath() string } = new(kvdpb.DiskRoom)
 	var _ interface{ GetReserve() int64 } = new(kvdpb.DiskRoom)
@@ -2378,9 +2432,13 @@ func _[_ any]() {
 	var _ *[]*kvdpb.RelayedLink = &new(kvdpb.FitnessResponse).Relayed
 	var _ *string = &new(kvdpb.FitnessResponse).OutOfInodes
 	var _ *bool = &new(kvdpb.FitnessResponse).SequencerRelayed
+	var _ *bool = &new(kvdpb.FitnessResponse).LowOnSpace
+	var _ *string = &new(kvdpb.FitnessResponse).PausedForSpace
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.FitnessResponse)
+	var _ interface{ GetLowOnSpace() bool } = new(kvdpb.FitnessResponse)
 	var _ interface{ GetNoSequencer() bool } = new(kvdpb.FitnessResponse)
 	var _ interface{ GetOutOfInodes() string } = new(kvdpb.FitnessResponse)
+	var _ interface{ GetPausedForSpace() string } = new(kvdpb.FitnessResponse)
 	var _ interface{ GetRecentSlowSync() bool } = new(kvdpb.FitnessResponse)
 	var _ interface{ GetRelayed() []*kvdpb.RelayedLink } = new(kvdpb.FitnessResponse)
 	var _ interface{ GetSequencerRelayed() bool } = new(kvdpb.FitnessResponse)
@@ -2486,11 +2544,13 @@ func _[_ any]() {
 	var _ *int64 = &new(kvdpb.HashAnswer).CompactRevision
 	var _ *uint64 = &new(kvdpb.HashAnswer).LeaseState
 	var _ *uint64 = &new(kvdpb.HashAnswer).LeaseHash
+	var _ *bool = &new(kvdpb.HashAnswer).Partial
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.HashAnswer)
 	var _ interface{ GetCompactRevision() int64 } = new(kvdpb.HashAnswer)
 	var _ interface{ GetHash() uint32 } = new(kvdpb.HashAnswer)
 	var _ interface{ GetLeaseHash() uint64 } = new(kvdpb.HashAnswer)
 	var _ interface{ GetLeaseState() uint64 } = new(kvdpb.HashAnswer)
+	var _ interface{ GetPartial() bool } = new(kvdpb.HashAnswer)
 	var _ interface{ ProtoMessage() } = new(kvdpb.HashAnswer)
 	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.HashAnswer)
 	var _ interface{ Reset() } = new(kvdpb.HashAnswer)
@@ -2505,12 +2565,16 @@ func _[_ any]() {
 	var _ *uint64 = &new(kvdpb.HashCall).Applied
 	var _ *int64 = &new(kvdpb.HashCall).Revision
 	var _ *int64 = &new(kvdpb.HashCall).CompactRevision
+	var _ *[]byte = &new(kvdpb.HashCall).Start
+	var _ *[]byte = &new(kvdpb.HashCall).End
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.HashCall)
 	var _ interface{ GetApplied() uint64 } = new(kvdpb.HashCall)
 	var _ interface{ GetCompactRevision() int64 } = new(kvdpb.HashCall)
+	var _ interface{ GetEnd() []byte } = new(kvdpb.HashCall)
 	var _ interface{ GetGeneration() uint64 } = new(kvdpb.HashCall)
 	var _ interface{ GetRevision() int64 } = new(kvdpb.HashCall)
 	var _ interface{ GetShard() uint64 } = new(kvdpb.HashCall)
+	var _ interface{ GetStart() []byte } = new(kvdpb.HashCall)
 	var _ interface{ ProtoMessage() } = new(kvdpb.HashCall)
 	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.HashCall)
 	var _ interface{ Reset() } = new(kvdpb.HashCall)
@@ -2766,9 +2830,11 @@ func _[_ any]() {
 	var _ *[]byte = &new(kvdpb.HistoryAnswer).Start
 	var _ *[]byte = &new(kvdpb.HistoryAnswer).End
 	var _ *int64 = &new(kvdpb.HistoryAnswer).Revision
+	var _ *uint32 = &new(kvdpb.HistoryAnswer).Hash
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.HistoryAnswer)
 	var _ interface{ GetEnd() []byte } = new(kvdpb.HistoryAnswer)
 	var _ interface{ GetFailure() []byte } = new(kvdpb.HistoryAnswer)
+	var _ interface{ GetHash() uint32 } = new(kvdpb.HistoryAnswer)
 	var _ interface{ GetRevision() int64 } = new(kvdpb.HistoryAnswer)
 	var _ interface{ GetStart() []byte } = new(kvdpb.HistoryAnswer)
 	var _ interface{ ProtoMessage() } = new(kvdpb.HistoryAnswer)
@@ -2812,6 +2878,20 @@ func _[_ any]() {
 	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.HistoryEvent)
 	var _ interface{ Reset() } = new(kvdpb.HistoryEvent)
 	var _ interface{ String() string } = new(kvdpb.HistoryEvent)
+}
+
+// HistoryHash
+func _[_ any]() {
+	type _ = kvdpb.HistoryHash
+	var _ *int64 = &new(kvdpb.HistoryHash).From
+	var _ *int64 = &new(kvdpb.HistoryHash).To
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.HistoryHash)
+	var _ interface{ GetFrom() int64 } = new(kvdpb.HistoryHash)
+	var _ interface{ GetTo() int64 } = new(kvdpb.HistoryHash)
+	var _ interface{ ProtoMessage() } = new(kvdpb.HistoryHash)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.HistoryHash)
+	var _ interface{ Reset() } = new(kvdpb.HistoryHash)
+	var _ interface{ String() string } = new(kvdpb.HistoryHash)
 }
 
 // HistoryKey
@@ -3051,11 +3131,13 @@ func _[_ any]() {
 	var _ *uint64 = &new(kvdpb.HistoryRequest).Auth
 	var _ *int64 = &new(kvdpb.HistoryRequest).Exact
 	var _ *[]*kvdpb.HistoryEvent = &new(kvdpb.HistoryRequest).Events
+	var _ **kvdpb.HistoryHash = &new(kvdpb.HistoryRequest).Hash
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.HistoryRequest)
 	var _ interface{ GetAuth() uint64 } = new(kvdpb.HistoryRequest)
 	var _ interface{ GetEnd() []byte } = new(kvdpb.HistoryRequest)
 	var _ interface{ GetEvents() []*kvdpb.HistoryEvent } = new(kvdpb.HistoryRequest)
 	var _ interface{ GetExact() int64 } = new(kvdpb.HistoryRequest)
+	var _ interface{ GetHash() *kvdpb.HistoryHash } = new(kvdpb.HistoryRequest)
 	var _ interface{ GetShard() uint64 } = new(kvdpb.HistoryRequest)
 	var _ interface{ GetStart() []byte } = new(kvdpb.HistoryRequest)
 	var _ interface{ ProtoMessage() } = new(kvdpb.HistoryRequest)
@@ -4233,10 +4315,16 @@ func _[_ any]() {
 	var _ *int64 = &new(kvdpb.LoadReport).CpuMicros
 	var _ *uint32 = &new(kvdpb.LoadReport).Cpus
 	var _ *uint64 = &new(kvdpb.LoadReport).Incarnation
+	var _ *int64 = &new(kvdpb.LoadReport).DiskBytes
+	var _ *int64 = &new(kvdpb.LoadReport).QuotaBytes
+	var _ *float64 = &new(kvdpb.LoadReport).CpuLimit
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.LoadReport)
+	var _ interface{ GetCpuLimit() float64 } = new(kvdpb.LoadReport)
 	var _ interface{ GetCpuMicros() int64 } = new(kvdpb.LoadReport)
 	var _ interface{ GetCpus() uint32 } = new(kvdpb.LoadReport)
+	var _ interface{ GetDiskBytes() int64 } = new(kvdpb.LoadReport)
 	var _ interface{ GetIncarnation() uint64 } = new(kvdpb.LoadReport)
+	var _ interface{ GetQuotaBytes() int64 } = new(kvdpb.LoadReport)
 	var _ interface{ GetShards() []*kvdpb.ShardLoad } = new(kvdpb.LoadReport)
 	var _ interface{ ProtoMessage() } = new(kvdpb.LoadReport)
 	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.LoadReport)
@@ -4248,7 +4336,9 @@ func _[_ any]() {
 func _[_ any]() {
 	type _ = kvdpb.LoadRequest
 	var _ *int64 = &new(kvdpb.LoadRequest).SplitBytes
+	var _ *int64 = &new(kvdpb.LoadRequest).MaxBytes
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.LoadRequest)
+	var _ interface{ GetMaxBytes() int64 } = new(kvdpb.LoadRequest)
 	var _ interface{ GetSplitBytes() int64 } = new(kvdpb.LoadRequest)
 	var _ interface{ ProtoMessage() } = new(kvdpb.LoadRequest)
 	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.LoadRequest)
@@ -4296,6 +4386,20 @@ func _[_ any]() {
 // Loads_ServiceDesc
 func _[_ any]() {
 	var _ *grpc.ServiceDesc = &kvdpb.Loads_ServiceDesc
+}
+
+// MarkSplit
+func _[_ any]() {
+	type _ = kvdpb.MarkSplit
+	var _ *uint64 = &new(kvdpb.MarkSplit).Shard
+	var _ *bool = &new(kvdpb.MarkSplit).Automatic
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.MarkSplit)
+	var _ interface{ GetAutomatic() bool } = new(kvdpb.MarkSplit)
+	var _ interface{ GetShard() uint64 } = new(kvdpb.MarkSplit)
+	var _ interface{ ProtoMessage() } = new(kvdpb.MarkSplit)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.MarkSplit)
+	var _ interface{ Reset() } = new(kvdpb.MarkSplit)
+	var _ interface{ String() string } = new(kvdpb.MarkSplit)
 }
 
 // Member
@@ -4371,6 +4475,7 @@ func _[_ any]() {
 	var _ **int64 = &new(kvdpb.MemberReport).HistoryBytes
 	var _ *[]uint64 = &new(kvdpb.MemberReport).CopyingShards
 	var _ *[]*kvdpb.ReplicaCopy = &new(kvdpb.MemberReport).Copies
+	var _ *[]uint64 = &new(kvdpb.MemberReport).UncheckedShards
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.MemberReport)
 	var _ interface{ GetAbsences() []*kvdpb.Absence } = new(kvdpb.MemberReport)
 	var _ interface{ GetArchiver() *kvdpb.ArchiverReport } = new(kvdpb.MemberReport)
@@ -4392,6 +4497,7 @@ func _[_ any]() {
 	var _ interface{ GetQuotaBytes() int64 } = new(kvdpb.MemberReport)
 	var _ interface{ GetRoundTrips() []*kvdpb.RoundTrip } = new(kvdpb.MemberReport)
 	var _ interface{ GetStoreBytes() int64 } = new(kvdpb.MemberReport)
+	var _ interface{ GetUncheckedShards() []uint64 } = new(kvdpb.MemberReport)
 	var _ interface{ GetUptimeSeconds() int64 } = new(kvdpb.MemberReport)
 	var _ interface{ GetVersion() string } = new(kvdpb.MemberReport)
 	var _ interface{ GetWork() *kvdpb.Work } = new(kvdpb.MemberReport)
@@ -4417,6 +4523,7 @@ func _[_ any]() {
 	var _ *bool = &new(kvdpb.MemberStatus).OlderRelease
 	var _ *uint32 = &new(kvdpb.MemberStatus).StopCosts
 	var _ *uint32 = &new(kvdpb.MemberStatus).LossCosts
+	var _ *int64 = &new(kvdpb.MemberStatus).ShortfallBytes
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.MemberStatus)
 	var _ interface{ GetLearner() bool } = new(kvdpb.MemberStatus)
 	var _ interface{ GetLossCosts() uint32 } = new(kvdpb.MemberStatus)
@@ -4428,6 +4535,7 @@ func _[_ any]() {
 	var _ interface{ GetReplicas() uint32 } = new(kvdpb.MemberStatus)
 	var _ interface{ GetReport() *kvdpb.MemberReport } = new(kvdpb.MemberStatus)
 	var _ interface{ GetSeconds() int64 } = new(kvdpb.MemberStatus)
+	var _ interface{ GetShortfallBytes() int64 } = new(kvdpb.MemberStatus)
 	var _ interface{ GetStopCosts() uint32 } = new(kvdpb.MemberStatus)
 	var _ interface{ GetUp() bool } = new(kvdpb.MemberStatus)
 	var _ interface{ GetVersion() string } = new(kvdpb.MemberStatus)
@@ -4779,6 +4887,11 @@ func _[_ any]() {
 // NewPlacementClient
 func _[_ any]() {
 	var _ func(grpc.ClientConnInterface) kvdpb.PlacementClient = kvdpb.NewPlacementClient
+}
+
+// NewRestoreAdminClient
+func _[_ any]() {
+	var _ func(grpc.ClientConnInterface) kvdpb.RestoreAdminClient = kvdpb.NewRestoreAdminClient
 }
 
 // NewSafetyClient
@@ -5389,6 +5502,7 @@ func _[_ any]() {
 	var _ interface{ GetInit() *kvdpb.PlacementInit } = new(kvdpb.PlacementCommand)
 	var _ interface{ GetKeepHistory() *kvdpb.KeepHistory } = new(kvdpb.PlacementCommand)
 	var _ interface{ GetLimitReplicas() *kvdpb.LimitReplicas } = new(kvdpb.PlacementCommand)
+	var _ interface{ GetMarkSplit() *kvdpb.MarkSplit } = new(kvdpb.PlacementCommand)
 	var _ interface{ GetMergeAborted() *kvdpb.MergeAborted } = new(kvdpb.PlacementCommand)
 	var _ interface{ GetMergeDone() *kvdpb.MergeDone } = new(kvdpb.PlacementCommand)
 	var _ interface {
@@ -5576,6 +5690,13 @@ func _[_ any]() {
 	var _ = *new(kvdpb.PlacementCommand_LimitReplicas) == *new(kvdpb.PlacementCommand_LimitReplicas)
 }
 
+// PlacementCommand_MarkSplit
+func _[_ any]() {
+	type _ = kvdpb.PlacementCommand_MarkSplit
+	var _ **kvdpb.MarkSplit = &new(kvdpb.PlacementCommand_MarkSplit).MarkSplit
+	var _ = *new(kvdpb.PlacementCommand_MarkSplit) == *new(kvdpb.PlacementCommand_MarkSplit)
+}
+
 // PlacementCommand_MergeAborted
 func _[_ any]() {
 	type _ = kvdpb.PlacementCommand_MergeAborted
@@ -5720,6 +5841,7 @@ func _[_ any]() {
 	var _ **kvdpb.AuthState = &new(kvdpb.PlacementInit).Auth
 	var _ *uint32 = &new(kvdpb.PlacementInit).Level
 	var _ *uint64 = &new(kvdpb.PlacementInit).Incarnation
+	var _ *bool = &new(kvdpb.PlacementInit).ReplicasScale
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.PlacementInit)
 	var _ interface{ GetAuth() *kvdpb.AuthState } = new(kvdpb.PlacementInit)
 	var _ interface{ GetClusterId() uint64 } = new(kvdpb.PlacementInit)
@@ -5727,6 +5849,7 @@ func _[_ any]() {
 	var _ interface{ GetIncarnation() uint64 } = new(kvdpb.PlacementInit)
 	var _ interface{ GetLevel() uint32 } = new(kvdpb.PlacementInit)
 	var _ interface{ GetMembers() []*kvdpb.Member } = new(kvdpb.PlacementInit)
+	var _ interface{ GetReplicasScale() bool } = new(kvdpb.PlacementInit)
 	var _ interface{ GetRevision() int64 } = new(kvdpb.PlacementInit)
 	var _ interface{ GetShards() []*kvdpb.Descriptor } = new(kvdpb.PlacementInit)
 	var _ interface{ ProtoMessage() } = new(kvdpb.PlacementInit)
@@ -5934,6 +6057,7 @@ func _[_ any]() {
 	var _ *bool = &new(kvdpb.PlacementState).ReplicasLimited
 	var _ *uint64 = &new(kvdpb.PlacementState).MergedEntries
 	var _ *uint64 = &new(kvdpb.PlacementState).Incarnation
+	var _ *bool = &new(kvdpb.PlacementState).ReplicasScale
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.PlacementState)
 	var _ interface{ GetAlarms() []*kvdpb.Alarm } = new(kvdpb.PlacementState)
 	var _ interface{ GetAuth() *kvdpb.AuthState } = new(kvdpb.PlacementState)
@@ -5960,6 +6084,7 @@ func _[_ any]() {
 	} = new(kvdpb.PlacementState)
 	var _ interface{ GetRemoved() []uint64 } = new(kvdpb.PlacementState)
 	var _ interface{ GetReplicasLimited() bool } = new(kvdpb.PlacementState)
+	var _ interface{ GetReplicasScale() bool } = new(kvdpb.PlacementState)
 	var _ interface{ GetSettings() *kvdpb.ClusterSettings } = new(kvdpb.PlacementState)
 	var _ interface{ GetSettingsVersion() uint64 } = new(kvdpb.PlacementState)
 	var _ interface{ GetShards() []*kvdpb.Descriptor } = new(kvdpb.PlacementState)
@@ -6105,6 +6230,11 @@ func _[_ any]() {
 	const _ kvdpb.Problem_Kind = kvdpb.Problem_BACKUP_BEHIND
 }
 
+// Problem_CAPACITY_LOW
+func _[_ any]() {
+	const _ kvdpb.Problem_Kind = kvdpb.Problem_CAPACITY_LOW
+}
+
 // Problem_CERTIFICATE_ENDS
 func _[_ any]() {
 	const _ kvdpb.Problem_Kind = kvdpb.Problem_CERTIFICATE_ENDS
@@ -6113,6 +6243,11 @@ func _[_ any]() {
 // Problem_CLOCK_SKEW
 func _[_ any]() {
 	const _ kvdpb.Problem_Kind = kvdpb.Problem_CLOCK_SKEW
+}
+
+// Problem_CORRUPTION_CHECK_UNFINISHED
+func _[_ any]() {
+	const _ kvdpb.Problem_Kind = kvdpb.Problem_CORRUPTION_CHECK_UNFINISHED
 }
 
 // Problem_DISK_NEARLY_FULL
@@ -6472,6 +6607,11 @@ func _[_ any]() {
 	var _ func(grpc.ServiceRegistrar, kvdpb.PlacementServer) = kvdpb.RegisterPlacementServer
 }
 
+// RegisterRestoreAdminServer
+func _[_ any]() {
+	var _ func(grpc.ServiceRegistrar, kvdpb.RestoreAdminServer) = kvdpb.RegisterRestoreAdminServer
+}
+
 // RegisterSafetyServer
 func _[_ any]() {
 	var _ func(grpc.ServiceRegistrar, kvdpb.SafetyServer) = kvdpb.RegisterSafetyServer
@@ -6810,6 +6950,205 @@ func _[_ any]() {
 	var _ interface{ String() string } = new(kvdpb.RequestsResponse)
 }
 
+// RestoreAdminClient
+func _[_ any]() {
+	type _ = kvdpb.RestoreAdminClient
+	var _ interface {
+		Begin(context.Context, *kvdpb.RestoreBeginRequest, ...grpc.CallOption) (*kvdpb.StandbyStatus, error)
+		Finish(context.Context, *kvdpb.RestoreFinishRequest, ...grpc.CallOption) (*kvdpb.StandbyStatus, error)
+		Import(context.Context, ...grpc.CallOption) (grpc.ClientStreamingClient[kvdpb.RestoreBatch, kvdpb.RestoreRangeStatus], error)
+		Inspect(context.Context, *kvdpb.RestoreInspectRequest, ...grpc.CallOption) (*kvdpb.RestoreRangeStatus, error)
+	} = kvdpb.RestoreAdminClient(nil)
+}
+
+// RestoreAdminServer
+func _[_ any]() {
+	type _ = kvdpb.RestoreAdminServer
+	var _ = kvdpb.RestoreAdminServer.Begin
+	var _ = kvdpb.RestoreAdminServer.Finish
+	var _ = kvdpb.RestoreAdminServer.Import
+	var _ = kvdpb.RestoreAdminServer.Inspect
+}
+
+// RestoreAdmin_Begin_FullMethodName
+func _[_ any]() {
+	const _ = kvdpb.RestoreAdmin_Begin_FullMethodName
+}
+
+// RestoreAdmin_Finish_FullMethodName
+func _[_ any]() {
+	const _ = kvdpb.RestoreAdmin_Finish_FullMethodName
+}
+
+// RestoreAdmin_ImportClient
+func _[_ any]() {
+	type _ = kvdpb.RestoreAdmin_ImportClient
+	var _ interface {
+		CloseAndRecv() (*kvdpb.RestoreRangeStatus, error)
+		CloseSend() error
+		Context() context.Context
+		Header() (metadata.MD, error)
+		RecvMsg(any) error
+		Send(*kvdpb.RestoreBatch) error
+		SendMsg(any) error
+		Trailer() metadata.MD
+	} = kvdpb.RestoreAdmin_ImportClient(nil)
+}
+
+// RestoreAdmin_ImportServer
+func _[_ any]() {
+	type _ = kvdpb.RestoreAdmin_ImportServer
+	var _ interface {
+		Context() context.Context
+		Recv() (*kvdpb.RestoreBatch, error)
+		RecvMsg(any) error
+		SendAndClose(*kvdpb.RestoreRangeStatus) error
+		SendHeader(metadata.MD) error
+		SendMsg(any) error
+		SetHeader(metadata.MD) error
+		SetTrailer(metadata.MD)
+	} = kvdpb.RestoreAdmin_ImportServer(nil)
+	var _ kvdpb.RestoreAdmin_ImportServer = interface {
+		Context() context.Context
+		Recv() (*kvdpb.RestoreBatch, error)
+		RecvMsg(any) error
+		SendAndClose(*kvdpb.RestoreRangeStatus) error
+		SendHeader(metadata.MD) error
+		SendMsg(any) error
+		SetHeader(metadata.MD) error
+		SetTrailer(metadata.MD)
+	}(nil)
+}
+
+// RestoreAdmin_Import_FullMethodName
+func _[_ any]() {
+	const _ = kvdpb.RestoreAdmin_Import_FullMethodName
+}
+
+// RestoreAdmin_Inspect_FullMethodName
+func _[_ any]() {
+	const _ = kvdpb.RestoreAdmin_Inspect_FullMethodName
+}
+
+// RestoreAdmin_ServiceDesc
+func _[_ any]() {
+	var _ *grpc.ServiceDesc = &kvdpb.RestoreAdmin_ServiceDesc
+}
+
+// RestoreBatch
+func _[_ any]() {
+	type _ = kvdpb.RestoreBatch
+	var _ *uint64 = &new(kvdpb.RestoreBatch).Session
+	var _ **kvdpb.RestoreRange = &new(kvdpb.RestoreBatch).Range
+	var _ *[]*kvdpb.HistoryEvent = &new(kvdpb.RestoreBatch).Events
+	var _ *[]*kvdpb.StandbyLease = &new(kvdpb.RestoreBatch).Leases
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.RestoreBatch)
+	var _ interface{ GetEvents() []*kvdpb.HistoryEvent } = new(kvdpb.RestoreBatch)
+	var _ interface{ GetLeases() []*kvdpb.StandbyLease } = new(kvdpb.RestoreBatch)
+	var _ interface{ GetRange() *kvdpb.RestoreRange } = new(kvdpb.RestoreBatch)
+	var _ interface{ GetSession() uint64 } = new(kvdpb.RestoreBatch)
+	var _ interface{ ProtoMessage() } = new(kvdpb.RestoreBatch)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.RestoreBatch)
+	var _ interface{ Reset() } = new(kvdpb.RestoreBatch)
+	var _ interface{ String() string } = new(kvdpb.RestoreBatch)
+}
+
+// RestoreBeginRequest
+func _[_ any]() {
+	type _ = kvdpb.RestoreBeginRequest
+	var _ *uint64 = &new(kvdpb.RestoreBeginRequest).Source
+	var _ *string = &new(kvdpb.RestoreBeginRequest).Name
+	var _ **kvdpb.StandbyRestore = &new(kvdpb.RestoreBeginRequest).Restore
+	var _ *bool = &new(kvdpb.RestoreBeginRequest).DryRun
+	var _ **kvdpb.RestoreOptions = &new(kvdpb.RestoreBeginRequest).Options
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.RestoreBeginRequest)
+	var _ interface{ GetDryRun() bool } = new(kvdpb.RestoreBeginRequest)
+	var _ interface{ GetName() string } = new(kvdpb.RestoreBeginRequest)
+	var _ interface{ GetOptions() *kvdpb.RestoreOptions } = new(kvdpb.RestoreBeginRequest)
+	var _ interface{ GetRestore() *kvdpb.StandbyRestore } = new(kvdpb.RestoreBeginRequest)
+	var _ interface{ GetSource() uint64 } = new(kvdpb.RestoreBeginRequest)
+	var _ interface{ ProtoMessage() } = new(kvdpb.RestoreBeginRequest)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.RestoreBeginRequest)
+	var _ interface{ Reset() } = new(kvdpb.RestoreBeginRequest)
+	var _ interface{ String() string } = new(kvdpb.RestoreBeginRequest)
+}
+
+// RestoreFinishRequest
+func _[_ any]() {
+	type _ = kvdpb.RestoreFinishRequest
+	var _ *uint64 = &new(kvdpb.RestoreFinishRequest).Session
+	var _ **kvdpb.AuthState = &new(kvdpb.RestoreFinishRequest).Users
+	var _ *int64 = &new(kvdpb.RestoreFinishRequest).Bump
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.RestoreFinishRequest)
+	var _ interface{ GetBump() int64 } = new(kvdpb.RestoreFinishRequest)
+	var _ interface{ GetSession() uint64 } = new(kvdpb.RestoreFinishRequest)
+	var _ interface{ GetUsers() *kvdpb.AuthState } = new(kvdpb.RestoreFinishRequest)
+	var _ interface{ ProtoMessage() } = new(kvdpb.RestoreFinishRequest)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.RestoreFinishRequest)
+	var _ interface{ Reset() } = new(kvdpb.RestoreFinishRequest)
+	var _ interface{ String() string } = new(kvdpb.RestoreFinishRequest)
+}
+
+// RestoreInspectRequest
+func _[_ any]() {
+	type _ = kvdpb.RestoreInspectRequest
+	var _ *uint64 = &new(kvdpb.RestoreInspectRequest).Session
+	var _ **kvdpb.RestoreRange = &new(kvdpb.RestoreInspectRequest).Range
+	var _ **kvdpb.HistoryHash = &new(kvdpb.RestoreInspectRequest).Hash
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.RestoreInspectRequest)
+	var _ interface{ GetHash() *kvdpb.HistoryHash } = new(kvdpb.RestoreInspectRequest)
+	var _ interface{ GetRange() *kvdpb.RestoreRange } = new(kvdpb.RestoreInspectRequest)
+	var _ interface{ GetSession() uint64 } = new(kvdpb.RestoreInspectRequest)
+	var _ interface{ ProtoMessage() } = new(kvdpb.RestoreInspectRequest)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.RestoreInspectRequest)
+	var _ interface{ Reset() } = new(kvdpb.RestoreInspectRequest)
+	var _ interface{ String() string } = new(kvdpb.RestoreInspectRequest)
+}
+
+// RestoreOptions
+func _[_ any]() {
+	type _ = kvdpb.RestoreOptions
+	var _ *int64 = &new(kvdpb.RestoreOptions).Bump
+	var _ *bool = &new(kvdpb.RestoreOptions).Newest
+	var _ *int64 = &new(kvdpb.RestoreOptions).AtMicros
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.RestoreOptions)
+	var _ interface{ GetAtMicros() int64 } = new(kvdpb.RestoreOptions)
+	var _ interface{ GetBump() int64 } = new(kvdpb.RestoreOptions)
+	var _ interface{ GetNewest() bool } = new(kvdpb.RestoreOptions)
+	var _ interface{ ProtoMessage() } = new(kvdpb.RestoreOptions)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.RestoreOptions)
+	var _ interface{ Reset() } = new(kvdpb.RestoreOptions)
+	var _ interface{ String() string } = new(kvdpb.RestoreOptions)
+}
+
+// RestoreRange
+func _[_ any]() {
+	type _ = kvdpb.RestoreRange
+	var _ *[]byte = &new(kvdpb.RestoreRange).Start
+	var _ *[]byte = &new(kvdpb.RestoreRange).End
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.RestoreRange)
+	var _ interface{ GetEnd() []byte } = new(kvdpb.RestoreRange)
+	var _ interface{ GetStart() []byte } = new(kvdpb.RestoreRange)
+	var _ interface{ ProtoMessage() } = new(kvdpb.RestoreRange)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.RestoreRange)
+	var _ interface{ Reset() } = new(kvdpb.RestoreRange)
+	var _ interface{ String() string } = new(kvdpb.RestoreRange)
+}
+
+// RestoreRangeStatus
+func _[_ any]() {
+	type _ = kvdpb.RestoreRangeStatus
+	var _ *int64 = &new(kvdpb.RestoreRangeStatus).Reached
+	var _ *uint32 = &new(kvdpb.RestoreRangeStatus).Hash
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.RestoreRangeStatus)
+	var _ interface{ GetHash() uint32 } = new(kvdpb.RestoreRangeStatus)
+	var _ interface{ GetReached() int64 } = new(kvdpb.RestoreRangeStatus)
+	var _ interface{ ProtoMessage() } = new(kvdpb.RestoreRangeStatus)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.RestoreRangeStatus)
+	var _ interface{ Reset() } = new(kvdpb.RestoreRangeStatus)
+	var _ interface{ String() string } = new(kvdpb.RestoreRangeStatus)
+}
+
 // RevisionTimes
 func _[_ any]() {
 	type _ = kvdpb.RevisionTimes
@@ -6850,12 +7189,16 @@ func _[_ any]() {
 	var _ *int64 = &new(kvdpb.RowsChunk).CompactRevision
 	var _ *[]*kvdpb.LeaseRecord = &new(kvdpb.RowsChunk).Leases
 	var _ *[]byte = &new(kvdpb.RowsChunk).Rows
+	var _ *[]byte = &new(kvdpb.RowsChunk).CompressedRows
+	var _ *uint64 = &new(kvdpb.RowsChunk).Ticket
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.RowsChunk)
 	var _ interface{ GetCompactRevision() int64 } = new(kvdpb.RowsChunk)
+	var _ interface{ GetCompressedRows() []byte } = new(kvdpb.RowsChunk)
 	var _ interface{ GetEnd() []byte } = new(kvdpb.RowsChunk)
 	var _ interface{ GetLeases() []*kvdpb.LeaseRecord } = new(kvdpb.RowsChunk)
 	var _ interface{ GetRows() []byte } = new(kvdpb.RowsChunk)
 	var _ interface{ GetStart() []byte } = new(kvdpb.RowsChunk)
+	var _ interface{ GetTicket() uint64 } = new(kvdpb.RowsChunk)
 	var _ interface{ ProtoMessage() } = new(kvdpb.RowsChunk)
 	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.RowsChunk)
 	var _ interface{ Reset() } = new(kvdpb.RowsChunk)
@@ -6871,10 +7214,16 @@ func _[_ any]() {
 	var _ *int64 = &new(kvdpb.RowsRequest).Revision
 	var _ *[]byte = &new(kvdpb.RowsRequest).Start
 	var _ *int64 = &new(kvdpb.RowsRequest).CompactRevision
+	var _ *bool = &new(kvdpb.RowsRequest).Pause
+	var _ *bool = &new(kvdpb.RowsRequest).Compress
+	var _ *uint64 = &new(kvdpb.RowsRequest).Resume
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.RowsRequest)
 	var _ interface{ GetApplied() uint64 } = new(kvdpb.RowsRequest)
 	var _ interface{ GetCompactRevision() int64 } = new(kvdpb.RowsRequest)
+	var _ interface{ GetCompress() bool } = new(kvdpb.RowsRequest)
 	var _ interface{ GetGeneration() uint64 } = new(kvdpb.RowsRequest)
+	var _ interface{ GetPause() bool } = new(kvdpb.RowsRequest)
+	var _ interface{ GetResume() uint64 } = new(kvdpb.RowsRequest)
 	var _ interface{ GetRevision() int64 } = new(kvdpb.RowsRequest)
 	var _ interface{ GetShard() uint64 } = new(kvdpb.RowsRequest)
 	var _ interface{ GetStart() []byte } = new(kvdpb.RowsRequest)
@@ -8357,13 +8706,17 @@ func _[_ any]() {
 	var _ *[]byte = &new(kvdpb.ShardLoad).Balanced
 	var _ *int64 = &new(kvdpb.ShardLoad).Reads
 	var _ *int64 = &new(kvdpb.ShardLoad).CrossShard
+	var _ *int64 = &new(kvdpb.ShardLoad).TotalBytes
+	var _ *bool = &new(kvdpb.ShardLoad).Empty
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.ShardLoad)
 	var _ interface{ GetBalanced() []byte } = new(kvdpb.ShardLoad)
 	var _ interface{ GetBytes() int64 } = new(kvdpb.ShardLoad)
 	var _ interface{ GetCrossShard() int64 } = new(kvdpb.ShardLoad)
+	var _ interface{ GetEmpty() bool } = new(kvdpb.ShardLoad)
 	var _ interface{ GetMiddle() []byte } = new(kvdpb.ShardLoad)
 	var _ interface{ GetReads() int64 } = new(kvdpb.ShardLoad)
 	var _ interface{ GetShard() uint64 } = new(kvdpb.ShardLoad)
+	var _ interface{ GetTotalBytes() int64 } = new(kvdpb.ShardLoad)
 	var _ interface{ GetWrites() int64 } = new(kvdpb.ShardLoad)
 	var _ interface{ ProtoMessage() } = new(kvdpb.ShardLoad)
 	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.ShardLoad)
@@ -9075,6 +9428,8 @@ func _[_ any]() {
 	var _ **kvdpb.StandbyFences = &new(kvdpb.Standby).Fences
 	var _ *bool = &new(kvdpb.Standby).OwnUsers
 	var _ *bool = &new(kvdpb.Standby).BeganWithoutAuth
+	var _ **kvdpb.StandbyRestore = &new(kvdpb.Standby).Restore
+	var _ **kvdpb.RestoreOptions = &new(kvdpb.Standby).RestoreOptions
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.Standby)
 	var _ interface{ GetBeganWithoutAuth() bool } = new(kvdpb.Standby)
 	var _ interface {
@@ -9087,6 +9442,8 @@ func _[_ any]() {
 	var _ interface{ GetName() string } = new(kvdpb.Standby)
 	var _ interface{ GetOwnUsers() bool } = new(kvdpb.Standby)
 	var _ interface{ GetProgress() *kvdpb.StandbyProgress } = new(kvdpb.Standby)
+	var _ interface{ GetRestore() *kvdpb.StandbyRestore } = new(kvdpb.Standby)
+	var _ interface{ GetRestoreOptions() *kvdpb.RestoreOptions } = new(kvdpb.Standby)
 	var _ interface{ GetSession() uint64 } = new(kvdpb.Standby)
 	var _ interface{ GetSource() uint64 } = new(kvdpb.Standby)
 	var _ interface{ ProtoMessage() } = new(kvdpb.Standby)
@@ -9233,6 +9590,7 @@ func _[_ any]() {
 		GetComparison() *kvdpb.StandbyComparison
 	} = new(kvdpb.StandbyCommand)
 	var _ interface{ GetCopy() *kvdpb.StandbyCopy } = new(kvdpb.StandbyCommand)
+	var _ interface{ GetFinish() *kvdpb.StandbyFinish } = new(kvdpb.StandbyCommand)
 	var _ interface{ GetFollow() *kvdpb.StandbyFollow } = new(kvdpb.StandbyCommand)
 	var _ interface{ GetKeepUsers() bool } = new(kvdpb.StandbyCommand)
 	var _ interface{ GetOpen() *kvdpb.StandbyOpen } = new(kvdpb.StandbyCommand)
@@ -9265,6 +9623,13 @@ func _[_ any]() {
 	type _ = kvdpb.StandbyCommand_Copy
 	var _ **kvdpb.StandbyCopy = &new(kvdpb.StandbyCommand_Copy).Copy
 	var _ = *new(kvdpb.StandbyCommand_Copy) == *new(kvdpb.StandbyCommand_Copy)
+}
+
+// StandbyCommand_Finish
+func _[_ any]() {
+	type _ = kvdpb.StandbyCommand_Finish
+	var _ **kvdpb.StandbyFinish = &new(kvdpb.StandbyCommand_Finish).Finish
+	var _ = *new(kvdpb.StandbyCommand_Finish) == *new(kvdpb.StandbyCommand_Finish)
 }
 
 // StandbyCommand_Follow
@@ -9362,6 +9727,22 @@ func _[_ any]() {
 	var _ interface{ String() string } = new(kvdpb.StandbyFences)
 }
 
+// StandbyFinish
+func _[_ any]() {
+	type _ = kvdpb.StandbyFinish
+	var _ **kvdpb.AuthState = &new(kvdpb.StandbyFinish).Users
+	var _ *int64 = &new(kvdpb.StandbyFinish).Bump
+	var _ *int64 = &new(kvdpb.StandbyFinish).AtMs
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.StandbyFinish)
+	var _ interface{ GetAtMs() int64 } = new(kvdpb.StandbyFinish)
+	var _ interface{ GetBump() int64 } = new(kvdpb.StandbyFinish)
+	var _ interface{ GetUsers() *kvdpb.AuthState } = new(kvdpb.StandbyFinish)
+	var _ interface{ ProtoMessage() } = new(kvdpb.StandbyFinish)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.StandbyFinish)
+	var _ interface{ Reset() } = new(kvdpb.StandbyFinish)
+	var _ interface{ String() string } = new(kvdpb.StandbyFinish)
+}
+
 // StandbyFollow
 func _[_ any]() {
 	type _ = kvdpb.StandbyFollow
@@ -9373,6 +9754,8 @@ func _[_ any]() {
 	var _ *uint64 = &new(kvdpb.StandbyFollow).Claim
 	var _ *bool = &new(kvdpb.StandbyFollow).KeepAuth
 	var _ *bool = &new(kvdpb.StandbyFollow).Lifted
+	var _ **kvdpb.StandbyRestore = &new(kvdpb.StandbyFollow).Restore
+	var _ **kvdpb.RestoreOptions = &new(kvdpb.StandbyFollow).RestoreOptions
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.StandbyFollow)
 	var _ interface{ GetAgain() bool } = new(kvdpb.StandbyFollow)
 	var _ interface{ GetClaim() uint64 } = new(kvdpb.StandbyFollow)
@@ -9381,6 +9764,8 @@ func _[_ any]() {
 	var _ interface{ GetLifted() bool } = new(kvdpb.StandbyFollow)
 	var _ interface{ GetName() string } = new(kvdpb.StandbyFollow)
 	var _ interface{ GetRecordsClaims() bool } = new(kvdpb.StandbyFollow)
+	var _ interface{ GetRestore() *kvdpb.StandbyRestore } = new(kvdpb.StandbyFollow)
+	var _ interface{ GetRestoreOptions() *kvdpb.RestoreOptions } = new(kvdpb.StandbyFollow)
 	var _ interface{ GetSource() uint64 } = new(kvdpb.StandbyFollow)
 	var _ interface{ ProtoMessage() } = new(kvdpb.StandbyFollow)
 	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.StandbyFollow)
@@ -9466,10 +9851,14 @@ func _[_ any]() {
 	var _ *int64 = &new(kvdpb.StandbyOrigin).Revision
 	var _ *int64 = &new(kvdpb.StandbyOrigin).AtMs
 	var _ **kvdpb.StandbyFences = &new(kvdpb.StandbyOrigin).Fences
+	var _ **kvdpb.StandbyRestore = &new(kvdpb.StandbyOrigin).Restore
+	var _ *int64 = &new(kvdpb.StandbyOrigin).Bump
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.StandbyOrigin)
 	var _ interface{ GetAtMs() int64 } = new(kvdpb.StandbyOrigin)
+	var _ interface{ GetBump() int64 } = new(kvdpb.StandbyOrigin)
 	var _ interface{ GetFences() *kvdpb.StandbyFences } = new(kvdpb.StandbyOrigin)
 	var _ interface{ GetName() string } = new(kvdpb.StandbyOrigin)
+	var _ interface{ GetRestore() *kvdpb.StandbyRestore } = new(kvdpb.StandbyOrigin)
 	var _ interface{ GetRevision() int64 } = new(kvdpb.StandbyOrigin)
 	var _ interface{ GetSource() uint64 } = new(kvdpb.StandbyOrigin)
 	var _ interface{ ProtoMessage() } = new(kvdpb.StandbyOrigin)
@@ -9500,6 +9889,26 @@ func _[_ any]() {
 	var _ interface{ String() string } = new(kvdpb.StandbyProgress)
 }
 
+// StandbyRestore
+func _[_ any]() {
+	type _ = kvdpb.StandbyRestore
+	var _ *string = &new(kvdpb.StandbyRestore).Timeline
+	var _ *int64 = &new(kvdpb.StandbyRestore).BaseRevision
+	var _ *int64 = &new(kvdpb.StandbyRestore).Compacted
+	var _ *int64 = &new(kvdpb.StandbyRestore).Revision
+	var _ *uint32 = &new(kvdpb.StandbyRestore).Hash
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.StandbyRestore)
+	var _ interface{ GetBaseRevision() int64 } = new(kvdpb.StandbyRestore)
+	var _ interface{ GetCompacted() int64 } = new(kvdpb.StandbyRestore)
+	var _ interface{ GetHash() uint32 } = new(kvdpb.StandbyRestore)
+	var _ interface{ GetRevision() int64 } = new(kvdpb.StandbyRestore)
+	var _ interface{ GetTimeline() string } = new(kvdpb.StandbyRestore)
+	var _ interface{ ProtoMessage() } = new(kvdpb.StandbyRestore)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.StandbyRestore)
+	var _ interface{ Reset() } = new(kvdpb.StandbyRestore)
+	var _ interface{ String() string } = new(kvdpb.StandbyRestore)
+}
+
 // StandbyStatus
 func _[_ any]() {
 	type _ = kvdpb.StandbyStatus
@@ -9510,6 +9919,7 @@ func _[_ any]() {
 	var _ *int64 = &new(kvdpb.StandbyStatus).NowMs
 	var _ **kvdpb.MigrationCapabilities = &new(kvdpb.StandbyStatus).Capabilities
 	var _ *uint64 = &new(kvdpb.StandbyStatus).Incarnation
+	var _ **kvdpb.StandbyOrigin = &new(kvdpb.StandbyStatus).Restored
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.StandbyStatus)
 	var _ interface {
 		GetCapabilities() *kvdpb.MigrationCapabilities
@@ -9519,6 +9929,7 @@ func _[_ any]() {
 	var _ interface{ GetNowMs() int64 } = new(kvdpb.StandbyStatus)
 	var _ interface{ GetOrigin() *kvdpb.StandbyOrigin } = new(kvdpb.StandbyStatus)
 	var _ interface{ GetReached() int64 } = new(kvdpb.StandbyStatus)
+	var _ interface{ GetRestored() *kvdpb.StandbyOrigin } = new(kvdpb.StandbyStatus)
 	var _ interface{ GetStandby() *kvdpb.Standby } = new(kvdpb.StandbyStatus)
 	var _ interface{ ProtoMessage() } = new(kvdpb.StandbyStatus)
 	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.StandbyStatus)
@@ -9660,11 +10071,13 @@ func _[_ any]() {
 	var _ **kvdpb.FaultTolerance = &new(kvdpb.StatusResponse).FaultTolerance
 	var _ *[]*kvdpb.MemberRemoval = &new(kvdpb.StatusResponse).Removals
 	var _ *uint64 = &new(kvdpb.StatusResponse).Incarnation
+	var _ **kvdpb.StoreCapacity = &new(kvdpb.StatusResponse).Capacity
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.StatusResponse)
 	var _ interface{ GetAlarms() []*kvdpb.Alarm } = new(kvdpb.StatusResponse)
 	var _ interface{ GetBusiestClients() []*kvdpb.ClientTraffic } = new(kvdpb.StatusResponse)
 	var _ interface{ GetBusiestPrefixes() []*kvdpb.PrefixTraffic } = new(kvdpb.StatusResponse)
 	var _ interface{ GetBusiestShards() []*kvdpb.ShardTraffic } = new(kvdpb.StatusResponse)
+	var _ interface{ GetCapacity() *kvdpb.StoreCapacity } = new(kvdpb.StatusResponse)
 	var _ interface{ GetClusterId() uint64 } = new(kvdpb.StatusResponse)
 	var _ interface {
 		GetDecisions() []*kvdpb.SchedulerDecision
@@ -9694,6 +10107,22 @@ func _[_ any]() {
 	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.StatusResponse)
 	var _ interface{ Reset() } = new(kvdpb.StatusResponse)
 	var _ interface{ String() string } = new(kvdpb.StatusResponse)
+}
+
+// StoreCapacity
+func _[_ any]() {
+	type _ = kvdpb.StoreCapacity
+	var _ *int64 = &new(kvdpb.StoreCapacity).StoredBytes
+	var _ *int64 = &new(kvdpb.StoreCapacity).FreeBytes
+	var _ *bool = &new(kvdpb.StoreCapacity).AddMember
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.StoreCapacity)
+	var _ interface{ GetAddMember() bool } = new(kvdpb.StoreCapacity)
+	var _ interface{ GetFreeBytes() int64 } = new(kvdpb.StoreCapacity)
+	var _ interface{ GetStoredBytes() int64 } = new(kvdpb.StoreCapacity)
+	var _ interface{ ProtoMessage() } = new(kvdpb.StoreCapacity)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.StoreCapacity)
+	var _ interface{ Reset() } = new(kvdpb.StoreCapacity)
+	var _ interface{ String() string } = new(kvdpb.StoreCapacity)
 }
 
 // Tenant
@@ -11114,6 +11543,28 @@ func _[_ any]() {
 	var _ = kvdpb.UnimplementedPlacementServer.Update
 }
 
+// UnimplementedRestoreAdminServer
+func _[_ any]() {
+	type _ = kvdpb.UnimplementedRestoreAdminServer
+	var _ = *new(kvdpb.UnimplementedRestoreAdminServer) == *new(kvdpb.UnimplementedRestoreAdminServer)
+	var _ interface {
+		Begin(context.Context, *kvdpb.RestoreBeginRequest) (*kvdpb.StandbyStatus, error)
+	} = new(kvdpb.UnimplementedRestoreAdminServer)
+	var _ = kvdpb.UnimplementedRestoreAdminServer.Begin
+	var _ interface {
+		Finish(context.Context, *kvdpb.RestoreFinishRequest) (*kvdpb.StandbyStatus, error)
+	} = new(kvdpb.UnimplementedRestoreAdminServer)
+	var _ = kvdpb.UnimplementedRestoreAdminServer.Finish
+	var _ interface {
+		Import(grpc.ClientStreamingServer[kvdpb.RestoreBatch, kvdpb.RestoreRangeStatus]) error
+	} = new(kvdpb.UnimplementedRestoreAdminServer)
+	var _ = kvdpb.UnimplementedRestoreAdminServer.Import
+	var _ interface {
+		Inspect(context.Context, *kvdpb.RestoreInspectRequest) (*kvdpb.RestoreRangeStatus, error)
+	} = new(kvdpb.UnimplementedRestoreAdminServer)
+	var _ = kvdpb.UnimplementedRestoreAdminServer.Inspect
+}
+
 // UnimplementedSafetyServer
 func _[_ any]() {
 	type _ = kvdpb.UnimplementedSafetyServer
@@ -11487,6 +11938,11 @@ func _[_ any]() {
 // UnsafePlacementServer
 func _[_ any]() {
 	type _ = kvdpb.UnsafePlacementServer
+}
+
+// UnsafeRestoreAdminServer
+func _[_ any]() {
+	type _ = kvdpb.UnsafeRestoreAdminServer
 }
 
 // UnsafeSafetyServer

@@ -295,6 +295,9 @@ func _[_ any]() {
 		Resolve(context.Context, int64, []uint64, func(shard.Resolved))
 	} = new(router.Router)
 	var _ interface {
+		SendHistory(context.Context, *kvdpb.HistoryRequest) ([]*kvdpb.HistoryAnswer, error)
+	} = new(router.Router)
+	var _ interface {
 		Settle(context.Context, *kvdpb.TxnRecord) error
 	} = new(router.Router)
 	var _ interface {

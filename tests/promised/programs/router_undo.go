@@ -28,6 +28,7 @@ func _[_ any]() {
 
 // Differences
 func _[_ any]() {
+	var _ = &undo.Differences
 	var _ func(context.Context, undo.Store, undo.Request, func(*undo.Difference) error) error = undo.Differences
 }
 
@@ -54,6 +55,7 @@ func _[_ any]() {
 
 // Look
 func _[_ any]() {
+	var _ = &undo.Look
 	var _ func(context.Context, undo.Store, undo.Request) (*kvdpb.UndoPlan, error) = undo.Look
 }
 
@@ -87,5 +89,6 @@ func _[_ any]() {
 
 // Write
 func _[_ any]() {
+	var _ = &undo.Write
 	var _ func(context.Context, undo.Store, undo.Request, func(*kvdpb.UndoProgress) error) error = undo.Write
 }

@@ -15,6 +15,7 @@ import (
 
 // New
 func _[_ any]() {
+	var _ = &undotest.New
 	var _ func() *undotest.Store = undotest.New
 }
 
@@ -27,7 +28,7 @@ func _[_ any]() {
 // Store
 func _[_ any]() {
 	type _ = undotest.Store
-	var _ *[]undotest.State = &new(undotest.Store).States
+	var _ = &new(undotest.Store).States
 	var _ *map[int64]struct{} = &new(undotest.Store).Lives
 	var _ *func() error = &new(undotest.Store).Before
 	var _ *func() error = &new(undotest.Store).After
@@ -55,4 +56,5 @@ func _[_ any]() {
 	var _ interface {
 		Txn(context.Context, *etcdserverpb.TxnRequest) (*etcdserverpb.TxnResponse, error)
 	} = new(undotest.Store)
+	var _ *[]undotest.State = &new(undotest.Store).States
 }

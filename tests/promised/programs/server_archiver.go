@@ -53,16 +53,18 @@ func _[_ any]() {
 	var _ *func(context.Context, *kvdpb.NoteBackup) (*kvdpb.NoteBackup, error) = &new(archiver.Config).Register
 	var _ *func() uint64 = &new(archiver.Config).HostIncarnation
 	var _ *func(context.Context, int64, func(events []*mvccpb.Event, upto int64) error) error = &new(archiver.Config).Watch
-	var _ *func(context.Context) (*archiver.Snapshot, error) = &new(archiver.Config).Save
+	var _ = &new(archiver.Config).Save
 	var _ *func(context.Context, int64) (uint32, error) = &new(archiver.Config).Hash
 	var _ *func(context.Context) (func(), error) = &new(archiver.Config).AwaitBase
 	var _ *func(int64, int64) []archive.Moment = &new(archiver.Config).Moments
 	var _ *func() archive.Moment = &new(archiver.Config).Newest
 	var _ *func(context.Context) ([]lease.Info, error) = &new(archiver.Config).Leases
 	var _ *func() *kvdpb.ArchiveConfig = &new(archiver.Config).Configuration
-	var _ **archiver.Included = &new(archiver.Config).Included
+	var _ = &new(archiver.Config).Included
 	var _ *func(context.Context, target.Target) (store.Store, error) = &new(archiver.Config).Open
 	var _ **zap.Logger = &new(archiver.Config).Logger
+	var _ *func(context.Context) (*archiver.Snapshot, error) = &new(archiver.Config).Save
+	var _ **archiver.Included = &new(archiver.Config).Included
 }
 
 // ErrCompacted
@@ -72,6 +74,7 @@ func _[_ any]() {
 
 // FromHub
 func _[_ any]() {
+	var _ *func(*watch.Hub, func() int64) func(context.Context, int64, func([]*mvccpb.Event, int64) error) error = &archiver.FromHub
 	var _ func(*watch.Hub, func() int64) func(context.Context, int64, func([]*mvccpb.Event, int64) error) error = archiver.FromHub
 }
 
@@ -86,6 +89,7 @@ func _[_ any]() {
 
 // New
 func _[_ any]() {
+	var _ = &archiver.New
 	var _ func(archiver.Config) *archiver.Archiver = archiver.New
 }
 

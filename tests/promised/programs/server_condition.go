@@ -30,6 +30,7 @@ func _[_ any]() {
 
 // Certificates
 func _[_ any]() {
+	var _ = &condition.Certificates
 	var _ func([]condition.CertificateFile, time.Time) []*kvdpb.CertificateLife = condition.Certificates
 }
 
@@ -50,8 +51,8 @@ func _[_ any]() {
 func _[_ any]() {
 	type _ = condition.Config
 	var _ *uint64 = &new(condition.Config).Member
-	var _ *condition.Placement = &new(condition.Config).Placement
-	var _ *condition.Space = &new(condition.Config).Space
+	var _ = &new(condition.Config).Placement
+	var _ = &new(condition.Config).Space
 	var _ *time.Duration = &new(condition.Config).Election
 	var _ *[]string = &new(condition.Config).Dirs
 	var _ *func(context.Context) ([]router.ShardInfo, uint64, error) = &new(condition.Config).Shards
@@ -70,12 +71,16 @@ func _[_ any]() {
 	var _ *func() *kvdpb.ArchiverReport = &new(condition.Config).Archiver
 	var _ *func() string = &new(condition.Config).Tenant
 	var _ *func() []uint64 = &new(condition.Config).Copying
+	var _ *func() []uint64 = &new(condition.Config).Unchecked
 	var _ *func() []*kvdpb.ReplicaCopy = &new(condition.Config).Copies
 	var _ **zap.Logger = &new(condition.Config).Logger
+	var _ *condition.Placement = &new(condition.Config).Placement
+	var _ *condition.Space = &new(condition.Config).Space
 }
 
 // New
 func _[_ any]() {
+	var _ = &condition.New
 	var _ func(condition.Config) *condition.Condition = condition.New
 }
 

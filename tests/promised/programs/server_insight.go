@@ -60,5 +60,6 @@ func _[_ any]() {
 
 // New
 func _[_ any]() {
+	var _ = &insight.New
 	var _ func(insight.Config) *insight.Insight = insight.New
 }

@@ -34,6 +34,7 @@ func _[_ any]() {
 	var _ interface{ Register(grpc.ServiceRegistrar) } = new(integrity.Checker)
 	var _ interface{ Start() } = new(integrity.Checker)
 	var _ interface{ Stats() integrity.Stats } = new(integrity.Checker)
+	var _ interface{ Unchecked() []uint64 } = new(integrity.Checker)
 	var _ interface{ Verify(context.Context) error } = new(integrity.Checker)
 }
 

@@ -46,6 +46,8 @@ func _[_ any]() {
 	var _ *func(uint64) bool = &new(operations.Config).Alive
 	var _ *func(context.Context, uint64, uint64) (*kvdpb.ReplicaStatus, error) = &new(operations.Config).AskReplica
 	var _ *func(context.Context, []uint64) error = &new(operations.Config).Room
+	var _ *func() (int64, bool) = &new(operations.Config).FreeBytes
+	var _ *int64 = &new(operations.Config).QuotaBytes
 	var _ *bool = &new(operations.Config).Tenant
 	var _ **zap.Logger = &new(operations.Config).Logger
 }

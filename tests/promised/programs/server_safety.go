@@ -38,6 +38,8 @@ func _[_ any]() {
 	var _ *safety.Tenants = &new(safety.Config).Tenants
 	var _ *func(bool, bool) error = &new(safety.Config).MissingTenants
 	var _ *func() []uint64 = &new(safety.Config).Receiving
+	var _ *func(uint64) bool = &new(safety.Config).Paused
+	var _ *func(uint64) bool = &new(safety.Config).PeerPaused
 	var _ *uint64 = &new(safety.Config).Member
 	var _ *safety.Placement = &new(safety.Config).Placement
 	var _ *safety.Replicas = &new(safety.Config).Replicas

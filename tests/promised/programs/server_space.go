@@ -46,6 +46,7 @@ func _[_ any]() {
 	var _ *int64 = &new(space.Config).Quota
 	var _ *int64 = &new(space.Config).Reserve
 	var _ *func() ([]space.Disk, error) = &new(space.Config).Disks
+	var _ *func() bool = &new(space.Config).Needed
 	var _ *func() int64 = &new(space.Config).Size
 	var _ *func() = &new(space.Config).Reclaim
 	var _ *func() = &new(space.Config).FreeGarbage

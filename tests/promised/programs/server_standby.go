@@ -18,18 +18,21 @@ import (
 // Config
 func _[_ any]() {
 	type _ = standby.Config
-	var _ *standby.Placement = &new(standby.Config).Placement
-	var _ *standby.Router = &new(standby.Config).Router
+	var _ = &new(standby.Config).Placement
+	var _ = &new(standby.Config).Router
 	var _ *func(context.Context, int64, int64, uint64) error = &new(standby.Config).Take
 	var _ *func(context.Context, int) error = &new(standby.Config).Room
 	var _ *func(context.Context) = &new(standby.Config).CaughtUp
 	var _ *func() ([]byte, error) = &new(standby.Config).Secret
 	var _ *func() error = &new(standby.Config).CheckAuthDisable
 	var _ **zap.Logger = &new(standby.Config).Logger
+	var _ *standby.Placement = &new(standby.Config).Placement
+	var _ *standby.Router = &new(standby.Config).Router
 }
 
 // New
 func _[_ any]() {
+	var _ = &standby.New
 	var _ func(standby.Config) *standby.Service = standby.New
 }
 

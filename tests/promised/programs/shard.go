@@ -122,6 +122,9 @@ func _[_ any]() {
 		HashFrom(context.Context, keyspace.Span, int64, int64) (uint32, error)
 	} = new(shard.Copy)
 	var _ interface {
+		HashPart(context.Context, keyspace.Span, int64, int64, int64) (uint32, []byte, error)
+	} = new(shard.Copy)
+	var _ interface {
 		Head([]byte) (mvcc.Head, error)
 	} = new(shard.Copy)
 	var _ interface {
@@ -266,6 +269,8 @@ func _[_ any]() {
 	var _ *int64 = &new(shard.Load).Bytes
 	var _ *int64 = &new(shard.Load).Reads
 	var _ *int64 = &new(shard.Load).Writes
+	var _ *int64 = &new(shard.Load).TotalBytes
+	var _ *bool = &new(shard.Load).Empty
 	var _ *int64 = &new(shard.Load).CrossShard
 	var _ *[]byte = &new(shard.Load).Balanced
 	var _ *[]byte = &new(shard.Load).Middle
@@ -538,6 +543,9 @@ func _[_ any]() {
 	var _ interface {
 		Load(context.Context, int64) (shard.Load, error)
 	} = new(shard.Replica)
+	var _ interface {
+		LoadWithin(context.Context, int64, int64) (shard.Load, error)
+	} = new(shard.Replica)
 	var _ interface{ Measure(time.Time) } = new(shard.Replica)
 	var _ interface{ Merge() shardstate.MergeState } = new(shard.Replica)
 	var _ interface{ MergeBytes() (int64, error) } = new(shard.Replica)
@@ -722,6 +730,17 @@ func _[_ any]() {
 func _[_ any]() {
 	const _ shardstate.Rejection = shard.SplitPending
 	const _ shard.Rejection = shard.SplitPending
+}
+
+// StagedSink
+func _[_ any]() {
+	type _ = shard.StagedSink
+	var _ interface {
+		Staged(uint64, string, int, func() ([]shard.Event, error))
+	} = shard.StagedSink(nil)
+	var _ shard.StagedSink = interface {
+		Staged(uint64, string, int, func() ([]shard.Event, error))
+	}(nil)
 }
 
 // Stats

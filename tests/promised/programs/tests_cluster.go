@@ -181,6 +181,11 @@ func _[_ any]() {
 	var _ func(string) (*cluster.Disk, error) = cluster.NewDisk
 }
 
+// NewDiskOfSize
+func _[_ any]() {
+	var _ func(string, int64) (*cluster.Disk, error) = cluster.NewDiskOfSize
+}
+
 // Options
 func _[_ any]() {
 	type _ = cluster.Options

@@ -75,6 +75,11 @@ func _[_ any]() {
 	const _ version.Level = version.Level7
 }
 
+// Level8
+func _[_ any]() {
+	const _ version.Level = version.Level8
+}
+
 // Newest
 func _[_ any]() {
 	const _ version.Level = version.Newest
