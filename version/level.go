@@ -72,10 +72,13 @@ const (
 	//   - The default replica count has its own field.
 	//   - A backup's recorded progress never moves back below the history floor.
 	Level8
+	// Level9 extends parallel commits to shards with different owners, and to bulk deletes. No
+	// transaction begins an anchor commit from this level on.
+	Level9
 
 	// Newest is the highest compatibility level that this build supports.
-	Newest = Level8
+	Newest = Level9
 	// Settled is the highest compatibility level whose definition is final. Clusters rise to it
 	// automatically. New features belong to the next level.
-	Settled = Level8
+	Settled = Level9
 )

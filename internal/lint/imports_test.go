@@ -32,6 +32,9 @@ var layers = [][]string{
 	{"watch"},
 	{"lease", "backup"},
 	{"auth", "placement", "shard"},
+	{"internal/store/coordinator"},
+	{"internal/store/overlay"},
+	{"shard/eval", "shard/command"},
 	{"placement/authstate", "lease/lessor", "mvcc", "multiraft"},
 	{"shard/ownership", "server/config", "backup/datadir"},
 	{"mvcc/keyspace", "backup/archive/seal", "backup/archive/target"}, // a backup's URL and keys are cluster settings
