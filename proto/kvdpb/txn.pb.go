@@ -21,6 +21,70 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+// If a transaction's shards report different statuses, the highest one counts.
+type GroupTxnReply_Status int32
+
+const (
+	GroupTxnReply_READY GroupTxnReply_Status = 0
+	// FULL: the response has no room for this transaction's keys.
+	GroupTxnReply_FULL GroupTxnReply_Status = 1
+	// BLOCKED: the transaction would have to wait for latches that may be held for long.
+	GroupTxnReply_BLOCKED GroupTxnReply_Status = 2
+	// UNREGISTERED: the shard is not registered with one of the leases yet.
+	GroupTxnReply_UNREGISTERED GroupTxnReply_Status = 3
+	// LARGE: the transaction reads too much to be evaluated in a group.
+	GroupTxnReply_LARGE GroupTxnReply_Status = 4
+	// LOST: the shard does not serve the keys, or the latches of latched_by are gone.
+	GroupTxnReply_LOST GroupTxnReply_Status = 5
+)
+
+// Enum value maps for GroupTxnReply_Status.
+var (
+	GroupTxnReply_Status_name = map[int32]string{
+		0: "READY",
+		1: "FULL",
+		2: "BLOCKED",
+		3: "UNREGISTERED",
+		4: "LARGE",
+		5: "LOST",
+	}
+	GroupTxnReply_Status_value = map[string]int32{
+		"READY":        0,
+		"FULL":         1,
+		"BLOCKED":      2,
+		"UNREGISTERED": 3,
+		"LARGE":        4,
+		"LOST":         5,
+	}
+)
+
+func (x GroupTxnReply_Status) Enum() *GroupTxnReply_Status {
+	p := new(GroupTxnReply_Status)
+	*p = x
+	return p
+}
+
+func (x GroupTxnReply_Status) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (GroupTxnReply_Status) Descriptor() protoreflect.EnumDescriptor {
+	return file_kvdpb_txn_proto_enumTypes[0].Descriptor()
+}
+
+func (GroupTxnReply_Status) Type() protoreflect.EnumType {
+	return &file_kvdpb_txn_proto_enumTypes[0]
+}
+
+func (x GroupTxnReply_Status) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use GroupTxnReply_Status.Descriptor instead.
+func (GroupTxnReply_Status) EnumDescriptor() ([]byte, []int) {
+	return file_kvdpb_txn_proto_rawDescGZIP(), []int{13, 0}
+}
+
 type PartReply_Outcome int32
 
 const (
@@ -59,11 +123,11 @@ func (x PartReply_Outcome) String() string {
 }
 
 func (PartReply_Outcome) Descriptor() protoreflect.EnumDescriptor {
-	return file_kvdpb_txn_proto_enumTypes[0].Descriptor()
+	return file_kvdpb_txn_proto_enumTypes[1].Descriptor()
 }
 
 func (PartReply_Outcome) Type() protoreflect.EnumType {
-	return &file_kvdpb_txn_proto_enumTypes[0]
+	return &file_kvdpb_txn_proto_enumTypes[1]
 }
 
 func (x PartReply_Outcome) Number() protoreflect.EnumNumber {
@@ -72,7 +136,7 @@ func (x PartReply_Outcome) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use PartReply_Outcome.Descriptor instead.
 func (PartReply_Outcome) EnumDescriptor() ([]byte, []int) {
-	return file_kvdpb_txn_proto_rawDescGZIP(), []int{20, 0}
+	return file_kvdpb_txn_proto_rawDescGZIP(), []int{28, 0}
 }
 
 // KeySpan is a range of encoded keys, end exclusive.
@@ -527,10 +591,14 @@ type StagedWrites struct {
 	Batch []byte `protobuf:"bytes,3,opt,name=batch,proto3" json:"batch,omitempty"`
 	// generations and epochs identify the ownership that stages each participant's part, in the order
 	// of Prepared.participants.
-	Generations   []uint64 `protobuf:"varint,4,rep,packed,name=generations,proto3" json:"generations,omitempty"`
-	Epochs        []uint64 `protobuf:"varint,5,rep,packed,name=epochs,proto3" json:"epochs,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Generations []uint64 `protobuf:"varint,4,rep,packed,name=generations,proto3" json:"generations,omitempty"`
+	Epochs      []uint64 `protobuf:"varint,5,rep,packed,name=epochs,proto3" json:"epochs,omitempty"`
+	// deliver_with_decision means that watches must not get the events before the decision is
+	// applied, because the group writes a key twice or has a bulk delete. Since level 9, as are bulk
+	// deletes in batch. Below that level, such a part lists its own shard twice in participants.
+	DeliverWithDecision bool `protobuf:"varint,6,opt,name=deliver_with_decision,json=deliverWithDecision,proto3" json:"deliver_with_decision,omitempty"`
+	unknownFields       protoimpl.UnknownFields
+	sizeCache           protoimpl.SizeCache
 }
 
 func (x *StagedWrites) Reset() {
@@ -596,6 +664,13 @@ func (x *StagedWrites) GetEpochs() []uint64 {
 		return x.Epochs
 	}
 	return nil
+}
+
+func (x *StagedWrites) GetDeliverWithDecision() bool {
+	if x != nil {
+		return x.DeliverWithDecision
+	}
+	return false
 }
 
 // TxnRecord is the outcome of a transaction, kept at its anchor until every
@@ -848,6 +923,10 @@ type PartRequest struct {
 	//	*PartRequest_Inquire
 	//	*PartRequest_Forget
 	//	*PartRequest_Touch
+	//	*PartRequest_Acquire
+	//	*PartRequest_Stage
+	//	*PartRequest_Probe
+	//	*PartRequest_Submit
 	Step          isPartRequest_Step `protobuf_oneof:"step"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -994,6 +1073,42 @@ func (x *PartRequest) GetTouch() *PartTouch {
 	return nil
 }
 
+func (x *PartRequest) GetAcquire() *PartAcquire {
+	if x != nil {
+		if x, ok := x.Step.(*PartRequest_Acquire); ok {
+			return x.Acquire
+		}
+	}
+	return nil
+}
+
+func (x *PartRequest) GetStage() *PartStage {
+	if x != nil {
+		if x, ok := x.Step.(*PartRequest_Stage); ok {
+			return x.Stage
+		}
+	}
+	return nil
+}
+
+func (x *PartRequest) GetProbe() *PartProbe {
+	if x != nil {
+		if x, ok := x.Step.(*PartRequest_Probe); ok {
+			return x.Probe
+		}
+	}
+	return nil
+}
+
+func (x *PartRequest) GetSubmit() *PartSubmit {
+	if x != nil {
+		if x, ok := x.Step.(*PartRequest_Submit); ok {
+			return x.Submit
+		}
+	}
+	return nil
+}
+
 type isPartRequest_Step interface {
 	isPartRequest_Step()
 }
@@ -1038,6 +1153,23 @@ type PartRequest_Touch struct {
 	Touch *PartTouch `protobuf:"bytes,12,opt,name=touch,proto3,oneof"`
 }
 
+type PartRequest_Acquire struct {
+	// The remaining steps are sent to other members since level 9.
+	Acquire *PartAcquire `protobuf:"bytes,13,opt,name=acquire,proto3,oneof"`
+}
+
+type PartRequest_Stage struct {
+	Stage *PartStage `protobuf:"bytes,14,opt,name=stage,proto3,oneof"`
+}
+
+type PartRequest_Probe struct {
+	Probe *PartProbe `protobuf:"bytes,15,opt,name=probe,proto3,oneof"`
+}
+
+type PartRequest_Submit struct {
+	Submit *PartSubmit `protobuf:"bytes,16,opt,name=submit,proto3,oneof"`
+}
+
 func (*PartRequest_Latch) isPartRequest_Step() {}
 
 func (*PartRequest_Scan) isPartRequest_Step() {}
@@ -1058,6 +1190,483 @@ func (*PartRequest_Forget) isPartRequest_Step() {}
 
 func (*PartRequest_Touch) isPartRequest_Step() {}
 
+func (*PartRequest_Acquire) isPartRequest_Step() {}
+
+func (*PartRequest_Stage) isPartRequest_Step() {}
+
+func (*PartRequest_Probe) isPartRequest_Step() {}
+
+func (*PartRequest_Submit) isPartRequest_Step() {}
+
+// PartAcquire latches and reads the keys of a commit group, and reserves the shard for it.
+type PartAcquire struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Txns  []*GroupTxn            `protobuf:"bytes,1,rep,name=txns,proto3" json:"txns,omitempty"`
+	// priority decides which of two coordinators' groups may wait for the other.
+	Priority      uint32 `protobuf:"varint,2,opt,name=priority,proto3" json:"priority,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PartAcquire) Reset() {
+	*x = PartAcquire{}
+	mi := &file_kvdpb_txn_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PartAcquire) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PartAcquire) ProtoMessage() {}
+
+func (x *PartAcquire) ProtoReflect() protoreflect.Message {
+	mi := &file_kvdpb_txn_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PartAcquire.ProtoReflect.Descriptor instead.
+func (*PartAcquire) Descriptor() ([]byte, []int) {
+	return file_kvdpb_txn_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *PartAcquire) GetTxns() []*GroupTxn {
+	if x != nil {
+		return x.Txns
+	}
+	return nil
+}
+
+func (x *PartAcquire) GetPriority() uint32 {
+	if x != nil {
+		return x.Priority
+	}
+	return 0
+}
+
+// GroupTxn is what one transaction of a commit group needs in one shard.
+type GroupTxn struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Keys  []*KeyAccess           `protobuf:"bytes,1,rep,name=keys,proto3" json:"keys,omitempty"`
+	// leases lists the leases that the keys may be attached to.
+	Leases []int64 `protobuf:"varint,2,rep,packed,name=leases,proto3" json:"leases,omitempty"`
+	// latched_by, if set, is the ID under which a PartLatch has already latched the keys and leases.
+	LatchedBy []byte `protobuf:"bytes,3,opt,name=latched_by,json=latchedBy,proto3" json:"latched_by,omitempty"`
+	// evaluated means that the transaction was evaluated under those latches. Nothing is read, and
+	// keys has one span that covers all its keys in this shard.
+	Evaluated     bool `protobuf:"varint,4,opt,name=evaluated,proto3" json:"evaluated,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GroupTxn) Reset() {
+	*x = GroupTxn{}
+	mi := &file_kvdpb_txn_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GroupTxn) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GroupTxn) ProtoMessage() {}
+
+func (x *GroupTxn) ProtoReflect() protoreflect.Message {
+	mi := &file_kvdpb_txn_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GroupTxn.ProtoReflect.Descriptor instead.
+func (*GroupTxn) Descriptor() ([]byte, []int) {
+	return file_kvdpb_txn_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *GroupTxn) GetKeys() []*KeyAccess {
+	if x != nil {
+		return x.Keys
+	}
+	return nil
+}
+
+func (x *GroupTxn) GetLeases() []int64 {
+	if x != nil {
+		return x.Leases
+	}
+	return nil
+}
+
+func (x *GroupTxn) GetLatchedBy() []byte {
+	if x != nil {
+		return x.LatchedBy
+	}
+	return nil
+}
+
+func (x *GroupTxn) GetEvaluated() bool {
+	if x != nil {
+		return x.Evaluated
+	}
+	return false
+}
+
+// KeyAccess is a range of encoded keys that a transaction may use, end exclusive.
+type KeyAccess struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Start []byte                 `protobuf:"bytes,1,opt,name=start,proto3" json:"start,omitempty"`
+	End   []byte                 `protobuf:"bytes,2,opt,name=end,proto3" json:"end,omitempty"`
+	Write bool                   `protobuf:"varint,3,opt,name=write,proto3" json:"write,omitempty"`
+	// values means that the transaction needs the keys' values, and not only their metadata.
+	Values        bool `protobuf:"varint,4,opt,name=values,proto3" json:"values,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *KeyAccess) Reset() {
+	*x = KeyAccess{}
+	mi := &file_kvdpb_txn_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *KeyAccess) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*KeyAccess) ProtoMessage() {}
+
+func (x *KeyAccess) ProtoReflect() protoreflect.Message {
+	mi := &file_kvdpb_txn_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use KeyAccess.ProtoReflect.Descriptor instead.
+func (*KeyAccess) Descriptor() ([]byte, []int) {
+	return file_kvdpb_txn_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *KeyAccess) GetStart() []byte {
+	if x != nil {
+		return x.Start
+	}
+	return nil
+}
+
+func (x *KeyAccess) GetEnd() []byte {
+	if x != nil {
+		return x.End
+	}
+	return nil
+}
+
+func (x *KeyAccess) GetWrite() bool {
+	if x != nil {
+		return x.Write
+	}
+	return false
+}
+
+func (x *KeyAccess) GetValues() bool {
+	if x != nil {
+		return x.Values
+	}
+	return false
+}
+
+// GroupTxnReply is an owner's response for one GroupTxn.
+type GroupTxnReply struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Status GroupTxnReply_Status   `protobuf:"varint,1,opt,name=status,proto3,enum=kvdpb.GroupTxnReply_Status" json:"status,omitempty"`
+	// values has the existing keys of each KeyAccess, if the status is READY.
+	Values        []*PartValue `protobuf:"bytes,2,rep,name=values,proto3" json:"values,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GroupTxnReply) Reset() {
+	*x = GroupTxnReply{}
+	mi := &file_kvdpb_txn_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GroupTxnReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GroupTxnReply) ProtoMessage() {}
+
+func (x *GroupTxnReply) ProtoReflect() protoreflect.Message {
+	mi := &file_kvdpb_txn_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GroupTxnReply.ProtoReflect.Descriptor instead.
+func (*GroupTxnReply) Descriptor() ([]byte, []int) {
+	return file_kvdpb_txn_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *GroupTxnReply) GetStatus() GroupTxnReply_Status {
+	if x != nil {
+		return x.Status
+	}
+	return GroupTxnReply_READY
+}
+
+func (x *GroupTxnReply) GetValues() []*PartValue {
+	if x != nil {
+		return x.Values
+	}
+	return nil
+}
+
+// PartStage logs a reserved shard's part of a commit group. If the shard is not reserved for the
+// group, the step counts as a PartInquire.
+type PartStage struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// anchor and participants are as in Prepared.
+	Anchor       []byte        `protobuf:"bytes,1,opt,name=anchor,proto3" json:"anchor,omitempty"`
+	Participants []*KeySpan    `protobuf:"bytes,2,rep,name=participants,proto3" json:"participants,omitempty"`
+	Writes       *StagedWrites `protobuf:"bytes,3,opt,name=writes,proto3" json:"writes,omitempty"`
+	// transactions is the number of the group's transactions that use this shard.
+	Transactions  uint32 `protobuf:"varint,4,opt,name=transactions,proto3" json:"transactions,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PartStage) Reset() {
+	*x = PartStage{}
+	mi := &file_kvdpb_txn_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PartStage) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PartStage) ProtoMessage() {}
+
+func (x *PartStage) ProtoReflect() protoreflect.Message {
+	mi := &file_kvdpb_txn_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PartStage.ProtoReflect.Descriptor instead.
+func (*PartStage) Descriptor() ([]byte, []int) {
+	return file_kvdpb_txn_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *PartStage) GetAnchor() []byte {
+	if x != nil {
+		return x.Anchor
+	}
+	return nil
+}
+
+func (x *PartStage) GetParticipants() []*KeySpan {
+	if x != nil {
+		return x.Participants
+	}
+	return nil
+}
+
+func (x *PartStage) GetWrites() *StagedWrites {
+	if x != nil {
+		return x.Writes
+	}
+	return nil
+}
+
+func (x *PartStage) GetTransactions() uint32 {
+	if x != nil {
+		return x.Transactions
+	}
+	return 0
+}
+
+// PartProbe checks that the shard can take part in a commit group. It also registers the shard with
+// leases, and the response lists those that exist.
+type PartProbe struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Leases        []int64                `protobuf:"varint,1,rep,packed,name=leases,proto3" json:"leases,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PartProbe) Reset() {
+	*x = PartProbe{}
+	mi := &file_kvdpb_txn_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PartProbe) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PartProbe) ProtoMessage() {}
+
+func (x *PartProbe) ProtoReflect() protoreflect.Message {
+	mi := &file_kvdpb_txn_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PartProbe.ProtoReflect.Descriptor instead.
+func (*PartProbe) Descriptor() ([]byte, []int) {
+	return file_kvdpb_txn_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *PartProbe) GetLeases() []int64 {
+	if x != nil {
+		return x.Leases
+	}
+	return nil
+}
+
+// PartSubmit asks a member's coordinator to commit a transaction that the sender has latched and
+// evaluated. The response has its revision.
+type PartSubmit struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Parts         []*SubmittedPart       `protobuf:"bytes,1,rep,name=parts,proto3" json:"parts,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PartSubmit) Reset() {
+	*x = PartSubmit{}
+	mi := &file_kvdpb_txn_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PartSubmit) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PartSubmit) ProtoMessage() {}
+
+func (x *PartSubmit) ProtoReflect() protoreflect.Message {
+	mi := &file_kvdpb_txn_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PartSubmit.ProtoReflect.Descriptor instead.
+func (*PartSubmit) Descriptor() ([]byte, []int) {
+	return file_kvdpb_txn_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *PartSubmit) GetParts() []*SubmittedPart {
+	if x != nil {
+		return x.Parts
+	}
+	return nil
+}
+
+// SubmittedPart has an evaluated transaction's effects in one shard.
+type SubmittedPart struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// span covers all keys that the transaction has latched in the shard.
+	Span          *KeySpan     `protobuf:"bytes,1,opt,name=span,proto3" json:"span,omitempty"`
+	Effects       []*KeyEffect `protobuf:"bytes,2,rep,name=effects,proto3" json:"effects,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SubmittedPart) Reset() {
+	*x = SubmittedPart{}
+	mi := &file_kvdpb_txn_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SubmittedPart) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SubmittedPart) ProtoMessage() {}
+
+func (x *SubmittedPart) ProtoReflect() protoreflect.Message {
+	mi := &file_kvdpb_txn_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SubmittedPart.ProtoReflect.Descriptor instead.
+func (*SubmittedPart) Descriptor() ([]byte, []int) {
+	return file_kvdpb_txn_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *SubmittedPart) GetSpan() *KeySpan {
+	if x != nil {
+		return x.Span
+	}
+	return nil
+}
+
+func (x *SubmittedPart) GetEffects() []*KeyEffect {
+	if x != nil {
+		return x.Effects
+	}
+	return nil
+}
+
 // PartLatch latches spans and reads keys under the latches.
 type PartLatch struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1075,7 +1684,7 @@ type PartLatch struct {
 
 func (x *PartLatch) Reset() {
 	*x = PartLatch{}
-	mi := &file_kvdpb_txn_proto_msgTypes[10]
+	mi := &file_kvdpb_txn_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1087,7 +1696,7 @@ func (x *PartLatch) String() string {
 func (*PartLatch) ProtoMessage() {}
 
 func (x *PartLatch) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_txn_proto_msgTypes[10]
+	mi := &file_kvdpb_txn_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1100,7 +1709,7 @@ func (x *PartLatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartLatch.ProtoReflect.Descriptor instead.
 func (*PartLatch) Descriptor() ([]byte, []int) {
-	return file_kvdpb_txn_proto_rawDescGZIP(), []int{10}
+	return file_kvdpb_txn_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *PartLatch) GetSpans() []*KeySpan {
@@ -1152,7 +1761,7 @@ type PartScan struct {
 
 func (x *PartScan) Reset() {
 	*x = PartScan{}
-	mi := &file_kvdpb_txn_proto_msgTypes[11]
+	mi := &file_kvdpb_txn_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1164,7 +1773,7 @@ func (x *PartScan) String() string {
 func (*PartScan) ProtoMessage() {}
 
 func (x *PartScan) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_txn_proto_msgTypes[11]
+	mi := &file_kvdpb_txn_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1177,7 +1786,7 @@ func (x *PartScan) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartScan.ProtoReflect.Descriptor instead.
 func (*PartScan) Descriptor() ([]byte, []int) {
-	return file_kvdpb_txn_proto_rawDescGZIP(), []int{11}
+	return file_kvdpb_txn_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *PartScan) GetStart() []byte {
@@ -1253,7 +1862,7 @@ type PartPrepare struct {
 
 func (x *PartPrepare) Reset() {
 	*x = PartPrepare{}
-	mi := &file_kvdpb_txn_proto_msgTypes[12]
+	mi := &file_kvdpb_txn_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1265,7 +1874,7 @@ func (x *PartPrepare) String() string {
 func (*PartPrepare) ProtoMessage() {}
 
 func (x *PartPrepare) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_txn_proto_msgTypes[12]
+	mi := &file_kvdpb_txn_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1278,7 +1887,7 @@ func (x *PartPrepare) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartPrepare.ProtoReflect.Descriptor instead.
 func (*PartPrepare) Descriptor() ([]byte, []int) {
-	return file_kvdpb_txn_proto_rawDescGZIP(), []int{12}
+	return file_kvdpb_txn_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *PartPrepare) GetPrepared() *Prepared {
@@ -1300,7 +1909,7 @@ type PartCommit struct {
 
 func (x *PartCommit) Reset() {
 	*x = PartCommit{}
-	mi := &file_kvdpb_txn_proto_msgTypes[13]
+	mi := &file_kvdpb_txn_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1312,7 +1921,7 @@ func (x *PartCommit) String() string {
 func (*PartCommit) ProtoMessage() {}
 
 func (x *PartCommit) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_txn_proto_msgTypes[13]
+	mi := &file_kvdpb_txn_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1325,7 +1934,7 @@ func (x *PartCommit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartCommit.ProtoReflect.Descriptor instead.
 func (*PartCommit) Descriptor() ([]byte, []int) {
-	return file_kvdpb_txn_proto_rawDescGZIP(), []int{13}
+	return file_kvdpb_txn_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *PartCommit) GetRecord() *TxnRecord {
@@ -1355,7 +1964,7 @@ type PartConfirm struct {
 
 func (x *PartConfirm) Reset() {
 	*x = PartConfirm{}
-	mi := &file_kvdpb_txn_proto_msgTypes[14]
+	mi := &file_kvdpb_txn_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1367,7 +1976,7 @@ func (x *PartConfirm) String() string {
 func (*PartConfirm) ProtoMessage() {}
 
 func (x *PartConfirm) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_txn_proto_msgTypes[14]
+	mi := &file_kvdpb_txn_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1380,7 +1989,7 @@ func (x *PartConfirm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartConfirm.ProtoReflect.Descriptor instead.
 func (*PartConfirm) Descriptor() ([]byte, []int) {
-	return file_kvdpb_txn_proto_rawDescGZIP(), []int{14}
+	return file_kvdpb_txn_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *PartConfirm) GetRevision() int64 {
@@ -1414,7 +2023,7 @@ type PartRelease struct {
 
 func (x *PartRelease) Reset() {
 	*x = PartRelease{}
-	mi := &file_kvdpb_txn_proto_msgTypes[15]
+	mi := &file_kvdpb_txn_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1426,7 +2035,7 @@ func (x *PartRelease) String() string {
 func (*PartRelease) ProtoMessage() {}
 
 func (x *PartRelease) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_txn_proto_msgTypes[15]
+	mi := &file_kvdpb_txn_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1439,21 +2048,23 @@ func (x *PartRelease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartRelease.ProtoReflect.Descriptor instead.
 func (*PartRelease) Descriptor() ([]byte, []int) {
-	return file_kvdpb_txn_proto_rawDescGZIP(), []int{15}
+	return file_kvdpb_txn_proto_rawDescGZIP(), []int{23}
 }
 
 // PartDecide delivers the outcome: a revision, or 0 for an abort. The owner responds once it has
 // applied the outcome.
 type PartDecide struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Revision      int64                  `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Revision int64                  `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
+	// lazy lets the commit of a group wait for the shard's next log entry.
+	Lazy          bool `protobuf:"varint,2,opt,name=lazy,proto3" json:"lazy,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *PartDecide) Reset() {
 	*x = PartDecide{}
-	mi := &file_kvdpb_txn_proto_msgTypes[16]
+	mi := &file_kvdpb_txn_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1465,7 +2076,7 @@ func (x *PartDecide) String() string {
 func (*PartDecide) ProtoMessage() {}
 
 func (x *PartDecide) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_txn_proto_msgTypes[16]
+	mi := &file_kvdpb_txn_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1478,7 +2089,7 @@ func (x *PartDecide) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartDecide.ProtoReflect.Descriptor instead.
 func (*PartDecide) Descriptor() ([]byte, []int) {
-	return file_kvdpb_txn_proto_rawDescGZIP(), []int{16}
+	return file_kvdpb_txn_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *PartDecide) GetRevision() int64 {
@@ -1486,6 +2097,13 @@ func (x *PartDecide) GetRevision() int64 {
 		return x.Revision
 	}
 	return 0
+}
+
+func (x *PartDecide) GetLazy() bool {
+	if x != nil {
+		return x.Lazy
+	}
+	return false
 }
 
 // PartInquire asks the anchor for the outcome. It aborts a transaction that has not committed and
@@ -1503,7 +2121,7 @@ type PartInquire struct {
 
 func (x *PartInquire) Reset() {
 	*x = PartInquire{}
-	mi := &file_kvdpb_txn_proto_msgTypes[17]
+	mi := &file_kvdpb_txn_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1515,7 +2133,7 @@ func (x *PartInquire) String() string {
 func (*PartInquire) ProtoMessage() {}
 
 func (x *PartInquire) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_txn_proto_msgTypes[17]
+	mi := &file_kvdpb_txn_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1528,7 +2146,7 @@ func (x *PartInquire) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartInquire.ProtoReflect.Descriptor instead.
 func (*PartInquire) Descriptor() ([]byte, []int) {
-	return file_kvdpb_txn_proto_rawDescGZIP(), []int{17}
+	return file_kvdpb_txn_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *PartInquire) GetRecord() *TxnRecord {
@@ -1547,14 +2165,16 @@ func (x *PartInquire) GetForce() bool {
 
 // PartForget reports that every participant has applied the outcome.
 type PartForget struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// lazy lets the step share the shard's next log entry with writes.
+	Lazy          bool `protobuf:"varint,1,opt,name=lazy,proto3" json:"lazy,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *PartForget) Reset() {
 	*x = PartForget{}
-	mi := &file_kvdpb_txn_proto_msgTypes[18]
+	mi := &file_kvdpb_txn_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1566,7 +2186,7 @@ func (x *PartForget) String() string {
 func (*PartForget) ProtoMessage() {}
 
 func (x *PartForget) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_txn_proto_msgTypes[18]
+	mi := &file_kvdpb_txn_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1579,7 +2199,14 @@ func (x *PartForget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartForget.ProtoReflect.Descriptor instead.
 func (*PartForget) Descriptor() ([]byte, []int) {
-	return file_kvdpb_txn_proto_rawDescGZIP(), []int{18}
+	return file_kvdpb_txn_proto_rawDescGZIP(), []int{26}
+}
+
+func (x *PartForget) GetLazy() bool {
+	if x != nil {
+		return x.Lazy
+	}
+	return false
 }
 
 // PartTouch is a heartbeat that shows that the coordinator is alive.
@@ -1591,7 +2218,7 @@ type PartTouch struct {
 
 func (x *PartTouch) Reset() {
 	*x = PartTouch{}
-	mi := &file_kvdpb_txn_proto_msgTypes[19]
+	mi := &file_kvdpb_txn_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1603,7 +2230,7 @@ func (x *PartTouch) String() string {
 func (*PartTouch) ProtoMessage() {}
 
 func (x *PartTouch) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_txn_proto_msgTypes[19]
+	mi := &file_kvdpb_txn_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1616,7 +2243,7 @@ func (x *PartTouch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartTouch.ProtoReflect.Descriptor instead.
 func (*PartTouch) Descriptor() ([]byte, []int) {
-	return file_kvdpb_txn_proto_rawDescGZIP(), []int{19}
+	return file_kvdpb_txn_proto_rawDescGZIP(), []int{27}
 }
 
 // PartReply is the response to a PartRequest.
@@ -1641,14 +2268,19 @@ type PartReply struct {
 	// horizon is set with ABORTED in the reply to an inquiry. The transaction did not commit above
 	// this revision, but may have committed at or below it and been forgotten. Releases that do not
 	// set the field cannot distinguish a forgotten commit from an abort.
-	Horizon       *int64 `protobuf:"varint,22,opt,name=horizon,proto3,oneof" json:"horizon,omitempty"`
+	Horizon *int64 `protobuf:"varint,22,opt,name=horizon,proto3,oneof" json:"horizon,omitempty"`
+	// The reply to a PartAcquire has one element in txns for each transaction, the shard's first key
+	// and generation, and floor. Since level 9.
+	Txns          []*GroupTxnReply `protobuf:"bytes,23,rep,name=txns,proto3" json:"txns,omitempty"`
+	FirstKey      []byte           `protobuf:"bytes,24,opt,name=first_key,json=firstKey,proto3" json:"first_key,omitempty"`
+	Generation    uint64           `protobuf:"varint,25,opt,name=generation,proto3" json:"generation,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *PartReply) Reset() {
 	*x = PartReply{}
-	mi := &file_kvdpb_txn_proto_msgTypes[20]
+	mi := &file_kvdpb_txn_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1660,7 +2292,7 @@ func (x *PartReply) String() string {
 func (*PartReply) ProtoMessage() {}
 
 func (x *PartReply) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_txn_proto_msgTypes[20]
+	mi := &file_kvdpb_txn_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1673,7 +2305,7 @@ func (x *PartReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartReply.ProtoReflect.Descriptor instead.
 func (*PartReply) Descriptor() ([]byte, []int) {
-	return file_kvdpb_txn_proto_rawDescGZIP(), []int{20}
+	return file_kvdpb_txn_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *PartReply) GetEpoch() uint64 {
@@ -1739,6 +2371,27 @@ func (x *PartReply) GetHorizon() int64 {
 	return 0
 }
 
+func (x *PartReply) GetTxns() []*GroupTxnReply {
+	if x != nil {
+		return x.Txns
+	}
+	return nil
+}
+
+func (x *PartReply) GetFirstKey() []byte {
+	if x != nil {
+		return x.FirstKey
+	}
+	return nil
+}
+
+func (x *PartReply) GetGeneration() uint64 {
+	if x != nil {
+		return x.Generation
+	}
+	return 0
+}
+
 // PartValue is a key's newest version; version 0 says that the key does not exist.
 type PartValue struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
@@ -1748,7 +2401,8 @@ type PartValue struct {
 	Mod     int64                  `protobuf:"varint,4,opt,name=mod,proto3" json:"mod,omitempty"`
 	Version int64                  `protobuf:"varint,5,opt,name=version,proto3" json:"version,omitempty"`
 	Lease   int64                  `protobuf:"varint,6,opt,name=lease,proto3" json:"lease,omitempty"`
-	// omitted means that the reply to a latch was too large to include the value. Since level 5.
+	// omitted means that the value is left out, because it was not requested or the reply to a latch
+	// was too large. Since level 5.
 	Omitted       bool `protobuf:"varint,7,opt,name=omitted,proto3" json:"omitted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1756,7 +2410,7 @@ type PartValue struct {
 
 func (x *PartValue) Reset() {
 	*x = PartValue{}
-	mi := &file_kvdpb_txn_proto_msgTypes[21]
+	mi := &file_kvdpb_txn_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1768,7 +2422,7 @@ func (x *PartValue) String() string {
 func (*PartValue) ProtoMessage() {}
 
 func (x *PartValue) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_txn_proto_msgTypes[21]
+	mi := &file_kvdpb_txn_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1781,7 +2435,7 @@ func (x *PartValue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartValue.ProtoReflect.Descriptor instead.
 func (*PartValue) Descriptor() ([]byte, []int) {
-	return file_kvdpb_txn_proto_rawDescGZIP(), []int{21}
+	return file_kvdpb_txn_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *PartValue) GetKey() []byte {
@@ -1873,13 +2527,14 @@ const file_kvdpb_txn_proto_rawDesc = "" +
 	"\fparticipants\x18\x05 \x03(\v2\x0e.kvdpb.KeySpanR\fparticipants\x12\x16\n" +
 	"\x06leases\x18\x14 \x03(\x03R\x06leases\x12\x16\n" +
 	"\x06writer\x18\x15 \x01(\fR\x06writer\x12+\n" +
-	"\x06staged\x18\x16 \x01(\v2\x13.kvdpb.StagedWritesR\x06staged\"\xaa\x01\n" +
+	"\x06staged\x18\x16 \x01(\v2\x13.kvdpb.StagedWritesR\x06staged\"\xde\x01\n" +
 	"\fStagedWrites\x12%\n" +
 	"\x0efirst_revision\x18\x01 \x01(\x03R\rfirstRevision\x12#\n" +
 	"\rlast_revision\x18\x02 \x01(\x03R\flastRevision\x12\x14\n" +
 	"\x05batch\x18\x03 \x01(\fR\x05batch\x12 \n" +
 	"\vgenerations\x18\x04 \x03(\x04R\vgenerations\x12\x16\n" +
-	"\x06epochs\x18\x05 \x03(\x04R\x06epochs\"\xbb\x01\n" +
+	"\x06epochs\x18\x05 \x03(\x04R\x06epochs\x122\n" +
+	"\x15deliver_with_decision\x18\x06 \x01(\bR\x13deliverWithDecision\"\xbb\x01\n" +
 	"\tTxnRecord\x12\x10\n" +
 	"\x03txn\x18\x01 \x01(\fR\x03txn\x12\x16\n" +
 	"\x06anchor\x18\x02 \x01(\fR\x06anchor\x12\x1a\n" +
@@ -1898,7 +2553,7 @@ const file_kvdpb_txn_proto_rawDesc = "" +
 	"\bprepares\x18\x03 \x03(\v2\x0f.kvdpb.PreparedR\bprepares\x120\n" +
 	"\tdecisions\x18\x04 \x03(\v2\x12.kvdpb.TxnDecisionR\tdecisions\x12(\n" +
 	"\x06aborts\x18\x05 \x03(\v2\x10.kvdpb.TxnRecordR\x06aborts\x12\x18\n" +
-	"\aforgets\x18\x06 \x03(\fR\aforgets\"\xff\x03\n" +
+	"\aforgets\x18\x06 \x03(\fR\aforgets\"\xb0\x05\n" +
 	"\vPartRequest\x12\x10\n" +
 	"\x03txn\x18\x01 \x01(\fR\x03txn\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12(\n" +
@@ -1912,8 +2567,49 @@ const file_kvdpb_txn_proto_rawDesc = "" +
 	"\ainquire\x18\n" +
 	" \x01(\v2\x12.kvdpb.PartInquireH\x00R\ainquire\x12+\n" +
 	"\x06forget\x18\v \x01(\v2\x11.kvdpb.PartForgetH\x00R\x06forget\x12(\n" +
-	"\x05touch\x18\f \x01(\v2\x10.kvdpb.PartTouchH\x00R\x05touchB\x06\n" +
-	"\x04step\"u\n" +
+	"\x05touch\x18\f \x01(\v2\x10.kvdpb.PartTouchH\x00R\x05touch\x12.\n" +
+	"\aacquire\x18\r \x01(\v2\x12.kvdpb.PartAcquireH\x00R\aacquire\x12(\n" +
+	"\x05stage\x18\x0e \x01(\v2\x10.kvdpb.PartStageH\x00R\x05stage\x12(\n" +
+	"\x05probe\x18\x0f \x01(\v2\x10.kvdpb.PartProbeH\x00R\x05probe\x12+\n" +
+	"\x06submit\x18\x10 \x01(\v2\x11.kvdpb.PartSubmitH\x00R\x06submitB\x06\n" +
+	"\x04step\"N\n" +
+	"\vPartAcquire\x12#\n" +
+	"\x04txns\x18\x01 \x03(\v2\x0f.kvdpb.GroupTxnR\x04txns\x12\x1a\n" +
+	"\bpriority\x18\x02 \x01(\rR\bpriority\"\x85\x01\n" +
+	"\bGroupTxn\x12$\n" +
+	"\x04keys\x18\x01 \x03(\v2\x10.kvdpb.KeyAccessR\x04keys\x12\x16\n" +
+	"\x06leases\x18\x02 \x03(\x03R\x06leases\x12\x1d\n" +
+	"\n" +
+	"latched_by\x18\x03 \x01(\fR\tlatchedBy\x12\x1c\n" +
+	"\tevaluated\x18\x04 \x01(\bR\tevaluated\"a\n" +
+	"\tKeyAccess\x12\x14\n" +
+	"\x05start\x18\x01 \x01(\fR\x05start\x12\x10\n" +
+	"\x03end\x18\x02 \x01(\fR\x03end\x12\x14\n" +
+	"\x05write\x18\x03 \x01(\bR\x05write\x12\x16\n" +
+	"\x06values\x18\x04 \x01(\bR\x06values\"\xc1\x01\n" +
+	"\rGroupTxnReply\x123\n" +
+	"\x06status\x18\x01 \x01(\x0e2\x1b.kvdpb.GroupTxnReply.StatusR\x06status\x12(\n" +
+	"\x06values\x18\x02 \x03(\v2\x10.kvdpb.PartValueR\x06values\"Q\n" +
+	"\x06Status\x12\t\n" +
+	"\x05READY\x10\x00\x12\b\n" +
+	"\x04FULL\x10\x01\x12\v\n" +
+	"\aBLOCKED\x10\x02\x12\x10\n" +
+	"\fUNREGISTERED\x10\x03\x12\t\n" +
+	"\x05LARGE\x10\x04\x12\b\n" +
+	"\x04LOST\x10\x05\"\xa8\x01\n" +
+	"\tPartStage\x12\x16\n" +
+	"\x06anchor\x18\x01 \x01(\fR\x06anchor\x122\n" +
+	"\fparticipants\x18\x02 \x03(\v2\x0e.kvdpb.KeySpanR\fparticipants\x12+\n" +
+	"\x06writes\x18\x03 \x01(\v2\x13.kvdpb.StagedWritesR\x06writes\x12\"\n" +
+	"\ftransactions\x18\x04 \x01(\rR\ftransactions\"#\n" +
+	"\tPartProbe\x12\x16\n" +
+	"\x06leases\x18\x01 \x03(\x03R\x06leases\"8\n" +
+	"\n" +
+	"PartSubmit\x12*\n" +
+	"\x05parts\x18\x01 \x03(\v2\x14.kvdpb.SubmittedPartR\x05parts\"_\n" +
+	"\rSubmittedPart\x12\"\n" +
+	"\x04span\x18\x01 \x01(\v2\x0e.kvdpb.KeySpanR\x04span\x12*\n" +
+	"\aeffects\x18\x02 \x03(\v2\x10.kvdpb.KeyEffectR\aeffects\"u\n" +
 	"\tPartLatch\x12$\n" +
 	"\x05spans\x18\x01 \x03(\v2\x0e.kvdpb.KeySpanR\x05spans\x12\x14\n" +
 	"\x05reads\x18\x02 \x03(\fR\x05reads\x12\x14\n" +
@@ -1943,16 +2639,18 @@ const file_kvdpb_txn_proto_rawDesc = "" +
 	"\brevision\x18\x01 \x01(\x03R\brevision\x12\x1b\n" +
 	"\tseq_epoch\x18\x02 \x01(\x04R\bseqEpoch\x12\x18\n" +
 	"\areading\x18\x03 \x01(\x03R\areading\"\r\n" +
-	"\vPartRelease\"(\n" +
+	"\vPartRelease\"<\n" +
 	"\n" +
 	"PartDecide\x12\x1a\n" +
-	"\brevision\x18\x01 \x01(\x03R\brevision\"M\n" +
+	"\brevision\x18\x01 \x01(\x03R\brevision\x12\x12\n" +
+	"\x04lazy\x18\x02 \x01(\bR\x04lazy\"M\n" +
 	"\vPartInquire\x12(\n" +
 	"\x06record\x18\x01 \x01(\v2\x10.kvdpb.TxnRecordR\x06record\x12\x14\n" +
-	"\x05force\x18\x02 \x01(\bR\x05force\"\f\n" +
+	"\x05force\x18\x02 \x01(\bR\x05force\" \n" +
 	"\n" +
-	"PartForget\"\v\n" +
-	"\tPartTouch\"\xde\x02\n" +
+	"PartForget\x12\x12\n" +
+	"\x04lazy\x18\x01 \x01(\bR\x04lazy\"\v\n" +
+	"\tPartTouch\"\xc5\x03\n" +
 	"\tPartReply\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12(\n" +
 	"\x06values\x18\x02 \x03(\v2\x10.kvdpb.PartValueR\x06values\x12\x12\n" +
@@ -1962,7 +2660,12 @@ const file_kvdpb_txn_proto_rawDesc = "" +
 	"\aoutcome\x18\x06 \x01(\x0e2\x18.kvdpb.PartReply.OutcomeR\aoutcome\x12\x16\n" +
 	"\x06leases\x18\x14 \x03(\x03R\x06leases\x12\x14\n" +
 	"\x05floor\x18\x15 \x01(\x03R\x05floor\x12\x1d\n" +
-	"\ahorizon\x18\x16 \x01(\x03H\x00R\ahorizon\x88\x01\x01\">\n" +
+	"\ahorizon\x18\x16 \x01(\x03H\x00R\ahorizon\x88\x01\x01\x12(\n" +
+	"\x04txns\x18\x17 \x03(\v2\x14.kvdpb.GroupTxnReplyR\x04txns\x12\x1b\n" +
+	"\tfirst_key\x18\x18 \x01(\fR\bfirstKey\x12\x1e\n" +
+	"\n" +
+	"generation\x18\x19 \x01(\x04R\n" +
+	"generation\">\n" +
 	"\aOutcome\x12\v\n" +
 	"\aPENDING\x10\x00\x12\r\n" +
 	"\tCOMMITTED\x10\x01\x12\v\n" +
@@ -1992,66 +2695,89 @@ func file_kvdpb_txn_proto_rawDescGZIP() []byte {
 	return file_kvdpb_txn_proto_rawDescData
 }
 
-var file_kvdpb_txn_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_kvdpb_txn_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
+var file_kvdpb_txn_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
+var file_kvdpb_txn_proto_msgTypes = make([]protoimpl.MessageInfo, 30)
 var file_kvdpb_txn_proto_goTypes = []any{
-	(PartReply_Outcome)(0),    // 0: kvdpb.PartReply.Outcome
-	(*KeySpan)(nil),           // 1: kvdpb.KeySpan
-	(*KeyEffect)(nil),         // 2: kvdpb.KeyEffect
-	(*BulkDelete)(nil),        // 3: kvdpb.BulkDelete
-	(*EndedPut)(nil),          // 4: kvdpb.EndedPut
-	(*Prepared)(nil),          // 5: kvdpb.Prepared
-	(*StagedWrites)(nil),      // 6: kvdpb.StagedWrites
-	(*TxnRecord)(nil),         // 7: kvdpb.TxnRecord
-	(*TxnDecision)(nil),       // 8: kvdpb.TxnDecision
-	(*ShardTransactions)(nil), // 9: kvdpb.ShardTransactions
-	(*PartRequest)(nil),       // 10: kvdpb.PartRequest
-	(*PartLatch)(nil),         // 11: kvdpb.PartLatch
-	(*PartScan)(nil),          // 12: kvdpb.PartScan
-	(*PartPrepare)(nil),       // 13: kvdpb.PartPrepare
-	(*PartCommit)(nil),        // 14: kvdpb.PartCommit
-	(*PartConfirm)(nil),       // 15: kvdpb.PartConfirm
-	(*PartRelease)(nil),       // 16: kvdpb.PartRelease
-	(*PartDecide)(nil),        // 17: kvdpb.PartDecide
-	(*PartInquire)(nil),       // 18: kvdpb.PartInquire
-	(*PartForget)(nil),        // 19: kvdpb.PartForget
-	(*PartTouch)(nil),         // 20: kvdpb.PartTouch
-	(*PartReply)(nil),         // 21: kvdpb.PartReply
-	(*PartValue)(nil),         // 22: kvdpb.PartValue
+	(GroupTxnReply_Status)(0), // 0: kvdpb.GroupTxnReply.Status
+	(PartReply_Outcome)(0),    // 1: kvdpb.PartReply.Outcome
+	(*KeySpan)(nil),           // 2: kvdpb.KeySpan
+	(*KeyEffect)(nil),         // 3: kvdpb.KeyEffect
+	(*BulkDelete)(nil),        // 4: kvdpb.BulkDelete
+	(*EndedPut)(nil),          // 5: kvdpb.EndedPut
+	(*Prepared)(nil),          // 6: kvdpb.Prepared
+	(*StagedWrites)(nil),      // 7: kvdpb.StagedWrites
+	(*TxnRecord)(nil),         // 8: kvdpb.TxnRecord
+	(*TxnDecision)(nil),       // 9: kvdpb.TxnDecision
+	(*ShardTransactions)(nil), // 10: kvdpb.ShardTransactions
+	(*PartRequest)(nil),       // 11: kvdpb.PartRequest
+	(*PartAcquire)(nil),       // 12: kvdpb.PartAcquire
+	(*GroupTxn)(nil),          // 13: kvdpb.GroupTxn
+	(*KeyAccess)(nil),         // 14: kvdpb.KeyAccess
+	(*GroupTxnReply)(nil),     // 15: kvdpb.GroupTxnReply
+	(*PartStage)(nil),         // 16: kvdpb.PartStage
+	(*PartProbe)(nil),         // 17: kvdpb.PartProbe
+	(*PartSubmit)(nil),        // 18: kvdpb.PartSubmit
+	(*SubmittedPart)(nil),     // 19: kvdpb.SubmittedPart
+	(*PartLatch)(nil),         // 20: kvdpb.PartLatch
+	(*PartScan)(nil),          // 21: kvdpb.PartScan
+	(*PartPrepare)(nil),       // 22: kvdpb.PartPrepare
+	(*PartCommit)(nil),        // 23: kvdpb.PartCommit
+	(*PartConfirm)(nil),       // 24: kvdpb.PartConfirm
+	(*PartRelease)(nil),       // 25: kvdpb.PartRelease
+	(*PartDecide)(nil),        // 26: kvdpb.PartDecide
+	(*PartInquire)(nil),       // 27: kvdpb.PartInquire
+	(*PartForget)(nil),        // 28: kvdpb.PartForget
+	(*PartTouch)(nil),         // 29: kvdpb.PartTouch
+	(*PartReply)(nil),         // 30: kvdpb.PartReply
+	(*PartValue)(nil),         // 31: kvdpb.PartValue
 }
 var file_kvdpb_txn_proto_depIdxs = []int32{
-	4,  // 0: kvdpb.KeyEffect.ended:type_name -> kvdpb.EndedPut
-	3,  // 1: kvdpb.KeyEffect.bulk:type_name -> kvdpb.BulkDelete
-	1,  // 2: kvdpb.Prepared.spans:type_name -> kvdpb.KeySpan
-	2,  // 3: kvdpb.Prepared.effects:type_name -> kvdpb.KeyEffect
-	1,  // 4: kvdpb.Prepared.participants:type_name -> kvdpb.KeySpan
-	6,  // 5: kvdpb.Prepared.staged:type_name -> kvdpb.StagedWrites
-	1,  // 6: kvdpb.TxnRecord.participants:type_name -> kvdpb.KeySpan
-	5,  // 7: kvdpb.ShardTransactions.prepares:type_name -> kvdpb.Prepared
-	8,  // 8: kvdpb.ShardTransactions.decisions:type_name -> kvdpb.TxnDecision
-	7,  // 9: kvdpb.ShardTransactions.aborts:type_name -> kvdpb.TxnRecord
-	11, // 10: kvdpb.PartRequest.latch:type_name -> kvdpb.PartLatch
-	12, // 11: kvdpb.PartRequest.scan:type_name -> kvdpb.PartScan
-	13, // 12: kvdpb.PartRequest.prepare:type_name -> kvdpb.PartPrepare
-	14, // 13: kvdpb.PartRequest.commit:type_name -> kvdpb.PartCommit
-	15, // 14: kvdpb.PartRequest.confirm:type_name -> kvdpb.PartConfirm
-	16, // 15: kvdpb.PartRequest.release:type_name -> kvdpb.PartRelease
-	17, // 16: kvdpb.PartRequest.decide:type_name -> kvdpb.PartDecide
-	18, // 17: kvdpb.PartRequest.inquire:type_name -> kvdpb.PartInquire
-	19, // 18: kvdpb.PartRequest.forget:type_name -> kvdpb.PartForget
-	20, // 19: kvdpb.PartRequest.touch:type_name -> kvdpb.PartTouch
-	1,  // 20: kvdpb.PartLatch.spans:type_name -> kvdpb.KeySpan
-	5,  // 21: kvdpb.PartPrepare.prepared:type_name -> kvdpb.Prepared
-	7,  // 22: kvdpb.PartCommit.record:type_name -> kvdpb.TxnRecord
-	2,  // 23: kvdpb.PartCommit.effects:type_name -> kvdpb.KeyEffect
-	7,  // 24: kvdpb.PartInquire.record:type_name -> kvdpb.TxnRecord
-	22, // 25: kvdpb.PartReply.values:type_name -> kvdpb.PartValue
-	0,  // 26: kvdpb.PartReply.outcome:type_name -> kvdpb.PartReply.Outcome
-	27, // [27:27] is the sub-list for method output_type
-	27, // [27:27] is the sub-list for method input_type
-	27, // [27:27] is the sub-list for extension type_name
-	27, // [27:27] is the sub-list for extension extendee
-	0,  // [0:27] is the sub-list for field type_name
+	5,  // 0: kvdpb.KeyEffect.ended:type_name -> kvdpb.EndedPut
+	4,  // 1: kvdpb.KeyEffect.bulk:type_name -> kvdpb.BulkDelete
+	2,  // 2: kvdpb.Prepared.spans:type_name -> kvdpb.KeySpan
+	3,  // 3: kvdpb.Prepared.effects:type_name -> kvdpb.KeyEffect
+	2,  // 4: kvdpb.Prepared.participants:type_name -> kvdpb.KeySpan
+	7,  // 5: kvdpb.Prepared.staged:type_name -> kvdpb.StagedWrites
+	2,  // 6: kvdpb.TxnRecord.participants:type_name -> kvdpb.KeySpan
+	6,  // 7: kvdpb.ShardTransactions.prepares:type_name -> kvdpb.Prepared
+	9,  // 8: kvdpb.ShardTransactions.decisions:type_name -> kvdpb.TxnDecision
+	8,  // 9: kvdpb.ShardTransactions.aborts:type_name -> kvdpb.TxnRecord
+	20, // 10: kvdpb.PartRequest.latch:type_name -> kvdpb.PartLatch
+	21, // 11: kvdpb.PartRequest.scan:type_name -> kvdpb.PartScan
+	22, // 12: kvdpb.PartRequest.prepare:type_name -> kvdpb.PartPrepare
+	23, // 13: kvdpb.PartRequest.commit:type_name -> kvdpb.PartCommit
+	24, // 14: kvdpb.PartRequest.confirm:type_name -> kvdpb.PartConfirm
+	25, // 15: kvdpb.PartRequest.release:type_name -> kvdpb.PartRelease
+	26, // 16: kvdpb.PartRequest.decide:type_name -> kvdpb.PartDecide
+	27, // 17: kvdpb.PartRequest.inquire:type_name -> kvdpb.PartInquire
+	28, // 18: kvdpb.PartRequest.forget:type_name -> kvdpb.PartForget
+	29, // 19: kvdpb.PartRequest.touch:type_name -> kvdpb.PartTouch
+	12, // 20: kvdpb.PartRequest.acquire:type_name -> kvdpb.PartAcquire
+	16, // 21: kvdpb.PartRequest.stage:type_name -> kvdpb.PartStage
+	17, // 22: kvdpb.PartRequest.probe:type_name -> kvdpb.PartProbe
+	18, // 23: kvdpb.PartRequest.submit:type_name -> kvdpb.PartSubmit
+	13, // 24: kvdpb.PartAcquire.txns:type_name -> kvdpb.GroupTxn
+	14, // 25: kvdpb.GroupTxn.keys:type_name -> kvdpb.KeyAccess
+	0,  // 26: kvdpb.GroupTxnReply.status:type_name -> kvdpb.GroupTxnReply.Status
+	31, // 27: kvdpb.GroupTxnReply.values:type_name -> kvdpb.PartValue
+	2,  // 28: kvdpb.PartStage.participants:type_name -> kvdpb.KeySpan
+	7,  // 29: kvdpb.PartStage.writes:type_name -> kvdpb.StagedWrites
+	19, // 30: kvdpb.PartSubmit.parts:type_name -> kvdpb.SubmittedPart
+	2,  // 31: kvdpb.SubmittedPart.span:type_name -> kvdpb.KeySpan
+	3,  // 32: kvdpb.SubmittedPart.effects:type_name -> kvdpb.KeyEffect
+	2,  // 33: kvdpb.PartLatch.spans:type_name -> kvdpb.KeySpan
+	6,  // 34: kvdpb.PartPrepare.prepared:type_name -> kvdpb.Prepared
+	8,  // 35: kvdpb.PartCommit.record:type_name -> kvdpb.TxnRecord
+	3,  // 36: kvdpb.PartCommit.effects:type_name -> kvdpb.KeyEffect
+	8,  // 37: kvdpb.PartInquire.record:type_name -> kvdpb.TxnRecord
+	31, // 38: kvdpb.PartReply.values:type_name -> kvdpb.PartValue
+	1,  // 39: kvdpb.PartReply.outcome:type_name -> kvdpb.PartReply.Outcome
+	15, // 40: kvdpb.PartReply.txns:type_name -> kvdpb.GroupTxnReply
+	41, // [41:41] is the sub-list for method output_type
+	41, // [41:41] is the sub-list for method input_type
+	41, // [41:41] is the sub-list for extension type_name
+	41, // [41:41] is the sub-list for extension extendee
+	0,  // [0:41] is the sub-list for field type_name
 }
 
 func init() { file_kvdpb_txn_proto_init() }
@@ -2070,15 +2796,19 @@ func file_kvdpb_txn_proto_init() {
 		(*PartRequest_Inquire)(nil),
 		(*PartRequest_Forget)(nil),
 		(*PartRequest_Touch)(nil),
+		(*PartRequest_Acquire)(nil),
+		(*PartRequest_Stage)(nil),
+		(*PartRequest_Probe)(nil),
+		(*PartRequest_Submit)(nil),
 	}
-	file_kvdpb_txn_proto_msgTypes[20].OneofWrappers = []any{}
+	file_kvdpb_txn_proto_msgTypes[28].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvdpb_txn_proto_rawDesc), len(file_kvdpb_txn_proto_rawDesc)),
-			NumEnums:      1,
-			NumMessages:   22,
+			NumEnums:      2,
+			NumMessages:   30,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
