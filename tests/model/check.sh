@@ -11,23 +11,25 @@ work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 failed=0
 
-# explore MODEL DEFINES prints what spin's verifier says, with all defines; LIVE among them asks for the liveness property with weak fairness.
+# explore MODEL DEFINES OPTIMIZE prints what spin's verifier says, with all defines; LIVE among them asks for the liveness property with weak fairness.
 explore() {
-  local model=$1 defines=$2 flags=(-DSAFETY) run=(-m200000) dir
+  local model=$1 defines=$2 optimize=$3 flags=(-DSAFETY) run=(-m200000) dir
   dir=$(mktemp -d -p "$work")
   cp "$model.pml" "$dir"
   cd "$dir"
   case " $defines " in *" LIVE "*) flags=(-DNFAIR=4) run=(-m200000 -a -f) ;; esac
   # shellcheck disable=SC2046 # one word for each define
   spin $(printf -- '-D%s ' $defines) -a "$model.pml" >spin.log 2>&1 || { cat spin.log; return 1; }
-  gcc -O1 -w -DCOLLAPSE -DMEMLIM=4000 "${flags[@]}" -o pan pan.c 2>gcc.log || { cat gcc.log; return 1; }
+  gcc "$optimize" -w -DCOLLAPSE -DMEMLIM=4000 "${flags[@]}" -o pan pan.c 2>gcc.log || { cat gcc.log; return 1; }
   timeout 600 ./pan "${run[@]}"
 }
 
 # expect holds|caught MODEL DEFINES
 expect() {
-  local want=$1 model=$2 defines=$3 out got states
-  out=$(explore "$model" "$defines" 2>&1) || true
+  local want=$1 model=$2 defines=$3 out got states optimize=-O1
+  # A mutation is caught early, so compiling takes longer than the search.
+  if [ "$want" = caught ]; then optimize=-O0; fi
+  out=$(explore "$model" "$defines" "$optimize" 2>&1) || true
   states=$(sed -n 's/^ *\([0-9]*\) states, stored.*/\1/p' <<<"$out" | head -n 1)
   if grep -q 'errors: 0$' <<<"$out" && ! grep -qE 'out of memory|max search depth too small' <<<"$out"; then
     got=holds
@@ -36,7 +38,7 @@ expect() {
   else
     got=broken
   fi
-  printf '%-10s %-28s %-7s %10s states  %s\n' "$model" "${defines#SELF}" "$got" "${states:-0}" "$(sed -n 's/^pan:1: //p' <<<"$out" | cut -c1-70 | head -n 1)"
+  printf '%-14s %-28s %-7s %10s states  %s\n' "$model" "${defines#SELF}" "$got" "${states:-0}" "$(sed -n 's/^pan:1: //p' <<<"$out" | cut -c1-70 | head -n 1)"
   if [ "$got" != "$want" ]; then
     echo "tests/model: $model with \"$defines\": expected $want, got $got" >&2
     if [ "$got" = broken ]; then tail -n 20 <<<"$out" >&2; fi
@@ -57,11 +59,23 @@ for mutation in HOLD_AT_PROPOSAL 'STAYS ANCHOR_FIRST' 'LIVE STAYS ANCHOR_FIRST' 
   expect caught commit "$mutation"
 done
 
-for variant in SELF LIVE; do
+for variant in SELF 'LIVE FAULTS=2'; do
   expect holds parallel "$variant"
 done
-for mutation in ONE_PART_COMMITS RESTAGES IN_FLIGHT_IS_ABSENT FORGET_EARLY WRITE_PASSES WRITE_REPEATED UNLATCH_AT_RESPONSE CLIENT_ASKS ONE_PART_DELIVERS; do
+for mutation in ONE_PART_COMMITS ONE_PART_DELIVERS STAGES_UNRESERVED ACQUIRES_AGAIN RESTAGES ANY_ANCHOR STAGES_EARLY RESERVED_IS_ABSENT IN_FLIGHT_IS_ABSENT \
+  ABORT_NOT_LOGGED ASKS_CHILD FORGET_EARLY TIMEOUT_ABORTS NO_HORIZON FROZEN_IS_CERTAIN RESPONDS_EARLY FREEZE_PASSES NO_TIMEOUT; do
   expect caught parallel "$mutation"
+done
+
+expect holds parallel_order SELF
+for mutation in REVISION_EARLY NO_DRAIN WRITE_PASSES WRITE_REPEATED OLD_SEQUENCER IGNORES_PART READ_NO_WAIT LATCHES_VANISH RESOLVES_RESERVED NO_CONFIRM \
+  SPLIT_PASSES HANDOVER_PASSES; do
+  expect caught parallel_order "EVENTS=1 $mutation"
+done
+
+expect holds parallel_wait SELF
+for mutation in EQUAL_WAITS JUDGED_ONCE WAITS_FOR_TXN WAITS_INDIRECTLY RESERVES_FIRST ANY_ORDER; do
+  expect caught parallel_wait "$mutation"
 done
 
 expect holds lease SELF

@@ -1,193 +1,296 @@
-/* Parallel commit of one group over two shards (shard/txn_group.go), next to a single-shard write,
- * a reader, changes of owners and the removal of records.
+/* Atomicity of a parallel commit across owners (internal/store/coordinator): one group over two
+ * shards. Rule numbers refer to the section "Safety" of that package's comment. parallel_order.pml
+ * covers revisions and reads, and parallel_wait.pml covers deadlocks.
  *
- * The group writes one key in each shard. The writer writes another key of shard 0. Both shards
- * start with their owner on one member, in epoch 0. A change of owner loses all entries that are in
- * flight. The new owner takes the latches of a staged part and asks the other shard about it.
+ * Any message can be late. A run also has up to FAULTS of these events: a Stage or its response is
+ * lost, a Stage is duplicated, the coordinator is lost or gives up on an Acquire, a reservation
+ * expires, an owner changes, or shard 1 splits or freezes for a merge into shard 0. A deposed owner
+ * keeps responding from its old state, but cannot log anything.
  *
- * Promised:  both shards commit or both abort; each shard applies revisions in order; a response
- *            "committed" is never followed by an abort, and "nothing was written" never comes with a
- *            commit; a read that begins after the response sees the group's writes; a group whose
- *            events a watch has seen is never aborted.
- * Live:      every staged part is decided and every record removed (ltl live, with weak fairness).
+ * Safety:    shards, clients and watches see a commit only if both parts were logged. If a shard
+ *            aborts or the transactions are retried, one part is never logged (at most once).
+ * Liveness:  every reservation ends, every part is decided and every record is removed.
  *
- * Mutations, with the invariant of commitGroup that each one breaks: RESTAGES (1),
- * IN_FLIGHT_IS_ABSENT (2), ONE_PART_COMMITS and FORGET_EARLY (3), WRITE_PASSES and WRITE_REPEATED
- * (4), UNLATCH_AT_RESPONSE (5), CLIENT_ASKS (6). ONE_PART_DELIVERS breaks rule 1 of stagedParts
- * in package watch.
+ * Mutations:
+ *   ONE_PART_COMMITS     the coordinator commits after one response
+ *   ONE_PART_DELIVERS    a watch gets the events of one part (stagedParts in package watch)
+ *   STAGES_UNRESERVED    a late part is accepted without a reservation (2)
+ *   ACQUIRES_AGAIN       an Acquire is repeated (2)
+ *   RESTAGES             a part is proposed again in the next epoch (2)
+ *   ANY_ANCHOR           a merged shard takes its own part for that of the absorbed shard (2)
+ *   STAGES_EARLY         a part is sent before all reservations exist (3)
+ *   RESERVED_IS_ABSENT   an inquiry ignores a reservation (3)
+ *   IN_FLIGHT_IS_ABSENT  an inquiry ignores a proposed part (3)
+ *   ABORT_NOT_LOGGED     a deposed owner reports an abort (3)
+ *   ASKS_CHILD           an inquiry follows the written key instead of the first key (3)
+ *   FORGET_EARLY         a record is removed while the other decision is only queued (4)
+ *   TIMEOUT_ABORTS       the coordinator takes a lost response for a refusal (5)
+ *   NO_HORIZON           the coordinator believes every reported abort (5)
+ *   FROZEN_IS_CERTAIN    the coordinator believes a frozen shard, which reports no horizon (5)
+ *   RESPONDS_EARLY       a result reaches the client right after evaluation (6)
+ *   FREEZE_PASSES        a reserved shard freezes (7)
+ *   NO_TIMEOUT           a reservation outlives its group while the coordinator is connected
  */
+#ifndef FAULTS
+#define FAULTS 5
+#endif
+
 #define NONE 0
-#define COMMITTED 1
-#define ABORTED 2
+/* UNKNOWN is a reported abort whose horizon does not rule out a forgotten commit. */
+mtype = { RESERVED, PROPOSED, STAGED, COMMITTED, ABORTED, UNKNOWN, SENT, ACCEPTED, GRANTED };
 
-byte next = 1;      /* the sequencer's next revision */
-byte rev;           /* the group's revision */
-byte last[2];       /* the last revision that each shard applied */
-byte epoch[2];
-bool formed;        /* the committer is done with the group, whether or not it proposed anything */
-bool latched[2];    /* the group's key is latched */
-bool inFlight[2];   /* the part is proposed and not applied */
-bool lost[2];       /* its epoch ended without it */
-bool seen[2];       /* the first owner applied the part */
-bool staged[2];     /* the log has the part and no decision */
-byte decision[2];   /* the decision that the owner has queued */
-byte outcome[2];    /* the decision that the log has */
-bool record[2];
-byte write;         /* the revision of the single-shard write while it is in flight */
-bool behind;        /* that write follows a decision that is still in flight */
-byte response;      /* what the client was told */
-bool delivered;     /* a watch has seen the events */
-byte changes;
+/* The coordinator and the network. */
+mtype acquire[2] = SENT;
+mtype stage[2];     /* SENT, ACCEPTED, and then the response */
+bool resent[2];     /* an earlier copy of the Stage may have been accepted */
+bool late[2];       /* a copy is in the network, and its response will be ignored */
+mtype decide[2];    /* the coordinator's decision, in the network */
+mtype answer[2];    /* the response to this shard's inquiry, in the network */
+bool finished, lost;
 
-#define OTHER(s) (1 - (s))
-#define HELD(s) (inFlight[s] || (staged[s] && decision[s] == NONE))
-#ifdef IN_FLIGHT_IS_ABSENT
-#define PENDING(s) false
+/* The shards. */
+mtype part[2];      /* RESERVED and PROPOSED exist only in the owner's memory */
+mtype queued[2];    /* the decision that waits for the log */
+mtype record[2];
+bool remembered[2]; /* the replica remembers the removed commit record */
+bool horizon[2];    /* the replica's horizon covers the group's revision */
+mtype deposed[2];   /* a deposed owner's view: STAGED, COMMITTED or UNKNOWN */
+bool split, frozen, merged;
+
+/* History, for the assertions. */
+bool logged[2], sawCommit, sawAbort;
+byte faults;
+
+#define OTHER (1 - s)
+#define HOST(s) (merged -> 0 : s)
+#define FROZEN(s) (s == 1 && frozen)
+#define UNDECIDED(s) (part[s] == STAGED && !queued[s])
+#define EVALUATED (acquire[0] == GRANTED && acquire[1] == GRANTED)
+#define CLEAN (finished && !part[0] && !part[1] && !record[0] && !record[1])
+#define MAY_FAIL (faults < FAULTS)
+
+/* PART is what a request for the first key of shard s finds. */
+#ifdef ANY_ANCHOR
+#define PART(s) part[HOST(s)]
 #else
-#define PENDING(s) inFlight[s]
+#define PART(s) part[s]
+#endif
+
+/* The response PENDING only causes a retry, so the model delays the request instead. */
+#if defined(RESERVED_IS_ABSENT)
+#define PENDING(s) (PART(s) == PROPOSED)
+#elif defined(IN_FLIGHT_IS_ABSENT)
+#define PENDING(s) (PART(s) == RESERVED)
+#else
+#define PENDING(s) (PART(s) == RESERVED || PART(s) == PROPOSED)
+#endif
+
+#ifdef STAGES_UNRESERVED
+#define ACCEPTS(s) (PART(s) == RESERVED || !PART(s) && !record[s] && !frozen && !merged)
+#else
+#define ACCEPTS(s) (PART(s) == RESERVED && !FROZEN(s))
+#endif
+
+#ifdef ABORT_NOT_LOGGED
+#define DEPOSED_RESPONDS(s) deposed[s]
+#else
+#define DEPOSED_RESPONDS(s) (deposed[s] == STAGED || deposed[s] == COMMITTED)
 #endif
 
 inline check() {
-	assert(!(outcome[0] == COMMITTED && (outcome[1] == ABORTED || (lost[1] && !inFlight[1] && !staged[1] && outcome[1] == NONE))));
-	assert(!(outcome[1] == COMMITTED && (outcome[0] == ABORTED || (lost[0] && !inFlight[0] && !staged[0] && outcome[0] == NONE))));
-	assert(!((response == COMMITTED || delivered) && (outcome[0] == ABORTED || outcome[1] == ABORTED)));
-	assert(!(response == ABORTED && (outcome[0] == COMMITTED || outcome[1] == COMMITTED)))
+	assert(!sawCommit || logged[0] && logged[1]);
+	assert(!sawAbort || !logged[0] || !logged[1])
 }
 
-/* Only the tenure that staged a part takes the group's word for the outcome. */
-inline tell(s, what) {
+inline observe(outcome) {
+	sawCommit = sawCommit || outcome == COMMITTED;
+	sawAbort = sawAbort || outcome == ABORTED;
+	check()
+}
+
+inline inquire(t, reply) {
 	if
-	:: epoch[s] == 0 && staged[s] && decision[s] == NONE -> decision[s] = what
+#ifdef FROZEN_IS_CERTAIN
+	:: FROZEN(t) -> reply = ABORTED
+#else
+	:: FROZEN(t) -> reply = UNKNOWN
+#endif
+	:: !FROZEN(t) && !record[HOST(t)] && PART(t) == STAGED -> reply = STAGED
+	:: else ->
+		record[HOST(t)] = (record[HOST(t)] -> record[HOST(t)] : ABORTED);
+		if
+		:: record[HOST(t)] == COMMITTED || remembered[HOST(t)] -> reply = COMMITTED
+#ifdef NO_HORIZON
+		:: else -> reply = ABORTED
+#else
+		:: else -> reply = (horizon[HOST(t)] -> UNKNOWN : ABORTED)
+#endif
+		fi
+	fi
+}
+
+inline learn(t, outcome) {
+	if
+	:: UNDECIDED(t) -> queued[t] = outcome
+	:: part[t] == RESERVED && outcome == ABORTED -> part[t] = NONE
 	:: else
 	fi
 }
 
-proctype coordinator() {
-	if
-	:: d_step { epoch[0] == 0 && epoch[1] == 0 ->
-		latched[0] = true; latched[1] = true; rev = next; next++; inFlight[0] = true; inFlight[1] = true; formed = true }
-	:: d_step { epoch[0] != 0 || epoch[1] != 0 -> formed = true }; goto done
-	fi;
-	if
-#ifdef ONE_PART_COMMITS
-	:: d_step { seen[0] ->
-#else
-	:: d_step { seen[0] && seen[1] ->
-#endif
-		response = COMMITTED; tell(0, COMMITTED); tell(1, COMMITTED);
-#ifdef UNLATCH_AT_RESPONSE
-		latched[0] = false; latched[1] = false;
-#endif
-		check() }
-	:: d_step { lost[0] || lost[1] -> response = ABORTED; tell(0, ABORTED); tell(1, ABORTED); check() }
-#ifdef CLIENT_ASKS
-	:: d_step { !inFlight[1] && !staged[1] && !record[1] -> response = ABORTED; check() }
-#endif
-	/* The member is cut off, and never learns what became of its proposals. */
-	:: skip
-	fi;
-done:
-	skip
+inline abandon(t) {
+	late[t] = late[t] || stage[t] == SENT; stage[t] = NONE; resent[t] = false
 }
 
-/* The log of a shard applies what is in flight, in order. */
-proctype log(byte s) {
+/* The result ABORTED allows the coordinator or the client to run the transactions again. */
+inline finish(result, decision) {
+	finished = true; decide[0] = decision; decide[1] = decision;
+	abandon(0); abandon(1); observe(result)
+}
+
+inline resend() {
+#ifdef TIMEOUT_ABORTS
+	stage[s] = ABORTED
+#else
+	stage[s] = SENT; resent[s] = true
+#endif
+}
+
+#define EITHER(reply) (stage[0] == reply || stage[1] == reply)
+
+active proctype coordinator() {
+	if
+#if defined(ONE_PART_COMMITS)
+	:: d_step { EITHER(STAGED) -> finish(COMMITTED, COMMITTED) }
+#elif defined(RESPONDS_EARLY)
+	:: d_step { EVALUATED -> finish(COMMITTED, NONE) }
+#endif
+	:: d_step { stage[0] == STAGED && stage[1] == STAGED || EITHER(COMMITTED) ->
+		finish(COMMITTED, COMMITTED) }
+	:: d_step { EITHER(ABORTED) || !acquire[0] || !acquire[1] -> finish(ABORTED, ABORTED) }
+	/* If the only copy of a part was refused, the horizon does not matter. */
+	:: d_step { stage[0] == UNKNOWN && !resent[0] || stage[1] == UNKNOWN && !resent[1] ->
+		finish(ABORTED, ABORTED) }
+	:: d_step { EITHER(UNKNOWN) -> finish(UNKNOWN, ABORTED) }
+	:: d_step { MAY_FAIL && !EVALUATED -> faults++; finish(ABORTED, ABORTED) }
+	:: d_step { MAY_FAIL -> faults++; lost = true; finish(UNKNOWN, NONE) }
+	fi
+}
+
+active [2] proctype shard() {
+	bit s = _pid - 1;
+	mtype ignored;
 end:
 	do
-	:: d_step { inFlight[s] && !(s == 0 && write != 0 && write < rev) -> inFlight[s] = false; staged[s] = true; seen[s] = epoch[s] == 0 }
-	:: d_step { decision[s] != NONE ->
-		outcome[s] = decision[s]; decision[s] = NONE; staged[s] = false; latched[s] = false;
+	/* Acquire. A deposed owner can grant a reservation, but can never log the part. */
+	:: d_step { acquire[s] == SENT ->
 		if
-		:: s == 0 -> behind = false
-		:: else
-		fi;
+		:: FROZEN(s) || HOST(s) != s || part[s] || record[s] -> acquire[s] = NONE
+		:: else -> acquire[s] = GRANTED; part[s] = RESERVED
+		fi }
+	:: d_step { acquire[s] == SENT && deposed[s] -> acquire[s] = GRANTED }
+#ifdef ACQUIRES_AGAIN
+	:: d_step { stage[s] == SENT && !part[s] && !record[s] && !frozen && !merged ->
+		part[s] = RESERVED }
+#endif
+
+	/* Stage. */
+#ifdef STAGES_EARLY
+	:: d_step { !finished && !stage[s] && acquire[s] == GRANTED -> stage[s] = SENT }
+#else
+	:: d_step { !finished && !stage[s] && EVALUATED -> stage[s] = SENT }
+#endif
+	:: d_step { stage[s] == SENT && ACCEPTS(s) -> PART(s) = PROPOSED; stage[s] = ACCEPTED }
+	:: d_step { stage[s] == SENT && !ACCEPTS(s) && !PENDING(s) -> inquire(s, stage[s]) }
+	:: d_step { stage[s] == SENT && DEPOSED_RESPONDS(s) -> stage[s] = deposed[s] }
+	:: d_step { late[s] ->
+		late[s] = false;
 		if
-		:: outcome[s] == COMMITTED -> assert(rev > last[s]); last[s] = rev; record[s] = true
+		:: ACCEPTS(s) -> PART(s) = PROPOSED
+		:: !ACCEPTS(s) && !PENDING(s) -> inquire(s, ignored); ignored = NONE
 		:: else
-		fi;
-		check() }
-	:: d_step { s == 0 && write != 0 && !behind && !(inFlight[0] && rev < write) -> assert(write > last[0]); last[0] = write; write = 0 }
-	od
-}
-
-/* An undecided participant asks the other one. Time passes between the answer and the decision. */
-proctype recovery(byte s) {
-	byte answer, e;
-end:
-	do
-	:: d_step { staged[s] && decision[s] == NONE && !PENDING(OTHER(s)) ->
-		e = epoch[s];
-		answer = (staged[OTHER(s)] || record[OTHER(s)] -> COMMITTED : ABORTED) };
-		d_step {
-			if
-			:: epoch[s] == e && staged[s] && decision[s] == NONE -> decision[s] = answer
-			:: else
-			fi;
-			answer = NONE; e = 0
-		}
-#ifdef FORGET_EARLY
-	:: d_step { record[s] -> record[s] = false }
-#else
-	:: d_step { record[s] && !staged[OTHER(s)] && !inFlight[OTHER(s)] -> record[s] = false }
-#endif
-	od
-}
-
-proctype writer() {
-#ifdef WRITE_PASSES
-	d_step { write = next; next++; behind = decision[0] != NONE }
-#else
-	d_step { !HELD(0) -> write = next; next++; behind = decision[0] != NONE }
-#endif
-}
-
-proctype reader() {
-end:
-	response == COMMITTED;
-	d_step { !latched[1] -> assert(outcome[1] == COMMITTED) }
-}
-
-proctype hub() {
-end:
+		fi }
+	:: d_step { part[s] == PROPOSED ->
+		part[s] = STAGED; logged[s] = true;
+		stage[s] = (stage[s] == ACCEPTED -> STAGED : stage[s]);
 #ifdef ONE_PART_DELIVERS
-	d_step { staged[0] -> delivered = true; check() }
+		observe(COMMITTED)
 #else
-	d_step { staged[0] && staged[1] -> delivered = true; check() }
+		/* A member that has both parts delivers the events to its watches. */
+		observe((part[OTHER] == STAGED -> COMMITTED : NONE))
 #endif
-}
+		}
 
-inline changeOwner(s) {
-	changes++; epoch[s]++; decision[s] = NONE; latched[s] = staged[s];
-	if
-	:: inFlight[s] -> lost[s] = true;
-#ifndef RESTAGES
-		inFlight[s] = false
+	/* The decision. */
+	:: d_step { decide[s] -> learn(HOST(s), decide[s]); decide[s] = NONE }
+	:: d_step { queued[s] ->
+		observe(queued[s]);
+		record[s] = (queued[s] == COMMITTED -> COMMITTED : record[s]);
+		part[s] = NONE; queued[s] = NONE; answer[s] = NONE }
+
+	/* Recovery can begin at any time. */
+	:: d_step { UNDECIDED(s) && !answer[s] && (FROZEN(OTHER) || !PENDING(OTHER)) ->
+		inquire(OTHER, answer[s]) }
+	:: d_step { UNDECIDED(s) && !answer[s] && DEPOSED_RESPONDS(OTHER) ->
+		answer[s] = deposed[OTHER] }
+#ifdef ASKS_CHILD
+	:: d_step { UNDECIDED(s) && !answer[s] && s == 0 && split -> answer[s] = ABORTED }
 #endif
-	:: else
-	fi;
-	/* An owner that succeeds itself proposes its writes again, unless a part is undecided. */
-	if
-#ifdef WRITE_REPEATED
-	:: s == 0 -> behind = false
+	:: d_step { answer[s] ->
+		learn(s, (answer[s] == STAGED || answer[s] == COMMITTED -> COMMITTED : ABORTED));
+		answer[s] = NONE }
+#ifdef NO_TIMEOUT
+	:: d_step { part[s] == RESERVED && lost -> part[s] = NONE }
 #else
-	:: s == 0 && staged[0] -> write = 0; behind = false
+	:: d_step { part[s] == RESERVED && finished -> part[s] = NONE }
 #endif
-	:: else
-	fi
-}
 
-proctype depose() {
-end:
-	do
-	:: d_step { changes < 3 -> changeOwner(0) }
-	:: d_step { changes < 3 -> changeOwner(1) }
+	/* A shard sends its record to the other shard, removes it, and later forgets the commit. */
+	:: d_step { record[s] && (UNDECIDED(OTHER) || part[OTHER] == RESERVED) ->
+		learn(OTHER, record[s]) }
+#ifdef FORGET_EARLY
+	:: d_step { record[s] && !part[s] && (!part[OTHER] || queued[OTHER]) ->
+#else
+	:: d_step { record[s] && !part[s] && !part[OTHER] ->
+#endif
+		remembered[s] = remembered[s] || record[s] == COMMITTED; record[s] = NONE }
+	:: d_step { remembered[s] -> remembered[s] = false; horizon[s] = true }
+
+	/* Faults. */
+	:: d_step { MAY_FAIL && stage[s] -> faults++; late[s] = late[s] || stage[s] == SENT; resend() }
+	:: d_step { MAY_FAIL && decide[s] -> faults++; decide[s] = NONE }
+	:: d_step { MAY_FAIL && part[s] == RESERVED -> faults++; part[s] = NONE }
+	:: d_step { MAY_FAIL && HOST(s) == s ->
+		faults++; queued[s] = NONE; answer[s] = NONE;
+		deposed[s] = (record[s] == COMMITTED -> COMMITTED : (part[s] == STAGED -> STAGED : UNKNOWN));
+#ifdef RESTAGES
+		part[s] = (part[s] == RESERVED -> NONE : part[s]);
+#else
+		part[s] = (part[s] == STAGED -> STAGED : NONE);
+#endif
+		/* The old owner sees that its epoch ended without the part. */
+		stage[s] = (stage[s] == ACCEPTED -> ABORTED : stage[s]) }
 	od
 }
 
-init {
-	atomic { run coordinator(); run log(0); run log(1); run recovery(0); run recovery(1); run writer(); run reader(); run hub(); run depose() }
+active proctype placement() {
+end:
+	do
+	:: d_step { MAY_FAIL && !split && !frozen && !merged && !part[1] -> faults++; split = true }
+#ifdef FREEZE_PASSES
+	:: d_step { MAY_FAIL && !frozen && !merged && part[1] == RESERVED -> faults++; frozen = true }
+#endif
+	:: d_step { MAY_FAIL && !frozen && !merged && !part[1] && !record[1] -> faults++; frozen = true }
+	:: d_step { frozen -> frozen = false }
+	:: d_step { frozen && !part[0] && !part[1] ->
+		frozen = false; merged = true; horizon[0] = horizon[0] || horizon[1] || remembered[1] }
+	/* Faults can stop at any time, so progress must not depend on them. */
+	:: d_step { MAY_FAIL -> faults = FAULTS }
+#ifndef LIVE
+	:: timeout -> assert(CLEAN); break
+#endif
+	od
 }
 
 #ifdef LIVE
-ltl live { <> [] (formed && !staged[0] && !staged[1] && !record[0] && !record[1]) }
+ltl live { <> [] CLEAN }
 #endif
