@@ -41,8 +41,15 @@ type txnTrace struct {
 	// The keys are missing if the transaction's prepare entries were truncated from the logs. The
 	// revision is missing if no shard has committed the transaction.
 	crossshard.Commit
-	staged, aborted bool
+	staged bool
+	// applied means that a shard has certainly committed its part, and discarded that a shard has
+	// aborted its part. abortRecord means that a shard has logged an abort for an inquiry.
+	applied, discarded, abortRecord bool
 }
+
+// aborted reports whether the transaction was aborted. An abort record alone does not prove that,
+// because a shard that has removed its commit record also logs one for a late inquiry.
+func (t *txnTrace) aborted() bool { return t.discarded || t.abortRecord && !t.applied }
 
 // txnSteps holds the transaction steps in one Raft command.
 type txnSteps struct {
@@ -105,6 +112,9 @@ func (a *txnAudit) addShard(start []byte, stored *shardstate.State, retained, un
 	for id, r := range stored.Txns.Records {
 		end.recorded[id] = r.Revision != 0
 		a.noteRecord(r)
+		if r.Revision != 0 {
+			a.trace(r.Txn).applied = true
+		}
 	}
 	var first int64
 	err := retained.each(func(s txnSteps) {
@@ -132,7 +142,11 @@ func (a *txnAudit) note(s txnSteps) {
 		a.notePart(p)
 	}
 	for _, d := range s.GetDecisions() {
-		a.noteRecord(&kvdpb.TxnRecord{Txn: d.Txn, Revision: d.Revision})
+		if t := a.trace(d.Txn); d.Revision == 0 {
+			t.discarded = true
+		} else {
+			t.Record.Revision, t.applied = d.Revision, true
+		}
 	}
 	for _, r := range slices.Concat(s.anchored, s.GetAborts()) {
 		a.noteRecord(r)
@@ -147,7 +161,7 @@ func (a *txnAudit) notePart(p *kvdpb.Prepared) {
 
 func (a *txnAudit) noteRecord(r *kvdpb.TxnRecord) {
 	t := a.trace(r.Txn)
-	t.Record.Revision, t.aborted = max(t.Record.Revision, r.Revision), t.aborted || r.Revision == 0
+	t.Record.Revision, t.abortRecord = max(t.Record.Revision, r.Revision), t.abortRecord || r.Revision == 0
 	if len(r.Participants) > 0 {
 		t.Record.Anchor, t.Record.Participants = r.Anchor, r.Participants
 	}
@@ -185,7 +199,7 @@ type partialTxns struct {
 func (a *txnAudit) result() (p partialTxns) {
 	slices.SortFunc(a.shards, func(x, y *shardEnd) int { return bytes.Compare(x.start, y.start) })
 	for id, t := range a.txns {
-		if t.aborted || t.Record.Revision == 0 || len(t.Record.Participants) == 0 {
+		if t.aborted() || t.Record.Revision == 0 || len(t.Record.Participants) == 0 {
 			continue
 		}
 		partial := false

@@ -91,6 +91,39 @@ func TestPartlyCommittedTxnIsDetectedForAnyRaftLogLengths(t *testing.T) {
 func TestAbortedTxnIsNotReportedAsPartlyCommitted(t *testing.T) {
 	participant, anchor := anchorLogs(t)
 	require.Zero(t, audit(t, [][]byte{participant[0], decision(t, 0)}, anchor[:1]))
+	require.Zero(t, audit(t, nil, [][]byte{abortRecord(t), anchor[0]}))
+}
+
+func abortRecord(t *testing.T) []byte {
+	return step(t, &kvdpb.ShardTransactions{Aborts: []*kvdpb.TxnRecord{{Txn: txnID}}})
+}
+
+// All shards but the first have finished the group, and have then responded to a late inquiry.
+func TestLateInquiryDoesNotHidePartlyCommittedGroup(t *testing.T) {
+	for _, shards := range []int{1, 2, 70} {
+		var participants []*kvdpb.KeySpan
+		for i := range shards {
+			participants = append(participants, &kvdpb.KeySpan{Start: []byte{byte(i)}})
+		}
+		for entries := range 5 {
+			var a txnAudit
+			for i, p := range participants {
+				log := [][]byte{step(t, &kvdpb.ShardTransactions{Prepares: []*kvdpb.Prepared{{
+					Txn: txnID, Anchor: p.Start, Participants: participants,
+					Staged: &kvdpb.StagedWrites{FirstRevision: 9, LastRevision: 10, DeliverWithDecision: true},
+				}}}), decision(t, 10), step(t, &kvdpb.ShardTransactions{Forgets: [][]byte{txnID}}), abortRecord(t)}
+				if i == 0 {
+					log = log[:entries]
+				}
+				require.NoError(t, a.addShard(p.Start, &shardstate.State{LastRevision: 2}, logOf(log...), logOf(log...), false))
+			}
+			var want partialTxns
+			if shards > 1 && entries < 2 {
+				want = partialTxns{count: 1, first: 9, lastComplete: 8}
+			}
+			require.Equal(t, want, a.result(), "%d shards, %d entries in the first", shards, entries)
+		}
+	}
 }
 
 func TestSuggestedRollbackRevisionIsLowerIfRaftLogWasTruncated(t *testing.T) {
