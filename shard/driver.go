@@ -94,6 +94,7 @@ func (d *driver) leaderChanged(e multiraft.LeaderEvent) {
 	case led:
 		// The term changed, so proposals may have been lost.
 		t.pipeline.Resend()
+		t.leaseLog.reelections.Add(1)
 	}
 }
 

@@ -51,6 +51,8 @@ type leaseRecords struct {
 	// Such a command marks a lease as being revoked, and must precede the deletion of the lease's
 	// keys. The count changes only under mu.
 	leaders atomic.Int32
+	// reelections counts the Raft terms in which this replica became the leader again.
+	reelections atomic.Uint64
 
 	mu struct {
 		sync.Mutex
@@ -165,16 +167,23 @@ func (s *leaseRecords) canLeadLocked() bool {
 }
 
 // propose makes one attempt to propose a lease command, and returns a function that waits for the
-// outcome of that attempt.
+// outcome of that attempt. The wait times out only after a reelection, which may have lost the
+// proposal. Otherwise the log is just slow, and a second copy would slow it down further.
 func (s *leaseRecords) propose(encoded []byte) (outcome func() error) {
+	reelections := s.reelections.Load()
 	p, err := s.t.cfg.Raft.Propose(encoded)
 	return func() error {
 		if err != nil {
 			return &notAppendedError{err}
 		}
-		ctx, cancel := context.WithTimeout(s.t.ctx, s.t.cfg.waits.propose)
-		defer cancel()
-		return awaitProposal(ctx, p)
+		for {
+			ctx, cancel := context.WithTimeout(s.t.ctx, s.t.cfg.waits.propose)
+			err := awaitProposal(ctx, p)
+			cancel()
+			if !errors.Is(err, context.DeadlineExceeded) || s.reelections.Load() != reelections {
+				return err
+			}
+		}
 	}
 }
 

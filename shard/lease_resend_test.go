@@ -1,7 +1,10 @@
 package shard
 
 import (
+	"context"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sync/errgroup"
@@ -50,4 +53,25 @@ func TestNewLeaseCommandWaitsWhileDroppedCommandsAreRetried(t *testing.T) {
 	commands.Go(start(3))
 	require.NoError(t, commands.Wait())
 	require.Equal(t, []uint64{1, 0, 1, 2}, logged())
+}
+
+// stalledLog accepts proposals, and never reports an outcome.
+type stalledLog struct {
+	Raft
+	Proposal
+}
+
+func (l stalledLog) Propose([]byte) (Proposal, error) { return l, nil }
+func (stalledLog) Done() <-chan multiraft.Signal      { return nil }
+
+func TestSlowLeaseCommandTimesOutOnlyAfterReelection(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := &leaseRecords{t: &tenure{ctx: t.Context(), cfg: &Config{Raft: stalledLog{}, waits: waits{propose: proposeTimeout}}}}
+		outcome := make(chan error, 1)
+		go func() { outcome <- s.propose(s.encode(0, nil))() }()
+		time.Sleep(10 * proposeTimeout)
+		require.Empty(t, outcome)
+		s.reelections.Add(1)
+		require.ErrorIs(t, <-outcome, context.DeadlineExceeded)
+	})
 }
