@@ -56,9 +56,13 @@ func (h *Hub) now(ctx context.Context) (reading, error) {
 		if err == nil {
 			return h.recordGrant(g), nil
 		}
-		h.current.Lock()
-		h.current.failed = time.Now()
-		h.current.Unlock()
+		// A client that gives up says nothing about the sequencer. The fallback would send older
+		// events to the new watches of all other clients.
+		if ctx.Err() == nil {
+			h.current.Lock()
+			h.current.failed = time.Now()
+			h.current.Unlock()
+		}
 	}
 	if err := ctx.Err(); err != nil {
 		return reading{}, err

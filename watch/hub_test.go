@@ -236,6 +236,19 @@ func TestOnlyFirstWatchWaitsForUnreachableSequencer(t *testing.T) {
 	require.ErrorIs(t, err, context.Canceled)
 }
 
+func TestCanceledWatchDoesNotMakeOthersSkipTheSequencer(t *testing.T) {
+	r := &lostSequencer{}
+	h := NewHub(Config{Stores: noStores{}, Resolver: &benchResolver{}, Revisions: r})
+	defer h.Close()
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	_, err := h.now(ctx)
+	require.ErrorIs(t, err, context.Canceled)
+	_, err = h.now(t.Context())
+	require.NoError(t, err)
+	require.Equal(t, 2, r.asked)
+}
+
 type lostSequencer struct{ asked int }
 
 func (l *lostSequencer) Current(context.Context) (ownership.Grant, error) {
