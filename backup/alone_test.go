@@ -229,6 +229,32 @@ func TestSaveWithoutQuorumKeepsTransactionsAtomic(t *testing.T) {
 	}
 }
 
+// The group has one participant, deletes keys in bulk, and writes another key twice.
+func TestSaveWithoutQuorumExpandsStagedBulkDeletes(t *testing.T) {
+	leased := mvcc.Effect{Key: userKey("d"), Value: []byte("v"), Version: 1, Lease: 7}
+	for _, bulk := range []*mvcc.BulkDelete{{End: userKey("e"), Count: 3}, {End: userKey("e"), Count: 1, Lease: 7}} {
+		batch := command.Batch{History: true, Txns: []command.Txn{
+			{Revision: 4, Effects: []mvcc.Effect{creation("g")}, Subs: []int64{0}},
+			{Revision: 5, Effects: []mvcc.Effect{{Key: userKey("b"), Tombstone: true, Bulk: bulk}, creation("f")}, Subs: []int64{0, bulk.Count}},
+			{Revision: 6, Effects: []mvcc.Effect{{Key: userKey("g"), Value: []byte("w"), Create: 4, Version: 2}}, Subs: []int64{0}},
+		}}
+		staged, written := newSurvivor(t), newSurvivor(t)
+		for _, s := range []*survivor{staged, written} {
+			s.write(left, command.Txn{Revision: 3, Effects: []mvcc.Effect{leased}})
+		}
+		for _, txn := range batch.Txns {
+			written.write(left, txn)
+		}
+		staged.step(left, &kvdpb.ShardTransactions{Prepares: []*kvdpb.Prepared{{
+			Txn: txnID, Anchor: keyspace.Min(), Participants: []*kvdpb.KeySpan{{Start: keyspace.Min()}},
+			Staged: &kvdpb.StagedWrites{FirstRevision: 4, LastRevision: 6, Batch: batch.Encode(), DeliverWithDecision: true},
+		}}})
+		want := written.saved()
+		require.Len(t, want, 6+int(bulk.Count))
+		require.Equal(t, want, staged.saved())
+	}
+}
+
 func TestSaveWithoutQuorumOmitsAbortedTransactions(t *testing.T) {
 	s := newSurvivor(t)
 	s.write(right, command.Txn{Revision: 6, Effects: []mvcc.Effect{creation("x")}})

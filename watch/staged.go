@@ -26,7 +26,8 @@ import (
 //     replica that lags.
 //  3. The store lacks the events until the decision, so segment.have stays below them. The store
 //     does have their previous values, unless the group writes a key twice. Such a group announces
-//     one part more than it has, so that it is never delivered early.
+//     one part more than it has, so that it is never delivered early. So does a group with a bulk
+//     delete, whose keys are known only when the decision is applied.
 //  4. A replica withdraws its part before it reports the decision, under the lock that a delivery
 //     holds. Events are therefore never delivered early after their decision has reported them.
 //  5. The revision tracker learns a group's revisions only if every event reached a segment.
@@ -61,6 +62,9 @@ func (h *Hub) Staged(id uint64, group string, parts int, events func() ([]shard.
 	}
 	s.byShard[id] = stagedPart{shard: id, group: group, events: events}
 	var here []stagedPart
+	if len(s.byShard) < parts {
+		return // avoids one scan for each part of a large group
+	}
 	for _, p := range s.byShard {
 		if p.group == group {
 			here = append(here, p)

@@ -242,12 +242,13 @@ func (tw *twin) write() {
 // stage lets most replicas apply their logs up to the next cross-shard transaction, and report
 // their part of that transaction to [Hub.Staged].
 func (tw *twin) stage() {
+	minParts := rapid.SampledFrom([]int{2, 2, 2, 1}).Draw(tw.t, "minParts")
 	for _, id := range slices.Sorted(maps.Keys(tw.w.shards)) {
 		s := tw.w.shards[id]
 		if !s.opened || rapid.IntRange(0, 7).Draw(tw.t, "lags") == 7 {
 			continue
 		}
-		for int(s.applied) < len(s.log) && s.log[s.applied].parts < 2 {
+		for int(s.applied) < len(s.log) && s.log[s.applied].parts < minParts {
 			tw.w.apply(id, 1)
 		}
 		tw.w.stage(id)

@@ -436,10 +436,10 @@ func (w *world) apply(id uint64, n int) {
 }
 
 // stage makes the local replica report its next log entry to [Hub.Staged], as its part of a
-// parallel commit. It does nothing unless that entry belongs to a cross-shard transaction.
+// parallel commit. It does nothing unless that entry has writes. A commit may have only one part.
 func (w *world) stage(id uint64) {
 	s := w.shards[id]
-	if !s.opened || int(s.applied) == len(s.log) || s.log[s.applied].parts < 2 {
+	if !s.opened || int(s.applied) == len(s.log) || s.log[s.applied].parts == 0 {
 		return
 	}
 	e := s.log[s.applied]

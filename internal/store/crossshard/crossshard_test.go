@@ -47,3 +47,19 @@ func TestCrossShardLedgerDropsOldestEntriesWhenFull(t *testing.T) {
 	require.Len(t, commits, 2*generationSize)
 	require.EqualValues(t, 3*generationSize, dropped)
 }
+
+func TestLedgerListsGroupOfAnySizeUntilItsLastPartIsApplied(t *testing.T) {
+	for _, shards := range []int{1, 2, 70} {
+		p := &kvdpb.Prepared{Staged: &kvdpb.StagedWrites{FirstRevision: 4, LastRevision: 5}}
+		for i := range shards {
+			p.Participants = append(p.Participants, &kvdpb.KeySpan{Start: []byte{byte(i)}})
+		}
+		var l Ledger
+		for i, part := range p.Participants {
+			p.Anchor = part.Start
+			l.Applied(uint64(i), CommitOf(p, 5))
+			commits, _ := l.Observe(func() {})
+			require.Len(t, commits, min(1, shards-1-i), "after %d of %d parts", i+1, shards)
+		}
+	}
+}
