@@ -58,6 +58,9 @@ type Config struct {
 	Connect func(endpoints []string) (*clientv3.Client, error)
 	// Log reports each event.
 	Log func(format string, args ...any)
+
+	// spread gives neighboring shards different owners before the load starts.
+	spread bool
 }
 
 // Result summarizes a round of fault injection that passed all checks.
@@ -215,6 +218,11 @@ func (r *round) run(ctx context.Context, rng *rand.Rand, plan []step, result *Re
 	}
 	if err := r.connect(starting); err != nil {
 		return err
+	}
+	if r.cfg.spread {
+		if err := r.spreadOwners(starting); err != nil {
+			return err
+		}
 	}
 	watching, stopWatching := context.WithCancel(ctx)
 	defer stopWatching()

@@ -19,6 +19,7 @@ import (
 var (
 	stressDuration = flag.Duration("duration", 0, "how long TestStress runs random mixes after the fixed ones")
 	stressSeed     = flag.Uint64("seed", 0, "run only the round of TestStress with this seed")
+	stressSpread   = flag.Bool("spread", false, "spread the shard owners over three members in every round of TestStress")
 )
 
 // TestStress looks for data races. It runs competing clients during splits, merges and ownership
@@ -50,9 +51,12 @@ func stress(t *testing.T, binary string, seed uint64) {
 	if seed-1 < uint64(len(contention.Fixed)) {
 		mix = contention.Fixed[seed-1]
 	}
+	if *stressSpread {
+		mix.Spread, mix.OneMember = true, false
+	}
 	t.Logf("seed %d: %+v", seed, mix)
 	cfg := Config{
-		Binary: binary, Seed: seed, Faults: 6 * time.Second, Recovery: time.Minute,
+		Binary: binary, Seed: seed, Faults: 6 * time.Second, Recovery: time.Minute, spread: mix.Spread,
 		Only: []string{"split", "merge", "transfer", "move-leader", "compact"},
 		Args: []string{"--initial-split-keys=k05,k10,k20,k30,k35"},
 	}
@@ -78,7 +82,7 @@ func stress(t *testing.T, binary string, seed uint64) {
 	if err != nil {
 		// The error can be hundreds of lines long, and some CI systems keep only the last few.
 		t.Log(err)
-		t.Fatalf("repeat with make stress ARGS=-seed=%d: %.900s", seed, summary(err))
+		t.Fatalf("repeat with make stress ARGS='-seed=%d -spread=%t': %.900s", seed, *stressSpread, summary(err))
 	}
 	require.Positive(t, succeeded, "no action of the competing clients succeeded")
 	t.Logf("%d actions succeeded; history: %+v", succeeded, result.Report)

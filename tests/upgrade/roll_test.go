@@ -18,8 +18,8 @@ import (
 
 // TestRoll does a rolling upgrade from a released build, a downgrade, and another upgrade, under a
 // load with values of up to a megabyte and administrative operations. No client may see an error,
-// no event may be lost, and all replicas must match at the end. Then the compatibility level rises,
-// which enables tenants.
+// no event may be lost, and all replicas must match at the end. Then the compatibility level rises
+// under cross-shard transactions, which enables tenants.
 func TestRoll(t *testing.T) {
 	for _, commit := range commits(t) {
 		t.Run(commit, func(t *testing.T) { roll(t, released(t, commit), today(t)) })
@@ -81,11 +81,13 @@ func awaitLevel(t *testing.T, c *cluster.Cluster, kvctl string, level version.Le
 // build must then serve if it supports that level. Otherwise it must reject the data directory and
 // leave it unchanged.
 func rises(t *testing.T, c *cluster.Cluster, before, after steady.Build) {
+	checkTxns := startCrossShardTxns(t, c, after.Kvctl)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	_, err := c.Kvctl(ctx, after.Kvctl, "cluster", "settings", "reset", "raise-level")
 	require.NoError(t, err)
 	awaitLevel(t, c, after.Kvctl, version.Settled)
+	checkTxns()
 	m := c.Members[0]
 	require.NoError(t, m.Stop(ctx))
 	m.SetBinary(before.Kvd)

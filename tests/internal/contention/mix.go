@@ -40,6 +40,8 @@ type Mix struct {
 	AtSequencer bool
 	// OneMember runs a single-member cluster, which has the highest throughput on a small machine.
 	OneMember bool
+	// Spread starts the round with different owners for neighboring shards.
+	Spread bool
 }
 
 // Fixed lists the predefined request mixes, which every stress test runs before any random ones.
@@ -47,7 +49,8 @@ var Fixed = []Mix{
 	{Name: "FailedCompares", Keys: 8, Weights: map[action]int{failCompare: 100, putAll: 1}, OneMember: true},
 	{Name: "CanceledWrites", Keys: 4, Weights: map[action]int{swap: 10, put: 10, get: 3, deleteRange: 1},
 		GiveUpPercent: 70, GiveUpWithin: 300 * time.Millisecond},
-	{Name: "Leases", Keys: 8, Weights: map[action]int{useLease: 20, failCompare: 1}, GiveUpPercent: 30, GiveUpWithin: 300 * time.Millisecond},
+	{Name: "Leases", Keys: 8, Weights: map[action]int{useLease: 20, failCompare: 1},
+		GiveUpPercent: 30, GiveUpWithin: 300 * time.Millisecond, Spread: true},
 	{Name: "LocksAndWatches", Keys: 2, Weights: map[action]int{lock: 1, watch: 10, get: 10, put: 1},
 		GiveUpPercent: 50, GiveUpWithin: 500 * time.Millisecond, ValueBytes: 3 << 10},
 }
@@ -61,6 +64,7 @@ func Random(rng *rand.Rand) Mix {
 	for _, weight := range []int{100, 20, 4} {
 		m.Weights[actions[rng.IntN(len(actions))]] += weight
 	}
+	m.Spread = !m.OneMember && rng.IntN(2) == 0
 	return m
 }
 
