@@ -108,6 +108,10 @@ type Config struct {
 	Replicas  Replicas
 	Placement Placement
 	Mesh      Mesh
+	// Sequencer assigns the revisions of cross-shard transactions, and SequencerMember returns the
+	// member on which it runs, or 0. If either is nil, these transactions use the anchor commit.
+	Sequencer       ownership.Sequencer
+	SequencerMember func() uint64
 	// Connected reports whether requests can be sent to a member, and starts a dial if not. Nil
 	// means always connected.
 	Connected func(member uint64) bool

@@ -195,14 +195,7 @@ func (sc *shardClient) try(ctx context.Context, f *flight, q *op, d *kvdpb.Descr
 	if err != nil {
 		return result{}, err
 	}
-	switch {
-	case tracing.Sampled(ctx):
-		res, err = sc.tryTraced(ctx, f, q, d.Shard, local, member)
-	case local != nil:
-		res, err = sc.tryLocal(ctx, f, q, local)
-	default:
-		res, err = sc.tryRemote(ctx, f, q, d.Shard, member)
-	}
+	res, err = sc.send(ctx, f, q, d.Shard, local, member)
 	if local != nil {
 		member = sc.cfg.Member
 	} else if err == nil {
@@ -210,6 +203,20 @@ func (sc *shardClient) try(ctx context.Context, f *flight, q *op, d *kvdpb.Descr
 	}
 	res.desc, res.owner = d, member
 	return res, err
+}
+
+// executor is a local replica, or this member's coordinator of cross-shard transactions.
+type executor interface{ Do(req *shard.Request) }
+
+// send passes a request to local, or to another member if local is nil.
+func (sc *shardClient) send(ctx context.Context, f *flight, q *op, shardID uint64, local executor, member uint64) (result, error) {
+	switch {
+	case tracing.Sampled(ctx):
+		return sc.tryTraced(ctx, f, q, shardID, local, member)
+	case local != nil:
+		return sc.tryLocal(ctx, f, q, local)
+	}
+	return sc.tryRemote(ctx, f, q, shardID, member)
 }
 
 // owner returns the last known owner of a shard. If this member has a replica of the shard, owner
@@ -291,7 +298,7 @@ func (sc *shardClient) others(d *kvdpb.Descriptor, owner uint64) []uint64 {
 // counter up to an odd number.
 func ownerNext(attempt int) int { return attempt | 1 }
 
-func (sc *shardClient) tryLocal(ctx context.Context, f *flight, q *op, rep Replica) (result, error) {
+func (sc *shardClient) tryLocal(ctx context.Context, f *flight, q *op, rep executor) (result, error) {
 	c := f.call
 	// The replica may keep the request after it has responded, so requests are not pooled.
 	req := &shard.Request{Ctx: ctx, Done: c.OnDone, Auth: sc.auth(ctx)}
@@ -368,6 +375,9 @@ func (sc *shardClient) level() version.Level {
 func (sc *shardClient) auth(ctx context.Context) uint64 {
 	if sc.cfg.AuthOff == nil || sc.cfg.AuthOff() {
 		return 0
+	}
+	if version, ok := ctx.Value(forwardedAuth{}).(uint64); ok {
+		return version
 	}
 	return auth.Version(ctx)
 }

@@ -75,6 +75,11 @@ func typed[M proto.Message](ctx context.Context, r *Router, req proto.Message, i
 	if err != nil {
 		return none, err
 	}
+	return decoded(res, into)
+}
+
+// decoded returns the message of a response. It decodes an encoded response into the given message.
+func decoded[M proto.Message](res Response, into M) (none M, _ error) {
 	if m, ok := res.Message.(M); ok {
 		return m, nil
 	}
@@ -105,7 +110,7 @@ func (r *Router) doDelete(ctx context.Context, req *pb.DeleteRangeRequest, raw [
 	}
 	res, err := r.shardClient.askOwnerIn(ctx, f, &q)
 	if errors.Is(err, errSplit) || errors.Is(err, link.ErrTooLarge) {
-		return r.txns.deleteAcross(ctx, req)
+		return r.txns.deleteAcross(ctx, f, req, errors.Is(err, link.ErrTooLarge))
 	}
 	return res.response(), err
 }
@@ -138,9 +143,7 @@ func (r *Router) doTxn(ctx context.Context, req *pb.TxnRequest, raw []byte) (Res
 	q.span, f.buf = h.span(f.buf)
 	res, err := r.shardClient.askOwnerIn(ctx, f, &q)
 	if errors.Is(err, errSplit) && q.write {
-		if res, done, err := r.txns.tryParallel(ctx, f, &q); done {
-			return res, err
-		}
+		return r.txns.write(ctx, f, &q)
 	}
 	if errors.Is(err, errSplit) || errors.Is(err, link.ErrTooLarge) {
 		return r.txns.doAcross(ctx, req)

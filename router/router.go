@@ -2,10 +2,12 @@ package router
 
 import (
 	"context"
+	"errors"
 
 	"go.uber.org/zap"
 
 	"github.com/kvd-io/kvd/internal/net/peerframe"
+	groups "github.com/kvd-io/kvd/internal/store/coordinator"
 	"github.com/kvd-io/kvd/multiraft/peer"
 	"github.com/kvd-io/kvd/router/internal/link"
 )
@@ -39,12 +41,18 @@ func New(cfg Config) (*Router, error) {
 	}
 	r := &Router{cfg: cfg, tasks: newTasks()}
 	r.links = link.NewSet(cfg.Mesh, r.tasks.run)
-	r.server = peerServer{cfg: &r.cfg, tasks: r.tasks}
 	r.shardClient = &shardClient{cfg: &r.cfg, ctx: r.tasks.ctx, routes: newRoutes(cfg.Placement.Map), waits: newShardWaits(), links: r.links}
 	r.shardClient.flight.New = func() any { return newFlight() }
 	r.stale = &staleReader{cfg: &r.cfg, shardClient: r.shardClient, table: newResolvedTable()}
 	r.reads = &reader{cfg: &r.cfg, shardClient: r.shardClient, stale: r.stale, copies: &copies{cfg: &r.cfg}, near: &nearCopies{cfg: &r.cfg}}
 	r.txns = &transactions{shardClient: r.shardClient, reads: r.reads, tasks: r.tasks}
+	if cfg.Sequencer != nil && cfg.SequencerMember != nil {
+		r.txns.groups = groups.New(groups.Config{
+			Ctx: r.tasks.ctx, Member: cfg.Member, Cluster: owners{r.shardClient}, Sequencer: cfg.Sequencer,
+			Timeout: cfg.RequestTimeout, Election: cfg.Election,
+		})
+	}
+	r.server = peerServer{cfg: &r.cfg, tasks: r.tasks, txns: r.txns}
 	if cfg.ResolveInterval > 0 {
 		r.tasks.run(r.stale.refreshResolved)
 	}
@@ -54,7 +62,13 @@ func New(cfg Config) (*Router, error) {
 // Farewell drains this member: it rejects new requests from other members, finishes those in
 // progress, and then notifies the other members. Call it after handing over all shards and before
 // closing the peer connections.
-func (r *Router) Farewell(ctx context.Context) error { return r.links.Drain(ctx) }
+func (r *Router) Farewell(ctx context.Context) error {
+	err := r.links.Drain(ctx)
+	if r.txns.groups != nil {
+		err = errors.Join(err, r.txns.groups.Drain(ctx))
+	}
+	return err
+}
 
 // Close stops the router's background tasks. Requests in flight fail.
 func (r *Router) Close() {

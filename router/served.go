@@ -36,6 +36,7 @@ const (
 type peerServer struct {
 	cfg   *Config
 	tasks *tasks
+	txns  *transactions
 }
 
 // served is a forwarded request that this member is executing.
@@ -53,7 +54,7 @@ type served struct {
 	// the request. Both are set only for a tenant's request. Admission control may interrupt such a
 	// request, make it wait, and then run it on the replica again.
 	admitted memlimit.Admitted
-	replica  Replica
+	replica  executor
 }
 
 // request handles an incoming request frame. It runs on the connection's reader goroutine.
@@ -73,7 +74,7 @@ func (p *peerServer) request(l *link.Link, frame []byte) error {
 		return err
 	}
 	s.ctx.SetTimeout(f.Timeout)
-	rep, ok := p.cfg.Replicas.Replica(f.Shard)
+	rep, ok := s.executor(f.Shard)
 	if !ok {
 		s.answer(nil, link.ErrNoReplica)
 		return nil
@@ -94,6 +95,15 @@ func (p *peerServer) request(l *link.Link, frame []byte) error {
 	s.admit(rep, m, len(f.Body))
 	rep.Do(&s.req)
 	return nil
+}
+
+// executor returns the replica or the coordinator that the request is meant for.
+func (s *served) executor(shard uint64) (_ executor, ok bool) {
+	x := s.server.txns
+	if s.kind == link.OpCrossTxn || s.req.Part.GetSubmit() != nil || s.kind == link.OpTxn && x.takesAtFirstShard(s.req.Txn) {
+		return x, true
+	}
+	return s.server.cfg.Replicas.Replica(shard)
 }
 
 // decode stores the request message in s.req, and returns it.

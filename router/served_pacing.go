@@ -11,7 +11,7 @@ import (
 
 // admit registers a tenant's forwarded request with admission control, which may later make the
 // request wait. size is the request's size in bytes.
-func (s *served) admit(replica Replica, m proto.Message, size int) {
+func (s *served) admit(replica executor, m proto.Message, size int) {
 	if s.server.cfg.Bulk == nil || s.kind == link.OpDelete || s.kind == link.OpPart {
 		return
 	}

@@ -9,7 +9,7 @@ import (
 )
 
 // tryTraced makes one attempt of a traced request, in a trace span that records the destination.
-func (sc *shardClient) tryTraced(ctx context.Context, f *flight, q *op, shardID uint64, local Replica, member uint64) (res result, err error) {
+func (sc *shardClient) tryTraced(ctx context.Context, f *flight, q *op, shardID uint64, local executor, member uint64) (res result, err error) {
 	at := attribute.Int64("kvd.shard", int64(shardID))
 	if local != nil {
 		ctx, span := tracing.Start(ctx, "router.local", at)

@@ -4,14 +4,17 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
+	"sync/atomic"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"golang.org/x/sync/errgroup"
 
 	"github.com/kvd-io/kvd/internal/admission/memlimit"
+	groups "github.com/kvd-io/kvd/internal/store/coordinator"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/router/internal/link"
+	"github.com/kvd-io/kvd/shard"
 	"github.com/kvd-io/kvd/shard/eval"
 )
 
@@ -21,6 +24,10 @@ type transactions struct {
 	shardClient *shardClient
 	reads       *reader
 	tasks       *tasks
+	// groups is this member's coordinator of parallel commits, or nil if it has none.
+	groups *groups.Coordinator
+	// spreadUntil is the monotonic time at which spreadMemory ends.
+	spreadUntil atomic.Int64
 }
 
 // Settle sends the outcome of a cross-shard transaction to all participating shards. It returns nil
@@ -51,7 +58,7 @@ func (x *transactions) coordinate(ctx context.Context, req *pb.TxnRequest, run e
 	f := x.shardClient.takeFlight()
 	defer x.shardClient.putFlight(f)
 	for attempt := 0; ; attempt++ {
-		a := &coordinator{x: x, req: req, run: run, id: make([]byte, 16)}
+		a := &coordinator{x: x, req: req, run: run, attempt: attempt, id: make([]byte, 16)}
 		// crypto/rand.Read never fails.
 		_, _ = rand.Read(a.id)
 		attemptCtx, discard := memlimit.Temporary(ctx)
@@ -69,14 +76,23 @@ func (x *transactions) coordinate(ctx context.Context, req *pb.TxnRequest, run e
 	}
 }
 
-// deleteAcross executes a cross-shard range delete as a transaction.
-func (x *transactions) deleteAcross(ctx context.Context, req *pb.DeleteRangeRequest) (Response, error) {
-	res, err := x.doAcross(ctx, &pb.TxnRequest{Success: []*pb.RequestOp{
-		{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: req}}}})
+// deleteAcross executes a range delete as a transaction, because it crosses shards or because its
+// response is too large to be forwarded.
+func (x *transactions) deleteAcross(ctx context.Context, f *flight, req *pb.DeleteRangeRequest, large bool) (res Response, err error) {
+	txn := &pb.TxnRequest{Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: req}}}}
+	if large || !x.groupsAll() {
+		res, err = x.doAcross(ctx, txn)
+	} else {
+		res, err = x.write(ctx, f, &op{kind: link.OpTxn, txn: txn, write: true})
+	}
 	if err != nil {
 		return Response{}, err
 	}
-	m := res.Message.(*pb.TxnResponse).Responses[0].GetResponseDeleteRange()
+	whole, err := decoded(res, &pb.TxnResponse{})
+	if err != nil || len(whole.Responses) != 1 || whole.Responses[0].GetResponseDeleteRange() == nil {
+		return Response{}, &shard.AmbiguousError{Cause: link.ErrFrame}
+	}
+	m := whole.Responses[0].GetResponseDeleteRange()
 	m.Header = &pb.ResponseHeader{Revision: res.Revision}
 	return Response{Message: m, Revision: res.Revision}, nil
 }

@@ -13,7 +13,6 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard"
-	"github.com/kvd-io/kvd/shard/eval"
 )
 
 // settleTimeout limits how long a coordinator tries to send a transaction's outcome to the
@@ -32,10 +31,10 @@ func (a *coordinator) record() *kvdpb.TxnRecord {
 	return r
 }
 
-// finish runs the two-phase commit. It prepares all shards except the last, and then commits on the
-// last shard (the anchor). An error of type *errAgain means that the attempt was aborted and can be
-// retried.
-func (a *coordinator) finish(ctx context.Context, res *eval.Result) (revision int64, err error) {
+// commitAtAnchor runs the anchor commit, which is used below level 9. It prepares all shards except
+// the last, and then commits on the last shard (the anchor). An error of type *errAgain means that
+// the attempt was aborted and can be retried.
+func (a *coordinator) commitAtAnchor(ctx context.Context) (revision int64, err error) {
 	record := a.record()
 	if err := a.prepare(ctx, record); err != nil {
 		a.abort(record)
@@ -99,7 +98,7 @@ var errForgotten = errors.New("the anchor no longer knows whether the transactio
 // It asks the anchor, the shard that decides the commit. It returns ABORTED only if the transaction
 // never committed and never will, because the caller then runs the transaction again.
 func (a *coordinator) outcome(ctx context.Context, record *kvdpb.TxnRecord, cause error) (*kvdpb.PartReply, error) {
-	if v := judge(cause); v == stale || v == later || v == final && errors.Is(cause, shard.ErrLatchLost) {
+	if hadNoEffect(cause) {
 		// These errors guarantee that nothing was written.
 		return &kvdpb.PartReply{Outcome: kvdpb.PartReply_ABORTED}, nil
 	}

@@ -42,11 +42,13 @@ import (
 // client is told that the outcome is unknown if the anchor cannot be reached in time or has no such
 // proof.
 type coordinator struct {
-	x     *transactions
-	req   *pb.TxnRequest
-	run   evaluator
-	id    []byte
-	parts []*shardPart
+	x   *transactions
+	req *pb.TxnRequest
+	run evaluator
+	id  []byte
+	// attempt counts the earlier attempts.
+	attempt int
+	parts   []*shardPart
 	// stopTouch stops the keepalives for the latches.
 	stopTouch func()
 	// mu guards the fields that [coordinator.touch] reads while it sends keepalives for the
@@ -150,7 +152,11 @@ func (a *coordinator) try(ctx context.Context) (Response, error) {
 	// transaction always get a commit or an abort.
 	finish, cancel := context.WithTimeout(context.WithoutCancel(ctx), a.x.shardClient.cfg.RequestTimeout)
 	defer cancel()
-	rev, err := a.finish(finish, res)
+	commit := a.commitAtAnchor
+	if a.x.groupsAll() {
+		commit = a.submit
+	}
+	rev, err := commit(finish)
 	if err != nil {
 		return Response{}, err
 	}

@@ -34,10 +34,8 @@
 //   - A linearizable read follows the steps of type read, whose comment also explains why one
 //     reading of the sequencer's clock is enough. [Replica.Resolve] does the same for the whole
 //     shard.
-//   - A transaction that also touches other shards of this member is evaluated like a write
-//     (txn_parallel.go), and commits in one round of Raft in all of its shards (txn_group.go).
-//     Requests that wait for its keys commit with it (txn_chain.go).
-//   - A step of any other cross-shard transaction goes to txnParts (txn_parts.go).
+//   - A step of a cross-shard transaction goes to txnParts (txn_parts.go). txn_group.go has the
+//     owner's side of the parallel commit.
 //
 // keycache.Heads and keycache.Snapshots cache what single-key writes and reads need from the store.
 // When a tenure ends, the log decides the outcome of the writes still in flight
@@ -49,7 +47,7 @@
 //   - Writes apply at most once and in strictly increasing revision order, no matter which replicas
 //     believe that they are the owner or the leader.
 //   - An acknowledged write is durable on a majority. It is also applied locally, or it is a
-//     parallel commit and holds its latches until it is. A write that failed with any error other
+//     parallel commit for which linearizable reads wait. A write that failed with any error other
 //     than *AmbiguousError did not take effect.
 //   - A linearizable read returns exactly the state at its revision. That revision is at least the
 //     revision of every request that finished before the read began.

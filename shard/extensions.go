@@ -14,10 +14,8 @@ var (
 	_ orderedRaft          = (*hostGroup)(nil)
 	_ extension.LeaseShard = (*leaseRecords)(nil)
 
-	// Every reader that evaluates writes needs eval.Attacher. Chains and parallel commits write
-	// only single keys, so they need no bulk deletes.
+	// Every reader that evaluates writes needs eval.Attacher. Chains have no bulk deletes.
 	_ eval.Attacher    = (*latchedReader)(nil)
 	_ eval.Attacher    = (*chainReader)(nil)
-	_ eval.Attacher    = (*parallelTxn)(nil)
 	_ eval.BulkDeleter = (*latchedReader)(nil)
 )

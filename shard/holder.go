@@ -37,6 +37,8 @@ type holder struct {
 	// means that one of these leases does not exist.
 	leases  []int64
 	refused bool
+	// ranged means that the request counts in tenure.rangeWrites until it has its response.
+	ranged bool
 	// out is the evaluated write that is passed to the pipeline.
 	out pipeline.Write
 
@@ -114,6 +116,9 @@ func (w *holder) firstAnswer() bool {
 	}
 	if unwatch := w.unwatch.Load(); unwatch != nil {
 		(*unwatch)()
+	}
+	if w.ranged {
+		w.first.rangeWrites.Add(-1)
 	}
 	w.trace.end(w)
 	return true

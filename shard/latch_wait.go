@@ -48,9 +48,6 @@ func (w *holder) acquireLatches(waiter latchWaiter) latch.Status {
 		})
 	}
 	w.wait.Unlock()
-	if status == latch.Queued {
-		t.pipeline.Hurry()
-	}
 	return status
 }
 

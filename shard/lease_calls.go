@@ -120,19 +120,18 @@ func (t *tenure) awaitWrites(ctx context.Context, spans []keyspace.Span, answer 
 	switch t.latches.WaitWriters(guard, spans, granted) {
 	case latch.Closed:
 		return t.NotOwner()
-	case latch.Granted:
-		return nil
-	}
-	select {
-	case ok := <-granted:
-		if !ok {
-			return t.NotOwner()
+	case latch.Queued:
+		select {
+		case ok := <-granted:
+			if !ok {
+				return t.NotOwner()
+			}
+		case <-ctx.Done():
+			t.latches.Cancel(guard)
+			return ctx.Err()
 		}
-		return nil
-	case <-ctx.Done():
-		t.latches.Cancel(guard)
-		return ctx.Err()
 	}
+	return t.awaitApplied(ctx, t.unappliedIn(spans...))
 }
 
 // fence stops puts from attaching keys to a lease that is being revoked. It waits for the puts with

@@ -28,7 +28,8 @@ import (
 //  3. The read waits for those of these writes that overlap its keys. A write holds its latches
 //     from before it requests a revision until it is applied, so it is enough to wait for the write
 //     latches that are held now, after R arrived. Writes that still wait for their latches will get
-//     revisions above R.
+//     revisions above R. A parallel commit releases its latches earlier, so the read then also
+//     waits for its [stagedWrites].
 //  4. The read takes a snapshot of the store.
 //  5. The owner must still serve the span. If the ownership ended before the snapshot, or the owner
 //     stopped serving the span for a split, it may have released the latches of a write that is
@@ -113,13 +114,11 @@ func (r *read) confirmed(g ownership.Grant, err error) {
 	case latch.Closed:
 		r.done(nil, r.t.NotOwner())
 	case latch.Granted:
-		if r.heavy() {
-			r.t.cfg.Workers.Go(r.look)
+		if r.heavy() || r.t.unappliedIn(r.spans...) != nil {
+			r.t.afterApplied(r.spans, r.look)
 		} else {
 			r.look()
 		}
-	case latch.Queued:
-		r.t.pipeline.Hurry()
 	}
 }
 
@@ -129,7 +128,7 @@ func (r *read) Latched(_ *latch.Guard, ok bool) {
 		r.done(nil, r.t.NotOwner())
 		return
 	}
-	r.t.cfg.Workers.Go(r.look)
+	r.t.afterApplied(r.spans, r.look)
 }
 
 // heavy reports whether the read covers a key range, and may therefore be too slow to run on the

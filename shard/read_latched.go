@@ -7,30 +7,58 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
+	"github.com/kvd-io/kvd/internal/store/overlay"
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
+	"github.com/kvd-io/kvd/shard/eval"
 	"github.com/kvd-io/kvd/shard/internal/keycache"
 )
 
 // latchedReader reads the newest state of keys that its request has latched. It uses cached key
 // metadata ([keycache.Heads]) if possible, and otherwise a snapshot that it opens on first use. It
-// does not matter when that snapshot is taken: all earlier writes of the keys have applied, and the
-// latches block later writes.
+// does not matter when that snapshot is taken: the latches block later writes, and all earlier
+// ones have applied, except for the [stagedWrites] that the reader shows on top of the store.
 type latchedReader struct {
 	t  *tenure
 	sn *mvcc.Snapshot
 	// bulkBytes is the size of the bulk deletes that the request has planned.
 	bulkBytes int64
+	// staged is the result of unapplied, or nil before its first call.
+	staged *overlay.Writes
+}
+
+var noWrites overlay.Writes
+
+// unapplied returns the committed writes that the store may lack. They must be loaded before the
+// store or the key cache is read, because they may be applied at any time.
+func (r *latchedReader) unapplied() *overlay.Writes {
+	if r.staged == nil {
+		r.staged = &noWrites
+		if w := r.t.parts.unapplied.Load(); w != nil {
+			r.staged = &w.keys
+		}
+	}
+	return r.staged
+}
+
+// at returns a reader for a revision, where 0 is the newest.
+func (r *latchedReader) at(rev int64) eval.Reader {
+	if rev != 0 || r.unapplied() == &noWrites {
+		return r.snapshot()
+	}
+	return overlay.Reader{Writes: r.staged, Base: r.snapshot()}
 }
 
 func (r *latchedReader) snapshot() *mvcc.Snapshot {
 	if r.sn == nil {
+		r.unapplied()
 		r.sn = r.t.store().NewSnapshot()
 	}
 	return r.sn
 }
 
 func (r *latchedReader) close() {
+	r.staged = nil
 	if r.sn != nil {
 		r.sn.Close()
 		r.sn = nil
@@ -38,6 +66,9 @@ func (r *latchedReader) close() {
 }
 
 func (r *latchedReader) Head(key []byte) (mvcc.Head, error) {
+	if h, changed := r.unapplied().Head(key); changed {
+		return h, nil
+	}
 	s := r.t.heads.Get(key)
 	if s.Known {
 		return s.Head, nil
@@ -59,6 +90,9 @@ func (r *latchedReader) Head(key []byte) (mvcc.Head, error) {
 func (r *latchedReader) Get(key []byte, rev int64) (*mvccpb.KeyValue, error) {
 	if rev != 0 {
 		return r.snapshot().Get(key, rev)
+	}
+	if kv, changed := r.unapplied().Get(key); changed {
+		return kv, nil
 	}
 	s := r.t.heads.Get(key)
 	if s.Known && !s.Head.Exists {
@@ -83,11 +117,11 @@ func (r *latchedReader) borrow(s keycache.State) *keycache.Slot {
 }
 
 func (r *latchedReader) Range(ctx context.Context, span keyspace.Span, o mvcc.RangeOptions, fn func(*mvccpb.KeyValue) bool) error {
-	return r.snapshot().Range(ctx, span, o, fn)
+	return r.at(o.Rev).Range(ctx, span, o, fn)
 }
 
 func (r *latchedReader) Count(ctx context.Context, span keyspace.Span, rev int64) (int64, error) {
-	return r.snapshot().Count(ctx, span, rev)
+	return r.at(rev).Count(ctx, span, rev)
 }
 
 // readError converts a store error to a client error.

@@ -28,15 +28,14 @@ func newSlowWrites() *slowest.List[SlowWrite] {
 	return slowest.New[SlowWrite](slowWrites, slowSpan)
 }
 
-// noteSlow records the write if it is among the slowest recent ones.
-func (w *write) noteSlow(proposed, now time.Time) {
-	took := now.Sub(w.began)
-	if !w.first.slowWrites().Wants(took, now) {
+// noteSlow records a write if it is among the slowest recent ones.
+func (t *tenure) noteSlow(revision int64, began, queued, proposed, now time.Time) {
+	took := now.Sub(began)
+	if !t.slowWrites().Wants(took, now) {
 		return
 	}
-	w.first.slowWrites().Add(slowest.Entry[SlowWrite]{At: now, Took: took, What: SlowWrite{
-		Shard: w.first.cfg.Shard, Revision: w.out.Txn.Revision,
-		Latched: w.queued.Sub(w.began), Queued: proposed.Sub(w.queued), Committed: now.Sub(proposed),
+	t.slowWrites().Add(slowest.Entry[SlowWrite]{At: now, Took: took, What: SlowWrite{
+		Shard: t.cfg.Shard, Revision: revision, Latched: queued.Sub(began), Queued: proposed.Sub(queued), Committed: now.Sub(proposed),
 	}})
 }
 

@@ -151,7 +151,7 @@ func (h *storyHosts) Settle(ctx context.Context, r *kvdpb.TxnRecord) error {
 // txnName returns a transaction's ID for test output. It replaces the random ID of a parallel
 // commit with "group".
 func txnName(id []byte) string {
-	if len(id) == groupIDBytes {
+	if len(id) == 16 {
 		return "group"
 	}
 	return string(id)

@@ -74,6 +74,8 @@ type tenure struct {
 	goroutines sync.WaitGroup
 
 	reads atomic.Int64
+	// rangeWrites counts the unfinished writes that have key ranges.
+	rangeWrites atomic.Int64
 }
 
 const (
@@ -115,8 +117,8 @@ func newTenure(r *Replica, o ownership.State) *tenure {
 	t.pipeline = pipeline.New(pipeline.Env{
 		Tenure: t, Ctx: t.ctx, Epoch: t.epoch, GroupCommitter: &r.cfg.Workers.committer,
 		Sequencer: r.cfg.Sequencer, Go: r.cfg.Workers.Go, Now: r.cfg.now, Log: r.log,
-		Stage: stageGroup, CanStage: t.parts.canCommit, CrossShard: &r.traffic.crossShard,
-		Limits: pipeline.Limits{Writes: l.Writes, WriteBytes: l.WriteBytes, BatchWrites: l.BatchWrites, BatchBytes: l.BatchBytes, Depth: l.Depth},
+		CrossShard: &r.traffic.crossShard,
+		Limits:     pipeline.Limits{Writes: l.Writes, WriteBytes: l.WriteBytes, BatchWrites: l.BatchWrites, BatchBytes: l.BatchBytes, Depth: l.Depth},
 	})
 	t.parts.init(t, &r.fsm.Txns, r.fsm.Span)
 	return t
@@ -135,7 +137,6 @@ func (t *tenure) start() {
 // serve starts accepting requests. It is called when this epoch's Serving command has applied.
 func (t *tenure) serve() {
 	if t.phase.CompareAndSwap(phaseWaiting, phaseServing) {
-		t.cfg.Workers.owned.update(t)
 		t.pipeline.Kick()
 		t.parts.recover()
 		t.lessor.Begin()
@@ -154,7 +155,6 @@ func (t *tenure) End() {
 	// The phase is set before the latches are closed. So a request that still acquires a latch, or
 	// that is woken because the latches close, sees that the ownership has ended.
 	t.cancel()
-	t.cfg.Workers.owned.update(t)
 	t.pipeline.Stop()
 	t.latches.Close()
 	t.parts.close()
@@ -236,8 +236,19 @@ func (t *tenure) latchSpan(ctx context.Context, span keyspace.Span) (*latch.Guar
 	return guard, nil
 }
 
-// latch waits until the guard holds the latches.
+// latch waits until the guard holds the latches, and the store has all writes that held them before.
 func (t *tenure) latch(ctx context.Context, guard *latch.Guard, latches []latch.Latch) error {
+	if err := t.awaitLatches(ctx, guard, latches); err != nil {
+		return err
+	}
+	err := t.awaitApplied(ctx, t.parts.unapplied.Load())
+	if err != nil {
+		t.latches.Release(guard)
+	}
+	return err
+}
+
+func (t *tenure) awaitLatches(ctx context.Context, guard *latch.Guard, latches []latch.Latch) error {
 	granted := make(waitChan, 1)
 	switch t.latches.Acquire(guard, latches, granted) {
 	case latch.Closed:
@@ -245,7 +256,6 @@ func (t *tenure) latch(ctx context.Context, guard *latch.Guard, latches []latch.
 	case latch.Granted:
 		return nil
 	}
-	t.pipeline.Hurry()
 	select {
 	case ok := <-granted:
 		if !ok {

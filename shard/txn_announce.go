@@ -13,7 +13,7 @@ import (
 )
 
 // StagedSink is an optional extension of [Sink], a published interface to which no method can be
-// added. A parallel commit ([commitGroup]) is committed as soon as every participating shard has
+// added. A parallel commit ([groupPart]) is committed as soon as every participating shard has
 // logged its part of the writes. So a sink that has seen all parts may deliver their events before
 // the shards log the commit decision.
 //
@@ -60,7 +60,7 @@ func (m *machine) offerStaged(c *kvdpb.ShardTransactions) {
 		return
 	}
 	for _, p := range c.GetPrepares() {
-		if p.Staged == nil || m.Txns.Prepared[string(p.Txn)] != p {
+		if p.Staged == nil || p.Staged.DeliverWithDecision || m.Txns.Prepared[string(p.Txn)] != p {
 			continue
 		}
 		o := &offeredPart{group: string(p.Txn), withdrawn: make(chan struct{})}

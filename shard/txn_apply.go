@@ -132,6 +132,9 @@ func (m *machine) commitStaged(staged *mvcc.Batch, p *kvdpb.Prepared) ([]command
 	}
 	for i := range txns {
 		t := &txns[i]
+		if t.Effects, t.Subs, err = m.expand(t.Effects, t.Subs); err != nil {
+			return nil, err
+		}
 		staged.By(t.Writer)
 		staged.PutRevision(t.Revision, t.Effects, t.Subs)
 	}

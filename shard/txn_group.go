@@ -1,300 +1,345 @@
 package shard
 
 import (
-	"bytes"
-	"crypto/rand"
+	"cmp"
+	"context"
 	"errors"
 	"slices"
-	"sync"
-	"sync/atomic"
+	"strings"
 	"time"
 
-	"github.com/kvd-io/kvd/internal/base/invariants"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/shard/command"
-	"github.com/kvd-io/kvd/shard/internal/pipeline"
+	"github.com/kvd-io/kvd/shard/latch"
+	"github.com/kvd-io/kvd/version"
 )
 
-// commitGroup commits a group of cross-shard transactions whose shards are all owned by this
-// member, in one Raft round trip. This protocol is called parallel commit, and requires cluster
-// compatibility level 6.
-//
-// # The protocol
-//
-// The transactions hold their latches and have consecutive revisions. Each of their shards, the
-// participants, logs one Prepare with the group's writes to that shard. These writes are called the
-// shard's part, and a part is staged once it is in the log. The group is committed exactly when
-// every participant's log has its part. This member sees that when it has applied all parts, and
-// responds to the clients. Each participant then logs the outcome (the decision) with its next
-// entry, which applies the writes and leaves a record. The records are removed once all
-// participants have applied the decision.
-//
-// A staged part is a prepared part of txnParts, and invariants 1 to 4 and 6 of that type hold for
-// it. Unlike there, no single shard (anchor) decides the outcome. Each participant is identified by
-// its first key, and keeps its record at that key. A split never moves that key.
+// groupPart is the state of a commit group in this shard, from its Acquire step on. Package
+// internal/store/coordinator describes the protocol, the parallel commit.
 //
 // # Invariants
 //
-//  1. A part is proposed only in the ownership period ([tenure]) that granted its latches, and is
-//     never proposed again in a later epoch. So a part that is missing when its epoch ends will
-//     never be staged.
-//  2. Every owner has its part in its table of transactions before the first part is proposed. So a
-//     shard that is asked about a group, and has neither a part nor a record, will never stage it.
-//  3. A part is committed only if all parts are staged, and aborted only if one will never be. A
-//     participant that does not learn the decision queries all other participants (inquireGroup). A
-//     record is removed only after every participant has applied the decision, so an undecided
-//     participant cannot mistake a commit for an abort.
-//  4. Revisions are requested while no participant has an undecided part, and a staged part blocks
-//     its shard's queued writes until its decision is queued. Every later write follows that
-//     decision in the log, so each shard applies revisions in order. If the decision is lost with
-//     its epoch, the writes behind it are not proposed again.
-//  5. A transaction holds its latches in a shard until that shard has applied the decision. So
-//     reads wait for writes that were acknowledged but are not yet in the store.
-//  6. A client is told that nothing was written only if this member has seen a participant's epoch
-//     end before its part was staged. The result of a query to other participants never reaches a
-//     client: a deposed owner can be told "aborted" about a group that committed and whose records
-//     were removed.
-//  7. A shard that is frozen for a merge still responds to queries (answerFrozen). Otherwise two
-//     merges could each wait for a part whose other participant the other merge has frozen.
-//  8. If a group may write a key in several revisions ([txnChain]), each part lists its own shard
-//     twice among the participants. No member, of any release, then finds as many parts as
-//     participants. So the events are delivered with the decision, when the store has their
-//     previous values. Recovery and crossshard.Ledger skip a part's own shard anyway.
-//
-// Except in case 8, watches do not wait for the decisions on a member that has applied all parts
-// (StagedSink).
-//
-// Assertions check 3 for the coordinating member, 4 (package pipeline, checkEvents) and 5.
-// tests/model/parallel.pml covers 1 to 6, and the scripts parallel_* in testdata cover 1 and 3 to
-// 8.
-type commitGroup struct {
-	chains []*txnChain
-	// requests is the total number of client requests that commit in this group.
-	requests int
-	parts    []*txnPart
-	revision int64
-	proposed time.Time
-	// unapplied counts the participants that have not applied the decision.
-	unapplied atomic.Int32
-
-	mu struct {
-		sync.Mutex
-		// unstaged counts the participating shards that have not yet applied their Prepare.
-		unstaged int
-		// aborted means that the Prepare of one participating shard will never be applied.
-		aborted bool
-	}
+//  1. Groups take turns (txnParts.mu.groups). A turn lasts until the group is released, or its
+//     commit is queued or its decision applied.
+//  2. No other part is undecided during a turn. A group is refused while there is one, and the
+//     Prepare of an anchor commit waits for the end of the turn.
+//  3. A group never waits for a latch behind another cross-shard transaction.
+//  4. A staged part is never proposed again in a later epoch. If its decision is lost with its
+//     epoch, the writes behind the decision are not proposed again either.
+//  5. A shard that is frozen for a merge still responds to inquiries (answerFrozen). Otherwise two
+//     merges could each wait for a part whose other shard the other merge has frozen.
+type groupPart struct {
+	request *kvdpb.PartAcquire
+	reply   *kvdpb.PartReply
+	// borrowed lists the parts whose latches the group's transactions use (GroupTxn.latched_by).
+	borrowed []*txnPart
+	// arrived is when the Acquire step arrived, and reserved is when it was complete.
+	arrived, reserved time.Time
+	// writes is set when the part is staged.
+	writes *stagedWrites
+	// unlatched is set once the latches are released. txnParts.mu guards it.
+	unlatched bool
 }
 
 const (
-	groupIDBytes = 16
-	// If a group has at least answerApartFrom transactions, their responses are sent on another
-	// goroutine. Sending them would otherwise delay the apply goroutine too long.
-	answerApartFrom = 64
+	// stalledAfter is how long a group's turn may last before other groups no longer wait for it.
+	stalledAfter = time.Second
+	// reconnectGrace is how long a reservation outlives the connection to its coordinator. The group
+	// may have its revisions, which would be skipped if the part could not be sent again.
+	reconnectGrace = 500 * time.Millisecond
+	// maxInlineKeys is the number of keys up to which a group is read on the caller's goroutine.
+	maxInlineKeys = 16
 )
 
-// stageGroup implements pipeline.Env.Stage.
-func stageGroup(writes []*pipeline.CrossWrite) map[*pipeline.Pipeline]pipeline.Step {
-	id := make([]byte, groupIDBytes)
-	// crypto/rand.Read never fails.
-	_, _ = rand.Read(id)
-	last := writes[len(writes)-1]
-	g := &commitGroup{chains: make([]*txnChain, len(writes)), revision: last.Revision + int64(last.Revisions) - 1, proposed: time.Now()}
-	for i, w := range writes {
-		g.chains[i] = w.Sender.(*txnChain)
-		g.join(g.chains[i], id)
+// doAcquire starts a commit group in this shard.
+func (x *txnParts) doAcquire(req *Request, a *kvdpb.PartAcquire) {
+	if err := x.checkAvailable(req); err != nil {
+		req.Done(nil, err)
+		return
 	}
-	g.mu.unstaged = len(g.parts)
-	g.unapplied.Store(int32(len(g.parts)))
-	participants := make([]*kvdpb.KeySpan, len(g.parts))
-	generations, epochs := make([]uint64, len(g.parts)), make([]uint64, len(g.parts))
-	for i, p := range g.parts {
-		t := p.x.t
-		first := keyspace.Key(t.Served().Start)
-		participants[i], generations[i], epochs[i] = &kvdpb.KeySpan{Start: first.Start, End: first.End}, t.view().Generation(), t.epoch
+	if err := x.t.pipeline.Admit(0); err != nil {
+		req.Done(nil, err)
+		return
 	}
-	repeatsKeys := slices.ContainsFunc(writes, func(w *pipeline.CrossWrite) bool { return w.Revisions > 1 })
-	steps := make(map[*pipeline.Pipeline]pipeline.Step, len(g.parts))
-	for i, p := range g.parts {
-		p.prepared = &kvdpb.Prepared{Txn: id, Anchor: participants[i].Start, Participants: participants, Staged: &kvdpb.StagedWrites{
-			FirstRevision: writes[0].Revision, LastRevision: g.revision, Generations: generations, Epochs: epochs,
-		}}
-		if repeatsKeys { // invariant 8
-			p.prepared.Participants = append(slices.Clip(participants), participants[i])
-		}
-		p.encodeMembers()
-		// Ignore the result of p.x.add. It fails only if the shard's ownership has ended, and then
-		// the write pipeline fails the Prepare anyway.
-		p.x.add(p)
-		steps[p.x.t.pipeline] = pipeline.Step{Prepare: p.prepared, Hold: &p.hold, Done: func(err error) { g.staged(p, err) }}
+	p := newPart(x, string(req.Part.GetTxn()))
+	p.req, p.group = req, &groupPart{request: a, arrived: time.Now()}
+	x.mu.Lock()
+	admitted := !x.mu.closed && x.mu.byID[p.id] == nil && x.mu.records[p.id] == nil &&
+		!x.busyLocked() && !slices.ContainsFunc(x.mu.groups, p.yieldsTo)
+	if admitted {
+		x.mu.byID[p.id], x.mu.groups = p, append(x.mu.groups, p)
 	}
-	return steps
-}
-
-// join adds a chain of conflicting requests ([txnChain]) to the commit group, and gives the
-// requests their revisions. It sorts the requests' writes by shard into g.parts.
-func (g *commitGroup) join(c *txnChain, id []byte) {
-	c.assign(c.out.Revision)
-	g.requests += len(c.links)
-	for _, x := range c.links {
-		writer := x.w.req.Writer.Append(nil)
-		for j := range x.parts {
-			member := &x.parts[j]
-			if invariants.Enabled {
-				member.checkLatched()
-			}
-			member.out.Txn.Revision, member.out.Txn.Writer = x.w.out.Txn.Revision, writer
-			p := g.partIn(member.t, id)
-			p.members = append(p.members, member)
-		}
+	first := len(x.mu.groups) == 1
+	x.mu.Unlock()
+	switch {
+	case !admitted:
+		x.t.pipeline.Discharge(0)
+		x.t.replyPart(req, &kvdpb.PartReply{Busy: true})
+	case first:
+		p.beginTurn()
 	}
 }
 
-// partIn returns the commit group's state in the shard that t owns, and creates that state if
-// necessary.
-func (g *commitGroup) partIn(t *tenure, id []byte) *txnPart {
-	for _, p := range g.parts {
-		if p.x.t == t {
-			return p
-		}
+// checkAvailable returns an error if the shard cannot take part in the sender's groups now.
+func (x *txnParts) checkAvailable(req *Request) error {
+	if level := x.t.Level(); level < version.Level6 || level < min(x.t.cfg.Level(), version.Level9) ||
+		req.Session != nil && level < version.Level9 || !x.canCommit() {
+		return ErrLatchLost
 	}
-	p := &txnPart{x: &t.parts, id: string(id), phase: partPreparing, since: g.proposed, group: g, done: make(chan struct{})}
-	p.w.first, p.w.t = t, t
-	g.parts = append(g.parts, p)
-	return p
+	return nil
 }
 
-// encodeMembers fills in p.prepared with the writes and leases that the transactions of a parallel
-// commit have in this shard.
-func (p *txnPart) encodeMembers() {
-	// Set History although these writes are not from a standby's source. That format is used
-	// because it stores the sub-revision of every effect.
-	batch := command.Batch{History: true, Txns: make([]command.Txn, 0, len(p.members))}
-	var first, last []byte
-	for _, m := range p.members {
-		p.prepared.Leases = append(p.prepared.Leases, m.leases...)
-		if len(m.out.Txn.Effects) > 0 {
-			batch.Txns = append(batch.Txns, m.out.Txn)
-		}
-		for i := range m.out.Txn.Effects {
-			key := m.out.Txn.Effects[i].Key
-			if first == nil || bytes.Compare(key, first) < 0 {
-				first = key
-			}
-			if bytes.Compare(key, last) > 0 {
-				last = key
-			}
-		}
+// busyLocked reports whether a new group would have to wait for something that may depend on other
+// shards. If so, it also delays new anchor commits, so that they cannot starve the groups.
+func (x *txnParts) busyLocked() bool {
+	if len(x.mu.groups) > 0 && time.Since(x.mu.groups[0].group.arrived) > x.t.cfg.scaled(stalledAfter) {
+		return true
 	}
-	slices.Sort(p.prepared.Leases)
-	p.prepared.Leases = slices.Compact(p.prepared.Leases)
-	if first != nil {
-		p.prepared.Staged.Batch = batch.Encode()
-		p.prepared.Spans = []*kvdpb.KeySpan{{Start: bytes.Clone(first), End: keyspace.Key(last).End, Write: true}}
+	busy := x.mu.delayedPrepares > 0
+	for _, p := range x.mu.byID {
+		busy = busy || p.group == nil && (p.phase == partPreparing || p.phase == partPrepared)
+	}
+	if busy {
+		x.t.pipeline.CloseGate()
+	}
+	return busy
+}
+
+// yieldsTo reports whether the group p must not wait for another group. A group that is not staged
+// may itself wait in another shard, so waiting only for lower priorities rules out a cycle.
+func (p *txnPart) yieldsTo(other *txnPart) bool {
+	return other.phase < partPreparing &&
+		cmp.Or(cmp.Compare(p.group.request.Priority, other.group.request.Priority), strings.Compare(p.id, other.id)) < 0
+}
+
+// beginTurn requests the group's latches.
+func (p *txnPart) beginTurn() {
+	x, g := p.x, p.group
+	g.reply = &kvdpb.PartReply{Txns: make([]*kvdpb.GroupTxnReply, len(g.request.Txns))}
+	replies := make([]kvdpb.GroupTxnReply, len(g.request.Txns))
+	p.w.latches = make([]latch.Latch, 0, len(replies))
+	// A write with a key range may hold its latches for long, so the group does not wait for it.
+	mayWait := x.t.rangeWrites.Load() == 0 && !x.hasOrderedParts()
+	for i, txn := range g.request.Txns {
+		g.reply.Txns[i] = &replies[i]
+		replies[i].Status = p.addLatches(txn, mayWait)
+	}
+	status := latch.Granted
+	if mayWait {
+		status = x.t.latches.Acquire(&p.w.guard, p.w.latches, groupWaiter{p})
+	}
+	switch {
+	case status == latch.Closed:
+		p.refuseGroup(x.t.NotOwner())
+	case status == latch.Queued:
+		// Another transaction may have got in line since the check above.
+		if x.hasOrderedParts() && x.t.latches.Cancel(&p.w.guard) {
+			p.refuseGroup(nil)
+		}
+	case len(g.borrowed) > 0 || len(p.w.latches) > maxInlineKeys ||
+		slices.ContainsFunc(p.w.latches, func(l latch.Latch) bool { return !l.Span.IsKey() }):
+		x.t.cfg.Workers.Go(p.readAndReserve)
+	default:
+		p.readAndReserve()
 	}
 }
 
-// staged is called once for each participating shard, when its Prepare has been applied or has
-// failed. The group commits when the last Prepare has been applied.
-func (g *commitGroup) staged(p *txnPart, err error) {
-	x := p.x
+// hasOrderedParts reports whether a transaction that latches its shards in key order holds or waits
+// for latches here.
+func (x *txnParts) hasOrderedParts() bool {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	for _, p := range x.mu.byID {
+		if p.group == nil {
+			return true
+		}
+	}
+	return false
+}
+
+// addLatches adds the latches of a transaction to p.w.latches. Unless the group may wait for them,
+// it also takes them.
+func (p *txnPart) addLatches(txn *kvdpb.GroupTxn, mayWait bool) kvdpb.GroupTxnReply_Status {
+	switch status := p.x.checkTxn(txn); {
+	case status != kvdpb.GroupTxnReply_READY:
+		return status
+	case txn.LatchedBy != nil:
+		return p.borrowLatches(txn)
+	}
+	latches := p.w.latches
+	for _, k := range txn.Keys {
+		latches = append(latches, latch.Latch{Span: spanOf(k), Write: k.Write})
+	}
+	latches = leaseLatches(latches, txn.Leases)
+	if !mayWait && !p.x.t.latches.TryAdd(&p.w.guard, latches[len(p.w.latches):]) {
+		return kvdpb.GroupTxnReply_BLOCKED
+	}
+	p.w.latches, p.w.leases = latches, append(p.w.leases, txn.Leases...)
+	return kvdpb.GroupTxnReply_READY
+}
+
+func spanOf(k *kvdpb.KeyAccess) keyspace.Span {
+	return keyspace.Span{Start: k.GetStart(), End: k.GetEnd()}
+}
+
+// checkTxn checks that the shard serves a transaction's keys, and may attach them to its leases. It
+// starts the registrations that are missing. The result is final only under the latches.
+func (x *txnParts) checkTxn(txn *kvdpb.GroupTxn) (status kvdpb.GroupTxnReply_Status) {
+	served := x.t.Served().Intersect(userKeys)
+	if len(txn.GetKeys()) == 0 || slices.ContainsFunc(txn.Keys, func(k *kvdpb.KeyAccess) bool {
+		return spanOf(k).Empty() || !served.ContainsSpan(spanOf(k))
+	}) {
+		return kvdpb.GroupTxnReply_LOST
+	}
+	for _, id := range txn.Leases {
+		if !x.t.attachments.ready(id, served, func(error) {}) {
+			status = kvdpb.GroupTxnReply_UNREGISTERED
+		}
+	}
+	return status
+}
+
+var userKeys = keyspace.Users()
+
+// borrowLatches keeps the latches that a transaction already holds until the group is done, even if
+// their holder releases them or is lost.
+func (p *txnPart) borrowLatches(txn *kvdpb.GroupTxn) kvdpb.GroupTxnReply_Status {
+	x, g := p.x, p.group
+	x.mu.Lock()
+	lender := x.mu.byID[string(txn.LatchedBy)]
+	held := lender != nil && lender.phase == partLatched
+	if held && !slices.Contains(g.borrowed, lender) {
+		lender.users.Add(1)
+		g.borrowed, p.w.leases = append(g.borrowed, lender), append(p.w.leases, lender.w.leases...)
+	}
+	x.mu.Unlock()
+	if !held || !txn.Evaluated && slices.ContainsFunc(txn.Keys, func(k *kvdpb.KeyAccess) bool {
+		return !lender.covers(spanOf(k)) || k.Write && !lender.w.coverage().Writes(spanOf(k))
+	}) {
+		return kvdpb.GroupTxnReply_LOST
+	}
+	return kvdpb.GroupTxnReply_READY
+}
+
+// groupWaiter is the latch.Waiter of a group.
+type groupWaiter struct{ *txnPart }
+
+func (w groupWaiter) Latched(_ *latch.Guard, ok bool) {
+	if ok {
+		w.x.t.cfg.Workers.Go(w.readAndReserve)
+	} else {
+		w.refuseGroup(w.x.t.NotOwner())
+	}
+}
+
+// readAndReserve continues with a group that holds its latches.
+func (p *txnPart) readAndReserve() {
+	if err := p.readGroup(); err != nil {
+		p.refuseGroup(p.x.t.ReadError(err))
+		return
+	}
+	p.x.t.pipeline.Reserve(&p.hold, p.reserved)
+}
+
+// reserved responds to the Acquire step.
+func (p *txnPart) reserved(err error) {
 	if err != nil {
-		// Only remove the transaction from the shard's table. Its latches were already released
-		// when the shard's ownership ended.
-		x.remove(p)
-		g.fail(err)
+		p.refuseGroup(err)
+		return
+	}
+	x, g, req := p.x, p.group, p.req
+	g.reply.FirstKey, g.reply.Generation = x.t.Served().Start, x.t.view().Generation()
+	x.mu.Lock()
+	p.phase, g.reserved, g.reply.Floor = partReserved, time.Now(), max(x.t.appliedRevision(), x.mu.learned)
+	wanted := x.mu.byID[p.id] == p && !x.mu.closed && req.Ctx.Err() == nil
+	if !wanted {
+		x.removeLocked(p)
+	} else if req.Session != nil {
+		// A coordinator on this member cannot be lost, so its reservations do not expire.
+		p.watchCoordinatorLocked(req.Session)
+	}
+	x.mu.Unlock()
+	if !wanted {
+		p.letGo()
+		req.Done(nil, ErrLatchLost)
+		return
+	}
+	x.t.replyPart(req, g.reply)
+}
+
+// watchCoordinatorLocked makes the part expire if its coordinator is lost or falls silent.
+func (p *txnPart) watchCoordinatorLocked(session context.Context) {
+	x := p.x
+	p.deadline = time.Now().Add(x.t.cfg.waits.latch)
+	p.timer = time.AfterFunc(x.t.cfg.waits.latch, func() { x.expire(p) })
+	if session != nil {
+		p.unwatch = context.AfterFunc(session, func() { x.orphaned(p) })
+	}
+}
+
+// refuseGroup ends the turn of a group that has no reservation. It responds to the Acquire step with
+// err, or with "busy" if err is nil.
+func (p *txnPart) refuseGroup(err error) {
+	p.x.remove(p)
+	p.x.t.pipeline.Discharge(0)
+	p.endTurn()
+	if err == nil {
+		p.x.t.replyPart(p.req, &kvdpb.PartReply{Busy: true})
+	} else {
+		p.req.Done(nil, err)
+	}
+}
+
+// endTurn releases the group's latches and lets the next group begin. Only the first call counts.
+func (p *txnPart) endTurn() {
+	x, g := p.x, p.group
+	x.mu.Lock()
+	again := g.unlatched
+	g.unlatched = true
+	x.mu.Unlock()
+	if again {
+		return
+	}
+	x.t.latches.Release(&p.w.guard)
+	for _, lender := range g.borrowed {
+		lender.letGo()
+	}
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	if x.mu.groups = slices.Delete(x.mu.groups, 0, 1); len(x.mu.groups) > 0 {
+		x.t.cfg.Workers.Go(x.mu.groups[0].beginTurn)
+		return
+	}
+	x.resumePreparesLocked()
+}
+
+// doProbe reports whether the shard would admit a group, and registers it with leases.
+func (x *txnParts) doProbe(req *Request, probe *kvdpb.PartProbe) {
+	if err := x.checkAvailable(req); err != nil {
+		req.Done(nil, err)
 		return
 	}
 	x.mu.Lock()
-	// Leave p.floor, the lower bound on this group's revisions, at 0. The shard then assumes that
-	// the group may have lower revisions than any other transaction. So it logs no other commit
-	// until the group is decided. That order is correct, because transactions that prepare later
-	// get larger revisions.
-	p.phase, x.mu.learned = partPrepared, max(x.mu.learned, g.revision)
+	reply := &kvdpb.PartReply{Busy: x.busyLocked()}
 	x.mu.Unlock()
-	x.recover()
-	g.mu.Lock()
-	g.mu.unstaged--
-	committed, aborted := g.mu.unstaged == 0, g.mu.aborted
-	g.mu.Unlock()
-	switch {
-	case aborted:
-		invariants.Assert(!committed, "shard: an aborted commit group has staged all parts")
-		x.decide(p.id, 0, false)
-	case committed:
-		g.commit()
-	}
+	x.registerLeases(req, probe.GetLeases(), reply)
 }
 
-// fail fails the group's transactions after one shard's Prepare failed with err. If that Prepare is
-// known not to be in the log, fail aborts the group. If err is ambiguous, the other participating
-// shards query the outcome themselves.
-func (g *commitGroup) fail(err error) {
-	if !errors.As(err, new(*AmbiguousError)) {
-		err = pipeline.ErrNotStaged
-		g.mu.Lock()
-		g.mu.aborted = true
-		g.mu.Unlock()
-		for _, p := range g.parts {
-			p.x.decide(p.id, 0, false)
-		}
-	}
-	for _, c := range g.chains {
-		for _, x := range c.links {
-			x.fail(err)
-		}
-	}
-}
-
-// commit queues the commit decision in every participating shard, and responds to the clients.
-func (g *commitGroup) commit() {
-	for _, p := range g.parts {
-		p.x.acknowledged.Store(&p.done)
-		p.x.decide(p.id, g.revision, true)
-	}
-	// Resume the shards' write pipelines only after the decision is queued in all of them. They
-	// then become ready together, so the next group of cross-shard writes can use all of these
-	// shards.
-	for _, p := range g.parts {
-		p.x.t.pipeline.Decided()
-	}
-	if g.requests >= answerApartFrom {
-		go g.answer()
-		return
-	}
-	g.answer()
-}
-
-func (g *commitGroup) answer() {
-	now := time.Now()
-	for _, c := range g.chains {
-		for _, x := range c.links {
-			if len(x.w.result.Effects) > 0 {
-				x.w.noteSlow(g.proposed, now)
+func (x *txnParts) registerLeases(req *Request, leases []int64, reply *kvdpb.PartReply) {
+	for i, id := range leases {
+		if !x.t.attachments.ready(id, x.t.Served().Intersect(userKeys), func(err error) {
+			if errors.Is(err, rpctypes.ErrGRPCLeaseNotFound) {
+				reply.MissingLeases = append(reply.MissingLeases, id)
+			} else if err != nil {
+				req.Done(nil, x.t.ReadError(err))
+				return
 			}
-		}
-		c.succeed()
-	}
-}
-
-// decisionApplied releases the group's latches in a shard that has applied the commit or abort.
-// Once all participating shards have applied it, decisionApplied removes the record of the outcome
-// from each shard.
-func (g *commitGroup) decisionApplied(p *txnPart) {
-	if invariants.Enabled {
-		for _, m := range p.members {
-			m.checkLatched()
+			x.registerLeases(req, leases[i+1:], reply)
+		}) {
+			return
 		}
 	}
-	for _, m := range p.members {
-		m.letGo()
-	}
-	p.x.acknowledged.CompareAndSwap(&p.done, nil)
-	close(p.done)
-	if g.unapplied.Add(-1) == 0 {
-		for _, p := range g.parts {
-			p.x.forget(p.id, true)
-		}
-	}
+	x.t.replyPart(req, reply)
 }

@@ -3,10 +3,11 @@ package shard
 import (
 	"bytes"
 	"context"
+	"slices"
+	"time"
 
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard/command"
 )
@@ -14,6 +15,9 @@ import (
 // stagedTxns returns the writes that p has logged for a parallel commit. It returns none if p does
 // not belong to a parallel commit.
 func (p *txnPart) stagedTxns() []command.Txn {
+	if p.group != nil {
+		return p.group.writes.txns
+	}
 	txns, err := decodeStaged(p.prepared.GetStaged())
 	if err != nil {
 		// Only log the error. If the transaction commits, the apply goroutine fails to decode the
@@ -29,15 +33,31 @@ func (p *txnPart) stagedTxns() []command.Txn {
 func (p *txnPart) stagedKeys() (spans []*kvdpb.KeySpan) {
 	for _, txn := range p.stagedTxns() {
 		for i := range txn.Effects {
-			key := keyspace.Key(txn.Effects[i].Key)
+			key := spanOfEffect(&txn.Effects[i])
 			spans = append(spans, &kvdpb.KeySpan{Start: key.Start, End: key.End, Write: true})
 		}
 	}
 	return spans
 }
 
+// maxMutualRecovery is the number of participants up to which each one contacts all others during
+// recovery. That covers every group of several transactions. For a transaction with more shards, it
+// would take too many messages. Only its first shard then asks all others for the outcome, and they
+// ask only the first.
+const maxMutualRecovery = 65
+
+// settleDelay returns how long a shard waits before it sends a recorded outcome to all participants.
+// The shards of a very wide transaction take turns.
+func settleDelay(r *kvdpb.TxnRecord) time.Duration {
+	if len(r.Participants) <= maxMutualRecovery {
+		return settleAfter
+	}
+	position := slices.IndexFunc(r.Participants, func(p *kvdpb.KeySpan) bool { return bytes.Equal(p.Start, r.Anchor) })
+	return settleAfter + time.Duration(position+1)*recoverInterval
+}
+
 // inquireGroup determines the outcome of an undecided parallel commit by querying its other
-// participating shards (invariant 3 of commitGroup). One shard that knows the outcome is enough. If
+// participating shards. One shard that knows the outcome is enough. If
 // the outcome remains unknown, awaited has one key of each shard whose response is still needed.
 func (x *txnParts) inquireGroup(ctx context.Context, own *kvdpb.Prepared) (_ *kvdpb.PartReply, awaited [][]byte, _ error) {
 	type answer struct {
@@ -48,11 +68,15 @@ func (x *txnParts) inquireGroup(ctx context.Context, own *kvdpb.Prepared) (_ *kv
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	answers, asked := make(chan answer, len(own.Participants)), 0
-	for i, other := range own.Participants {
+	others := own.Participants
+	if len(others) > maxMutualRecovery && !bytes.Equal(others[0].Start, own.Anchor) {
+		others = others[:1]
+	}
+	for i, other := range others {
 		if bytes.Equal(other.Start, own.Anchor) {
 			continue
 		}
-		q := &kvdpb.TxnRecord{Txn: own.Txn, Anchor: other.Start, Participants: own.Participants}
+		q := &kvdpb.TxnRecord{Txn: own.Txn, Anchor: other.Start}
 		if s := own.Staged; i < len(s.Generations) && i < len(s.Epochs) {
 			q.Generation, q.Epoch = s.Generations[i], s.Epochs[i]
 		}
@@ -68,6 +92,9 @@ func (x *txnParts) inquireGroup(ctx context.Context, own *kvdpb.Prepared) (_ *kv
 		case kvdpb.PartReply_COMMITTED, kvdpb.PartReply_ABORTED:
 			return a.reply, nil, nil
 		case kvdpb.PartReply_STAGED:
+			if len(others) < len(own.Participants) {
+				return &kvdpb.PartReply{Outcome: kvdpb.PartReply_PENDING}, [][]byte{a.key}, nil
+			}
 		default:
 			result, awaited = a, append(awaited, a.key)
 		}
@@ -76,8 +103,8 @@ func (x *txnParts) inquireGroup(ctx context.Context, own *kvdpb.Prepared) (_ *kv
 }
 
 // answerFrozen responds to a step of a cross-shard transaction while the shard is frozen for a
-// merge. All steps fail, except a query for the outcome of a parallel commit (invariant 7 of
-// [commitGroup]). If the shard froze after that commit began, the response is "aborted".
+// merge. All steps fail, except a query for the outcome of a parallel commit (invariant 5 of
+// [groupPart]). If the shard froze after that commit began, the response is "aborted".
 //
 // A shard freezes only when it has no prepared transactions and no transaction records. That
 // response is therefore safe in both possible cases:

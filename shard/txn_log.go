@@ -99,14 +99,17 @@ func (x *txnParts) decisionApplied(d *decision) {
 				x.t.heads.Applied(txn.Revision, txn.Effects)
 			}
 		}
-		if invariants.Enabled {
+		if invariants.Enabled && !p.lazy {
 			p.w.checkLatched()
 		}
-		x.t.latches.Release(&p.w.guard)
-		x.t.pipeline.Unhold(&p.hold, p.w.out.Size)
-		if p.group != nil {
-			p.group.decisionApplied(p)
+		if g := p.group; g != nil {
+			x.unapplied.CompareAndSwap(g.writes, nil)
+			close(g.writes.applied)
+			p.endTurn()
+		} else {
+			x.t.latches.Release(&p.w.guard)
 		}
+		x.t.pipeline.Unhold(&p.hold, p.w.out.Size)
 	}
 	for _, req := range told {
 		x.t.replyPart(req, &kvdpb.PartReply{})

@@ -15,12 +15,13 @@ import (
 	"github.com/kvd-io/kvd/shard/internal/pipeline"
 	"github.com/kvd-io/kvd/shard/latch"
 	"github.com/kvd-io/kvd/shard/shardstate"
+	"github.com/kvd-io/kvd/version"
 )
 
 // txnParts tracks the cross-shard transactions in which this shard takes part, for one period of
 // ownership ([tenure]). A transaction's latches and writes in one shard are called a part. This
 // type implements the general commit protocol (anchor commit). The parts of parallel commits
-// ([commitGroup]) are in the same table.
+// ([groupPart]) are in the same table.
 //
 // # The protocol
 //
@@ -82,9 +83,8 @@ type txnParts struct {
 	// forgotten remembers the commits whose records were removed. It belongs to the replica, and
 	// outlives this period of ownership.
 	forgotten *forgottenCommits
-	// acknowledged is set while the last parallel commit has been acknowledged to its clients but
-	// not yet applied here. The channel is closed when the commit is applied.
-	acknowledged atomic.Pointer[chan struct{}]
+	// unapplied is set while the commit of a group is queued or in flight.
+	unapplied atomic.Pointer[stagedWrites]
 	// began is when this period of ownership began. blocking counts the transactions whose outcome
 	// other shards have failed to report for a long time (txnPart.awaited).
 	began    time.Time
@@ -97,6 +97,12 @@ type txnParts struct {
 		// because it is handing the shard over.
 		dismissed bool
 		byID      map[string]*txnPart
+		// groups has the commit group whose turn it is, and those that wait for theirs.
+		groups []*txnPart
+		// afterGroups has the Prepare steps that wait for these groups. delayedPrepares counts them
+		// until they have run.
+		afterGroups     []func()
+		delayedPrepares int
 		// learned is the highest commit revision of any cross-shard transaction that this owner has
 		// seen so far.
 		learned int64
@@ -115,6 +121,7 @@ type partPhase uint8
 const (
 	partLatching partPhase = iota
 	partLatched
+	partReserved
 	partPreparing
 	partPrepared
 	partCommitting
@@ -157,14 +164,33 @@ type txnPart struct {
 	// time without a result. It has one key from each of those shards.
 	awaited [][]byte
 
-	// group is set if this owner prepared these writes as part of a parallel commit, which commits
-	// a group of transactions together. members then lists the group's transactions in this shard.
-	// Their chains hold the latches, and the field w holds none.
-	group   *commitGroup
-	members []*parallelPart
-	// done is closed when the commit or abort of the parallel commit has been applied in this
-	// shard.
-	done chan struct{}
+	// aborted is set if a group was aborted while its part was on the way into the log.
+	aborted bool
+
+	// group is set if the part belongs to a commit group that began in this epoch.
+	group *groupPart
+	// users counts the part itself, and the groups that have borrowed its latches.
+	users atomic.Int32
+}
+
+func newPart(x *txnParts, id string) *txnPart {
+	p := &txnPart{x: x, id: id}
+	p.w.first, p.w.t = x.t, x.t
+	p.users.Store(1)
+	return p
+}
+
+// granted reports whether the part has its latches, and has not begun to prepare or commit.
+func (p *txnPart) granted() bool { return p.phase == partLatched || p.phase == partReserved }
+
+// letGo releases a granted part that was removed from the table, or returns borrowed latches.
+func (p *txnPart) letGo() {
+	if p.group != nil {
+		p.x.t.pipeline.Unreserve(&p.hold)
+		p.endTurn()
+	} else if p.users.Add(-1) == 0 {
+		p.w.letGo()
+	}
 }
 
 // settling is the recorded outcome of a cross-shard transaction that some participating shards may
@@ -194,8 +220,8 @@ func (x *txnParts) init(t *tenure, state *shardstate.TxnTable, span keyspace.Spa
 		}
 	}
 	for id, prepared := range state.Prepared {
-		p := &txnPart{x: x, id: id, phase: partPrepared, prepared: prepared}
-		p.w = holder{first: t, t: t}
+		p := newPart(x, id)
+		p.phase, p.prepared = partPrepared, prepared
 		p.setSpans(prepared.GetSpans(), prepared.GetLeases())
 		if prepared.Staged != nil {
 			p.setSpans(p.stagedKeys(), prepared.GetLeases())
@@ -232,14 +258,20 @@ func (t *tenure) doPart(req *Request) {
 		return
 	}
 	switch s := req.Part.GetStep().(type) {
+	case *kvdpb.PartRequest_Acquire:
+		x.doAcquire(req, s.Acquire)
+	case *kvdpb.PartRequest_Stage:
+		x.doStage(req, s.Stage)
+	case *kvdpb.PartRequest_Probe:
+		x.doProbe(req, s.Probe)
 	case *kvdpb.PartRequest_Latch:
 		x.doLatch(req, s.Latch)
 	case *kvdpb.PartRequest_Decide:
-		x.doDecide(req, s.Decide.GetRevision())
+		x.doDecide(req, s.Decide)
 	case *kvdpb.PartRequest_Inquire:
 		x.doInquire(req, s.Inquire)
 	case *kvdpb.PartRequest_Forget:
-		x.forget(string(req.Part.GetTxn()), false)
+		x.forget(string(req.Part.GetTxn()), s.Forget.GetLazy())
 		t.replyPart(req, &kvdpb.PartReply{})
 	case *kvdpb.PartRequest_Scan:
 		x.doScan(req, s.Scan)
@@ -280,10 +312,11 @@ func (x *txnParts) latchedLocked(req *Request) *txnPart {
 func (x *txnParts) take(req *Request) *txnPart {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	p := x.latchedLocked(req)
-	if p != nil {
-		x.removeLocked(p)
+	p := x.mu.byID[string(req.Part.GetTxn())]
+	if p == nil || !p.granted() || req.Part.GetEpoch() != x.t.epoch || x.mu.closed {
+		return nil
 	}
+	x.removeLocked(p)
 	return p
 }
 
@@ -295,11 +328,11 @@ func (x *txnParts) doRelease(req *Request) {
 	x.mu.Lock()
 	p := x.latchedLocked(req)
 	if p == nil && req.Part.GetEpoch() == 0 && !x.mu.closed {
-		if p = x.mu.byID[string(req.Part.GetTxn())]; p != nil && p.phase > partLatched {
+		if p = x.mu.byID[string(req.Part.GetTxn())]; p != nil && p.phase > partReserved {
 			p = nil
 		}
 	}
-	latched := p != nil && p.phase == partLatched
+	latched := p != nil && p.granted()
 	if p != nil {
 		// Remove the transaction from the table. If it is still waiting for its latches,
 		// txnPart.begin will notice the removal once they are granted, and release them.
@@ -307,7 +340,7 @@ func (x *txnParts) doRelease(req *Request) {
 	}
 	x.mu.Unlock()
 	if latched {
-		p.w.letGo()
+		p.letGo()
 	}
 	x.t.replyPart(req, &kvdpb.PartReply{})
 }
@@ -339,8 +372,8 @@ func (p *txnPart) stopWaiting() {
 // doLatch handles a coordinator's request for latches, which is the first step of a cross-shard
 // transaction in this shard.
 func (x *txnParts) doLatch(req *Request, l *kvdpb.PartLatch) {
-	p := &txnPart{x: x, id: string(req.Part.GetTxn()), latch: l, req: req}
-	p.w = holder{first: x.t, t: x.t, req: req}
+	p := newPart(x, string(req.Part.GetTxn()))
+	p.latch, p.req, p.w.req = l, req, req
 	p.setSpans(l.GetSpans(), l.GetLeases())
 	for i := range p.w.spans {
 		if p.w.spans[i].Empty() || !keyspace.All().ContainsSpan(p.w.spans[i]) {
@@ -362,7 +395,7 @@ func (x *txnParts) doLatch(req *Request, l *kvdpb.PartLatch) {
 		req.Done(nil, err)
 		return
 	}
-	if !x.t.pipeline.Gate(p.register) {
+	if x.t.Level() >= version.Level9 || !x.t.pipeline.Gate(p.register) {
 		p.register()
 	}
 }
@@ -385,7 +418,7 @@ func (p *txnPart) acquire() {
 	case latch.Closed:
 		p.refuse(p.x.t.NotOwner())
 	case latch.Granted:
-		p.granted()
+		p.beginOnWorker()
 	}
 }
 
@@ -418,12 +451,11 @@ func (p *txnPart) Latched(_ *latch.Guard, ok bool) {
 		p.refuse(p.w.first.NotOwner())
 		return
 	}
-	p.granted()
+	p.beginOnWorker()
 }
 
-// granted is called once the transaction holds its latches. It continues on a worker goroutine,
-// because the next step may read from disk.
-func (p *txnPart) granted() { p.w.first.cfg.Workers.Go(p.begin) }
+// beginOnWorker is called once the transaction holds its latches. Its scans will use only the store.
+func (p *txnPart) beginOnWorker() { p.x.t.afterApplied(p.w.spans, p.begin) }
 
 // begin reads the values that the coordinator's latch request asked for, and responds to that
 // request. It also starts the timer that releases the latches if the coordinator falls silent.
@@ -451,11 +483,7 @@ func (p *txnPart) begin() {
 	closed := x.mu.closed || x.mu.dismissed || x.mu.byID[p.id] != p
 	if !closed {
 		p.phase = partLatched
-		p.deadline = time.Now().Add(x.t.cfg.waits.latch)
-		p.timer = time.AfterFunc(x.t.cfg.waits.latch, func() { x.expire(p) })
-		if p.req.Session != nil {
-			p.unwatch = context.AfterFunc(p.req.Session, func() { x.orphaned(p) })
-		}
+		p.watchCoordinatorLocked(p.req.Session)
 	}
 	x.mu.Unlock()
 	if closed {
@@ -470,7 +498,7 @@ func (p *txnPart) begin() {
 // expire releases a transaction's latches if its coordinator has sent nothing until the deadline.
 func (x *txnParts) expire(p *txnPart) {
 	x.mu.Lock()
-	if x.mu.byID[p.id] != p || p.phase != partLatched || x.mu.closed {
+	if x.mu.byID[p.id] != p || !p.granted() || x.mu.closed {
 		x.mu.Unlock()
 		return
 	}
@@ -482,7 +510,7 @@ func (x *txnParts) expire(p *txnPart) {
 	x.removeLocked(p)
 	x.mu.Unlock()
 	x.t.counters.expired.Add(1)
-	p.w.letGo()
+	p.letGo()
 }
 
 // orphaned handles the loss of the member that coordinates a transaction. If the transaction has
@@ -492,6 +520,9 @@ func (x *txnParts) orphaned(p *txnPart) {
 	x.mu.Lock()
 	p.orphan = true
 	p.deadline = time.Time{}
+	if p.group != nil {
+		p.deadline = time.Now().Add(x.t.cfg.scaled(reconnectGrace))
+	}
 	x.mu.Unlock()
 	x.expire(p)
 }
@@ -510,18 +541,20 @@ func (x *txnParts) dismiss() {
 	}
 	x.mu.Unlock()
 	for _, p := range latched {
-		p.w.letGo()
+		p.letGo()
 	}
 }
 
 func (x *txnParts) doTouch(req *Request) {
 	x.mu.Lock()
-	p := x.latchedLocked(req)
-	if p != nil {
+	p := x.mu.byID[string(req.Part.GetTxn())]
+	epoch := req.Part.GetEpoch()
+	held := p != nil && p.granted() && (epoch == 0 || epoch == x.t.epoch) && !x.mu.closed
+	if held {
 		p.deadline = time.Now().Add(x.t.cfg.waits.latch)
 	}
 	x.mu.Unlock()
-	if p == nil {
+	if !held {
 		req.Done(nil, ErrLatchLost)
 		return
 	}
@@ -544,7 +577,7 @@ func (x *txnParts) doConfirm(req *Request, c *kvdpb.PartConfirm) {
 			err = x.t.NotOwner()
 		}
 		if p != nil {
-			p.w.letGo()
+			p.letGo()
 		}
 		if err != nil {
 			req.Done(nil, err)
@@ -566,6 +599,10 @@ func (x *txnParts) close() {
 		told = append(told, p.waiting...)
 		p.waiting = nil
 	}
+	for ; len(x.mu.groups) > 1; x.mu.groups = x.mu.groups[:len(x.mu.groups)-1] {
+		told = append(told, x.mu.groups[len(x.mu.groups)-1].req)
+	}
+	x.resumePreparesLocked()
 	x.mu.Unlock()
 	for _, req := range told {
 		req.Done(nil, x.t.NotOwner())

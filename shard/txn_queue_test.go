@@ -55,10 +55,6 @@ func requireNothingWaits(t *testing.T, shards ...*Replica) {
 		release()
 		require.NoError(t, owner.pipeline.Drain(t.Context()))
 	}
-	queues := &shards[0].cfg.Workers.queues
-	queues.mu.Lock()
-	defer queues.mu.Unlock()
-	require.Empty(t, queues.byKey)
 }
 
 // someOf chooses n of the given number of keys, which are spread evenly over the shards.

@@ -95,7 +95,7 @@ func (x *txnParts) recoverOnce() {
 		}
 	}
 	for _, s := range x.mu.records {
-		if now.Sub(s.since) >= settleAfter {
+		if now.Sub(s.since) >= settleDelay(s.record) {
 			records = append(records, s.record)
 		}
 	}
@@ -168,5 +168,5 @@ func (x *txnParts) inquire(ctx context.Context, q *kvdpb.Prepared) {
 		return
 	}
 	x.t.counters.recovered.Add(1)
-	x.decide(string(q.GetTxn()), reply.GetRevision(), false)
+	x.decide(string(q.GetTxn()), reply.GetRevision())
 }

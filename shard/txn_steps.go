@@ -1,6 +1,7 @@
 package shard
 
 import (
+	"bytes"
 	"math"
 	"slices"
 	"time"
@@ -48,6 +49,11 @@ func (x *txnParts) doPrepare(req *Request, prepared *kvdpb.Prepared) {
 		req.Done(nil, ErrLatchLost)
 		return
 	}
+	if len(x.mu.groups) > 0 {
+		x.delayPrepareLocked(req, prepared)
+		x.mu.Unlock()
+		return
+	}
 	if err := p.admits(prepared.GetEffects()); err != nil {
 		x.mu.Unlock()
 		req.Done(nil, err)
@@ -67,6 +73,25 @@ func (x *txnParts) doPrepare(req *Request, prepared *kvdpb.Prepared) {
 		p.w.checkLatched()
 	}
 	x.send(x.prepareStep(p))
+}
+
+// delayPrepareLocked makes a Prepare wait for the commit groups that the shard has admitted. No
+// further group is admitted meanwhile.
+func (x *txnParts) delayPrepareLocked(req *Request, prepared *kvdpb.Prepared) {
+	x.mu.delayedPrepares++
+	x.mu.afterGroups = append(x.mu.afterGroups, func() {
+		x.doPrepare(req, prepared)
+		x.mu.Lock()
+		defer x.mu.Unlock()
+		x.mu.delayedPrepares--
+	})
+}
+
+func (x *txnParts) resumePreparesLocked() {
+	for _, prepare := range x.mu.afterGroups {
+		x.t.cfg.Workers.Go(prepare)
+	}
+	x.mu.afterGroups = nil
 }
 
 // admits validates a coordinator's effects, so that nothing enters the log that could fail to
@@ -119,8 +144,8 @@ func follows(before, e *kvdpb.KeyEffect) bool {
 }
 
 // doDecide records a transaction's outcome, and responds once the shard's log has it.
-func (x *txnParts) doDecide(req *Request, revision int64) {
-	txn := string(req.Part.GetTxn())
+func (x *txnParts) doDecide(req *Request, d *kvdpb.PartDecide) {
+	txn, revision := string(req.Part.GetTxn()), d.GetRevision()
 	x.mu.Lock()
 	p := x.mu.byID[txn]
 	switch {
@@ -129,6 +154,12 @@ func (x *txnParts) doDecide(req *Request, revision int64) {
 		req.Done(nil, x.t.NotOwner())
 	case p != nil && p.phase == partPrepared:
 		p.waiting = append(p.waiting, req)
+		if d.GetLazy() && p.commitLazilyLocked(revision) {
+			x.mu.Unlock()
+			p.endTurn()
+			x.t.pipeline.Decided()
+			return
+		}
 		x.decideLocked(p, revision)
 		x.sendDueLocked()
 		x.mu.Unlock()
@@ -138,15 +169,20 @@ func (x *txnParts) doDecide(req *Request, revision int64) {
 		// to apply. Make the sender retry.
 		x.mu.Unlock()
 		req.Done(nil, x.t.NotOwner())
+	case p != nil && p.group != nil && p.phase == partPreparing:
+		// The abort must follow the part in the log. Make the sender retry.
+		p.aborted = true
+		x.mu.Unlock()
+		req.Done(nil, x.t.NotOwner())
 	default:
 		// Release the latches, so that the transaction cannot prepare here later.
-		latched := p != nil && p.phase == partLatched
+		latched := p != nil && p.granted()
 		if latched {
 			x.removeLocked(p)
 		}
 		x.mu.Unlock()
 		if latched {
-			p.w.letGo()
+			p.letGo()
 		}
 		x.send(x.decisionStep(&decision{txn: txn, revision: revision, waiting: []*Request{req}}))
 	}
@@ -154,11 +190,10 @@ func (x *txnParts) doDecide(req *Request, revision int64) {
 
 // decide queues the outcome of a transaction for the log, if the transaction is prepared here and
 // still undecided. A revision of 0 means an abort.
-func (x *txnParts) decide(id string, revision int64, lazy bool) {
+func (x *txnParts) decide(id string, revision int64) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	if p := x.mu.byID[id]; p != nil && p.phase == partPrepared && !p.decided && !x.mu.closed {
-		p.lazy = lazy
 		x.decideLocked(p, revision)
 		x.sendDueLocked()
 	}
@@ -248,12 +283,17 @@ func (x *txnParts) doInquire(req *Request, q *kvdpb.PartInquire) {
 		return
 	}
 	p := x.mu.byID[string(record.GetTxn())]
-	if p != nil && p.phase == partPrepared && p.prepared.Staged != nil {
+	staged := p != nil && p.phase == partPrepared && p.prepared.Staged != nil
+	if (staged || p != nil && p.group != nil) && !bytes.Equal(record.Anchor, x.t.Served().Start) {
+		// The query is about a shard that was merged into this one. That shard had no part.
+		p, staged = nil, false
+	}
+	if staged {
 		x.mu.Unlock()
 		x.t.replyPart(req, &kvdpb.PartReply{Outcome: kvdpb.PartReply_STAGED})
 		return
 	}
-	pending := p != nil && (p.phase == partCommitting || !q.GetForce())
+	pending := p != nil && (p.phase == partCommitting || p.group != nil || !q.GetForce())
 	mine := p != nil && !pending && p.phase == partLatched
 	if mine {
 		x.removeLocked(p)
@@ -264,7 +304,7 @@ func (x *txnParts) doInquire(req *Request, q *kvdpb.PartInquire) {
 		return
 	}
 	if mine {
-		p.w.letGo()
+		p.letGo()
 	}
 	x.send(x.abortStep(&inquiry{record: record, req: req}))
 }

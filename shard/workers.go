@@ -14,8 +14,6 @@ import (
 type Workers struct {
 	limit     int
 	committer pipeline.GroupCommitter
-	owned     ownedShards
-	queues    txnQueues
 
 	mu struct {
 		sync.Mutex

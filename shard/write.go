@@ -30,7 +30,7 @@ type write struct {
 	// attach keys to a lease (see [attachments]).
 	attached int
 	// chainable means that the request uses only the newest versions of single keys. Such a request
-	// can be committed together with conflicting requests (see [writeChain] and [txnChain]). waited
+	// can be committed together with conflicting requests (see [writeChain]). waited
 	// means that the request had to wait for its latches.
 	chainable, waited bool
 	bounds            eval.Bounds
@@ -52,10 +52,11 @@ func (t *tenure) doWrite(req *Request) {
 		return
 	}
 	if err := t.Serveable(w.spans); err != nil {
-		if !w.beginParallel(heavy) {
-			w.end(err)
-		}
+		w.end(err)
 		return
+	}
+	if w.ranged = heavy; heavy {
+		t.rangeWrites.Add(1)
 	}
 	if len(w.spans) > 0 {
 		t.r.samples.wrote(w.spans[0].Start)
@@ -120,7 +121,7 @@ func (w *write) acquire(heavy bool) {
 		w.end(w.first.NotOwner())
 	case latch.Granted:
 		if heavy {
-			w.first.cfg.Workers.Go(w.evaluate)
+			w.evaluateOnWorker()
 		} else {
 			w.evaluate()
 		}
@@ -137,7 +138,16 @@ func (w *write) Latched(_ *latch.Guard, ok bool) {
 		return
 	}
 	w.waited = true
-	w.first.cfg.Workers.Go(w.evaluate)
+	w.evaluateOnWorker()
+}
+
+func (w *write) evaluateOnWorker() {
+	if w.chainable {
+		w.t.cfg.Workers.Go(w.evaluate)
+	} else {
+		// Bulk deletes and reads at old revisions use only the store.
+		w.t.afterApplied(w.spans, w.evaluate)
+	}
 }
 
 // evaluate computes the effects under the latches, and passes the write to the pipeline.
@@ -212,7 +222,7 @@ func (w *write) compute(reader eval.Reader) (err error) {
 
 // Answer implements pipeline.Sender.
 func (w *write) Answer(o pipeline.Outcome) {
-	w.noteSlow(o.Proposed, o.Answered)
+	w.first.noteSlow(w.out.Txn.Revision, w.began, w.queued, o.Proposed, o.Answered)
 	w.trace.apply(o.Applying)
 	w.succeed(o.Index)
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/kvd-io/kvd/internal/base/invariants"
+	"github.com/kvd-io/kvd/internal/store/overlay"
 	"github.com/kvd-io/kvd/shard/internal/pipeline"
 	"github.com/kvd-io/kvd/shard/latch"
 	"github.com/kvd-io/kvd/shard/ownership"
@@ -34,7 +35,7 @@ import (
 //  3. All latches are held before the revisions are requested, and until the chain has applied.
 //     Reads therefore wait for a chain as they do for a single write.
 //  4. A request joins only if its result does not depend on the numeric values of the revisions
-//     that the chain will get (revisionBound), and if it has the head's auth version.
+//     that the chain will get (overlay.RevisionBound), and if it has the head's auth version.
 //  5. A request without effects reports the revision just before that of the next write in the
 //     chain. By invariant 3, its keys had at that revision the state that it read.
 //
@@ -111,7 +112,7 @@ func (w *write) startChain() bool {
 // chain will get.
 func (w *write) canFollow(head *write, bytes int, floor int64) bool {
 	return w.chainable && w.req.Auth == head.req.Auth &&
-		bytes+w.out.Size <= head.t.cfg.Limits.BatchBytes && revisionBound(w.req.Txn) <= floor
+		bytes+w.out.Size <= head.t.cfg.Limits.BatchBytes && overlay.RevisionBound(w.req.Txn) <= floor
 }
 
 // reachedRevision returns the highest revision that the owner knows to be assigned, without
@@ -187,11 +188,11 @@ func (c *writeChain) Answer(o pipeline.Outcome) {
 		case l.err != nil:
 			l.answer(l.err)
 		case len(l.result.Effects) == 0:
-			resolveResponse(&c.out, l.result)
+			c.out.Assigned().ResolveResponse(l.result)
 			l.out.Txn.Revision = c.out.Txn.Revision - 1 + l.writes
 			l.succeed(o.Index)
 		default:
-			resolveResponse(&c.out, l.result)
+			c.out.Assigned().ResolveResponse(l.result)
 			l.Answer(o)
 		}
 	}

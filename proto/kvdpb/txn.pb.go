@@ -1522,7 +1522,7 @@ func (x *PartStage) GetTransactions() uint32 {
 }
 
 // PartProbe checks that the shard can take part in a commit group. It also registers the shard with
-// leases, and the response lists those that exist.
+// leases.
 type PartProbe struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Leases        []int64                `protobuf:"varint,1,rep,packed,name=leases,proto3" json:"leases,omitempty"`
@@ -2271,9 +2271,14 @@ type PartReply struct {
 	Horizon *int64 `protobuf:"varint,22,opt,name=horizon,proto3,oneof" json:"horizon,omitempty"`
 	// The reply to a PartAcquire has one element in txns for each transaction, the shard's first key
 	// and generation, and floor. Since level 9.
-	Txns          []*GroupTxnReply `protobuf:"bytes,23,rep,name=txns,proto3" json:"txns,omitempty"`
-	FirstKey      []byte           `protobuf:"bytes,24,opt,name=first_key,json=firstKey,proto3" json:"first_key,omitempty"`
-	Generation    uint64           `protobuf:"varint,25,opt,name=generation,proto3" json:"generation,omitempty"`
+	Txns       []*GroupTxnReply `protobuf:"bytes,23,rep,name=txns,proto3" json:"txns,omitempty"`
+	FirstKey   []byte           `protobuf:"bytes,24,opt,name=first_key,json=firstKey,proto3" json:"first_key,omitempty"`
+	Generation uint64           `protobuf:"varint,25,opt,name=generation,proto3" json:"generation,omitempty"`
+	// busy, in the reply to a PartAcquire or PartProbe, means that the shard admits no group now,
+	// because of other transactions.
+	Busy bool `protobuf:"varint,26,opt,name=busy,proto3" json:"busy,omitempty"`
+	// missing_leases lists the leases of a PartProbe that do not exist.
+	MissingLeases []int64 `protobuf:"varint,27,rep,packed,name=missing_leases,json=missingLeases,proto3" json:"missing_leases,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2392,6 +2397,20 @@ func (x *PartReply) GetGeneration() uint64 {
 	return 0
 }
 
+func (x *PartReply) GetBusy() bool {
+	if x != nil {
+		return x.Busy
+	}
+	return false
+}
+
+func (x *PartReply) GetMissingLeases() []int64 {
+	if x != nil {
+		return x.MissingLeases
+	}
+	return nil
+}
+
 // PartValue is a key's newest version; version 0 says that the key does not exist.
 type PartValue struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
@@ -2401,8 +2420,7 @@ type PartValue struct {
 	Mod     int64                  `protobuf:"varint,4,opt,name=mod,proto3" json:"mod,omitempty"`
 	Version int64                  `protobuf:"varint,5,opt,name=version,proto3" json:"version,omitempty"`
 	Lease   int64                  `protobuf:"varint,6,opt,name=lease,proto3" json:"lease,omitempty"`
-	// omitted means that the value is left out, because it was not requested or the reply to a latch
-	// was too large. Since level 5.
+	// omitted means that the reply to a latch was too large to include the value. Since level 5.
 	Omitted       bool `protobuf:"varint,7,opt,name=omitted,proto3" json:"omitted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2650,7 +2668,7 @@ const file_kvdpb_txn_proto_rawDesc = "" +
 	"\n" +
 	"PartForget\x12\x12\n" +
 	"\x04lazy\x18\x01 \x01(\bR\x04lazy\"\v\n" +
-	"\tPartTouch\"\xc5\x03\n" +
+	"\tPartTouch\"\x80\x04\n" +
 	"\tPartReply\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12(\n" +
 	"\x06values\x18\x02 \x03(\v2\x10.kvdpb.PartValueR\x06values\x12\x12\n" +
@@ -2665,7 +2683,9 @@ const file_kvdpb_txn_proto_rawDesc = "" +
 	"\tfirst_key\x18\x18 \x01(\fR\bfirstKey\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x19 \x01(\x04R\n" +
-	"generation\">\n" +
+	"generation\x12\x12\n" +
+	"\x04busy\x18\x1a \x01(\bR\x04busy\x12%\n" +
+	"\x0emissing_leases\x18\x1b \x03(\x03R\rmissingLeases\">\n" +
 	"\aOutcome\x12\v\n" +
 	"\aPENDING\x10\x00\x12\r\n" +
 	"\tCOMMITTED\x10\x01\x12\v\n" +

@@ -23,12 +23,14 @@
 //
 // An owner that gets no decision asks the other shards. It commits if all have staged their parts
 // or one has a commit record, and aborts if one has neither a reservation, a part nor such a
-// record. A shard is identified by its first key, which a split does not move.
+// record. A shard is identified by its first key, which a split does not move. After a merge, a
+// shard answers for the absorbed shard's key too, but never with its own part.
 //
 // # Safety
 //
 //  1. Revisions are requested only while all shards of the group are reserved. A shard requests no
 //     other revision until the decision is queued for its log. So it applies revisions in order.
+//     Its resolved revision stands still from the reservation until the decision is applied.
 //  2. A part is staged only under its reservation, in the epoch that granted it. Acquire is never
 //     repeated for a group. So a part that arrives after its reservation has ended is refused.
 //  3. All reservations exist before the first part is sent. A shard reports an abort only after it

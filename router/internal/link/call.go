@@ -27,6 +27,8 @@ type Call struct {
 	Done chan struct{}
 	Res  Result
 	Err  error
+	// Notify, if set, is called instead. It must not block.
+	Notify func()
 	// Partial, if set, receives the results of a query for resolved revisions as they arrive.
 	Partial func([]Resolved)
 
@@ -51,5 +53,9 @@ func (c *Call) finishLocal(rep *shard.Reply, err error) {
 
 func (c *Call) finish(err error) {
 	c.Err = err
+	if c.Notify != nil {
+		c.Notify()
+		return
+	}
 	c.Done <- struct{}{}
 }

@@ -40,6 +40,9 @@ const (
 	OpTxn
 	// OpPart is a step of a cross-shard transaction, such as latch, prepare or commit.
 	OpPart
+	// OpCrossTxn is a cross-shard transaction for the member's coordinator. It names no shard, and
+	// requires compatibility level 9.
+	OpCrossTxn
 )
 
 // Flags of a request frame.
@@ -181,7 +184,7 @@ func DecodeRequestFrame(b []byte) (f RequestFrame, err error) {
 	if flags&flagAuth != 0 {
 		f.Auth = r.uvarint()
 	}
-	if f.Op < OpRange || f.Op > OpPart || flags&^(flagConfirm|flagReadRev|flagTraced|flagAuth) != 0 {
+	if f.Op < OpRange || f.Op > OpCrossTxn || flags&^(flagConfirm|flagReadRev|flagTraced|flagAuth) != 0 {
 		r.bad = true
 	}
 	f.Body = r.b

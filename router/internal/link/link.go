@@ -120,6 +120,9 @@ func (l *Link) Send(c *Call, size int, encode func(b []byte, id uint64) []byte) 
 		return id, nil
 	}
 	if l.take(id) == nil {
+		if c.Notify != nil {
+			return id, nil // Link.Lost completes the call
+		}
 		// The call is no longer pending, because the connection was lost at the same time. The
 		// handler for that (Link.Lost) will signal c.Done. Consume the signal, so that the call can
 		// be reused.

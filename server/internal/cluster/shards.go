@@ -31,6 +31,7 @@ func (c *Cluster) openShards() (err error) {
 	c.openFitness()
 	c.Router, err = router.New(router.Config{
 		Member: self, Replicas: routerReplicas{&c.replicas, c}, Placement: c.Placement,
+		Sequencer: c.Placement, SequencerMember: c.Placement.SequencerMember,
 		Mesh: c.Mesh, Ask: c.Ask, Connected: c.connected, Near: state.zoneReplicas, Fenced: c.Fenced,
 		AuthOff: c.Auth.Off, NoRoom: capacity.localRefusal, Standby: state.standby, Level: c.Level,
 		Compacted: state.compactRevision, CompactedBefore: state.compactedBefore, Oldest: state.Compacted,

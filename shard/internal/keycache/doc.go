@@ -3,5 +3,5 @@
 // for reads of keys that have not changed.
 //
 // Both are valid for one period of ownership. The owner must report every applied write with
-// [Heads.Applied] before it releases the write's latches.
+// [Heads.Applied] before any request relies on the cache for the write's keys.
 package keycache

@@ -114,13 +114,18 @@ func (p *Pipeline) Stop() {
 	p.mu.steps, p.mu.lazy, p.mu.lazyDecision = nil, 0, false
 	waiting := p.mu.waiting
 	p.mu.waiting = nil
-	p.openGateLocked()
+	reservation := p.mu.reservation
+	p.mu.reservation = nil
+	p.reopenGateLocked()
 	var unsettled []*Write
 	for _, b := range p.mu.inflight {
 		unsettled = append(unsettled, b.writes...)
 	}
 	p.mu.Unlock()
 	p.env.GroupCommitter.ended(p)
+	if reservation != nil {
+		reservation.done(p.env.NotOwner())
+	}
 	for _, b := range waiting {
 		b.done(false)
 	}

@@ -1,26 +1,10 @@
 package pipeline
 
-import (
-	"math"
+import "github.com/kvd-io/kvd/internal/store/overlay"
 
-	"github.com/kvd-io/kvd/mvcc"
-)
-
-// firstProvisional is the first placeholder revision (see [Provisional]). It is above every
-// revision that a sequencer can assign.
-const firstProvisional = math.MaxInt64 - 1<<32
-
-// Provisional returns a placeholder for the revision of the i-th write in a [Write.Chain], for use
-// until the chain has its real revisions. Like real revisions, the placeholders ascend and are
-// above all applied revisions.
-func Provisional(i int) int64 { return firstProvisional + int64(i) }
-
-// Resolve replaces a placeholder revision (see [Provisional]) of a write in w.Chain with the
-// assigned revision. It leaves any other value unchanged.
-func (w *Write) Resolve(revision *int64) {
-	if *revision >= firstProvisional && *revision < Provisional(len(w.Chain)) {
-		*revision = w.Txn.Revision + (*revision - firstProvisional)
-	}
+// Assigned returns the revisions of the writes in w.Chain.
+func (w *Write) Assigned() overlay.Assigned {
+	return overlay.Assigned{First: w.Txn.Revision, Count: len(w.Chain)}
 }
 
 // revisions returns how many revisions the write needs.
@@ -38,18 +22,7 @@ func (w *Write) assign(first int64) {
 	w.Txn.Revision = first
 	for i, link := range w.Chain {
 		link.Txn.Revision = first + int64(i)
-		w.ResolveEffects(link.Txn.Effects)
-	}
-}
-
-// ResolveEffects calls [Write.Resolve] for the revisions in effects.
-func (w *Write) ResolveEffects(effects []mvcc.Effect) {
-	for i := range effects {
-		e := &effects[i]
-		w.Resolve(&e.Create)
-		if e.Ended != nil {
-			w.Resolve(&e.Ended.Create)
-		}
+		w.Assigned().ResolveEffects(link.Txn.Effects)
 	}
 }
 

@@ -47,12 +47,7 @@ type GroupCommitter struct {
 		// waiting are the pipelines with writes to send. running is true while the goroutine runs.
 		waiting []*Pipeline
 		running bool
-		// cross holds the waiting cross-shard writes, in order of arrival. recheck makes the
-		// committer's goroutine check them even if no pipeline is waiting. expiring is true while
-		// the timer that checks them periodically is running.
-		cross             []*CrossWrite
-		recheck, expiring bool
-		delay             decisionDelay
+		delay   decisionDelay
 		// cancelRequest cancels the running sequencer request, and is nil if there is none.
 		// Pipeline.asks is set in each pipeline that shares the request.
 		cancelRequest context.CancelFunc
@@ -114,13 +109,13 @@ func (c *GroupCommitter) run() {
 		for _, p := range all {
 			p.joined = false
 		}
-		running, cross := len(all) > 0 || c.mu.recheck, len(c.mu.cross) > 0
-		c.mu.running, c.mu.recheck = running, false
+		running := len(all) > 0
+		c.mu.running = running
 		c.mu.Unlock()
 		if !running {
 			return
 		}
-		participants = c.runRound(all, participants[:0], cross)
+		participants = c.runRound(all, participants[:0])
 		clear(participants)
 		clear(all)
 	}
@@ -146,11 +141,9 @@ func (c *GroupCommitter) noteRoundSize(writes int) {
 	c.arrived.Store(0)
 }
 
-// runRound performs one group commit. It proposes, in this order:
-//  1. The pipelines' single-shard writes.
-//  2. A group of cross-shard writes, if there are any.
-//  3. The commit decisions of earlier transactions that are due and were not sent with 1 or 2.
-func (c *GroupCommitter) runRound(all []*Pipeline, participants []participant, cross bool) []participant {
+// runRound performs one group commit. It proposes the pipelines' writes, and then the commit
+// decisions that are due and were not sent with those.
+func (c *GroupCommitter) runRound(all []*Pipeline, participants []participant) []participant {
 	var due []*Pipeline
 	count := 0
 	for _, p := range all {
@@ -162,6 +155,8 @@ func (c *GroupCommitter) runRound(all []*Pipeline, participants []participant, c
 			continue
 		}
 		p.turn.Unlock()
+		// A reservation may have waited for writes that were all canceled.
+		p.grantReservation()
 		if decisionDue {
 			due = append(due, p)
 		}
@@ -174,9 +169,6 @@ func (c *GroupCommitter) runRound(all []*Pipeline, participants []participant, c
 		c.requestRevisions(rest[:n])
 		c.propose(rest[:n])
 		rest = rest[n:]
-	}
-	if cross {
-		c.stageGroup(count)
 	}
 	c.sendDecisions(due)
 	return participants
@@ -268,15 +260,12 @@ func (c *GroupCommitter) begin(participants []participant) (context.Context, fun
 }
 
 // ended is called when the ownership of p's shard has ended. It cancels any shared sequencer
-// request that includes p, and rechecks the cross-shard writes that wait for p.
+// request that includes p.
 func (c *GroupCommitter) ended(p *Pipeline) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if p.asks {
 		c.mu.cancelRequest()
-	}
-	if p.crossWrites.Load() > 0 {
-		c.recheckLocked()
 	}
 }
 

@@ -36,10 +36,9 @@
 //     is applied, the queue is held: no queued write asks for a revision, because the transaction's
 //     own revision may still be smaller. Once the queue has been held for a long time, new
 //     transactions wait until the queued writes have left ([Pipeline.Gate]).
-//   - Cross-shard writes of one member get their revisions together, while all of their pipelines
-//     are ready to request revisions. They are proposed as one Prepare in each pipeline (cross.go).
-//     Their decisions wait for the next entry (lazy.go). Such a Prepare holds the queue only until
-//     its decision is queued.
+//   - A parallel commit reserves the pipeline before it gets its revisions elsewhere (reserve.go).
+//     That holds the queue until the commit's decision is queued. The decision waits for the next
+//     entry (lazy.go).
 //   - The entry that completes a merge (Absorb) also needs no revision. It is proposed on its own,
 //     when the queue is not held.
 //

@@ -24,15 +24,7 @@ type Env struct {
 	GroupCommitter *GroupCommitter
 	Sequencer      ownership.Sequencer
 	Limits         Limits
-	// Stage builds the Prepare steps for a group of cross-shard writes, one step for each
-	// participating pipeline. The writes already have their revisions. The committer calls Stage
-	// while it has locked the mutex Pipeline.turn of each of these pipelines.
-	Stage func(group []*CrossWrite) map[*Pipeline]Step
-	// CanStage returns false if a cross-shard commit that includes this shard could not finish now,
-	// for example because the shard lacks quorum.
-	CanStage func() bool
-	// CrossShard counts the cross-shard transactions that enter the log, whether they use the
-	// parallel commit or the coordinator-driven (anchor) commit.
+	// CrossShard counts the anchor commits that enter the log.
 	CrossShard *atomic.Int64
 	// Go runs a task on some other goroutine.
 	Go  func(task func())

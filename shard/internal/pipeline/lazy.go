@@ -7,9 +7,9 @@ import "time"
 // shard's next log entry and share its Raft round trip. The queued lazy steps are proposed just
 // before any entry that has revisions. So writes need not wait until a lazy decision is applied.
 //
-// Delaying a decision has a cost. Until the decision is applied, the transaction's keys stay
-// latched, and watches may not see its events. So a decision is sent as soon as a request waits for
-// a latch or in [Pipeline.Barrier]. Otherwise it is sent after a short delay.
+// Delaying a decision has a cost. Until it is applied, reads of the transaction's keys wait, and
+// watches may not see its events. So a decision is sent as soon as a read or [Pipeline.Barrier]
+// waits. Otherwise it is sent after a short delay, or with the next part if the shard is reserved.
 //
 // A Raft round trip that carries only decisions would delay the next group of cross-shard writes.
 // So while such groups keep arriving, a shard that is not in the current group delays its decisions
@@ -39,9 +39,11 @@ type decisionDelay struct {
 	pipelines []*Pipeline
 	// groups counts the groups of cross-shard writes that were proposed while the commit decisions
 	// were being delayed.
-	groups   int
-	deadline time.Time
-	timer    *time.Timer
+	groups int
+	// lastGroup is the first revision of the last such group.
+	lastGroup int64
+	deadline  time.Time
+	timer     *time.Timer
 }
 
 // Decided must be called, without any lock held, after EnqueueDecisions has queued a decision that
@@ -70,10 +72,14 @@ func (p *Pipeline) Decided() {
 // deadline, so that they can be sent along with later log entries. It is called before another
 // group of cross-shard writes is proposed. Once decisionGroups groups have been proposed during the
 // delay, it sends the decisions now instead.
-func (c *GroupCommitter) extendDelay() {
+func (c *GroupCommitter) extendDelay(group int64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	d := &c.mu.delay
+	if d.lastGroup == group {
+		return
+	}
+	d.lastGroup = group
 	if d.groups++; d.groups >= decisionGroups {
 		c.endDelayLocked()
 	} else if len(d.pipelines) > 0 {
@@ -93,7 +99,7 @@ func (c *GroupCommitter) endDelayLocked() {
 	for _, p := range c.mu.delay.pipelines {
 		p.delays = false
 		p.mu.Lock()
-		if p.mu.lazyDecision {
+		if p.mu.lazyDecision && !p.mu.reserved {
 			p.mu.eager = max(p.mu.eager, 1)
 			c.joinLocked(p)
 		}

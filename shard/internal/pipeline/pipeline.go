@@ -3,7 +3,6 @@ package pipeline
 import (
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -31,16 +30,6 @@ type Pipeline struct {
 	//   - watched: the committer polls the outcomes of the pipeline's proposals.
 	//   - delays: the pipeline has a commit decision that is being delayed.
 	joined, asks, watched, delays bool
-	// crossWrites counts the cross-shard writes that wait in the committer and need this pipeline.
-	// overdueWrites counts those that have waited for gateAfter and are not suspended.
-	crossWrites, overdueWrites atomic.Int64
-	// boarding is this pipeline's temporary state while the committer selects cross-shard writes to
-	// commit together. Only the committer's goroutine uses it.
-	boarding boarding
-	// oldestHold is the first element of mu.held when the committer last looked, and oldestHoldSeen
-	// is when it first saw that element. Only the committer's goroutine uses them.
-	oldestHold     uint64
-	oldestHoldSeen time.Time
 
 	mu struct {
 		sync.Mutex
@@ -70,8 +59,12 @@ type Pipeline struct {
 		held      []uint64
 		heldSince time.Time
 		gated     []func()
-		// stagedLast means that the last revisions were requested for cross-shard writes.
-		stagedLast bool
+		// gateTimer is set from [Pipeline.CloseGate] until the gate opens again.
+		gateTimer *time.Timer
+		// reservation is the pending call of [Pipeline.Reserve], or nil. reserved is set from its
+		// grant until Stage or Unreserve. reservedLast means that no write has left the queue since.
+		reservation            *reservation
+		reserved, reservedLast bool
 		// absorb is set once the command that merges the right neighbor into this shard is queued.
 		absorb *absorption
 		// stopped means that no more writes leave the queue. handed means that [Pipeline.Take] has
@@ -221,15 +214,19 @@ const (
 	// ownNext selects the pipeline's own goroutine, and committerNext selects the [GroupCommitter].
 	ownNext
 	committerNext
+	// reservationNext grants the pending reservation, on the calling goroutine.
+	reservationNext
 )
 
 func (p *Pipeline) nextLocked() next {
 	switch {
+	case p.reservationDueLocked():
+		return reservationNext
 	case p.mu.stopped || p.mu.paused:
 		return nothing
 	case p.ownWorkLocked():
 		return ownNext
-	case p.writesReadyLocked(), p.decisionDueLocked(), p.crossWrites.Load() > 0 && p.openLocked():
+	case p.writesReadyLocked(), p.decisionDueLocked():
 		return committerNext
 	}
 	return nothing
@@ -241,6 +238,8 @@ func (p *Pipeline) hand(n next) {
 		p.Kick()
 	case committerNext:
 		p.env.GroupCommitter.join(p)
+	case reservationNext:
+		p.grantReservation()
 	}
 }
 
@@ -262,7 +261,7 @@ func (p *Pipeline) heldLocked() bool { return len(p.mu.held) > p.mu.passable }
 
 // openLocked reports whether the committer may request revisions for this pipeline.
 func (p *Pipeline) openLocked() bool {
-	return !p.mu.stopped && !p.mu.paused && p.mu.asking == 0 && !p.heldLocked() && !p.ownWorkLocked()
+	return !p.mu.stopped && !p.mu.paused && p.mu.asking == 0 && !p.heldLocked() && !p.ownWorkLocked() && !p.reservationDueLocked()
 }
 
 // writesReadyLocked reports whether the next batch of writes may be sent.

@@ -108,8 +108,8 @@ func (p *Pipeline) gather() (writes []*Write, ticket uint64, decisionDue bool) {
 		}
 		clear(p.mu.queue[:n])
 		p.mu.queue = p.mu.queue[n:]
-		p.mu.stagedLast = false
-		if p.overdueWrites.Load() == 0 {
+		p.mu.reservedLast = false
+		if p.mu.gateTimer == nil {
 			p.openGateLocked()
 		}
 		if len(writes) > 0 {

@@ -126,7 +126,7 @@ func (p *Pipeline) launchSteps() *batch {
 
 // takeStepsLocked removes the first n steps from the queue.
 func (p *Pipeline) takeStepsLocked(n int) []Step {
-	// Reserve capacity for one more step, because launchStaged appends a Prepare.
+	// Reserve capacity for one more step, because Stage appends a Prepare.
 	steps := append(make([]Step, 0, n+1), p.mu.steps[:n]...)
 	p.mu.steps = slices.Delete(p.mu.steps, 0, n)
 	for _, s := range steps {
@@ -163,7 +163,7 @@ func (p *Pipeline) launchStepsLocked(steps []Step, ticket uint64) *batch {
 	cmd, _ := proto.Marshal(&kvdpb.ShardCommand{Command: &kvdpb.ShardCommand_Transactions{Transactions: c}})
 	b := &batch{ticket: ticket, seq: c.Seq, steps: steps, cmd: cmd}
 	for _, s := range steps {
-		if s.Prepare != nil {
+		if s.Prepare != nil && s.Prepare.Staged == nil {
 			s.Hold.ticket = ticket
 			p.mu.held = append(p.mu.held, ticket)
 		}
@@ -182,6 +182,10 @@ func (p *Pipeline) Hold(h *Hold) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.mu.admitted++
+	p.holdLocked(h)
+}
+
+func (p *Pipeline) holdLocked(h *Hold) {
 	p.mu.ticket++
 	h.ticket = p.mu.ticket
 	p.mu.held = append(p.mu.held, h.ticket)

@@ -1,0 +1,201 @@
+package coordinator
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"github.com/kvd-io/kvd/internal/base/process"
+)
+
+const (
+	// maxAdmitted and maxAdmittedBytes limit the transactions that have no response yet.
+	maxAdmitted      = 1 << 16
+	maxAdmittedBytes = 256 << 20
+	// A group has at most maxGroupShards shards, because each shard's log entry lists all of them. It
+	// has at most maxShardTxns transactions and maxShardBytes in each. Its first transaction may
+	// exceed these limits.
+	maxGroupShards = 64
+	maxShardTxns   = 512
+	maxShardBytes  = 1 << 20
+	// tickInterval is how often waiting transactions are checked if nothing else happens.
+	tickInterval = 100 * time.Millisecond
+	// yields limits how often dispatch yields the CPU.
+	yields = 3
+)
+
+func (c *Coordinator) admit(x *txn) {
+	if err := x.plan(c.cfg.Cluster); err != nil {
+		x.Done(nil, 0, err)
+		return
+	}
+	for i := range x.parts {
+		x.size += x.parts[i].bytes
+	}
+	// One transaction with bulk deletes in many shards must leave room for others.
+	x.size, x.began = min(x.size, maxPartBytes), time.Now()
+	c.mu.Lock()
+	if c.mu.admitted >= maxAdmitted || c.mu.admittedBytes+x.size > maxAdmittedBytes {
+		c.mu.Unlock()
+		x.Done(nil, 0, rpctypes.ErrGRPCRequestTooManyRequests)
+		return
+	}
+	defer c.mu.Unlock()
+	c.mu.admitted++
+	c.mu.admittedBytes += x.size
+	c.mu.arrivals++
+	x.arrival, c.mu.queue = c.mu.arrivals, append(c.mu.queue, x)
+	if busy, _ := c.busyLocked(x, x.began); busy {
+		c.tickLaterLocked()
+	} else {
+		c.wakeLocked()
+	}
+}
+
+// finish sends a transaction's response.
+func (c *Coordinator) finish(x *txn, response *pb.TxnResponse, revision int64, err error) {
+	x.leaveSet()
+	if err != nil && x.discard != nil {
+		x.discard()
+	}
+	x.Done(response, revision, err)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.mu.admitted--
+	c.mu.admittedBytes -= x.size
+}
+
+func (c *Coordinator) fail(x *txn, err error) { c.finish(x, nil, 0, err) }
+
+// requeue returns transactions to their old positions in the queue, with new routes.
+func (c *Coordinator) requeue(txns ...*txn) {
+	txns = slices.DeleteFunc(txns, func(x *txn) bool {
+		err := x.plan(c.cfg.Cluster)
+		if err != nil {
+			c.fail(x, err)
+		}
+		return err != nil
+	})
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.requeueLocked(txns)
+}
+
+func (c *Coordinator) requeueLocked(txns []*txn) {
+	if len(txns) > 0 {
+		slices.SortFunc(txns, byArrival)
+		older, _ := slices.BinarySearchFunc(c.mu.queue, txns[len(txns)-1], byArrival)
+		c.mu.queue = slices.Insert(c.mu.queue, older, txns...)
+		slices.SortFunc(c.mu.queue[:older+len(txns)], byArrival)
+		c.wakeLocked()
+	}
+}
+
+func byArrival(a, b *txn) int { return cmp.Compare(a.arrival, b.arrival) }
+
+// free lets other groups use the shards.
+func (c *Coordinator) free(shards ...*participant) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, p := range shards {
+		delete(c.mu.busy, p.id)
+	}
+	c.wakeLocked()
+}
+
+// busyLocked reports whether one of the transaction's shards is busy, and whether one is stalled.
+func (c *Coordinator) busyLocked(x *txn, now time.Time) (busy, stalled bool) {
+	for i := range x.parts {
+		if from, ok := c.mu.busy[x.parts[i].desc.Shard]; ok {
+			busy, stalled = true, stalled || !now.Before(from)
+		}
+	}
+	return busy, stalled
+}
+
+func (c *Coordinator) wakeLocked() {
+	if !c.mu.dispatching && len(c.mu.queue) > 0 {
+		c.mu.dispatching = true
+		go c.dispatch()
+	}
+}
+
+func (c *Coordinator) tickLaterLocked() {
+	if !c.mu.ticking && len(c.mu.queue)+len(c.mu.blocked) > 0 {
+		c.mu.ticking = true
+		time.AfterFunc(tickInterval, c.tick)
+	}
+}
+
+// tick checks the waiting transactions. The blocked ones get another try, because their latches may
+// be free long before those of the running latchSet are.
+func (c *Coordinator) tick() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.mu.ticking = false
+	c.unblockLocked()
+	c.wakeLocked()
+}
+
+// dispatch runs a group of the waiting transactions, if any can start.
+func (c *Coordinator) dispatch() {
+	c.mu.Lock()
+	// The clients of the last group are probably about to send more. On a busy machine, yielding lets
+	// them join this group. On an idle machine, it takes no time.
+	for i := 0; i < yields && len(c.mu.queue) < c.mu.usual; i++ {
+		c.mu.Unlock()
+		process.Yield()
+		c.mu.Lock()
+	}
+	c.mu.dispatching = false
+	g, dropped := c.selectLocked()
+	c.tickLaterLocked()
+	c.mu.Unlock()
+	for _, x := range dropped {
+		c.fail(x, cmp.Or(x.Ctx.Err(), ErrRetry))
+	}
+	if len(g.txns) > 0 {
+		g.run()
+	}
+}
+
+// selectLocked removes the next group from the queue, and the transactions that should not wait any
+// longer.
+//
+// A transaction that has to wait claims its shards, so that later ones cannot starve it. If one of
+// its shards is stalled, it claims nothing. Otherwise the stall would spread to all shards.
+func (c *Coordinator) selectLocked() (g *group, dropped []*txn) {
+	g = &group{c: c, byID: map[uint64]*participant{}}
+	now, stopped, full := time.Now(), c.cfg.Ctx.Err() != nil, false
+	claimed := map[uint64]bool{}
+	c.mu.queue = slices.DeleteFunc(c.mu.queue, func(x *txn) bool {
+		if stopped || x.Ctx.Err() != nil || now.Sub(x.began) >= c.cfg.Timeout {
+			dropped = append(dropped, x)
+			return true
+		}
+		busy, stalled := c.busyLocked(x, now)
+		if !busy && !slices.ContainsFunc(x.parts, func(p part) bool { return claimed[p.desc.Shard] }) {
+			if g.tryAdd(x) {
+				return true
+			}
+			full = true
+		}
+		for i := 0; i < len(x.parts) && !stalled; i++ {
+			claimed[x.parts[i].desc.Shard] = true
+		}
+		return false
+	})
+	for _, p := range g.shards {
+		c.mu.busy[p.id] = now.Add(c.stallTimeout())
+	}
+	if len(g.txns) > 0 {
+		c.mu.usual = max(len(g.txns), c.mu.usual*7/8)
+	}
+	if full {
+		c.wakeLocked()
+	}
+	return g, dropped
+}

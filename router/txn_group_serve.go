@@ -1,0 +1,177 @@
+package router
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	groups "github.com/kvd-io/kvd/internal/store/coordinator"
+	"github.com/kvd-io/kvd/multiraft/peer"
+	"github.com/kvd-io/kvd/mvcc/keyspace"
+	"github.com/kvd-io/kvd/mvcc/writers"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/router/internal/link"
+	"github.com/kvd-io/kvd/shard"
+	"github.com/kvd-io/kvd/shard/ownership"
+	"github.com/kvd-io/kvd/shard/shardstate"
+	"github.com/kvd-io/kvd/version"
+)
+
+// This file connects this member's coordinator of parallel commits to its clients and the owners.
+
+// Do passes a transaction or a Submit step to this member's coordinator. It implements executor.
+func (x *transactions) Do(req *shard.Request) {
+	if x.groups == nil {
+		req.Done(nil, link.ErrNoReplica)
+		return
+	}
+	r := groups.Request{Ctx: req.Ctx, Auth: req.Auth, Writer: req.Writer, Done: func(txn *pb.TxnResponse, revision int64, err error) {
+		switch {
+		case err == nil && txn == nil:
+			req.Done(&shard.Reply{Part: &kvdpb.PartReply{Revision: revision}, Revision: revision}, nil)
+		case err == nil:
+			req.Done(&shard.Reply{Txn: txn, Revision: revision}, nil)
+		case errors.Is(err, groups.ErrLarge):
+			go x.doLarge(req)
+		case errors.Is(err, groups.ErrRetry):
+			// Members of all releases route a request again after this error.
+			req.Done(nil, shard.ErrSpanMoving)
+		case errors.Is(err, groups.ErrUnknown):
+			req.Done(nil, &shard.AmbiguousError{Cause: err})
+		default:
+			req.Done(nil, err)
+		}
+	}}
+	if req.Txn != nil {
+		x.groups.Submit(r, req.Txn)
+		return
+	}
+	var parts []groups.Evaluated
+	for _, p := range req.Part.GetSubmit().GetParts() {
+		effects, subs := shardstate.EffectsOf(p.GetEffects())
+		parts = append(parts, groups.Evaluated{Span: keyspace.Span{Start: p.GetSpan().GetStart(), End: p.GetSpan().GetEnd()}, Effects: effects, Subs: subs})
+	}
+	x.groups.SubmitEvaluated(r, req.Part.GetTxn(), parts)
+}
+
+// forwardedAuth is the context key for the auth version of a request that another member has
+// authorized.
+type forwardedAuth struct{}
+
+// doLarge latches and evaluates a transaction alone. That takes several steps per shard, which are
+// cheapest here, because the coordinator's member usually owns the shards.
+func (x *transactions) doLarge(req *shard.Request) {
+	res, err := x.doAcross(context.WithValue(writers.As(req.Ctx, req.Writer), forwardedAuth{}, req.Auth), req.Txn)
+	if err != nil && judge(err) == unknown {
+		// The error must not be mistaken for a refusal that it wraps.
+		err = &shard.AmbiguousError{Cause: err}
+	} else if errors.Is(err, errTimeout) {
+		err = timeoutError(err)
+	}
+	if err != nil {
+		req.Done(nil, err)
+		return
+	}
+	req.Done(&shard.Reply{Txn: res.Message.(*pb.TxnResponse), Revision: res.Revision}, nil)
+}
+
+// owners implements coordinator.Cluster.
+type owners struct{ *shardClient }
+
+func (o owners) Lookup(key []byte) *kvdpb.Descriptor { return o.routes.lookup(key) }
+
+func (o owners) Owner(shard uint64) uint64 {
+	own, _, _ := o.owner(shard)
+	return own.member
+}
+
+func (o owners) MayUseRemote() bool {
+	return o.level() >= version.Level9 && o.cfg.SequencerMember() == o.cfg.Member
+}
+
+func (o owners) Delivery(err error) groups.Delivery {
+	switch {
+	case judge(err) == unknown || errors.Is(err, errTimeout) || errors.Is(err, context.Canceled) ||
+		errors.Is(err, context.DeadlineExceeded) || errors.Is(err, peer.ErrClosed):
+		return groups.Unknown
+	case errors.Is(err, peer.ErrNotConnected) || errors.Is(err, peer.ErrBacklog):
+		return groups.NotSent
+	case hadNoEffect(err):
+		return groups.Refused
+	case errors.As(err, new(*shard.DamagedError)) || status.Code(err) != codes.Unknown:
+		return groups.Failed
+	}
+	return groups.Unknown
+}
+
+func (o owners) Call(ctx context.Context, key []byte, m *kvdpb.PartRequest) (*kvdpb.PartReply, error) {
+	res, err := o.askOwner(ctx, &op{kind: link.OpPart, part: m, span: keyspace.Key(key)})
+	if err != nil {
+		return nil, err
+	}
+	reply, err := res.partReply()
+	if err == nil {
+		// Send goes only to the known owner, which a lagging local replica must not override.
+		o.routes.learnOwner(res.desc.Shard, res.owner, reply.Epoch)
+	}
+	return reply, err
+}
+
+func (o owners) Send(ctx context.Context, member, shardID uint64, m *kvdpb.PartRequest, done func(*kvdpb.PartReply, error)) {
+	if member != o.cfg.Member {
+		o.sendRemote(ctx, member, shardID, m, done)
+		return
+	}
+	rep, ok := o.cfg.Replicas.Replica(shardID)
+	if !ok {
+		done(nil, link.ErrNoReplica)
+		return
+	}
+	rep.Do(&shard.Request{Ctx: ctx, Part: m, Auth: ownership.AuthExempt, Done: func(reply *shard.Reply, err error) {
+		if err != nil {
+			done(nil, err)
+		} else {
+			done(reply.Part, nil)
+		}
+	}})
+}
+
+func (o owners) sendRemote(ctx context.Context, member, shardID uint64, m *kvdpb.PartRequest, done func(*kvdpb.PartReply, error)) {
+	frame := link.RequestFrame{Op: link.OpPart, Shard: shardID, Body: (&op{kind: link.OpPart, part: m}).body()}
+	if deadline, ok := ctx.Deadline(); ok {
+		frame.Timeout = max(time.Until(deadline), 0) + ownerGrace
+	}
+	var unwatch atomic.Pointer[func() bool]
+	call := &link.Call{}
+	call.Notify = func() {
+		if stop := unwatch.Load(); stop != nil {
+			(*stop)()
+		}
+		if call.Err != nil {
+			o.learnFrom(call.Err)
+			done(nil, ownerContextError(call.Err))
+			return
+		}
+		done((&result{Result: call.Res}).partReply())
+	}
+	l := o.links.To(member)
+	id, err := l.Send(call, len(frame.Body), func(b []byte, id uint64) []byte {
+		frame.ID = id
+		return link.AppendRequestFrame(b, &frame)
+	})
+	if err != nil {
+		done(nil, err)
+		return
+	}
+	stop := context.AfterFunc(ctx, func() {
+		if l.Cancel(id) {
+			done(nil, ctx.Err())
+		}
+	})
+	unwatch.Store(&stop)
+}

@@ -1,0 +1,163 @@
+package shard
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/kvd-io/kvd/internal/base/invariants"
+	"github.com/kvd-io/kvd/mvcc"
+	"github.com/kvd-io/kvd/mvcc/keyspace"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/shard/command"
+	"github.com/kvd-io/kvd/shard/internal/pipeline"
+	"github.com/kvd-io/kvd/version"
+)
+
+// maxInlineStage is the size up to which a part is staged on the caller's goroutine.
+const maxInlineStage = 64 << 10
+
+// doStage logs a commit group's part, if the shard is still reserved for it.
+func (x *txnParts) doStage(req *Request, s *kvdpb.PartStage) {
+	x.mu.Lock()
+	p := x.mu.byID[string(req.Part.GetTxn())]
+	reserved := p != nil && p.phase == partReserved && req.Part.GetEpoch() == x.t.epoch && !x.mu.closed &&
+		bytes.Equal(s.GetAnchor(), p.group.reply.FirstKey)
+	if reserved {
+		p.phase, p.req, p.since = partPreparing, req, time.Now()
+	}
+	x.mu.Unlock()
+	switch {
+	case !reserved:
+		x.doInquire(req, &kvdpb.PartInquire{Record: &kvdpb.TxnRecord{Anchor: s.GetAnchor()}})
+	case len(s.GetWrites().GetBatch()) > maxInlineStage:
+		x.t.cfg.Workers.Go(func() { p.stage(s) })
+	default:
+		p.stage(s)
+	}
+}
+
+func (p *txnPart) stage(s *kvdpb.PartStage) {
+	x := p.x
+	if err := p.buildPrepared(s); err != nil {
+		x.t.log.Error("rejected an invalid part of a cross-shard transaction", zap.Error(err))
+		x.remove(p)
+		p.letGo()
+		p.req.Done(nil, ErrLatchLost)
+		return
+	}
+	if invariants.Enabled {
+		p.w.checkLatched()
+	}
+	x.t.traffic.writes.Add(int64(s.Transactions))
+	x.t.traffic.crossShard.Add(int64(s.Transactions))
+	x.t.pipeline.Stage(pipeline.Step{Prepare: p.prepared, Hold: &p.hold, Done: p.staged})
+}
+
+// buildPrepared sets p.prepared and p.group.writes. It validates the coordinator's writes, so that
+// nothing enters the log that could fail to apply.
+func (p *txnPart) buildPrepared(s *kvdpb.PartStage) error {
+	w, level := s.GetWrites(), p.x.t.Level()
+	txns, err := decodeStaged(w)
+	bulk := command.HasBulkDeletes(w.GetBatch())
+	switch {
+	case err != nil:
+		return err
+	case w.GetFirstRevision() <= p.group.reply.Floor || w.LastRevision < w.FirstRevision ||
+		len(txns) > 0 && (txns[0].Revision < w.FirstRevision || txns[len(txns)-1].Revision > w.LastRevision):
+		return errors.New("its revisions are out of order")
+	case bulk && (level < version.Level9 || !w.DeliverWithDecision):
+		return errors.New("it may not have a bulk delete")
+	}
+	prepared := &kvdpb.Prepared{Txn: []byte(p.id), Anchor: s.Anchor, Participants: s.Participants, Staged: w}
+	if prepared.Spans, err = p.checkEffects(txns); err != nil {
+		return err
+	}
+	slices.Sort(p.w.leases)
+	prepared.Leases = slices.Compact(p.w.leases)
+	if w.DeliverWithDecision && level < version.Level9 {
+		// Older releases deliver events early if they have as many parts as there are participants.
+		own := keyspace.Key(s.Anchor)
+		prepared.Participants = append(slices.Clip(s.Participants), &kvdpb.KeySpan{Start: own.Start, End: own.End})
+		prepared.Staged = &kvdpb.StagedWrites{
+			FirstRevision: w.FirstRevision, LastRevision: w.LastRevision, Batch: w.Batch, Generations: w.Generations, Epochs: w.Epochs,
+		}
+	}
+	p.prepared, p.group.writes = prepared, newStagedWrites(txns, bulk)
+	return nil
+}
+
+// checkEffects checks that the effects are valid and latched. It returns one span that covers them,
+// or none if there are no effects.
+func (p *txnPart) checkEffects(txns []command.Txn) ([]*kvdpb.KeySpan, error) {
+	var hull keyspace.Span
+	for i := range txns {
+		for j := range txns[i].Effects {
+			e := &txns[i].Effects[j]
+			span := spanOfEffect(e)
+			latched := func(p *txnPart) bool { return p.w.coverage().Writes(span) }
+			switch {
+			case span.Empty() || e.Gap || !e.Tombstone && (e.Version < 1 || e.Create < 0 || e.Create >= txns[i].Revision):
+				return nil, fmt.Errorf("revision %d has a malformed write", txns[i].Revision)
+			case !latched(p) && !slices.ContainsFunc(p.group.borrowed, latched):
+				return nil, fmt.Errorf("revision %d writes a key that is not latched", txns[i].Revision)
+			}
+			hull = hullOf([]keyspace.Span{hull, span})
+		}
+	}
+	if hull.Empty() {
+		return nil, nil
+	}
+	return []*kvdpb.KeySpan{{Start: hull.Start, End: hull.End, Write: true}}, nil
+}
+
+func spanOfEffect(e *mvcc.Effect) keyspace.Span {
+	if e.Bulk != nil {
+		return e.BulkSpan()
+	}
+	return keyspace.Key(e.Key)
+}
+
+// staged responds to the Stage step, once the part is applied or the ownership has ended.
+func (p *txnPart) staged(err error) {
+	x, g := p.x, p.group
+	if err != nil {
+		x.remove(p)
+		p.endTurn()
+		p.req.Done(nil, err)
+		return
+	}
+	x.mu.Lock()
+	p.phase, x.mu.learned = partPrepared, max(x.mu.learned, p.prepared.Staged.LastRevision)
+	if p.aborted {
+		x.decideLocked(p, 0)
+		x.sendDueLocked()
+	}
+	x.mu.Unlock()
+	x.t.replyPart(p.req, &kvdpb.PartReply{Outcome: kvdpb.PartReply_STAGED})
+	x.recover()
+	now := time.Now()
+	for i := range g.writes.txns {
+		x.t.noteSlow(g.writes.txns[i].Revision, g.arrived, g.reserved, p.since, now)
+	}
+}
+
+// commitLazilyLocked queues the commit of a group for the shard's next log entry, and makes its
+// writes visible to later ones. The caller must then end the group's turn. It returns false, and
+// does nothing, if the part has to keep its latches until it is applied.
+func (p *txnPart) commitLazilyLocked(revision int64) bool {
+	if p.group == nil || p.decided || p.group.writes.bulk || revision != p.prepared.Staged.LastRevision {
+		return false
+	}
+	previous := p.x.unapplied.Swap(p.group.writes)
+	invariants.Assert(previous == nil, "shard: two commit groups are decided but not applied")
+	p.lazy = true
+	p.x.decideLocked(p, revision)
+	p.x.sendDueLocked()
+	invariants.Assert(p.sent, "shard: the decision of a commit group waits for another transaction")
+	return true
+}
