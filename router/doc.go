@@ -27,8 +27,17 @@
 //
 // Three components build on shardClient: reader (range.go) handles ranges and all other reads at a
 // single revision, staleReader (serializable.go) handles serializable ranges, and transactions
-// (txn.go) handles cross-shard transactions. If one member owns all shards of a transaction, that
-// member commits it (txn_parallel.go). Otherwise the gateway coordinates it (txn_coordinator.go).
+// (txn.go) handles cross-shard transactions.
+//
+// # Cross-shard transactions
+//
+// The gateway sends a transaction that may write to one member (txn_group.go): the owner of all its
+// shards, or else the sequencer's member. That member's coordinator commits it in a group with
+// others (txn_group_serve.go and package internal/store/coordinator). A transaction that is too
+// large for that is latched and evaluated alone (txn_latched.go), and only its effects join a group.
+//
+// Below compatibility level 9, a group needs all its owners on one member. The other transactions
+// use the anchor commit (txn_anchor.go).
 //
 // # Frames and calls
 //
@@ -66,8 +75,8 @@
 // # How the guarantees are checked
 //
 // Assertions check that routes cover a span exactly once, that a cross-shard range keeps to its
-// revision and its limit, and that a commit follows all prepares (invariants.go). Only the owner
-// knows whether a write applied, so the retry rules are covered by
+// revision and its limit (invariants.go), and that an anchor commit follows all prepares. Only the
+// owner knows whether a write applied, so the retry rules are covered by
 // TestLostResponseIsRetriedForReadsButNotWrites, TestLostCommitIsRetriedOnlyIfProvenAborted and the
 // simulator's check that each write takes effect at most once. TestStaleRouteIsCorrected covers
 // stale routes, and TestRangeStreamSendsChunksOfBoundedSize the size of streams.

@@ -44,11 +44,3 @@ func checkRangeAt(req *pb.RangeRequest, resp *pb.RangeResponse, revision int64) 
 		seen[string(kv.Key)] = true
 	}
 }
-
-// checkPrepared asserts that a cross-shard transaction is prepared on all other shards before the
-// commit is sent to the last shard (the anchor).
-func (a *coordinator) checkPrepared() {
-	for _, p := range a.parts[:len(a.parts)-1] {
-		invariants.Assert(p.prepared, "router: a transaction commits before its part %v is prepared", p.extent)
-	}
-}

@@ -7,7 +7,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/kvd-io/kvd/internal/net/peerframe"
-	groups "github.com/kvd-io/kvd/internal/store/coordinator"
+	"github.com/kvd-io/kvd/internal/store/coordinator"
 	"github.com/kvd-io/kvd/multiraft/peer"
 	"github.com/kvd-io/kvd/router/internal/link"
 )
@@ -47,7 +47,7 @@ func New(cfg Config) (*Router, error) {
 	r.reads = &reader{cfg: &r.cfg, shardClient: r.shardClient, stale: r.stale, copies: &copies{cfg: &r.cfg}, near: &nearCopies{cfg: &r.cfg}}
 	r.txns = &transactions{shardClient: r.shardClient, reads: r.reads, tasks: r.tasks}
 	if cfg.Sequencer != nil && cfg.SequencerMember != nil {
-		r.txns.groups = groups.New(groups.Config{
+		r.txns.coordinator = coordinator.New(coordinator.Config{
 			Ctx: r.tasks.ctx, Member: cfg.Member, Cluster: owners{r.shardClient}, Sequencer: cfg.Sequencer,
 			Timeout: cfg.RequestTimeout, Election: cfg.Election,
 		})
@@ -64,8 +64,8 @@ func New(cfg Config) (*Router, error) {
 // closing the peer connections.
 func (r *Router) Farewell(ctx context.Context) error {
 	err := r.links.Drain(ctx)
-	if r.txns.groups != nil {
-		err = errors.Join(err, r.txns.groups.Drain(ctx))
+	if r.txns.coordinator != nil {
+		err = errors.Join(err, r.txns.coordinator.Drain(ctx))
 	}
 	return err
 }

@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/kvd-io/kvd/internal/admission/memlimit"
-	groups "github.com/kvd-io/kvd/internal/store/coordinator"
+	"github.com/kvd-io/kvd/internal/store/coordinator"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/router/internal/link"
@@ -18,14 +18,14 @@ import (
 	"github.com/kvd-io/kvd/shard/eval"
 )
 
-// transactions executes cross-shard transactions, with one [coordinator] per attempt. It also helps
-// shards to finish the transactions of failed coordinators.
+// transactions executes cross-shard transactions. It also helps shards to finish the transactions
+// of failed coordinators.
 type transactions struct {
 	shardClient *shardClient
 	reads       *reader
 	tasks       *tasks
-	// groups is this member's coordinator of parallel commits, or nil if it has none.
-	groups *groups.Coordinator
+	// coordinator runs this member's parallel commits. It is nil if Config has no sequencer.
+	coordinator *coordinator.Coordinator
 	// spreadUntil is the monotonic time at which spreadMemory ends.
 	spreadUntil atomic.Int64
 }
@@ -36,29 +36,27 @@ func (r *Router) Settle(ctx context.Context, record *kvdpb.TxnRecord) error {
 	return r.txns.settle(ctx, record)
 }
 
-// Inquire asks for the outcome of a cross-shard transaction at its anchor, the shard that decides
-// the commit. If the transaction has not committed and its coordinator has stopped responding, the
-// inquiry aborts it.
+// Inquire asks the shard that contains record.Anchor what it knows about a cross-shard transaction.
+// The shard aborts a transaction that it has not logged and whose coordinator is lost.
 func (r *Router) Inquire(ctx context.Context, record *kvdpb.TxnRecord) (*kvdpb.PartReply, error) {
 	return r.txns.inquire(ctx, record, false)
 }
 
-// doAcross executes a cross-shard transaction.
+// doAcross evaluates a cross-shard transaction alone, on this member.
 func (x *transactions) doAcross(ctx context.Context, req *pb.TxnRequest) (Response, error) {
 	if isReadOnly(req) {
 		return x.reads.readAcross(ctx, req)
 	}
-	return x.coordinate(ctx, req, func(ctx context.Context, r *latchedReader) (*eval.Result, error) { return r.evaluate(ctx) })
+	return x.runLatched(ctx, req, func(ctx context.Context, r *latchedReader) (*eval.Result, error) { return r.evaluate(ctx) })
 }
 
-// coordinate executes a cross-shard transaction with this member as the coordinator. It latches the
-// keys of req, calls run to compute the writes, and commits them. It retries attempts that are
-// known not to have committed.
-func (x *transactions) coordinate(ctx context.Context, req *pb.TxnRequest, run evaluator) (Response, error) {
+// runLatched latches the keys of req, calls run to compute the writes, and commits them. It retries
+// attempts that are known not to have committed.
+func (x *transactions) runLatched(ctx context.Context, req *pb.TxnRequest, run evaluator) (Response, error) {
 	f := x.shardClient.takeFlight()
 	defer x.shardClient.putFlight(f)
 	for attempt := 0; ; attempt++ {
-		a := &coordinator{x: x, req: req, run: run, attempt: attempt, id: make([]byte, 16)}
+		a := &latchedTxn{x: x, req: req, run: run, attempt: attempt, id: make([]byte, 16)}
 		// crypto/rand.Read never fails.
 		_, _ = rand.Read(a.id)
 		attemptCtx, discard := memlimit.Temporary(ctx)

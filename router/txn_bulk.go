@@ -20,7 +20,7 @@ type evaluator func(ctx context.Context, r *latchedReader) (*eval.Result, error)
 // TxnIf runs a transaction that may write, but only if the function check returns nil. check runs
 // while all keys of the transaction are latched, and runs again for each retry.
 func (r *Router) TxnIf(ctx context.Context, req *pb.TxnRequest, check func(context.Context) error) (revision int64, err error) {
-	res, err := r.txns.coordinate(ctx, req, func(ctx context.Context, reader *latchedReader) (*eval.Result, error) {
+	res, err := r.txns.runLatched(ctx, req, func(ctx context.Context, reader *latchedReader) (*eval.Result, error) {
 		if err := check(ctx); err != nil {
 			return nil, err
 		}
@@ -36,15 +36,14 @@ func (r *Router) CanDeleteLeased() bool { return r.shardClient.level() >= versio
 // in one revision, as bulk deletes that do not list the individual keys. The spans must hold user
 // keys, be sorted and not overlap. The function check works as in TxnIf.
 func (r *Router) DeleteLeased(ctx context.Context, lease int64, spans []keyspace.Span, check func(context.Context) error) (revision int64, err error) {
-	// Build a transaction that is never evaluated. It only tells the coordinator which spans to
-	// latch.
+	// Build a transaction that is never evaluated. It only lists the spans to latch.
 	latched := &pb.TxnRequest{}
 	for _, span := range spans {
 		keys := subRange(&pb.RangeRequest{}, span)
 		latched.Success = append(latched.Success, &pb.RequestOp{Request: &pb.RequestOp_RequestDeleteRange{
 			RequestDeleteRange: &pb.DeleteRangeRequest{Key: keys.Key, RangeEnd: keys.RangeEnd}}})
 	}
-	res, err := r.txns.coordinate(ctx, latched, func(ctx context.Context, reader *latchedReader) (*eval.Result, error) {
+	res, err := r.txns.runLatched(ctx, latched, func(ctx context.Context, reader *latchedReader) (*eval.Result, error) {
 		if err := check(ctx); err != nil {
 			return nil, err
 		}

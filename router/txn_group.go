@@ -28,7 +28,7 @@ const spreadMemory = 2 * time.Second
 
 // groupsAll reports whether all cross-shard transactions use the parallel commit.
 func (x *transactions) groupsAll() bool {
-	return x.groups != nil && x.shardClient.level() >= version.Level9
+	return x.coordinator != nil && x.shardClient.level() >= version.Level9
 }
 
 // write executes q, a cross-shard transaction that may write.
@@ -115,7 +115,7 @@ func (x *transactions) sendToCoordinator(ctx context.Context, f *flight, q *op, 
 }
 
 // submit commits the transaction, which holds its latches and is evaluated, in a group.
-func (a *coordinator) submit(ctx context.Context) (revision int64, err error) {
+func (a *latchedTxn) submit(ctx context.Context) (revision int64, err error) {
 	step, keys := &kvdpb.PartSubmit{}, make([]eval.Touch, len(a.parts))
 	for i, p := range a.parts {
 		keys[i].Span = p.extent
@@ -150,7 +150,7 @@ func (a *coordinator) submit(ctx context.Context) (revision int64, err error) {
 func (x *transactions) writeBelowLevel9(ctx context.Context, f *flight, q *op) (Response, error) {
 	sc := x.shardClient
 	member, first := x.soleOwner(eval.Spans(q.txn))
-	if member == 0 || x.groups == nil || sc.level() < version.Level6 {
+	if member == 0 || x.coordinator == nil || sc.level() < version.Level6 {
 		return x.doAcross(ctx, q.txn)
 	}
 	var local executor
@@ -168,7 +168,7 @@ func (x *transactions) writeBelowLevel9(ctx context.Context, f *flight, q *op) (
 // takesAtFirstShard reports whether a transaction that was sent to a shard is meant for the
 // coordinator (see writeBelowLevel9).
 func (x *transactions) takesAtFirstShard(req *pb.TxnRequest) bool {
-	if level := x.shardClient.level(); x.groups == nil || level < version.Level6 || level >= version.Level9 {
+	if level := x.shardClient.level(); x.coordinator == nil || level < version.Level6 || level >= version.Level9 {
 		return false
 	}
 	var h txnSpan

@@ -10,7 +10,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	groups "github.com/kvd-io/kvd/internal/store/coordinator"
+	"github.com/kvd-io/kvd/internal/store/coordinator"
 	"github.com/kvd-io/kvd/multiraft/peer"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/mvcc/writers"
@@ -26,37 +26,37 @@ import (
 
 // Do passes a transaction or a Submit step to this member's coordinator. It implements executor.
 func (x *transactions) Do(req *shard.Request) {
-	if x.groups == nil {
+	if x.coordinator == nil {
 		req.Done(nil, link.ErrNoReplica)
 		return
 	}
-	r := groups.Request{Ctx: req.Ctx, Auth: req.Auth, Writer: req.Writer, Done: func(txn *pb.TxnResponse, revision int64, err error) {
+	r := coordinator.Request{Ctx: req.Ctx, Auth: req.Auth, Writer: req.Writer, Done: func(txn *pb.TxnResponse, revision int64, err error) {
 		switch {
 		case err == nil && txn == nil:
 			req.Done(&shard.Reply{Part: &kvdpb.PartReply{Revision: revision}, Revision: revision}, nil)
 		case err == nil:
 			req.Done(&shard.Reply{Txn: txn, Revision: revision}, nil)
-		case errors.Is(err, groups.ErrLarge):
+		case errors.Is(err, coordinator.ErrLarge):
 			go x.doLarge(req)
-		case errors.Is(err, groups.ErrRetry):
+		case errors.Is(err, coordinator.ErrRetry):
 			// Members of all releases route a request again after this error.
 			req.Done(nil, shard.ErrSpanMoving)
-		case errors.Is(err, groups.ErrUnknown):
+		case errors.Is(err, coordinator.ErrUnknown):
 			req.Done(nil, &shard.AmbiguousError{Cause: err})
 		default:
 			req.Done(nil, err)
 		}
 	}}
 	if req.Txn != nil {
-		x.groups.Submit(r, req.Txn)
+		x.coordinator.Submit(r, req.Txn)
 		return
 	}
-	var parts []groups.Evaluated
+	var parts []coordinator.Evaluated
 	for _, p := range req.Part.GetSubmit().GetParts() {
 		effects, subs := shardstate.EffectsOf(p.GetEffects())
-		parts = append(parts, groups.Evaluated{Span: keyspace.Span{Start: p.GetSpan().GetStart(), End: p.GetSpan().GetEnd()}, Effects: effects, Subs: subs})
+		parts = append(parts, coordinator.Evaluated{Span: keyspace.Span{Start: p.GetSpan().GetStart(), End: p.GetSpan().GetEnd()}, Effects: effects, Subs: subs})
 	}
-	x.groups.SubmitEvaluated(r, req.Part.GetTxn(), parts)
+	x.coordinator.SubmitEvaluated(r, req.Part.GetTxn(), parts)
 }
 
 // forwardedAuth is the context key for the auth version of a request that another member has
@@ -94,19 +94,19 @@ func (o owners) MayUseRemote() bool {
 	return o.level() >= version.Level9 && o.cfg.SequencerMember() == o.cfg.Member
 }
 
-func (o owners) Delivery(err error) groups.Delivery {
+func (o owners) Delivery(err error) coordinator.Delivery {
 	switch {
 	case judge(err) == unknown || errors.Is(err, errTimeout) || errors.Is(err, context.Canceled) ||
 		errors.Is(err, context.DeadlineExceeded) || errors.Is(err, peer.ErrClosed):
-		return groups.Unknown
+		return coordinator.Unknown
 	case errors.Is(err, peer.ErrNotConnected) || errors.Is(err, peer.ErrBacklog):
-		return groups.NotSent
+		return coordinator.NotSent
 	case hadNoEffect(err):
-		return groups.Refused
+		return coordinator.Refused
 	case errors.As(err, new(*shard.DamagedError)) || status.Code(err) != codes.Unknown:
-		return groups.Failed
+		return coordinator.Failed
 	}
-	return groups.Unknown
+	return coordinator.Unknown
 }
 
 func (o owners) Call(ctx context.Context, key []byte, m *kvdpb.PartRequest) (*kvdpb.PartReply, error) {

@@ -34,7 +34,7 @@ func backOff(ctx context.Context, attempt int, cause error) {
 // A shard seems to lack quorum if this member is not connected to a majority of the shard's voters.
 // That is only a hint, because this member itself may be partitioned. So awaitOwners asks the
 // owner.
-func (a *coordinator) awaitOwners(ctx context.Context) error {
+func (a *latchedTxn) awaitOwners(ctx context.Context) error {
 	sc := a.x.shardClient
 	connected := func(member uint64) bool { return member == sc.cfg.Member || sc.cfg.Connected(member) }
 	// Skip the first shard. It is latched first, so the transaction holds no latch while it waits

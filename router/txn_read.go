@@ -17,7 +17,7 @@ import (
 
 // wants collects the keys that a transaction will read, so that the owners can return them in their
 // responses to the latch requests. Any other key is fetched on demand.
-func (a *coordinator) wants(req *pb.TxnRequest) {
+func (a *latchedTxn) wants(req *pb.TxnRequest) {
 	value := func(key []byte) {
 		k := keyspace.User(key)
 		if p := a.partOf(k); p != nil {
@@ -70,7 +70,7 @@ func (a *coordinator) wants(req *pb.TxnRequest) {
 
 // wantsLease records the client lease that a put may attach its key to, so that the latch request
 // can check whether the lease exists.
-func (a *coordinator) wantsLease(req *pb.PutRequest) {
+func (a *latchedTxn) wantsLease(req *pb.PutRequest) {
 	if p := a.partOf(keyspace.User(req.Key)); p != nil && req.Lease != 0 {
 		if i, found := slices.BinarySearch(p.leases, req.Lease); !found {
 			p.leases = slices.Insert(p.leases, i, req.Lease)
@@ -80,7 +80,7 @@ func (a *coordinator) wantsLease(req *pb.PutRequest) {
 
 // latchedReader is an eval.Reader for the keys that a cross-shard transaction has latched. It is
 // not safe for concurrent use.
-type latchedReader struct{ a *coordinator }
+type latchedReader struct{ a *latchedTxn }
 
 // Attachable implements eval.Attacher.
 func (l *latchedReader) Attachable(lease int64, key []byte) bool {

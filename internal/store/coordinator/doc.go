@@ -61,6 +61,7 @@
 // A transaction that reads too much for one message fails with [ErrLarge]. The router latches and
 // evaluates it alone, and submits its effects, which join a group like any other transaction.
 //
-// tests/model/parallel.pml checks the safety rules, and the scripts parallel_* in shard/testdata
+// Three models in tests/model check these rules: parallel.pml (atomicity), parallel_order.pml
+// (revisions and reads) and parallel_wait.pml (deadlocks). The scripts parallel_* in shard/testdata
 // run this package against real replicas.
 package coordinator

@@ -15,15 +15,22 @@ import (
 	"github.com/kvd-io/kvd/shard"
 )
 
-// settleTimeout limits how long a coordinator tries to send a transaction's outcome to the
-// participating shards. After that, the owner of the anchor (the shard that holds the commit
-// record) takes over.
-const settleTimeout = 5 * time.Second
+// This file implements the anchor commit, which is used only below level 9. The anchor is the
+// transaction's last shard in key order. All other shards log a prepare, and then the anchor logs
+// the commit. If the anchor's response is lost, the gateway asks the anchor for the outcome.
 
-func (a *coordinator) anchor() *shardPart { return a.parts[len(a.parts)-1] }
+const (
+	// settleTimeout limits how long the gateway tries to send a transaction's outcome to its shards.
+	// After that, the anchor's owner takes over.
+	settleTimeout = 5 * time.Second
+	// askEvery is the interval between queries for the outcome of a commit.
+	askEvery = 20 * time.Millisecond
+)
+
+func (a *latchedTxn) anchor() *shardPart { return a.parts[len(a.parts)-1] }
 
 // record returns the transaction's commit record, without the revision.
-func (a *coordinator) record() *kvdpb.TxnRecord {
+func (a *latchedTxn) record() *kvdpb.TxnRecord {
 	r := &kvdpb.TxnRecord{Txn: a.id, Anchor: a.anchor().spans[0].GetStart()}
 	for _, p := range a.parts[:len(a.parts)-1] {
 		r.Participants = append(r.Participants, &kvdpb.KeySpan{Start: p.extent.Start, End: p.extent.End})
@@ -31,10 +38,9 @@ func (a *coordinator) record() *kvdpb.TxnRecord {
 	return r
 }
 
-// commitAtAnchor runs the anchor commit, which is used below level 9. It prepares all shards except
-// the last, and then commits on the last shard (the anchor). An error of type *errAgain means that
-// the attempt was aborted and can be retried.
-func (a *coordinator) commitAtAnchor(ctx context.Context) (revision int64, err error) {
+// commitAtAnchor commits the evaluated transaction. An error of type *errAgain means that the
+// attempt was aborted and can be retried.
+func (a *latchedTxn) commitAtAnchor(ctx context.Context) (revision int64, err error) {
 	record := a.record()
 	if err := a.prepare(ctx, record); err != nil {
 		a.abort(record)
@@ -70,7 +76,7 @@ func (a *coordinator) commitAtAnchor(ctx context.Context) (revision int64, err e
 
 // prepare sends the prepare step, in parallel, to all of the transaction's shards except the last
 // (the anchor), which gets the commit instead.
-func (a *coordinator) prepare(ctx context.Context, record *kvdpb.TxnRecord) error {
+func (a *latchedTxn) prepare(ctx context.Context, record *kvdpb.TxnRecord) error {
 	var group errgroup.Group
 	for _, p := range a.parts[:len(a.parts)-1] {
 		m := a.request(p)
@@ -97,7 +103,7 @@ var errForgotten = errors.New("the anchor no longer knows whether the transactio
 // outcome finds out whether the transaction committed after its commit request failed with cause.
 // It asks the anchor, the shard that decides the commit. It returns ABORTED only if the transaction
 // never committed and never will, because the caller then runs the transaction again.
-func (a *coordinator) outcome(ctx context.Context, record *kvdpb.TxnRecord, cause error) (*kvdpb.PartReply, error) {
+func (a *latchedTxn) outcome(ctx context.Context, record *kvdpb.TxnRecord, cause error) (*kvdpb.PartReply, error) {
 	if hadNoEffect(cause) {
 		// These errors guarantee that nothing was written.
 		return &kvdpb.PartReply{Outcome: kvdpb.PartReply_ABORTED}, nil
@@ -124,7 +130,7 @@ func (a *coordinator) outcome(ctx context.Context, record *kvdpb.TxnRecord, caus
 }
 
 // abort aborts an attempt whose commit was never sent, or is known never to apply.
-func (a *coordinator) abort(record *kvdpb.TxnRecord) {
+func (a *latchedTxn) abort(record *kvdpb.TxnRecord) {
 	a.stopTouch()
 	a.release(a.parts[len(a.parts)-1:])
 	if len(record.Participants) == 0 {
@@ -141,7 +147,7 @@ func (a *coordinator) abort(record *kvdpb.TxnRecord) {
 
 // settle sends the commit decision to the participating shards in the background. It then tells the
 // shard that holds the commit record (the anchor) that it can remove the record.
-func (a *coordinator) settle(record *kvdpb.TxnRecord) {
+func (a *latchedTxn) settle(record *kvdpb.TxnRecord) {
 	a.x.tasks.run(func(ctx context.Context) {
 		ctx, cancel := context.WithTimeout(ctx, settleTimeout)
 		defer cancel()
@@ -153,4 +159,12 @@ func (a *coordinator) settle(record *kvdpb.TxnRecord) {
 		_, _ = a.x.sendStep(ctx, keyspace.Key(record.Anchor), &kvdpb.PartRequest{
 			Txn: record.Txn, Step: &kvdpb.PartRequest_Forget{Forget: &kvdpb.PartForget{}}}, true)
 	})
+}
+
+// checkPrepared asserts that a cross-shard transaction is prepared on all other shards before the
+// commit is sent to the last shard (the anchor).
+func (a *latchedTxn) checkPrepared() {
+	for _, p := range a.parts[:len(a.parts)-1] {
+		invariants.Assert(p.prepared, "router: a transaction commits before its part %v is prepared", p.extent)
+	}
 }

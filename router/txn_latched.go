@@ -19,8 +19,9 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// coordinator runs one attempt of a cross-shard transaction with the anchor commit protocol. Type
-// txnParts in package shard describes the shards' side of the protocol.
+// latchedTxn is one attempt of a transaction that takes its own latches and is evaluated alone. It
+// serves transactions that a commit group cannot evaluate, such as those that read many keys. Type
+// txnParts in package shard describes the shards' side.
 //
 // # Steps
 //
@@ -29,19 +30,12 @@ import (
 //  2. Evaluate the transaction locally. Release the shards needed only by the branch not taken.
 //  3. If there are no effects, the transaction is a read. Get the current revision while holding
 //     the latches, and have each owner confirm that no other owner had served its shard by then.
-//  4. Otherwise, prepare in parallel on all shards except the anchor, which is the last in key
-//     order. This takes one raft commit.
-//  5. Commit on the anchor, which takes a second raft commit. Then respond to the client, and
-//     notify the participants in the background.
+//  4. Otherwise, submit the effects to a coordinator, which commits them in a group (txn_group.go).
+//     Below level 9, run the anchor commit instead (txn_anchor.go).
 //
-// # What may fail
-//
-// Only the coordinator sends the commit, so until then it can abandon the attempt and start another
-// one with a new id, which the client sees as latency. If the response to the commit is lost, the
-// coordinator asks the anchor, and retries only on proof that the attempt never committed. The
-// client is told that the outcome is unknown if the anchor cannot be reached in time or has no such
-// proof.
-type coordinator struct {
+// Before step 4, a failed attempt has no effect, and the next one starts with a new ID. After that,
+// the transaction is retried only on proof that the attempt will never commit.
+type latchedTxn struct {
 	x   *transactions
 	req *pb.TxnRequest
 	run evaluator
@@ -51,7 +45,7 @@ type coordinator struct {
 	parts   []*shardPart
 	// stopTouch stops the keepalives for the latches.
 	stopTouch func()
-	// mu guards the fields that [coordinator.touch] reads while it sends keepalives for the
+	// mu guards the fields that [latchedTxn.touch] reads while it sends keepalives for the
 	// latches. These are the slice "parts", and the fields "latched" and "prepared" of its
 	// elements.
 	mu sync.Mutex
@@ -107,19 +101,16 @@ func again(err error) error {
 }
 
 const (
-	// touchEvery is how often a transaction's coordinator sends keepalives for the latches that it
-	// holds.
+	// touchEvery is how often a transaction sends keepalives for its latches.
 	touchEvery = 700 * time.Millisecond
 	// releaseTimeout is the timeout for a request that releases latches. After that time, the
 	// latches expire anyway.
 	releaseTimeout = 3 * time.Second
-	// askEvery is the interval between queries for the outcome of a commit.
-	askEvery = 20 * time.Millisecond
 )
 
 // try makes one attempt to execute the transaction: it latches the keys, evaluates the transaction
 // and commits any writes.
-func (a *coordinator) try(ctx context.Context) (Response, error) {
+func (a *latchedTxn) try(ctx context.Context) (Response, error) {
 	if err := a.plan(); err != nil {
 		return Response{}, again(err)
 	}
@@ -166,7 +157,7 @@ func (a *coordinator) try(ctx context.Context) (Response, error) {
 
 // plan divides the key spans that the transaction may touch at shard boundaries, and builds one
 // shardPart per shard.
-func (a *coordinator) plan() error {
+func (a *latchedTxn) plan() error {
 	byShard := map[uint64]*shardPart{}
 	for _, t := range eval.Spans(a.req) {
 		if t.Span.Empty() {
@@ -197,7 +188,7 @@ func (a *coordinator) plan() error {
 // insert adds p, the transaction's state for one shard, to a.parts, and keeps that list in key
 // order. span determines the position. It may be any of the transaction's spans in that shard,
 // because shards do not overlap.
-func (a *coordinator) insert(p *shardPart, span keyspace.Span) {
+func (a *latchedTxn) insert(p *shardPart, span keyspace.Span) {
 	p.extent = span
 	at := len(a.parts)
 	for at > 0 && string(a.parts[at-1].extent.Start) > string(span.Start) {
@@ -219,12 +210,12 @@ func (p *shardPart) cover(span keyspace.Span) {
 
 // request returns a new request for one step of this transaction, such as latch or prepare, in the
 // shard that p describes. The caller must set the field Step.
-func (a *coordinator) request(p *shardPart) *kvdpb.PartRequest {
+func (a *latchedTxn) request(p *shardPart) *kvdpb.PartRequest {
 	return &kvdpb.PartRequest{Txn: a.id, Epoch: p.epoch}
 }
 
 // latch acquires the transaction's latches in all its shards, one shard at a time and in key order.
-func (a *coordinator) latch(ctx context.Context) error {
+func (a *latchedTxn) latch(ctx context.Context) error {
 	for _, p := range a.parts {
 		m := a.request(p)
 		m.Step = &kvdpb.PartRequest_Latch{Latch: &kvdpb.PartLatch{Spans: p.spans, Reads: p.reads, Heads: p.heads, Leases: p.leases}}
@@ -259,7 +250,7 @@ func (a *coordinator) latch(ctx context.Context) error {
 
 // keep starts sending keepalives for the transaction's latches in the background, until a.stopTouch
 // is called.
-func (a *coordinator) keep() {
+func (a *latchedTxn) keep() {
 	ctx, cancel := context.WithCancel(a.x.tasks.ctx)
 	timer := time.AfterFunc(touchEvery, func() { a.touch(ctx) })
 	a.stopTouch = func() {
@@ -268,7 +259,7 @@ func (a *coordinator) keep() {
 	}
 }
 
-func (a *coordinator) touch(ctx context.Context) {
+func (a *latchedTxn) touch(ctx context.Context) {
 	for ctx.Err() == nil {
 		a.mu.Lock()
 		var latched []*shardPart
@@ -296,7 +287,7 @@ func (a *coordinator) touch(ctx context.Context) {
 
 // evaluate evaluates the transaction on the latched keys, and assigns each resulting write to the
 // shardPart of its key.
-func (a *coordinator) evaluate(ctx context.Context) (*eval.Result, error) {
+func (a *latchedTxn) evaluate(ctx context.Context) (*eval.Result, error) {
 	res, err := a.run(ctx, &latchedReader{a: a})
 	if err != nil {
 		return nil, err
@@ -320,7 +311,7 @@ func (a *coordinator) evaluate(ctx context.Context) (*eval.Result, error) {
 }
 
 // partOf returns the shardPart whose key range covers key, or nil.
-func (a *coordinator) partOf(key []byte) *shardPart {
+func (a *latchedTxn) partOf(key []byte) *shardPart {
 	i := sort.Search(len(a.parts), func(i int) bool { return string(key) < string(a.parts[i].extent.End) })
 	if i == len(a.parts) || !a.parts[i].extent.Contains(key) {
 		return nil
@@ -330,7 +321,7 @@ func (a *coordinator) partOf(key []byte) *shardPart {
 
 // narrow releases the latches in the shards that the evaluation neither read nor wrote, and removes
 // those shards from a.parts.
-func (a *coordinator) narrow() {
+func (a *latchedTxn) narrow() {
 	a.mu.Lock()
 	var used, unused []*shardPart
 	for _, p := range a.parts {
@@ -344,7 +335,7 @@ func (a *coordinator) narrow() {
 		a.parts = used
 	} else {
 		// The transaction neither read nor wrote any key. Its response still needs a revision that
-		// a shard owner has confirmed (see coordinator.confirm), so keep the latches in one shard.
+		// a shard owner has confirmed (see latchedTxn.confirm), so keep the latches in one shard.
 		a.parts, unused = unused[:1], unused[1:]
 	}
 	a.mu.Unlock()
@@ -354,7 +345,7 @@ func (a *coordinator) narrow() {
 // release releases the transaction's latches in the given shards, in the background. It includes
 // latches whose request got no response, because they may have been granted and could block a whole
 // shard until they expire.
-func (a *coordinator) release(parts []*shardPart) {
+func (a *latchedTxn) release(parts []*shardPart) {
 	for _, p := range parts {
 		if !p.asked {
 			continue
@@ -372,7 +363,7 @@ func (a *coordinator) release(parts []*shardPart) {
 
 // abandon gives up an attempt before any shard has been prepared. It stops the keepalives and
 // releases all latches.
-func (a *coordinator) abandon() {
+func (a *latchedTxn) abandon() {
 	a.stopTouch()
 	a.release(a.parts)
 }
@@ -380,7 +371,7 @@ func (a *coordinator) abandon() {
 // confirm finishes a cross-shard transaction that writes nothing, and returns its revision. It
 // first gets the current revision while the latches are held. Each shard's owner then confirms that
 // it had not been replaced when that revision was obtained, and releases the latches.
-func (a *coordinator) confirm(ctx context.Context) (int64, error) {
+func (a *latchedTxn) confirm(ctx context.Context) (int64, error) {
 	g, err := a.x.shardClient.current(ctx)
 	if err != nil {
 		return 0, err

@@ -15,7 +15,7 @@ import (
 
 // describeParts formats each shard's portion of a transaction: its spans, with "w" for writes, and
 // the keys that are prefetched with the latches.
-func describeParts(a *coordinator) (out []string) {
+func describeParts(a *latchedTxn) (out []string) {
 	for _, p := range a.parts {
 		s := ""
 		for _, sp := range p.spans {
@@ -40,7 +40,7 @@ func describeParts(a *coordinator) (out []string) {
 // latching in that order prevents deadlocks. Ranges are divided at shard boundaries.
 func TestCrossShardTransactionIsDividedByShardInKeyOrder(t *testing.T) {
 	w := newWorld(t, 1, "g", "p")
-	a := &coordinator{x: w.member(1).router.txns, req: &pb.TxnRequest{
+	a := &latchedTxn{x: w.member(1).router.txns, req: &pb.TxnRequest{
 		Compare: []*pb.Compare{{Key: []byte("z")}},
 		Success: []*pb.RequestOp{
 			{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: &pb.DeleteRangeRequest{Key: []byte("e"), RangeEnd: []byte("k")}}},
