@@ -20,8 +20,8 @@ import (
 )
 
 // latchedTxn is one attempt of a transaction that takes its own latches and is evaluated alone. It
-// serves transactions that a commit group cannot evaluate, such as those that read many keys. Type
-// txnParts in package shard describes the shards' side.
+// serves transactions that a commit group cannot evaluate, such as those that read many keys.
+// Package shard/internal/txn describes the shards' side.
 //
 // # Steps
 //

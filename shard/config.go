@@ -18,6 +18,7 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard/internal/keycache"
+	"github.com/kvd-io/kvd/shard/internal/txn"
 	"github.com/kvd-io/kvd/shard/ownership"
 	"github.com/kvd-io/kvd/version"
 )
@@ -117,7 +118,7 @@ func (w *waits) fill(election time.Duration) {
 	w.freeze = cmp.Or(w.freeze, timeutil.ScaleTimeout(freezeTimeout, election))
 	w.quiet = cmp.Or(w.quiet, timeutil.ScaleTimeout(quietTimeout, election))
 	w.held = cmp.Or(w.held, timeutil.ScaleTimeout(handOverTimeout, election))
-	w.latch = cmp.Or(w.latch, timeutil.ScaleTimeout(partTimeout, election))
+	w.latch = cmp.Or(w.latch, timeutil.ScaleTimeout(txn.LatchTimeout, election))
 }
 
 const (

@@ -29,13 +29,12 @@
 //   - A write acquires its latches and is evaluated (write.go). It waits in the pipeline until the
 //     member's committer gets a revision for it from the sequencer and proposes it, together with
 //     the writes of other shards. No other code gets revisions for writes or proposes them. The
-//     local apply sends the response (machine.go). Transaction commits (txn_commit.go) and a
+//     local apply sends the response (machine.go). Anchor commits (txn_anchor.go) and a
 //     standby's writes (standby.go) take the same path.
 //   - A linearizable read follows the steps of type read, whose comment also explains why one
 //     reading of the sequencer's clock is enough. [Replica.Resolve] does the same for the whole
 //     shard.
-//   - A step of a cross-shard transaction goes to txnParts (txn_parts.go). txn_group.go has the
-//     owner's side of the parallel commit.
+//   - A step of a cross-shard transaction goes to package shard/internal/txn (txn.go).
 //
 // keycache.Heads and keycache.Snapshots cache what single-key writes and reads need from the store.
 // When a tenure ends, the log decides the outcome of the writes still in flight

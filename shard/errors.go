@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/shard/internal/txn"
 )
 
 // A Request fails with one of these errors, an etcd error (package rpctypes) or a context error.
@@ -77,7 +78,7 @@ var ErrSpanMoving = errors.New("the keys are moving to another shard")
 // ErrLatchLost means that a step of a cross-shard transaction arrived after the transaction had
 // lost its latches. The latches expired, or the ownership period that granted them ended. Nothing
 // was written.
-var ErrLatchLost = errors.New("the transaction's latches are not held any more")
+var ErrLatchLost = txn.ErrLatchLost
 
 // ErrPutAndDeleted rejects a transaction that puts a key and then deletes it, while the cluster
 // compatibility level is too low to support that.

@@ -7,12 +7,13 @@ import (
 
 	"github.com/kvd-io/kvd/internal/base/invariants"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
+	"github.com/kvd-io/kvd/shard/internal/latchwait"
 	"github.com/kvd-io/kvd/shard/internal/pipeline"
 	"github.com/kvd-io/kvd/shard/latch"
 )
 
 // holder is the state of a request that has passed admission control, takes latches and gets
-// exactly one response. Client writes, cross-shard transactions and a standby's writes all use it.
+// exactly one response. Client writes, anchor commits and a standby's writes all use it.
 type holder struct {
 	// first is the ownership period ([tenure]) that admitted the request. The field never changes,
 	// so any goroutine may use it to reach state that belongs to the replica, such as the
@@ -23,16 +24,10 @@ type holder struct {
 	t     *tenure
 	req   *Request
 	guard latch.Guard
-	wait  latchWait
+	wait  latchwait.Wait
 	// spans are the keys that the request touches, and latches its latches on them.
 	spans   []keyspace.Span
 	latches []latch.Latch
-	// covered caches the set of latched keys, in the searchable form that [holder.coverage]
-	// returns.
-	covered atomic.Pointer[latch.Coverage]
-	// bulkBytes is the total size of the bulk deletes that the coordinator of a cross-shard
-	// transaction has planned under these latches.
-	bulkBytes atomic.Int64
 	// leases are the client leases that the request may attach keys to (see [attachments]). refused
 	// means that one of these leases does not exist.
 	leases  []int64
@@ -59,15 +54,12 @@ type sender interface {
 	answer(error)
 }
 
-// coverage returns the latched keys in a form that is fast to search.
-func (w *holder) coverage() *latch.Coverage {
-	if c := w.covered.Load(); c != nil {
-		return c
-	}
-	c := latch.CoverageOf(w.latches)
-	w.covered.Store(&c)
-	return &c
+// acquireLatches requests w.latches; see [latchwait.Wait.Acquire].
+func (w *holder) acquireLatches(waiter latchwait.Waiter) latch.Status {
+	return w.wait.Acquire(w.req.Ctx, w.t.latches, &w.guard, w.latches, waiter)
 }
+
+func (w *holder) endLatchWait() { w.wait.End() }
 
 // send passes the evaluated write to the pipeline, which reports the outcome to s.
 func (w *holder) send(s sender) {

@@ -96,12 +96,12 @@ func (w *holder) checkEffects() {
 }
 
 // checkNothingPrepared asserts that no cross-shard transaction is prepared and undecided when a
-// write applies (invariant 3 of [txnParts]). It runs on the apply goroutine. The check is skipped
+// write applies (see package txn). It runs on the apply goroutine. The check is skipped
 // once the ownership has ended, because the replica may then learn of the write from a snapshot
 // with a later state.
 func (t *tenure) checkNothingPrepared() {
-	invariants.Assert(t.Over() || len(t.parts.applied.Prepared) == 0,
-		"shard %d: a write applied while %d transactions are undecided", t.cfg.Shard, len(t.parts.applied.Prepared))
+	invariants.Assert(t.Over() || len(t.r.fsm.Txns.Prepared) == 0,
+		"shard %d: a write applied while %d transactions are undecided", t.cfg.Shard, len(t.r.fsm.Txns.Prepared))
 }
 
 // checkEvents asserts that writes are within the shard's span, and apply in revision order after

@@ -1,7 +1,6 @@
 package shard
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"slices"
@@ -12,7 +11,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/kvd-io/kvd/mvcc/keyspace"
-	"github.com/kvd-io/kvd/shard/latch"
+	"github.com/kvd-io/kvd/shard/internal/spanset"
 )
 
 // Leases is the shard's interface to the rest of the cluster for client leases.
@@ -102,14 +101,6 @@ func appendLeases(ids []int64, txn *pb.TxnRequest) []int64 {
 	return ids
 }
 
-// leaseLatches appends a shared (read) latch for each of the given leases to latches.
-func leaseLatches(latches []latch.Latch, leases []int64) []latch.Latch {
-	for _, id := range leases {
-		latches = append(latches, latch.Latch{Span: keyspace.LeaseLatch(id)})
-	}
-	return latches
-}
-
 // attachable reports whether key may be attached to a lease. The caller holds the lease's latch.
 func (a *attachments) attachable(lease int64, key []byte) bool {
 	a.mu.Lock()
@@ -118,36 +109,17 @@ func (a *attachments) attachable(lease int64, key []byte) bool {
 	return e != nil && e.ready && e.span.Contains(key)
 }
 
-// ensure registers each lease for the given spans, so that their keys can be attached to it, and
+// Ensure registers each lease for the given spans, so that their keys can be attached to it, and
 // then calls done. It does not block. refused means that one of the leases does not exist. That is
 // an error only if the transaction takes a branch that uses this lease.
-func (a *attachments) ensure(leases []int64, spans []keyspace.Span, done func(refused bool, err error)) {
-	a.step(leases, hullOf(spans), false, done)
-}
-
-// hullOf returns the smallest span that contains all of spans.
-func hullOf(spans []keyspace.Span) (hull keyspace.Span) {
-	for _, s := range spans {
-		switch {
-		case s.Empty():
-		case hull.Empty():
-			hull = s
-		default:
-			if bytes.Compare(s.Start, hull.Start) < 0 {
-				hull.Start = s.Start
-			}
-			if bytes.Compare(s.End, hull.End) > 0 {
-				hull.End = s.End
-			}
-		}
-	}
-	return hull
+func (a *attachments) Ensure(leases []int64, spans []keyspace.Span, done func(refused bool, err error)) {
+	a.step(leases, spanset.Hull(spans), false, done)
 }
 
 func (a *attachments) step(leases []int64, span keyspace.Span, refused bool, done func(bool, error)) {
 	for i, id := range leases {
 		rest := leases[i+1:]
-		if a.ready(id, span, func(err error) {
+		if a.Ready(id, span, func(err error) {
 			switch {
 			case errors.Is(err, rpctypes.ErrGRPCLeaseNotFound):
 				a.step(rest, span, true, done)
@@ -164,10 +136,10 @@ func (a *attachments) step(leases []int64, span keyspace.Span, refused bool, don
 	done(refused, nil)
 }
 
-// ready reports whether the shard is registered with a lease, and so may attach the keys of span to
-// it. If not, ready starts the registration unless one is in progress. It passes the result of the
+// Ready reports whether the shard is registered with a lease, and so may attach the keys of span to
+// it. If not, Ready starts the registration unless one is in progress. It passes the result of the
 // registration to the function in the argument later.
-func (a *attachments) ready(id int64, span keyspace.Span, later func(error)) bool {
+func (a *attachments) Ready(id int64, span keyspace.Span, later func(error)) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	e := a.mu.known[id]
@@ -234,8 +206,8 @@ func (a *attachments) forget(id int64) {
 	delete(a.mu.known, id)
 }
 
-// covers reports whether all keys of span may be attached to a lease.
-func (a *attachments) covers(lease int64, span keyspace.Span) bool {
+// Covers reports whether all keys of span may be attached to a lease.
+func (a *attachments) Covers(lease int64, span keyspace.Span) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	e := a.mu.known[lease]

@@ -131,7 +131,7 @@ func (t *tenure) awaitWrites(ctx context.Context, spans []keyspace.Span, answer 
 			return ctx.Err()
 		}
 	}
-	return t.awaitApplied(ctx, t.unappliedIn(spans...))
+	return t.parts.AwaitApplied(ctx, t.parts.UnappliedIn(spans...))
 }
 
 // fence stops puts from attaching keys to a lease that is being revoked. It waits for the puts with

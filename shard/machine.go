@@ -18,6 +18,7 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard/command"
+	"github.com/kvd-io/kvd/shard/internal/txn"
 	"github.com/kvd-io/kvd/shard/shardstate"
 )
 
@@ -44,7 +45,7 @@ type machine struct {
 	published atomic.Int64
 	// forgotten remembers the committed cross-shard transactions whose records were removed
 	// recently.
-	forgotten forgottenCommits
+	forgotten txn.ForgottenCommits
 	// commits are the cross-shard transactions that the entries being applied have committed.
 	commits []crossshard.Commit
 
@@ -104,7 +105,7 @@ func (r *Replica) Close() error {
 	}
 	r.driver.running.Wait()
 	r.applied.close()
-	r.fsm.forgotten.close()
+	r.fsm.forgotten.Close()
 	store := r.store.Load()
 	if store == nil {
 		return nil
@@ -123,7 +124,7 @@ func (m *machine) reload() error {
 	if err := m.Txns.Load(store); err != nil {
 		return err
 	}
-	m.forgotten.skipTo(m.LastRevision)
+	m.forgotten.SkipTo(m.LastRevision)
 	if member := m.r.cfg.crossShard; member != nil {
 		member.Ledger().Skipped(m.LastRevision)
 	}

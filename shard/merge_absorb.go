@@ -52,7 +52,7 @@ func (r *Replica) Absorb(ctx context.Context, attempt uint64, _ bool) error {
 		return fail(&RejectedError{Rejection: shardstate.NoSuchMerge})
 	}
 	if a := r.view.Load().Absorbing; a.GetBegin().GetAttempt() == attempt {
-		t.parts.neighbourSurrendered(absorbedSpan(a))
+		t.parts.NeighborSurrendered(absorbedSpan(a))
 	}
 	if t.served.Load().Overlaps(keyspace.Leases()) {
 		// Checkpoint the client leases, so that they continue in the next epoch with their current

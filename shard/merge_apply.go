@@ -73,7 +73,7 @@ func (m *machine) stageDiscard(staged *mvcc.Batch) error {
 // copied from the right neighbor become part of this shard.
 func (m *machine) stageAbsorb(staged *mvcc.Batch) error {
 	a := m.Absorbing
-	m.forgotten.skipTo(a.Seal.GetRevision())
+	m.forgotten.SkipTo(a.Seal.GetRevision())
 	staged.Absorb(absorbedSpan(a), a.Seal.GetCompactRevision(), a.Seal.GetRevision())
 	err := m.r.store.Load().ScanLocal(chunkRecords, func(name, value []byte) error {
 		c := &kvdpb.ShardAbsorbChunk{}

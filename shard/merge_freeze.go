@@ -63,7 +63,7 @@ func (r *Replica) Freeze(ctx context.Context, attempt, left uint64, right *kvdpb
 	if err != nil {
 		return abort(err)
 	}
-	err = t.parts.settled(patient)
+	err = t.parts.Settled(patient)
 	if err == nil {
 		err = t.stopServing(c)
 	}

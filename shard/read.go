@@ -114,8 +114,8 @@ func (r *read) confirmed(g ownership.Grant, err error) {
 	case latch.Closed:
 		r.done(nil, r.t.NotOwner())
 	case latch.Granted:
-		if r.heavy() || r.t.unappliedIn(r.spans...) != nil {
-			r.t.afterApplied(r.spans, r.look)
+		if r.heavy() || r.t.parts.UnappliedIn(r.spans...) != nil {
+			r.t.parts.AfterApplied(r.spans, r.look)
 		} else {
 			r.look()
 		}
@@ -128,7 +128,7 @@ func (r *read) Latched(_ *latch.Guard, ok bool) {
 		r.done(nil, r.t.NotOwner())
 		return
 	}
-	r.t.afterApplied(r.spans, r.look)
+	r.t.parts.AfterApplied(r.spans, r.look)
 }
 
 // heavy reports whether the read covers a key range, and may therefore be too slow to run on the

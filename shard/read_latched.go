@@ -17,7 +17,7 @@ import (
 // latchedReader reads the newest state of keys that its request has latched. It uses cached key
 // metadata ([keycache.Heads]) if possible, and otherwise a snapshot that it opens on first use. It
 // does not matter when that snapshot is taken: the latches block later writes, and all earlier
-// ones have applied, except for the [stagedWrites] that the reader shows on top of the store.
+// ones have applied, except for the [txn.StagedWrites] that the reader shows on top of the store.
 type latchedReader struct {
 	t  *tenure
 	sn *mvcc.Snapshot
@@ -34,8 +34,8 @@ var noWrites overlay.Writes
 func (r *latchedReader) unapplied() *overlay.Writes {
 	if r.staged == nil {
 		r.staged = &noWrites
-		if w := r.t.parts.unapplied.Load(); w != nil {
-			r.staged = &w.keys
+		if w := r.t.parts.Unapplied(); w != nil {
+			r.staged = w.Keys()
 		}
 	}
 	return r.staged

@@ -12,6 +12,7 @@ import (
 	"github.com/kvd-io/kvd/internal/store/crossshard"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/shard/internal/txn"
 	"github.com/kvd-io/kvd/shard/shardstate"
 	"github.com/kvd-io/kvd/version"
 )
@@ -158,7 +159,7 @@ func txnName(id []byte) string {
 }
 
 func describeStaged(s *kvdpb.StagedWrites) string {
-	txns, err := decodeStaged(s)
+	txns, err := txn.DecodeStaged(s)
 	if err != nil {
 		return err.Error()
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/kvd-io/kvd/shard/command"
 	"github.com/kvd-io/kvd/shard/internal/keycache"
 	"github.com/kvd-io/kvd/shard/internal/pipeline"
+	"github.com/kvd-io/kvd/shard/internal/txn"
 	"github.com/kvd-io/kvd/shard/latch"
 	"github.com/kvd-io/kvd/shard/ownership"
 	"github.com/kvd-io/kvd/shard/shardstate"
@@ -30,7 +31,7 @@ import (
 // Otherwise they fail.
 type tenure struct {
 	// r is the replica. Only the methods of this type use it directly. Components such as readLease
-	// and txnParts call accessor methods instead, for example store and view.
+	// call accessor methods instead, for example store and view.
 	r        *Replica
 	cfg      *Config
 	log      *zap.Logger
@@ -61,7 +62,7 @@ type tenure struct {
 	readLease readLease
 	readings  readings
 	pipeline  *pipeline.Pipeline
-	parts     txnParts
+	parts     *txn.Table
 
 	lessor      *lessor.Lessor
 	leaseLog    leaseRecords
@@ -120,7 +121,7 @@ func newTenure(r *Replica, o ownership.State) *tenure {
 		CrossShard: &r.traffic.crossShard,
 		Limits:     pipeline.Limits{Writes: l.Writes, WriteBytes: l.WriteBytes, BatchWrites: l.BatchWrites, BatchBytes: l.BatchBytes, Depth: l.Depth},
 	})
-	t.parts.init(t, &r.fsm.Txns, r.fsm.Span)
+	t.parts = newTxnTable(t)
 	return t
 }
 
@@ -138,7 +139,7 @@ func (t *tenure) start() {
 func (t *tenure) serve() {
 	if t.phase.CompareAndSwap(phaseWaiting, phaseServing) {
 		t.pipeline.Kick()
-		t.parts.recover()
+		t.parts.Recover()
 		t.lessor.Begin()
 		t.cfg.OnOwner(t.cfg.Shard, true)
 	}
@@ -157,7 +158,7 @@ func (t *tenure) End() {
 	t.cancel()
 	t.pipeline.Stop()
 	t.latches.Close()
-	t.parts.close()
+	t.parts.Close()
 	t.snapshots.Close()
 	t.r.notifyChange()
 	if before == phaseServing {
@@ -241,7 +242,7 @@ func (t *tenure) latch(ctx context.Context, guard *latch.Guard, latches []latch.
 	if err := t.awaitLatches(ctx, guard, latches); err != nil {
 		return err
 	}
-	err := t.awaitApplied(ctx, t.parts.unapplied.Load())
+	err := t.parts.AwaitApplied(ctx, t.parts.Unapplied())
 	if err != nil {
 		t.latches.Release(guard)
 	}

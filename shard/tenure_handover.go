@@ -44,7 +44,7 @@ func (r *Replica) Release(ctx context.Context, to uint64, caughtUp func(ctx cont
 		// checkpoints.
 		r.log.Info("leases could not be checkpointed before the hand-over", zap.Error(err))
 	}
-	hurry := time.AfterFunc(r.cfg.scaled(txnGrace), t.parts.dismiss)
+	hurry := time.AfterFunc(r.cfg.scaled(txnGrace), t.parts.Dismiss)
 	err := t.pipeline.Drain(ctx)
 	hurry.Stop()
 	if err != nil {

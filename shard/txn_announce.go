@@ -10,10 +10,11 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard/command"
+	"github.com/kvd-io/kvd/shard/internal/txn"
 )
 
 // StagedSink is an optional extension of [Sink], a published interface to which no method can be
-// added. A parallel commit ([groupPart]) is committed as soon as every participating shard has
+// added. A parallel commit is committed as soon as every participating shard has
 // logged its part of the writes. So a sink that has seen all parts may deliver their events before
 // the shards log the commit decision.
 //
@@ -66,7 +67,7 @@ func (m *machine) offerStaged(c *kvdpb.ShardTransactions) {
 		o := &offeredPart{group: string(p.Txn), withdrawn: make(chan struct{})}
 		m.r.offered.Store(o)
 		sink.Staged(m.r.cfg.Shard, o.group, len(p.Participants), func() ([]Event, error) {
-			txns, err := decodeStaged(p.Staged)
+			txns, err := txn.DecodeStaged(p.Staged)
 			events := eventsOf(countEffects(txns), txns)
 			o.delivered.Store(&delivery{events: events, at: time.Now()})
 			return events, err
@@ -118,5 +119,26 @@ func (r *Replica) awaitDelivered(ctx context.Context) {
 	case <-o.withdrawn:
 	case <-timeout.C:
 	case <-ctx.Done():
+	}
+}
+
+// acknowledgedTimeout limits how long a serializable read waits until the outcome of a cross-shard
+// transaction is applied. The limit is needed because a serializable read must also succeed without
+// quorum.
+const acknowledgedTimeout = 500 * time.Millisecond
+
+// awaitAcknowledged lets a serializable read on the owner's member see the parallel commits that
+// were acknowledged before the read, as it would see an acknowledged put.
+func (r *Replica) awaitAcknowledged(ctx context.Context) {
+	t := r.tenure.Load()
+	if t == nil || t.parts.Unapplied() == nil {
+		return
+	}
+	start, end, ok := reqctx.ReadScope(ctx)
+	if w := t.parts.UnappliedIn(keyspace.Span{Start: start, End: end}); ok && w != nil {
+		ctx, cancel := context.WithTimeout(ctx, t.cfg.scaled(acknowledgedTimeout))
+		defer cancel()
+		// After an error, the read is merely stale.
+		_ = t.parts.AwaitApplied(ctx, w)
 	}
 }

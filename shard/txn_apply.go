@@ -10,6 +10,7 @@ import (
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard/command"
+	"github.com/kvd-io/kvd/shard/internal/txn"
 	"github.com/kvd-io/kvd/shard/shardstate"
 )
 
@@ -99,7 +100,7 @@ func (m *machine) applyTransactions(staged *mvcc.Batch, c *kvdpb.ShardTransactio
 		// A transaction's record belongs to the shard that holds the key r.Anchor. If a split has
 		// moved that key to the child shard, only the child may remove the record.
 		if r := x.Records[string(txn)]; r != nil && m.Span.Contains(r.GetAnchor()) {
-			m.forgotten.add(r)
+			m.forgotten.Add(r)
 			delete(x.Records, string(txn))
 			staged.DeleteLocal(shardstate.TxnRecordName(txn))
 		}
@@ -126,7 +127,7 @@ func (m *machine) applyTransactions(staged *mvcc.Batch, c *kvdpb.ShardTransactio
 // transaction p to the store's batch. It also adds a record from which the other participating
 // shards can learn that the commit succeeded.
 func (m *machine) commitStaged(staged *mvcc.Batch, p *kvdpb.Prepared) ([]command.Txn, error) {
-	txns, err := decodeStaged(p.Staged)
+	txns, err := txn.DecodeStaged(p.Staged)
 	if err != nil {
 		return nil, err
 	}
@@ -141,19 +142,6 @@ func (m *machine) commitStaged(staged *mvcc.Batch, p *kvdpb.Prepared) ([]command
 	r := &kvdpb.TxnRecord{Txn: p.Txn, Anchor: p.Anchor, Revision: p.Staged.LastRevision, Participants: p.Participants}
 	m.Txns.Records[string(r.Txn)] = r
 	return txns, m.stageCommit(staged, r)
-}
-
-// decodeStaged decodes the writes that a parallel commit has logged in one shard. It returns no
-// writes if s is nil.
-func decodeStaged(s *kvdpb.StagedWrites) ([]command.Txn, error) {
-	if len(s.GetBatch()) == 0 {
-		return nil, nil
-	}
-	var b command.Batch
-	if err := b.Decode(s.Batch); err != nil {
-		return nil, fmt.Errorf("decode staged writes: %w", err)
-	}
-	return b.Txns, nil
 }
 
 // reportCommits adds the cross-shard commits that the store has just applied to the member's ledger

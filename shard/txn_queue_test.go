@@ -151,7 +151,7 @@ func TestCanceledFrontDoesNotTieFreeKeysToALatchedKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		left, right, _ := twoShards(t, "m")
 		answers, release := queueForHotKey(t, left,
-			withTimeout(t, stalledAfter/2, putKeys("hot", "x")), putKeys("hot", "x"), putKeys("a", "x"))
+			withTimeout(t, time.Second/2, putKeys("hot", "x")), putKeys("hot", "x"), putKeys("a", "x"))
 		require.ErrorIs(t, (<-answers[0]).err, context.DeadlineExceeded)
 		await(t, call(left, withTimeout(t, time.Minute, putReq("a", "v"))))
 		await(t, answers[2])

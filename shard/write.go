@@ -14,6 +14,7 @@ import (
 	"github.com/kvd-io/kvd/shard/command"
 	"github.com/kvd-io/kvd/shard/eval"
 	"github.com/kvd-io/kvd/shard/internal/pipeline"
+	"github.com/kvd-io/kvd/shard/internal/txn"
 	"github.com/kvd-io/kvd/shard/latch"
 	"github.com/kvd-io/kvd/shard/ownership"
 	"github.com/kvd-io/kvd/version"
@@ -94,7 +95,7 @@ func (w *write) prepare() (heavy bool) {
 		w.out.Size = len(p.Key) + len(p.Value)
 		if p.Lease != 0 {
 			w.leases = []int64{p.Lease}
-			w.latches = leaseLatches([]latch.Latch{w.one[0]}, w.leases)
+			w.latches = txn.LatchLeases([]latch.Latch{w.one[0]}, w.leases)
 		}
 		return false
 	}
@@ -111,7 +112,7 @@ func (w *write) prepare() (heavy bool) {
 		heavy = heavy || !t.Span.IsKey()
 	}
 	w.leases = leasesOf(w.req.Txn)
-	w.latches = leaseLatches(w.latches, w.leases)
+	w.latches = txn.LatchLeases(w.latches, w.leases)
 	return heavy
 }
 
@@ -128,7 +129,7 @@ func (w *write) acquire(heavy bool) {
 	}
 }
 
-func (w *write) latchWaitCanceled(err error) { w.end(err) }
+func (w *write) LatchWaitCanceled(err error) { w.end(err) }
 
 // Latched implements latch.Waiter.
 func (w *write) Latched(_ *latch.Guard, ok bool) {
@@ -146,7 +147,7 @@ func (w *write) evaluateOnWorker() {
 		w.t.cfg.Workers.Go(w.evaluate)
 	} else {
 		// Bulk deletes and reads at old revisions use only the store.
-		w.t.afterApplied(w.spans, w.evaluate)
+		w.t.parts.AfterApplied(w.spans, w.evaluate)
 	}
 }
 
@@ -291,7 +292,7 @@ func isRead(txn *pb.TxnRequest) bool {
 // attach registers the leases that the write may attach keys to (see [attachments]), and then
 // acquires the write's latches.
 func (w *write) attach(heavy bool) {
-	w.t.attachments.ensure(w.leases, w.spans, func(refused bool, err error) {
+	w.t.attachments.Ensure(w.leases, w.spans, func(refused bool, err error) {
 		if err != nil {
 			w.end(w.first.ReadError(err))
 			return

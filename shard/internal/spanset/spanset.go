@@ -46,3 +46,22 @@ func (s Set) ContainsSpan(span keyspace.Span) bool { return s.from(span.Start).C
 
 // Overlaps reports whether some key of span is in the set.
 func (s Set) Overlaps(span keyspace.Span) bool { return s.from(span.Start).Overlaps(span) }
+
+// Hull returns the smallest span that contains all of spans.
+func Hull(spans []keyspace.Span) (hull keyspace.Span) {
+	for _, s := range spans {
+		switch {
+		case s.Empty():
+		case hull.Empty():
+			hull = s
+		default:
+			if bytes.Compare(s.Start, hull.Start) < 0 {
+				hull.Start = s.Start
+			}
+			if bytes.Compare(s.End, hull.End) > 0 {
+				hull.End = s.End
+			}
+		}
+	}
+	return hull
+}

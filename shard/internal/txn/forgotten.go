@@ -1,4 +1,4 @@
-package shard
+package txn
 
 import (
 	"bytes"
@@ -16,10 +16,10 @@ const (
 	maxForgotten = 1 << 15
 )
 
-// forgottenCommits remembers the committed cross-shard transactions whose records were removed
+// ForgottenCommits remembers the committed cross-shard transactions whose records were removed
 // recently. The shard that decides a transaction (its anchor) needs this to respond to a query for
 // the outcome. A missing record alone does not show whether the transaction never committed, or
-// committed and was cleaned up (invariant 8 of [txnParts]).
+// committed and was cleaned up (invariant 8 of anchor.go).
 //
 // Every replica fills the lists while it applies the log, so a new owner knows which records
 // earlier owners removed. The lists are not part of the replicated state.
@@ -30,7 +30,7 @@ const (
 //
 // Lookups are rare, because they happen only after a lost response. So a lookup scans the lists,
 // and the apply goroutine only has to append to them.
-type forgottenCommits struct {
+type ForgottenCommits struct {
 	mu            sync.Mutex
 	recent, older []forgottenCommit
 	horizon       int64
@@ -44,9 +44,9 @@ type forgottenCommit struct {
 	revision int64
 }
 
-// add remembers the transaction of the record r if it has committed, and ignores it if it was
-// aborted. The apply goroutine calls add before it removes the record.
-func (f *forgottenCommits) add(r *kvdpb.TxnRecord) {
+// Add remembers the transaction of the record r if it has committed, and ignores it if it was
+// aborted. The apply goroutine calls Add before it removes the record.
+func (f *ForgottenCommits) Add(r *kvdpb.TxnRecord) {
 	if r.GetRevision() == 0 {
 		return
 	}
@@ -61,11 +61,11 @@ func (f *forgottenCommits) add(r *kvdpb.TxnRecord) {
 	}
 }
 
-// skipTo records that commits up to the given revision may be missing from f. The apply goroutine
+// SkipTo records that commits up to the given revision may be missing from f. The apply goroutine
 // calls it when the replica opens, installs a snapshot or completes a merge. In these cases the
 // replica gets state without applying the log entries that produced it. So it has not seen which
 // transaction records those entries removed.
-func (f *forgottenCommits) skipTo(revision int64) {
+func (f *ForgottenCommits) SkipTo(revision int64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.horizon = max(f.horizon, revision)
@@ -73,7 +73,7 @@ func (f *forgottenCommits) skipTo(revision int64) {
 
 // lookup returns the commit revision of a transaction whose record was removed, or 0 if f does not
 // remember the transaction. Commits with revisions up to horizon may be missing from f.
-func (f *forgottenCommits) lookup(txn []byte) (revision, horizon int64) {
+func (f *ForgottenCommits) lookup(txn []byte) (revision, horizon int64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, generation := range [][]forgottenCommit{f.recent, f.older} {
@@ -86,7 +86,7 @@ func (f *forgottenCommits) lookup(txn []byte) (revision, horizon int64) {
 	return 0, f.horizon
 }
 
-func (f *forgottenCommits) expire() {
+func (f *ForgottenCommits) expire() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.rotateLocked()
@@ -96,15 +96,15 @@ func (f *forgottenCommits) expire() {
 	}
 }
 
-func (f *forgottenCommits) rotateLocked() {
+func (f *ForgottenCommits) rotateLocked() {
 	for _, c := range f.older {
 		f.horizon = max(f.horizon, c.revision)
 	}
 	f.recent, f.older = nil, f.recent
 }
 
-// close drops everything, so that no timer keeps a closed replica in memory.
-func (f *forgottenCommits) close() {
+// Close drops everything, so that no timer keeps a closed replica in memory.
+func (f *ForgottenCommits) Close() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.rotateLocked()

@@ -1,4 +1,4 @@
-package shard
+package txn
 
 import (
 	"bytes"
@@ -15,6 +15,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard/command"
 	"github.com/kvd-io/kvd/shard/internal/pipeline"
+	"github.com/kvd-io/kvd/shard/internal/spanset"
 	"github.com/kvd-io/kvd/version"
 )
 
@@ -22,10 +23,10 @@ import (
 const maxInlineStage = 64 << 10
 
 // doStage logs a commit group's part, if the shard is still reserved for it.
-func (x *txnParts) doStage(req *Request, s *kvdpb.PartStage) {
+func (x *Table) doStage(req *Request, s *kvdpb.PartStage) {
 	x.mu.Lock()
 	p := x.mu.byID[string(req.Part.GetTxn())]
-	reserved := p != nil && p.phase == partReserved && req.Part.GetEpoch() == x.t.epoch && !x.mu.closed &&
+	reserved := p != nil && p.phase == partReserved && req.Part.GetEpoch() == x.env.Epoch && !x.mu.closed &&
 		bytes.Equal(s.GetAnchor(), p.group.reply.FirstKey)
 	if reserved {
 		p.phase, p.req, p.since = partPreparing, req, time.Now()
@@ -35,34 +36,34 @@ func (x *txnParts) doStage(req *Request, s *kvdpb.PartStage) {
 	case !reserved:
 		x.doInquire(req, &kvdpb.PartInquire{Record: &kvdpb.TxnRecord{Anchor: s.GetAnchor()}})
 	case len(s.GetWrites().GetBatch()) > maxInlineStage:
-		x.t.cfg.Workers.Go(func() { p.stage(s) })
+		x.env.Go(func() { p.stage(s) })
 	default:
 		p.stage(s)
 	}
 }
 
-func (p *txnPart) stage(s *kvdpb.PartStage) {
+func (p *part) stage(s *kvdpb.PartStage) {
 	x := p.x
 	if err := p.buildPrepared(s); err != nil {
-		x.t.log.Error("rejected an invalid part of a cross-shard transaction", zap.Error(err))
+		x.env.Log.Error("rejected an invalid part of a cross-shard transaction", zap.Error(err))
 		x.remove(p)
 		p.letGo()
 		p.req.Done(nil, ErrLatchLost)
 		return
 	}
 	if invariants.Enabled {
-		p.w.checkLatched()
+		p.checkLatched()
 	}
-	x.t.traffic.writes.Add(int64(s.Transactions))
-	x.t.traffic.crossShard.Add(int64(s.Transactions))
-	x.t.pipeline.Stage(pipeline.Step{Prepare: p.prepared, Hold: &p.hold, Done: p.staged})
+	x.env.Counters.Writes.Add(int64(s.Transactions))
+	x.env.Counters.CrossShard.Add(int64(s.Transactions))
+	x.env.Pipeline.Stage(pipeline.Step{Prepare: p.prepared, Hold: &p.hold, Done: p.staged})
 }
 
 // buildPrepared sets p.prepared and p.group.writes. It validates the coordinator's writes, so that
 // nothing enters the log that could fail to apply.
-func (p *txnPart) buildPrepared(s *kvdpb.PartStage) error {
-	w, level := s.GetWrites(), p.x.t.Level()
-	txns, err := decodeStaged(w)
+func (p *part) buildPrepared(s *kvdpb.PartStage) error {
+	w, level := s.GetWrites(), p.x.env.Level()
+	txns, err := DecodeStaged(w)
 	bulk := command.HasBulkDeletes(w.GetBatch())
 	switch {
 	case err != nil:
@@ -77,8 +78,8 @@ func (p *txnPart) buildPrepared(s *kvdpb.PartStage) error {
 	if prepared.Spans, err = p.checkEffects(txns); err != nil {
 		return err
 	}
-	slices.Sort(p.w.leases)
-	prepared.Leases = slices.Compact(p.w.leases)
+	slices.Sort(p.leases)
+	prepared.Leases = slices.Compact(p.leases)
 	if w.DeliverWithDecision && level < version.Level9 {
 		// Older releases deliver events early if they have as many parts as there are participants.
 		own := keyspace.Key(s.Anchor)
@@ -93,20 +94,20 @@ func (p *txnPart) buildPrepared(s *kvdpb.PartStage) error {
 
 // checkEffects checks that the effects are valid and latched. It returns one span that covers them,
 // or none if there are no effects.
-func (p *txnPart) checkEffects(txns []command.Txn) ([]*kvdpb.KeySpan, error) {
+func (p *part) checkEffects(txns []command.Txn) ([]*kvdpb.KeySpan, error) {
 	var hull keyspace.Span
 	for i := range txns {
 		for j := range txns[i].Effects {
 			e := &txns[i].Effects[j]
 			span := spanOfEffect(e)
-			latched := func(p *txnPart) bool { return p.w.coverage().Writes(span) }
+			latched := func(p *part) bool { return p.coverage().Writes(span) }
 			switch {
 			case span.Empty() || e.Gap || !e.Tombstone && (e.Version < 1 || e.Create < 0 || e.Create >= txns[i].Revision):
 				return nil, fmt.Errorf("revision %d has a malformed write", txns[i].Revision)
 			case !latched(p) && !slices.ContainsFunc(p.group.borrowed, latched):
 				return nil, fmt.Errorf("revision %d writes a key that is not latched", txns[i].Revision)
 			}
-			hull = hullOf([]keyspace.Span{hull, span})
+			hull = spanset.Hull([]keyspace.Span{hull, span})
 		}
 	}
 	if hull.Empty() {
@@ -123,7 +124,7 @@ func spanOfEffect(e *mvcc.Effect) keyspace.Span {
 }
 
 // staged responds to the Stage step, once the part is applied or the ownership has ended.
-func (p *txnPart) staged(err error) {
+func (p *part) staged(err error) {
 	x, g := p.x, p.group
 	if err != nil {
 		x.remove(p)
@@ -138,18 +139,18 @@ func (p *txnPart) staged(err error) {
 		x.sendDueLocked()
 	}
 	x.mu.Unlock()
-	x.t.replyPart(p.req, &kvdpb.PartReply{Outcome: kvdpb.PartReply_STAGED})
-	x.recover()
+	x.reply(p.req, &kvdpb.PartReply{Outcome: kvdpb.PartReply_STAGED})
+	x.Recover()
 	now := time.Now()
 	for i := range g.writes.txns {
-		x.t.noteSlow(g.writes.txns[i].Revision, g.arrived, g.reserved, p.since, now)
+		x.env.NoteSlow(g.writes.txns[i].Revision, g.arrived, g.reserved, p.since, now)
 	}
 }
 
 // commitLazilyLocked queues the commit of a group for the shard's next log entry, and makes its
 // writes visible to later ones. The caller must then end the group's turn. It returns false, and
 // does nothing, if the part has to keep its latches until it is applied.
-func (p *txnPart) commitLazilyLocked(revision int64) bool {
+func (p *part) commitLazilyLocked(revision int64) bool {
 	if p.group == nil || p.decided || p.group.writes.bulk || revision != p.prepared.Staged.LastRevision {
 		return false
 	}

@@ -1,4 +1,4 @@
-package shard
+package txn
 
 import (
 	"context"
@@ -8,20 +8,8 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/kvd-io/kvd/internal/base/timeutil"
-	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
-
-// TxnResolver finishes cross-shard transactions whose coordinator has failed. Package router
-// implements it.
-type TxnResolver interface {
-	// Inquire queries a transaction's outcome from the shard that decides it, which is the shard
-	// that holds record.Anchor.
-	Inquire(ctx context.Context, record *kvdpb.TxnRecord) (*kvdpb.PartReply, error)
-	// Settle tells all participants the outcome, and returns nil once each of
-	// them has applied it.
-	Settle(ctx context.Context, record *kvdpb.TxnRecord) error
-}
 
 const (
 	// A shard queries the outcome of a prepared transaction after it has waited for inquireAfter,
@@ -38,28 +26,28 @@ const (
 	recoverParallel = 16
 )
 
-// recover starts a goroutine that finishes the cross-shard transactions that their coordinators
+// Recover starts a goroutine that finishes the cross-shard transactions that their coordinators
 // have left unfinished. The goroutine exits when the shard has no prepared transactions and no
 // transaction records.
-func (x *txnParts) recover() {
-	if x.t.cfg.Txns == nil {
+func (x *Table) Recover() {
+	if x.env.Resolver == nil {
 		return
 	}
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	if x.mu.recovering || x.mu.closed || x.idleLocked() || !x.t.Serves() {
+	if x.mu.recovering || x.mu.closed || x.idleLocked() || !x.env.Serves() {
 		return
 	}
 	x.mu.recovering = true
-	x.t.goroutines.Go(func() {
-		for timeutil.Sleep(x.t.ctx, recoverInterval) && !x.recovered() {
+	x.env.Goroutines.Go(func() {
+		for timeutil.Sleep(x.env.Ctx, recoverInterval) && !x.recovered() {
 			x.recoverOnce()
 		}
 	})
 }
 
 // idleLocked reports whether the shard has no prepared transactions and no transaction records.
-func (x *txnParts) idleLocked() bool {
+func (x *Table) idleLocked() bool {
 	if len(x.mu.records) > 0 {
 		return false
 	}
@@ -72,7 +60,7 @@ func (x *txnParts) idleLocked() bool {
 }
 
 // recovered reports whether recovery has no work left, and then marks its goroutine as stopped.
-func (x *txnParts) recovered() bool {
+func (x *Table) recovered() bool {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	if x.idleLocked() {
@@ -84,7 +72,7 @@ func (x *txnParts) recovered() bool {
 
 // recoverOnce queries the outcomes of transactions that have been prepared for too long, and
 // resends old recorded outcomes to their participating shards.
-func (x *txnParts) recoverOnce() {
+func (x *Table) recoverOnce() {
 	now := time.Now()
 	var questions []*kvdpb.Prepared
 	var records []*kvdpb.TxnRecord
@@ -100,7 +88,7 @@ func (x *txnParts) recoverOnce() {
 		}
 	}
 	x.mu.Unlock()
-	ctx, cancel := context.WithTimeout(x.t.ctx, inquiryTimeout)
+	ctx, cancel := context.WithTimeout(x.env.Ctx, inquiryTimeout)
 	defer cancel()
 	var g errgroup.Group
 	g.SetLimit(recoverParallel)
@@ -112,8 +100,8 @@ func (x *txnParts) recoverOnce() {
 	}
 	for _, r := range records {
 		g.Go(func() error {
-			if err := x.t.cfg.Txns.Settle(ctx, r); err != nil {
-				x.t.log.Debug("a transaction's participants cannot all be told its outcome yet", zap.Error(err))
+			if err := x.env.Resolver.Settle(ctx, r); err != nil {
+				x.env.Log.Debug("a transaction's participants cannot all be told its outcome yet", zap.Error(err))
 				return nil
 			}
 			x.forget(string(r.GetTxn()), false)
@@ -124,49 +112,26 @@ func (x *txnParts) recoverOnce() {
 	_ = g.Wait()
 	// Wake the pipeline, because queuing the removal of a transaction record (Forget) does not wake
 	// it.
-	x.t.pipeline.Kick()
-}
-
-// neighbourSurrendered is called when the right neighbor has given up its keys (span) in a merge.
-// The neighbor can no longer commit the cross-shard transactions whose outcome it was to decide. So
-// this shard aborts those transactions, both those that are prepared here now and those that
-// prepare later (invariant 7 of [txnParts]).
-func (x *txnParts) neighbourSurrendered(span keyspace.Span) {
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	x.mu.surrendered = &span
-	x.abortSurrenderedLocked()
-}
-
-func (x *txnParts) abortSurrenderedLocked() {
-	if x.mu.surrendered == nil || x.mu.closed {
-		return
-	}
-	for _, p := range x.mu.byID {
-		if p.phase == partPrepared && !p.decided && x.mu.surrendered.Contains(p.prepared.GetAnchor()) {
-			x.decideLocked(p, 0)
-		}
-	}
-	x.sendDueLocked()
+	x.env.Pipeline.Kick()
 }
 
 // inquire queries the outcome of a prepared transaction, and logs it if it is known. It queries the
 // shard that decides the transaction (the anchor), or all other participating shards for a parallel
 // commit.
-func (x *txnParts) inquire(ctx context.Context, q *kvdpb.Prepared) {
+func (x *Table) inquire(ctx context.Context, q *kvdpb.Prepared) {
 	var reply *kvdpb.PartReply
 	var err error
 	awaited := [][]byte{q.Anchor}
 	if q.Staged != nil {
 		reply, awaited, err = x.inquireGroup(ctx, q)
 	} else {
-		reply, err = x.t.cfg.Txns.Inquire(ctx, &kvdpb.TxnRecord{Txn: q.Txn, Anchor: q.Anchor, Participants: q.Participants})
+		reply, err = x.env.Resolver.Inquire(ctx, &kvdpb.TxnRecord{Txn: q.Txn, Anchor: q.Anchor, Participants: q.Participants})
 	}
 	if err != nil || reply.GetOutcome() == kvdpb.PartReply_PENDING {
-		x.t.log.Debug("the outcome of a prepared transaction is not known yet", zap.Error(err))
+		x.env.Log.Debug("the outcome of a prepared transaction is not known yet", zap.Error(err))
 		x.inquiryFailed(string(q.GetTxn()), awaited)
 		return
 	}
-	x.t.counters.recovered.Add(1)
+	x.env.Counters.Recovered.Add(1)
 	x.decide(string(q.GetTxn()), reply.GetRevision())
 }

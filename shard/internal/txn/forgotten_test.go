@@ -1,4 +1,4 @@
-package shard
+package txn
 
 import (
 	"fmt"
@@ -15,8 +15,8 @@ import (
 // revision.
 func TestRemovedCommitCacheReportsHighestEvictedRevision(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var f forgottenCommits
-		defer f.close()
+		var f ForgottenCommits
+		defer f.Close()
 		id := func(revision int64) []byte { return fmt.Append(nil, revision) }
 		lookup := func(revision int64) [2]int64 {
 			found, horizon := f.lookup(id(revision))
@@ -24,7 +24,7 @@ func TestRemovedCommitCacheReportsHighestEvictedRevision(t *testing.T) {
 		}
 		const last = 2*maxForgotten + 1
 		for revision := int64(1); revision <= last; revision++ {
-			f.add(&kvdpb.TxnRecord{Txn: id(revision), Revision: revision})
+			f.Add(&kvdpb.TxnRecord{Txn: id(revision), Revision: revision})
 		}
 		require.Equal(t, [2]int64{0, maxForgotten}, lookup(maxForgotten))
 		require.Equal(t, [2]int64{maxForgotten + 1, maxForgotten}, lookup(maxForgotten+1))

@@ -1,4 +1,4 @@
-package shard
+package txn
 
 import (
 	"bytes"
@@ -14,15 +14,15 @@ import (
 
 // stagedTxns returns the writes that p has logged for a parallel commit. It returns none if p does
 // not belong to a parallel commit.
-func (p *txnPart) stagedTxns() []command.Txn {
+func (p *part) stagedTxns() []command.Txn {
 	if p.group != nil {
 		return p.group.writes.txns
 	}
-	txns, err := decodeStaged(p.prepared.GetStaged())
+	txns, err := DecodeStaged(p.prepared.GetStaged())
 	if err != nil {
 		// Only log the error. If the transaction commits, the apply goroutine fails to decode the
 		// same data, and stops the replica.
-		p.x.t.log.Error("cannot read the staged writes of a transaction", zap.Error(err))
+		p.x.env.Log.Error("cannot read the staged writes of a transaction", zap.Error(err))
 	}
 	return txns
 }
@@ -30,7 +30,7 @@ func (p *txnPart) stagedTxns() []command.Txn {
 // stagedKeys returns the keys that a new owner must latch for an undecided parallel commit: the
 // keys that it writes. Keys that were only read need no latch, because the commit already has its
 // revisions and every later write gets a larger revision.
-func (p *txnPart) stagedKeys() (spans []*kvdpb.KeySpan) {
+func (p *part) stagedKeys() (spans []*kvdpb.KeySpan) {
 	for _, txn := range p.stagedTxns() {
 		for i := range txn.Effects {
 			key := spanOfEffect(&txn.Effects[i])
@@ -59,7 +59,7 @@ func settleDelay(r *kvdpb.TxnRecord) time.Duration {
 // inquireGroup determines the outcome of an undecided parallel commit by querying its other
 // participating shards. One shard that knows the outcome is enough. If
 // the outcome remains unknown, awaited has one key of each shard whose response is still needed.
-func (x *txnParts) inquireGroup(ctx context.Context, own *kvdpb.Prepared) (_ *kvdpb.PartReply, awaited [][]byte, _ error) {
+func (x *Table) inquireGroup(ctx context.Context, own *kvdpb.Prepared) (_ *kvdpb.PartReply, awaited [][]byte, _ error) {
 	type answer struct {
 		reply *kvdpb.PartReply
 		err   error
@@ -81,8 +81,8 @@ func (x *txnParts) inquireGroup(ctx context.Context, own *kvdpb.Prepared) (_ *kv
 			q.Generation, q.Epoch = s.Generations[i], s.Epochs[i]
 		}
 		asked++
-		x.t.goroutines.Go(func() {
-			reply, err := x.t.cfg.Txns.Inquire(ctx, q)
+		x.env.Goroutines.Go(func() {
+			reply, err := x.env.Resolver.Inquire(ctx, q)
 			answers <- answer{reply, err, other.Start}
 		})
 	}
@@ -102,9 +102,9 @@ func (x *txnParts) inquireGroup(ctx context.Context, own *kvdpb.Prepared) (_ *kv
 	return result.reply, awaited, result.err
 }
 
-// answerFrozen responds to a step of a cross-shard transaction while the shard is frozen for a
+// AnswerFrozen responds to a step of a cross-shard transaction while the shard is frozen for a
 // merge. All steps fail, except a query for the outcome of a parallel commit (invariant 5 of
-// [groupPart]). If the shard froze after that commit began, the response is "aborted".
+// doc.go). If the shard froze after that commit began, the response is "aborted".
 //
 // A shard freezes only when it has no prepared transactions and no transaction records. That
 // response is therefore safe in both possible cases:
@@ -114,13 +114,13 @@ func (x *txnParts) inquireGroup(ctx context.Context, own *kvdpb.Prepared) (_ *kv
 //
 // This replica may instead have frozen before the commit began, if it lags or its keys have been
 // merged away. Its generation or epoch is then older than the one in the query, and the query
-// fails.
-func (x *txnParts) answerFrozen(req *Request) {
-	q, v := req.Part.GetInquire().GetRecord(), x.t.view()
+// fails. A step that fails gets the error refusal.
+func (x *Table) AnswerFrozen(req *Request, refusal error) {
+	q, v := req.Part.GetInquire().GetRecord(), x.env.View()
 	frozeLater := v.Generation() > q.GetGeneration() || v.Generation() == q.GetGeneration() && v.Ownership.Epoch >= q.GetEpoch()
 	if q.GetEpoch() == 0 || v.Frozen == nil || !v.Span.Contains(q.GetAnchor()) || !frozeLater {
-		req.Done(nil, ErrSpanMoving)
+		req.Done(nil, refusal)
 		return
 	}
-	x.t.replyPart(req, &kvdpb.PartReply{Outcome: kvdpb.PartReply_ABORTED})
+	x.reply(req, &kvdpb.PartReply{Outcome: kvdpb.PartReply_ABORTED})
 }

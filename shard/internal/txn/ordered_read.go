@@ -1,4 +1,4 @@
-package shard
+package txn
 
 import (
 	"time"
@@ -8,7 +8,6 @@ import (
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/shard/ownership"
 	"github.com/kvd-io/kvd/version"
 )
 
@@ -20,10 +19,10 @@ const maxScanPage = 512 << 10
 const maxLatchValues = 2 << 20
 
 // read fetches the values and key metadata that a latch request asks for, under the latches.
-func (p *txnPart) read(reply *kvdpb.PartReply) error {
-	reader := latchedReader{t: p.w.t}
-	defer reader.close()
-	size, canOmit := 0, p.w.t.Level() >= version.Level5
+func (p *part) read(reply *kvdpb.PartReply) error {
+	reader := p.x.env.NewReader()
+	defer reader.Close()
+	size, canOmit := 0, p.x.env.Level() >= version.Level5
 	for _, key := range p.latch.GetReads() {
 		if !p.covers(keyspace.Key(key)) {
 			return ErrLatchLost
@@ -55,12 +54,6 @@ func (p *txnPart) read(reply *kvdpb.PartReply) error {
 	return nil
 }
 
-// covers reports whether the transaction has latched all keys of span.
-func (p *txnPart) covers(span keyspace.Span) bool { return p.w.coverage().Covers(span) }
-
-// writes reports whether the transaction has latched key for writing.
-func (p *txnPart) writes(key []byte) bool { return p.w.coverage().WritesKey(key) }
-
 func partValue(key []byte, kv *mvccpb.KeyValue) *kvdpb.PartValue {
 	v := &kvdpb.PartValue{Key: key}
 	if kv != nil {
@@ -70,11 +63,11 @@ func partValue(key []byte, kv *mvccpb.KeyValue) *kvdpb.PartValue {
 }
 
 // doScan reads one page of a key range for a cross-shard transaction that has latched the range.
-func (x *txnParts) doScan(req *Request, s *kvdpb.PartScan) {
+func (x *Table) doScan(req *Request, s *kvdpb.PartScan) {
 	x.mu.Lock()
 	p := x.latchedLocked(req)
 	if p != nil {
-		p.deadline = time.Now().Add(x.t.cfg.waits.latch)
+		p.deadline = time.Now().Add(x.env.LatchTimeout)
 	}
 	x.mu.Unlock()
 	span := keyspace.Span{Start: s.GetStart(), End: s.GetEnd()}
@@ -82,23 +75,23 @@ func (x *txnParts) doScan(req *Request, s *kvdpb.PartScan) {
 		req.Done(nil, ErrLatchLost)
 		return
 	}
-	x.t.cfg.Workers.Go(func() {
+	x.env.Go(func() {
 		reply, err := p.scan(req, s, span)
 		if err != nil {
-			req.Done(nil, x.t.ReadError(err))
+			req.Done(nil, x.env.ReadError(err))
 			return
 		}
-		x.t.replyPart(req, reply)
+		x.reply(req, reply)
 	})
 }
 
-func (p *txnPart) scan(req *Request, s *kvdpb.PartScan, span keyspace.Span) (*kvdpb.PartReply, error) {
+func (p *part) scan(req *Request, s *kvdpb.PartScan, span keyspace.Span) (*kvdpb.PartReply, error) {
 	reply := &kvdpb.PartReply{}
-	sn := p.w.first.store().NewSnapshot()
+	sn := p.x.env.Store().NewSnapshot()
 	defer sn.Close()
 	if s.GetBulkDelete() {
-		e, size, err := planBulkDelete(req.Ctx, sn, span, s.GetLease(), p.w.bulkBytes.Load())
-		p.w.bulkBytes.Add(size)
+		e, size, err := p.x.env.PlanBulkDelete(req.Ctx, sn, span, s.GetLease(), p.bulkBytes.Load())
+		p.bulkBytes.Add(size)
 		reply.Count = e.Changes()
 		return reply, err
 	}
@@ -116,8 +109,4 @@ func (p *txnPart) scan(req *Request, s *kvdpb.PartScan, span keyspace.Span) (*kv
 		return !reply.More
 	})
 	return reply, err
-}
-
-func stampOf(c *kvdpb.PartConfirm) ownership.Stamp {
-	return ownership.Stamp{SeqEpoch: c.GetSeqEpoch(), Reading: time.Duration(c.GetReading())}
 }

@@ -1,4 +1,4 @@
-package shard
+package txn
 
 import (
 	"cmp"
@@ -20,10 +20,10 @@ const (
 )
 
 // readGroup reads the keys of the group's transactions that have their latches.
-func (p *txnPart) readGroup() error {
-	t, g := p.x.t, p.group
-	r := groupReader{stored: latchedReader{t: t}, ctx: t.ctx}
-	defer r.stored.close()
+func (p *part) readGroup() error {
+	x, g := p.x, p.group
+	r := groupReader{stored: x.env.NewReader(), ctx: x.env.Ctx}
+	defer r.stored.Close()
 	for i, txn := range g.request.Txns {
 		reply := g.reply.Txns[i]
 		if reply.Status == kvdpb.GroupTxnReply_READY {
@@ -35,9 +35,9 @@ func (p *txnPart) readGroup() error {
 		case r.bytes >= maxGroupReadBytes:
 			reply.Status = kvdpb.GroupTxnReply_FULL
 		default:
-			t.r.samples.wrote(txn.Keys[0].Start)
+			x.env.SampleWrite(txn.Keys[0].Start)
 			if err := r.readTxn(txn, reply); err != nil {
-				return cmp.Or(t.Serveable(nil), err)
+				return cmp.Or(x.env.Serveable(nil), err)
 			}
 		}
 	}
@@ -46,7 +46,7 @@ func (p *txnPart) readGroup() error {
 
 // groupReader reads keys for a response, and counts their size.
 type groupReader struct {
-	stored latchedReader
+	stored Reader
 	ctx    context.Context
 	bytes  int
 }

@@ -1,14 +1,10 @@
-package shard
+package txn
 
 import (
 	"cmp"
-	"context"
-	"errors"
 	"slices"
 	"strings"
 	"time"
-
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -16,30 +12,17 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// groupPart is the state of a commit group in this shard, from its Acquire step on. Package
-// internal/store/coordinator describes the protocol, the parallel commit.
-//
-// # Invariants
-//
-//  1. Groups take turns (txnParts.mu.groups). A turn lasts until the group is released, or its
-//     commit is queued or its decision applied.
-//  2. No other part is undecided during a turn. A group is refused while there is one, and the
-//     Prepare of an anchor commit waits for the end of the turn.
-//  3. A group never waits for a latch behind another cross-shard transaction.
-//  4. A staged part is never proposed again in a later epoch. If its decision is lost with its
-//     epoch, the writes behind the decision are not proposed again either.
-//  5. A shard that is frozen for a merge still responds to inquiries (answerFrozen). Otherwise two
-//     merges could each wait for a part whose other shard the other merge has frozen.
+// groupPart is the state of a commit group in this shard, from its Acquire step on.
 type groupPart struct {
 	request *kvdpb.PartAcquire
 	reply   *kvdpb.PartReply
 	// borrowed lists the parts whose latches the group's transactions use (GroupTxn.latched_by).
-	borrowed []*txnPart
+	borrowed []*part
 	// arrived is when the Acquire step arrived, and reserved is when it was complete.
 	arrived, reserved time.Time
 	// writes is set when the part is staged.
-	writes *stagedWrites
-	// unlatched is set once the latches are released. txnParts.mu guards it.
+	writes *StagedWrites
+	// unlatched is set once the latches are released. Table.mu guards it.
 	unlatched bool
 }
 
@@ -54,12 +37,12 @@ const (
 )
 
 // doAcquire starts a commit group in this shard.
-func (x *txnParts) doAcquire(req *Request, a *kvdpb.PartAcquire) {
+func (x *Table) doAcquire(req *Request, a *kvdpb.PartAcquire) {
 	if err := x.checkAvailable(req); err != nil {
 		req.Done(nil, err)
 		return
 	}
-	if err := x.t.pipeline.Admit(0); err != nil {
+	if err := x.env.Pipeline.Admit(0); err != nil {
 		req.Done(nil, err)
 		return
 	}
@@ -75,16 +58,16 @@ func (x *txnParts) doAcquire(req *Request, a *kvdpb.PartAcquire) {
 	x.mu.Unlock()
 	switch {
 	case !admitted:
-		x.t.pipeline.Discharge(0)
-		x.t.replyPart(req, &kvdpb.PartReply{Busy: true})
+		x.env.Pipeline.Discharge(0)
+		x.reply(req, &kvdpb.PartReply{Busy: true})
 	case first:
 		p.beginTurn()
 	}
 }
 
 // checkAvailable returns an error if the shard cannot take part in the sender's groups now.
-func (x *txnParts) checkAvailable(req *Request) error {
-	if level := x.t.Level(); level < version.Level6 || level < min(x.t.cfg.Level(), version.Level9) ||
+func (x *Table) checkAvailable(req *Request) error {
+	if level := x.env.Level(); level < version.Level6 || level < min(x.env.ClusterLevel(), version.Level9) ||
 		req.Session != nil && level < version.Level9 || !x.canCommit() {
 		return ErrLatchLost
 	}
@@ -93,8 +76,8 @@ func (x *txnParts) checkAvailable(req *Request) error {
 
 // busyLocked reports whether a new group would have to wait for something that may depend on other
 // shards. If so, it also delays new anchor commits, so that they cannot starve the groups.
-func (x *txnParts) busyLocked() bool {
-	if len(x.mu.groups) > 0 && time.Since(x.mu.groups[0].group.arrived) > x.t.cfg.scaled(stalledAfter) {
+func (x *Table) busyLocked() bool {
+	if len(x.mu.groups) > 0 && time.Since(x.mu.groups[0].group.arrived) > x.env.scaled(stalledAfter) {
 		return true
 	}
 	busy := x.mu.delayedPrepares > 0
@@ -102,45 +85,45 @@ func (x *txnParts) busyLocked() bool {
 		busy = busy || p.group == nil && (p.phase == partPreparing || p.phase == partPrepared)
 	}
 	if busy {
-		x.t.pipeline.CloseGate()
+		x.env.Pipeline.CloseGate()
 	}
 	return busy
 }
 
 // yieldsTo reports whether the group p must not wait for another group. A group that is not staged
 // may itself wait in another shard, so waiting only for lower priorities rules out a cycle.
-func (p *txnPart) yieldsTo(other *txnPart) bool {
+func (p *part) yieldsTo(other *part) bool {
 	return other.phase < partPreparing &&
 		cmp.Or(cmp.Compare(p.group.request.Priority, other.group.request.Priority), strings.Compare(p.id, other.id)) < 0
 }
 
 // beginTurn requests the group's latches.
-func (p *txnPart) beginTurn() {
+func (p *part) beginTurn() {
 	x, g := p.x, p.group
 	g.reply = &kvdpb.PartReply{Txns: make([]*kvdpb.GroupTxnReply, len(g.request.Txns))}
 	replies := make([]kvdpb.GroupTxnReply, len(g.request.Txns))
-	p.w.latches = make([]latch.Latch, 0, len(replies))
+	p.latches = make([]latch.Latch, 0, len(replies))
 	// A write with a key range may hold its latches for long, so the group does not wait for it.
-	mayWait := x.t.rangeWrites.Load() == 0 && !x.hasOrderedParts()
+	mayWait := x.env.RangeWrites.Load() == 0 && !x.hasOrderedParts()
 	for i, txn := range g.request.Txns {
 		g.reply.Txns[i] = &replies[i]
 		replies[i].Status = p.addLatches(txn, mayWait)
 	}
 	status := latch.Granted
 	if mayWait {
-		status = x.t.latches.Acquire(&p.w.guard, p.w.latches, groupWaiter{p})
+		status = x.env.Latches.Acquire(&p.guard, p.latches, groupWaiter{p})
 	}
 	switch {
 	case status == latch.Closed:
-		p.refuseGroup(x.t.NotOwner())
+		p.refuseGroup(x.env.NotOwner())
 	case status == latch.Queued:
 		// Another transaction may have got in line since the check above.
-		if x.hasOrderedParts() && x.t.latches.Cancel(&p.w.guard) {
+		if x.hasOrderedParts() && x.env.Latches.Cancel(&p.guard) {
 			p.refuseGroup(nil)
 		}
-	case len(g.borrowed) > 0 || len(p.w.latches) > maxInlineKeys ||
-		slices.ContainsFunc(p.w.latches, func(l latch.Latch) bool { return !l.Span.IsKey() }):
-		x.t.cfg.Workers.Go(p.readAndReserve)
+	case len(g.borrowed) > 0 || len(p.latches) > maxInlineKeys ||
+		slices.ContainsFunc(p.latches, func(l latch.Latch) bool { return !l.Span.IsKey() }):
+		x.env.Go(p.readAndReserve)
 	default:
 		p.readAndReserve()
 	}
@@ -148,7 +131,7 @@ func (p *txnPart) beginTurn() {
 
 // hasOrderedParts reports whether a transaction that latches its shards in key order holds or waits
 // for latches here.
-func (x *txnParts) hasOrderedParts() bool {
+func (x *Table) hasOrderedParts() bool {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	for _, p := range x.mu.byID {
@@ -159,24 +142,24 @@ func (x *txnParts) hasOrderedParts() bool {
 	return false
 }
 
-// addLatches adds the latches of a transaction to p.w.latches. Unless the group may wait for them,
+// addLatches adds the latches of a transaction to p.latches. Unless the group may wait for them,
 // it also takes them.
-func (p *txnPart) addLatches(txn *kvdpb.GroupTxn, mayWait bool) kvdpb.GroupTxnReply_Status {
+func (p *part) addLatches(txn *kvdpb.GroupTxn, mayWait bool) kvdpb.GroupTxnReply_Status {
 	switch status := p.x.checkTxn(txn); {
 	case status != kvdpb.GroupTxnReply_READY:
 		return status
 	case txn.LatchedBy != nil:
 		return p.borrowLatches(txn)
 	}
-	latches := p.w.latches
+	latches := p.latches
 	for _, k := range txn.Keys {
 		latches = append(latches, latch.Latch{Span: spanOf(k), Write: k.Write})
 	}
-	latches = leaseLatches(latches, txn.Leases)
-	if !mayWait && !p.x.t.latches.TryAdd(&p.w.guard, latches[len(p.w.latches):]) {
+	latches = LatchLeases(latches, txn.Leases)
+	if !mayWait && !p.x.env.Latches.TryAdd(&p.guard, latches[len(p.latches):]) {
 		return kvdpb.GroupTxnReply_BLOCKED
 	}
-	p.w.latches, p.w.leases = latches, append(p.w.leases, txn.Leases...)
+	p.latches, p.leases = latches, append(p.leases, txn.Leases...)
 	return kvdpb.GroupTxnReply_READY
 }
 
@@ -186,15 +169,15 @@ func spanOf(k *kvdpb.KeyAccess) keyspace.Span {
 
 // checkTxn checks that the shard serves a transaction's keys, and may attach them to its leases. It
 // starts the registrations that are missing. The result is final only under the latches.
-func (x *txnParts) checkTxn(txn *kvdpb.GroupTxn) (status kvdpb.GroupTxnReply_Status) {
-	served := x.t.Served().Intersect(userKeys)
+func (x *Table) checkTxn(txn *kvdpb.GroupTxn) (status kvdpb.GroupTxnReply_Status) {
+	served := x.env.Served().Intersect(userKeys)
 	if len(txn.GetKeys()) == 0 || slices.ContainsFunc(txn.Keys, func(k *kvdpb.KeyAccess) bool {
 		return spanOf(k).Empty() || !served.ContainsSpan(spanOf(k))
 	}) {
 		return kvdpb.GroupTxnReply_LOST
 	}
 	for _, id := range txn.Leases {
-		if !x.t.attachments.ready(id, served, func(error) {}) {
+		if !x.env.Attachments.Ready(id, served, func(error) {}) {
 			status = kvdpb.GroupTxnReply_UNREGISTERED
 		}
 	}
@@ -205,18 +188,18 @@ var userKeys = keyspace.Users()
 
 // borrowLatches keeps the latches that a transaction already holds until the group is done, even if
 // their holder releases them or is lost.
-func (p *txnPart) borrowLatches(txn *kvdpb.GroupTxn) kvdpb.GroupTxnReply_Status {
+func (p *part) borrowLatches(txn *kvdpb.GroupTxn) kvdpb.GroupTxnReply_Status {
 	x, g := p.x, p.group
 	x.mu.Lock()
 	lender := x.mu.byID[string(txn.LatchedBy)]
 	held := lender != nil && lender.phase == partLatched
 	if held && !slices.Contains(g.borrowed, lender) {
 		lender.users.Add(1)
-		g.borrowed, p.w.leases = append(g.borrowed, lender), append(p.w.leases, lender.w.leases...)
+		g.borrowed, p.leases = append(g.borrowed, lender), append(p.leases, lender.leases...)
 	}
 	x.mu.Unlock()
 	if !held || !txn.Evaluated && slices.ContainsFunc(txn.Keys, func(k *kvdpb.KeyAccess) bool {
-		return !lender.covers(spanOf(k)) || k.Write && !lender.w.coverage().Writes(spanOf(k))
+		return !lender.covers(spanOf(k)) || k.Write && !lender.coverage().Writes(spanOf(k))
 	}) {
 		return kvdpb.GroupTxnReply_LOST
 	}
@@ -224,35 +207,35 @@ func (p *txnPart) borrowLatches(txn *kvdpb.GroupTxn) kvdpb.GroupTxnReply_Status 
 }
 
 // groupWaiter is the latch.Waiter of a group.
-type groupWaiter struct{ *txnPart }
+type groupWaiter struct{ *part }
 
 func (w groupWaiter) Latched(_ *latch.Guard, ok bool) {
 	if ok {
-		w.x.t.cfg.Workers.Go(w.readAndReserve)
+		w.x.env.Go(w.readAndReserve)
 	} else {
-		w.refuseGroup(w.x.t.NotOwner())
+		w.refuseGroup(w.x.env.NotOwner())
 	}
 }
 
 // readAndReserve continues with a group that holds its latches.
-func (p *txnPart) readAndReserve() {
+func (p *part) readAndReserve() {
 	if err := p.readGroup(); err != nil {
-		p.refuseGroup(p.x.t.ReadError(err))
+		p.refuseGroup(p.x.env.ReadError(err))
 		return
 	}
-	p.x.t.pipeline.Reserve(&p.hold, p.reserved)
+	p.x.env.Pipeline.Reserve(&p.hold, p.reserved)
 }
 
 // reserved responds to the Acquire step.
-func (p *txnPart) reserved(err error) {
+func (p *part) reserved(err error) {
 	if err != nil {
 		p.refuseGroup(err)
 		return
 	}
 	x, g, req := p.x, p.group, p.req
-	g.reply.FirstKey, g.reply.Generation = x.t.Served().Start, x.t.view().Generation()
+	g.reply.FirstKey, g.reply.Generation = x.env.Served().Start, x.env.View().Generation()
 	x.mu.Lock()
-	p.phase, g.reserved, g.reply.Floor = partReserved, time.Now(), max(x.t.appliedRevision(), x.mu.learned)
+	p.phase, g.reserved, g.reply.Floor = partReserved, time.Now(), max(x.env.AppliedRevision(), x.mu.learned)
 	wanted := x.mu.byID[p.id] == p && !x.mu.closed && req.Ctx.Err() == nil
 	if !wanted {
 		x.removeLocked(p)
@@ -266,34 +249,24 @@ func (p *txnPart) reserved(err error) {
 		req.Done(nil, ErrLatchLost)
 		return
 	}
-	x.t.replyPart(req, g.reply)
-}
-
-// watchCoordinatorLocked makes the part expire if its coordinator is lost or falls silent.
-func (p *txnPart) watchCoordinatorLocked(session context.Context) {
-	x := p.x
-	p.deadline = time.Now().Add(x.t.cfg.waits.latch)
-	p.timer = time.AfterFunc(x.t.cfg.waits.latch, func() { x.expire(p) })
-	if session != nil {
-		p.unwatch = context.AfterFunc(session, func() { x.orphaned(p) })
-	}
+	x.reply(req, g.reply)
 }
 
 // refuseGroup ends the turn of a group that has no reservation. It responds to the Acquire step with
 // err, or with "busy" if err is nil.
-func (p *txnPart) refuseGroup(err error) {
+func (p *part) refuseGroup(err error) {
 	p.x.remove(p)
-	p.x.t.pipeline.Discharge(0)
+	p.x.env.Pipeline.Discharge(0)
 	p.endTurn()
 	if err == nil {
-		p.x.t.replyPart(p.req, &kvdpb.PartReply{Busy: true})
+		p.x.reply(p.req, &kvdpb.PartReply{Busy: true})
 	} else {
 		p.req.Done(nil, err)
 	}
 }
 
 // endTurn releases the group's latches and lets the next group begin. Only the first call counts.
-func (p *txnPart) endTurn() {
+func (p *part) endTurn() {
 	x, g := p.x, p.group
 	x.mu.Lock()
 	again := g.unlatched
@@ -302,44 +275,15 @@ func (p *txnPart) endTurn() {
 	if again {
 		return
 	}
-	x.t.latches.Release(&p.w.guard)
+	x.env.Latches.Release(&p.guard)
 	for _, lender := range g.borrowed {
 		lender.letGo()
 	}
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	if x.mu.groups = slices.Delete(x.mu.groups, 0, 1); len(x.mu.groups) > 0 {
-		x.t.cfg.Workers.Go(x.mu.groups[0].beginTurn)
+		x.env.Go(x.mu.groups[0].beginTurn)
 		return
 	}
 	x.resumePreparesLocked()
-}
-
-// doProbe reports whether the shard would admit a group, and registers it with leases.
-func (x *txnParts) doProbe(req *Request, probe *kvdpb.PartProbe) {
-	if err := x.checkAvailable(req); err != nil {
-		req.Done(nil, err)
-		return
-	}
-	x.mu.Lock()
-	reply := &kvdpb.PartReply{Busy: x.busyLocked()}
-	x.mu.Unlock()
-	x.registerLeases(req, probe.GetLeases(), reply)
-}
-
-func (x *txnParts) registerLeases(req *Request, leases []int64, reply *kvdpb.PartReply) {
-	for i, id := range leases {
-		if !x.t.attachments.ready(id, x.t.Served().Intersect(userKeys), func(err error) {
-			if errors.Is(err, rpctypes.ErrGRPCLeaseNotFound) {
-				reply.MissingLeases = append(reply.MissingLeases, id)
-			} else if err != nil {
-				req.Done(nil, x.t.ReadError(err))
-				return
-			}
-			x.registerLeases(req, leases[i+1:], reply)
-		}) {
-			return
-		}
-	}
-	x.t.replyPart(req, reply)
 }
