@@ -20,6 +20,8 @@ type conditions struct {
 	// rtt is the delay added to each round trip between members. syncDelay is the delay added to
 	// each fsync.
 	rtt, syncDelay time.Duration
+	// proxy routes the peer links through a proxy even if rtt is 0, so that they can be stalled.
+	proxy bool
 	// secure enables authentication, and mutual TLS on all ports. If it is set, prepare fills in
 	// certs.
 	secure bool
@@ -71,7 +73,7 @@ exec strace -D -f -qq --seccomp-bpf -o /dev/null -e signal=none -e trace=fsync,f
 
 // apply sets the network proxy, TLS and fsync delay in the options of an etcd or kvd cluster.
 func (c *conditions) apply(opts *cluster.Options) error {
-	opts.Network, opts.ClientTLS, opts.PeerTLS = c.rtt > 0, c.certs, c.certs
+	opts.Network, opts.ClientTLS, opts.PeerTLS = c.rtt > 0 || c.proxy, c.certs, c.certs
 	if c.syncDelay == 0 {
 		return nil
 	}

@@ -50,6 +50,8 @@
 //     count, a compare, a range delete, and the revocation and expiry of a lease.
 //   - save: the time to save a snapshot of keys with large values.
 //   - memory: the memory of fresh members under puts from 1,000 clients.
+//   - overload: throughput at twice the sustainable load, and latency after an overload and after a
+//     stalled peer link (overload.go). Each workload runs once, on fresh members with a CPU quota.
 //   - large: grows a store of Kubernetes-like objects to -large-size, and then lists, restarts,
 //     replaces a member, saves, restores and compacts. The systems run one after the other, once.
 //     A step that does not fit on the disk is skipped. The cell fails if a request to kvd fails, an

@@ -13,7 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// groupTree describes the cgroup hierarchy that has the memory controller on this machine.
+// groupTree describes the cgroup hierarchy that has a given controller on this machine.
 type groupTree struct {
 	own     string // directory of the group that this program was started in
 	unified bool   // version 2
@@ -22,9 +22,9 @@ type groupTree struct {
 	limit, swap, events string
 }
 
-// findGroupTree finds the cgroup hierarchy that has the memory controller. It prefers cgroup v2,
+// findGroupTree finds the cgroup hierarchy that has a given controller. It prefers cgroup v2,
 // and falls back to v1, which may have the controller on machines that mount both.
-func findGroupTree(root string) (groupTree, error) {
+func findGroupTree(root, controller string) (groupTree, error) {
 	groups, err := os.ReadFile(filepath.Join(root, "proc/self/cgroup"))
 	if err != nil {
 		return groupTree{}, fmt.Errorf("looking for control groups: %w", err)
@@ -37,7 +37,7 @@ func findGroupTree(root string) (groupTree, error) {
 	own := map[bool]string{}
 	for line := range strings.Lines(string(groups)) {
 		f := strings.SplitN(strings.TrimSuffix(line, "\n"), ":", 3)
-		if len(f) == 3 && (f[1] == "" || slices.Contains(strings.Split(f[1], ","), "memory")) {
+		if len(f) == 3 && (f[1] == "" || slices.Contains(strings.Split(f[1], ","), controller)) {
 			own[f[1] == ""] = f[2]
 		}
 	}
@@ -51,7 +51,7 @@ func findGroupTree(root string) (groupTree, error) {
 			continue
 		}
 		unified := right[0] == "cgroup2"
-		if !unified && (right[0] != "cgroup" || !slices.Contains(strings.Split(right[2], ","), "memory")) {
+		if !unified && (right[0] != "cgroup" || !slices.Contains(strings.Split(right[2], ","), controller)) {
 			continue
 		}
 		group, ok := own[unified]
@@ -66,19 +66,19 @@ func findGroupTree(root string) (groupTree, error) {
 		dir := filepath.Join(root, left[4], below)
 		if !unified {
 			legacy = &groupTree{dir, false, "memory.limit_in_bytes", "memory.memsw.limit_in_bytes", "memory.oom_control"}
-		} else if hasMemory(dir, "cgroup.controllers") {
+		} else if hasController(controller, dir, "cgroup.controllers") {
 			return groupTree{dir, true, "memory.max", "memory.swap.max", "memory.events"}, nil
 		}
 	}
 	if legacy == nil {
-		return groupTree{}, errors.New("no control groups here that limit memory")
+		return groupTree{}, fmt.Errorf("no control groups here that limit %s", controller)
 	}
 	return *legacy, nil
 }
 
-func hasMemory(group, file string) bool {
+func hasController(controller, group, file string) bool {
 	b, err := os.ReadFile(filepath.Join(group, file))
-	return err == nil && slices.Contains(strings.Fields(string(b)), "memory")
+	return err == nil && slices.Contains(strings.Fields(string(b)), controller)
 }
 
 // removeLeftovers removes the cgroups of earlier benchmark runs that were killed. The members of
@@ -105,20 +105,62 @@ func (t groupTree) removeLeftovers() {
 	}
 }
 
-// besides is the name of the cgroup into which [memoryLimit.delegate] moves the processes of the
+// runGroup is the parent of the members' cgroups in the hierarchy of one controller.
+type runGroup struct {
+	controller string
+	tree       groupTree
+	dir        string
+	// moved is set if [runGroup.delegate] had to move processes out of the cgroup in which the
+	// benchmark was started.
+	moved bool
+}
+
+// newRunGroup creates the cgroup of this run, and enables the controller for its children.
+func newRunGroup(controller string) (*runGroup, error) {
+	tree, err := findGroupTree("/", controller)
+	if err != nil {
+		return nil, err
+	}
+	tree.removeLeftovers()
+	l := &runGroup{controller: controller, tree: tree, dir: filepath.Join(tree.own, groupPrefix+strconv.Itoa(os.Getpid()))}
+	if err := os.Mkdir(l.dir, 0o755); err != nil {
+		return nil, fmt.Errorf("making a control group, which takes root or a group that was delegated: %w", err)
+	}
+	if err := l.delegate(); err != nil {
+		return nil, errors.Join(err, l.close())
+	}
+	return l, nil
+}
+
+// close removes the cgroup and its children. The members must have exited.
+func (l *runGroup) close() (all error) {
+	if l.moved {
+		all = errors.Join(all, l.moveBack())
+	}
+	groups, err := filepath.Glob(filepath.Join(l.dir, "*"))
+	all = errors.Join(all, err)
+	for _, group := range groups {
+		if st, err := os.Stat(group); err == nil && st.IsDir() {
+			all = errors.Join(all, removeGroup(group))
+		}
+	}
+	return errors.Join(all, removeGroup(l.dir))
+}
+
+// besides is the name of the cgroup into which [runGroup.delegate] moves the processes of the
 // benchmark's original cgroup.
 const besides = "besides"
 
-// delegate enables the memory controller for the members' cgroups. In cgroup v2, a cgroup can
+// delegate enables the controller for the members' cgroups. In cgroup v2, a cgroup can
 // enable a controller for its children only while it contains no processes. If necessary, delegate
 // therefore first moves the processes out of the benchmark's own cgroup. It does that only if
 // systemd has delegated that cgroup to the benchmark.
-func (l *memoryLimit) delegate() error {
+func (l *runGroup) delegate() error {
 	if !l.tree.unified {
 		return nil
 	}
-	if !hasMemory(l.tree.own, "cgroup.subtree_control") {
-		err := setGroup(l.tree.own, "cgroup.subtree_control", "+memory")
+	if !hasController(l.controller, l.tree.own, "cgroup.subtree_control") {
+		err := setGroup(l.tree.own, "cgroup.subtree_control", "+"+l.controller)
 		if errors.Is(err, syscall.EBUSY) {
 			if !delegated(l.tree.own) {
 				return fmt.Errorf("control group %s has other processes: start the benchmark in one of its own, "+
@@ -132,24 +174,24 @@ func (l *memoryLimit) delegate() error {
 			if err := moveAll(l.tree.own, aside); err != nil {
 				return err
 			}
-			err = setGroup(l.tree.own, "cgroup.subtree_control", "+memory")
+			err = setGroup(l.tree.own, "cgroup.subtree_control", "+"+l.controller)
 		}
 		if err != nil {
-			return fmt.Errorf("having control groups limit memory: %w", err)
+			return fmt.Errorf("having control groups limit %s: %w", l.controller, err)
 		}
 	}
-	if err := setGroup(l.dir, "cgroup.subtree_control", "+memory"); err != nil {
-		return fmt.Errorf("having control groups limit memory: %w", err)
+	if err := setGroup(l.dir, "cgroup.subtree_control", "+"+l.controller); err != nil {
+		return fmt.Errorf("having control groups limit %s: %w", l.controller, err)
 	}
 	return nil
 }
 
-// moveBack undoes [memoryLimit.delegate]. It disables the memory controller, and moves the
+// moveBack undoes [runGroup.delegate]. It disables the controller, and moves the
 // processes back into their original cgroup.
-func (l *memoryLimit) moveBack() error {
+func (l *runGroup) moveBack() error {
 	return errors.Join(
-		setGroup(l.dir, "cgroup.subtree_control", "-memory"),
-		setGroup(l.tree.own, "cgroup.subtree_control", "-memory"),
+		setGroup(l.dir, "cgroup.subtree_control", "-"+l.controller),
+		setGroup(l.tree.own, "cgroup.subtree_control", "-"+l.controller),
 		moveAll(filepath.Join(l.dir, besides), l.tree.own),
 	)
 }

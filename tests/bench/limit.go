@@ -31,12 +31,8 @@ const groupPrefix = "kvd-bench-"
 // of one cgroup for the run, which is a child of the cgroup in which the benchmark was started. The
 // limits of that original cgroup therefore also apply to the members.
 type memoryLimit struct {
-	bytes int64
-	tree  groupTree
-	dir   string // the group of this run
-	// moved is set if [memoryLimit.delegate] had to move processes out of the cgroup in which the
-	// benchmark was started.
-	moved  bool
+	*runGroup
+	bytes  int64
 	killed []string // members that needed more
 }
 
@@ -62,19 +58,12 @@ const leastMemory = 32 << 20
 // newMemoryLimit creates the cgroup of this run, and checks that child cgroups with a memory limit
 // can be created in it.
 func newMemoryLimit(bytes int64) (*memoryLimit, error) {
-	tree, err := findGroupTree("/")
+	group, err := newRunGroup("memory")
 	if err != nil {
 		return nil, err
 	}
-	tree.removeLeftovers()
-	l := &memoryLimit{bytes: bytes, tree: tree, dir: filepath.Join(tree.own, groupPrefix+strconv.Itoa(os.Getpid()))}
-	if err := os.Mkdir(l.dir, 0o755); err != nil {
-		return nil, fmt.Errorf("making a control group, which takes root or a group that was delegated: %w", err)
-	}
-	err = l.delegate()
-	if err == nil {
-		err = l.add(filepath.Join(l.dir, "try"))
-	}
+	l := &memoryLimit{runGroup: group, bytes: bytes}
+	err = l.add(filepath.Join(l.dir, "try"))
 	if err == nil {
 		err = l.remove(filepath.Join(l.dir, "try"), "")
 	}
@@ -128,17 +117,7 @@ func (l *memoryLimit) close() error {
 	for _, member := range l.killed {
 		all = errors.Join(all, fmt.Errorf("%s was killed: it needed more than the %s of -memory-limit", member, humanize.IBytes(uint64(l.bytes))))
 	}
-	if l.moved {
-		all = errors.Join(all, l.moveBack())
-	}
-	groups, err := filepath.Glob(filepath.Join(l.dir, "*"))
-	all = errors.Join(all, err)
-	for _, group := range groups {
-		if st, err := os.Stat(group); err == nil && st.IsDir() {
-			all = errors.Join(all, removeGroup(group))
-		}
-	}
-	return errors.Join(all, removeGroup(l.dir))
+	return errors.Join(all, l.runGroup.close())
 }
 
 // kills returns the number of OOM kills in the contents of a cgroup's memory events file.

@@ -75,13 +75,13 @@ func TestFindControlGroupHierarchy(t *testing.T) {
 		}, "sys/fs/cgroup/memory", false},
 	} {
 		root := machine(t, c.files)
-		tree, err := findGroupTree(root)
+		tree, err := findGroupTree(root, "memory")
 		if err != nil || tree.own != filepath.Join(root, c.own) || tree.unified != c.unified {
 			t.Errorf("%s: %+v, %v", name, tree, err)
 		}
 	}
 	root := machine(t, map[string]string{"proc/self/mountinfo": unified, "proc/self/cgroup": "0::/\n", "sys/fs/cgroup/cgroup.controllers": "cpu\n"})
-	if tree, err := findGroupTree(root); err == nil || !strings.Contains(err.Error(), "limit memory") {
+	if tree, err := findGroupTree(root, "memory"); err == nil || !strings.Contains(err.Error(), "limit memory") {
 		t.Errorf("without memory: %+v, %v", tree, err)
 	}
 }

@@ -47,6 +47,7 @@ type options struct {
 	snapshotKeys     int
 	snapshotRate     int
 	large            largeOptions
+	overload         overloadOptions
 	quota            int64 // of each member, in bytes
 	markdown         string
 	profileDir       string
@@ -80,6 +81,7 @@ var (
 		{"memory", measureMemory},
 		{"idle", measureIdle},
 		{"kubernetes", measureKubernetes},
+		{"overload", measureOverload},
 		{"large", measureLarge},
 	}
 )
@@ -130,7 +132,7 @@ func parseOptions(args []string) (*options, error) {
 	fs.StringVar(&o.etcdctl, "etcdctl", "", "etcdctl's `binary`, for the snapshot cell; empty builds it from this module")
 	fs.StringVar(&o.etcdutl, "etcdutl", "", "etcdutl's `binary`, as etcdctl's")
 	fs.StringVar(&o.dir, "dir", "../../.bench", "`directory` for data and for the built etcd; put it on the disk to be measured")
-	ops := fs.String("cells", "get,range,put,put-hot,put-zipf,watch,sizes,etcd-tool,restart,keys-only,save,memory",
+	ops := fs.String("cells", "get,range,put,put-hot,put-zipf,watch,sizes,etcd-tool,restart,keys-only,save,memory,overload",
 		"operations to measure, of "+strings.Join(cellNames(), ", "))
 	clients := fs.String("clients", "1,100,1000", "numbers of clients")
 	conns := fs.String("conns", "auto", "numbers of connections, each combined with each number of clients; auto: 1, 10, 100 for 1, 100, 1000 clients")
@@ -168,6 +170,7 @@ func parseOptions(args []string) (*options, error) {
 	fs.StringVar(&o.profileDir, "cpuprofile", "",
 		"`directory` for a CPU and a heap profile of every etcd and kvd member in every cell, taken in one more run after the measured ones")
 	o.conditions.addFlags(fs)
+	o.overload.addFlags(fs)
 	fs.StringVar(&o.etcdTool, "etcd-tool", "", "`binary` of etcd's tools/benchmark, as etcdctl's")
 	fs.BoolVar(&o.gate, "gate", false, "fail when kvd misses its floor in any cell")
 	fs.Float64Var(&o.toolShare, "etcd-tool-share", 1, "`fraction` of the requests that each command of the etcd-tool cell sends")
@@ -206,6 +209,9 @@ func parseOptions(args []string) (*options, error) {
 		return nil, err
 	}
 	if err := o.large.parse(*largeSize, *largeStepList); err != nil {
+		return nil, err
+	}
+	if err := o.overload.check(); err != nil {
 		return nil, err
 	}
 	if o.nodes < minNodes || o.nodes > maxNodes {
