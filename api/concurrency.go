@@ -52,6 +52,18 @@ func (c *advisedConn) Invoke(ctx context.Context, method string, args, reply any
 	return err
 }
 
+// unrenewedLeases is a lease client that sends no keep-alives. etcd's Lock and Election servers
+// start keep-alives for the caller's lease and cancel them at once, because the caller renews the
+// lease. A real client would still hold a stream and several goroutines until the call ends.
+type unrenewedLeases struct{ clientv3.Lease }
+
+// KeepAlive implements clientv3.Lease.
+func (unrenewedLeases) KeepAlive(context.Context, clientv3.LeaseID) (<-chan *clientv3.LeaseKeepAliveResponse, error) {
+	ended := make(chan *clientv3.LeaseKeepAliveResponse)
+	close(ended)
+	return ended, nil
+}
+
 // connKey is the context key of a call's *advisedConn.
 type connKey struct{}
 
@@ -69,7 +81,7 @@ func (s *concurrencyServer) client(ctx context.Context) (*clientv3.Client, conte
 	})
 	c := clientv3.NewCtxClient(life, clientv3.WithZapLogger(zap.NewNop()))
 	c.KV = clientv3.NewKVFromKVClient(pb.NewKVClient(conn), c)
-	c.Lease = clientv3.NewLeaseFromLeaseClient(pb.NewLeaseClient(conn), c, s.grace)
+	c.Lease = unrenewedLeases{clientv3.NewLeaseFromLeaseClient(pb.NewLeaseClient(conn), c, s.grace)}
 	c.Watcher = clientv3.NewWatchFromWatchClient(pb.NewWatchClient(conn), c)
 	return c, wait, func() {
 		leaving()

@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"go.etcd.io/etcd/client/v3/concurrency"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3election/v3electionpb"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3lock/v3lockpb"
 	"google.golang.org/grpc/codes"
@@ -61,6 +62,17 @@ func TestElectionObserveEndsWhenServerStops(t *testing.T) {
 	f.server.Stop(time.Minute)
 	_, err = stream.Recv()
 	require.Equal(t, rpctypes.ErrorDesc(rpctypes.ErrGRPCStopped), rpctypes.ErrorDesc(err))
+}
+
+func TestLockSessionsOpenNoKeepAliveStream(t *testing.T) {
+	f := newFixture(t, nil)
+	s := &concurrencyServer{inner: f.server.inner, stopping: f.server.ctx, grace: time.Second}
+	c, _, done := s.client(t.Context())
+	defer done()
+	session, err := concurrency.NewSession(c, concurrency.WithLease(3))
+	require.NoError(t, err)
+	<-session.Done()
+	require.Zero(t, f.server.stats.all[pb.Lease_LeaseKeepAlive_FullMethodName].begun.Load())
 }
 
 // After a lock or election call is canceled, its cleanup is limited to the grace period.
