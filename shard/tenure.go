@@ -77,6 +77,7 @@ type tenure struct {
 	reads atomic.Int64
 	// rangeWrites counts the unfinished writes that have key ranges.
 	rangeWrites atomic.Int64
+	chains      chainQueue
 }
 
 const (

@@ -30,12 +30,11 @@ type write struct {
 	// attached counts how often the write restarted because the shard had lost its permission to
 	// attach keys to a lease (see [attachments]).
 	attached int
-	// chainable means that the request uses only the newest versions of single keys. Such a request
-	// can be committed together with conflicting requests (see [writeChain]). waited
-	// means that the request had to wait for its latches.
-	chainable, waited bool
-	bounds            eval.Bounds
-	result            *eval.Result
+	// chainable means that the request may be committed together with conflicting requests (see
+	// [writeChain]). It reads only the newest revision, and has not turned out to be too large.
+	chainable bool
+	bounds    eval.Bounds
+	result    *eval.Result
 	// began is when the request arrived, and queued is when its evaluation ended.
 	began, queued time.Time
 }
@@ -45,7 +44,9 @@ type write struct {
 const maxEffectBytes = multiraft.MaxCommand - (64 << 10)
 
 // doWrite starts serving a request that may modify keys.
-func (t *tenure) doWrite(req *Request) {
+func (t *tenure) doWrite(req *Request) { t.startWrite(req, true) }
+
+func (t *tenure) startWrite(req *Request, chainable bool) {
 	w := &write{holder: holder{first: t, t: t, req: req, trace: newWriteTrace(req)}, began: time.Now()}
 	heavy := w.prepare()
 	if err := t.pipeline.Admit(w.out.Size); err != nil {
@@ -74,11 +75,11 @@ func (t *tenure) doWrite(req *Request) {
 		})
 		return
 	}
+	w.chainable = chainable
 	w.begin(heavy)
 }
 
 func (w *write) begin(heavy bool) {
-	w.chainable = !heavy
 	if len(w.leases) > 0 {
 		w.attach(heavy)
 		return
@@ -138,36 +139,41 @@ func (w *write) Latched(_ *latch.Guard, ok bool) {
 		w.end(w.first.NotOwner())
 		return
 	}
-	w.waited = true
-	w.evaluateOnWorker()
-}
-
-func (w *write) evaluateOnWorker() {
-	if w.chainable {
-		w.t.cfg.Workers.Go(w.evaluate)
-	} else {
-		// Bulk deletes and reads at old revisions use only the store.
-		w.t.parts.AfterApplied(w.spans, w.evaluate)
+	switch {
+	case !w.chainable:
+		w.evaluateOnWorker()
+	case w.t.latches.SharesWaiters(&w.guard):
+		w.t.chains.add(w)
+	default:
+		w.t.cfg.Workers.Go(w.startChain)
 	}
 }
+
+// evaluateOnWorker evaluates the write outside of a chain. It first waits for earlier writes to be
+// applied, because bulk deletes and reads at old revisions use only the store.
+func (w *write) evaluateOnWorker() { w.t.parts.AfterApplied(w.spans, w.evaluate) }
 
 // evaluate computes the effects under the latches, and passes the write to the pipeline.
 func (w *write) evaluate() {
 	reader := latchedReader{t: w.t}
 	err := w.beginEvaluation()
 	if err == nil {
-		err = w.compute(&reader)
+		err = w.compute(w.req.Ctx, &reader)
 	}
 	reader.close()
 	// Count the size of the keys that bulk deletes remove, so that a large delete gets a raft
 	// command of its own.
 	w.out.Bytes += int(reader.bulkBytes)
+	w.finishAlone(err)
+}
+
+// finishAlone continues with a write that is not part of a chain. err is its evaluation's error.
+func (w *write) finishAlone(err error) {
 	switch {
 	case err != nil:
 		if !w.reattach(err) {
 			w.Abandon(err)
 		}
-	case w.waited && w.chainable && reader.bulkBytes == 0 && w.startChain():
 	case len(w.result.Effects) == 0:
 		w.answerRead()
 	default:
@@ -199,8 +205,8 @@ func (w *write) eval(ctx context.Context, reader eval.Reader) (*eval.Result, err
 }
 
 // compute evaluates the request into w.result, and puts its effects into w.out.
-func (w *write) compute(reader eval.Reader) (err error) {
-	w.result, err = w.eval(w.req.Ctx, reader)
+func (w *write) compute(ctx context.Context, reader eval.Reader) (err error) {
+	w.result, err = w.eval(ctx, reader)
 	if err != nil || len(w.result.Effects) == 0 {
 		return w.first.ReadError(err)
 	}

@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"time"
 
+	"github.com/kvd-io/kvd/internal/admission/memlimit"
 	"github.com/kvd-io/kvd/internal/base/invariants"
 	"github.com/kvd-io/kvd/internal/store/overlay"
 	"github.com/kvd-io/kvd/shard/internal/pipeline"
@@ -18,9 +20,10 @@ import (
 // # Steps
 //
 //  1. A write that had to wait for its latches is evaluated. It is the head of the chain.
+//     Other writes that hold their latches may join it (see [chainQueue]).
 //  2. The head takes over the latches of a request that waits only for the head (latch.Absorb).
 //     That request is evaluated on the effects of the chain's earlier requests (chainReader). This
-//     repeats until no request qualifies or the chain fills a batch.
+//     repeats until no request qualifies or the chain is full.
 //  3. The chain goes through the pipeline as one pipeline.Write. Each request with effects gets its
 //     own revision, so the log looks as if the requests had been sent one after the other.
 //  4. The latches are released, and all requests get their responses. A chain without effects skips
@@ -39,6 +42,12 @@ import (
 //  5. A request without effects reports the revision just before that of the next write in the
 //     chain. By invariant 3, its keys had at that revision the state that it read.
 //
+// # Large requests
+//
+// The size of a key range is unknown until it is read. A chain stops evaluating a request that
+// scans more than maxChainScanBytes. The request then commits alone and never tries another chain,
+// so at most one limited scan is wasted. A request that reads an old revision always commits alone.
+//
 // TestBatchedWritesToOneKeyMatchSerialExecution compares chains with the same requests sent one at
 // a time.
 type writeChain struct {
@@ -48,7 +57,11 @@ type writeChain struct {
 	links []chainLink
 	// out is the chain as the pipeline sees it. Admission control counts it as one write, with the
 	// total size of all its requests.
-	out pipeline.Write
+	out    pipeline.Write
+	reader chainReader
+	began  time.Time
+	// released, if not nil, is signaled when the chain has released its latches.
+	released chan struct{}
 }
 
 // chainLink is one evaluated request of a [writeChain].
@@ -60,59 +73,119 @@ type chainLink struct {
 	err error
 }
 
-// errRestart marks a request that could not be part of a [writeChain]. It is executed again after
-// the chain has applied.
+// errRestart marks a request that could not be part of a [writeChain], and is evaluated again.
 var errRestart = errors.New("the request cannot be part of its chain")
 
-// startChain combines w, which is already evaluated, with the requests that wait for its latches
-// into one [writeChain], and sends the chain. It returns false if no request can follow w. The
-// caller then sends w alone.
-func (w *write) startChain() bool {
-	c, reader, stored := &writeChain{head: w}, &chainReader{}, &latchedReader{t: w.t}
-	c.add(w, nil)
-	floor := w.t.reachedRevision()
-	limits := &w.t.cfg.Limits
+// maxChainScanTime limits how long a chain with key ranges accepts further requests. A scan can be
+// slow although it returns little, for example if its range has many deleted keys.
+const maxChainScanTime = 50 * time.Millisecond
+
+func newWriteChain(t *tenure) *writeChain {
+	return &writeChain{reader: chainReader{stored: latchedReader{t: t}}, began: time.Now()}
+}
+
+// startChain commits w, which holds its latches, together with the requests that wait for it.
+func (w *write) startChain() {
+	c := newWriteChain(w.t)
+	c.addHolder(w)
+	c.addWaiters()
+	c.send()
+}
+
+// addHolder adds a write that holds its latches, or else continues with that write separately. A
+// holder does not conflict with the chain, so its result does not depend on the chain.
+func (c *writeChain) addHolder(w *write) {
+	if c.head != nil && !c.accepts(w) {
+		w.t.cfg.Workers.Go(w.startChain)
+		return
+	}
+	err := w.beginEvaluation()
+	if err == nil {
+		err = c.evaluate(w)
+	}
+	switch {
+	case err == errRestart:
+		w.evaluateOnWorker()
+	case err != nil:
+		w.finishAlone(err)
+	case c.head == nil:
+		c.head = w
+		c.add(w, nil)
+	default:
+		w.t.latches.Merge(&c.head.guard, &w.guard)
+		c.add(w, nil)
+	}
+}
+
+// addWaiters adds the requests that wait only for the chain.
+func (c *writeChain) addWaiters() {
+	if c.head == nil {
+		return
+	}
+	t := c.head.t
+	floor := t.reachedRevision()
 	accept := func(waiter latch.Waiter) bool {
 		next, ok := waiter.(*write)
-		return ok && next.canFollow(w, c.out.Bytes, floor)
+		return ok && c.accepts(next) && overlay.RevisionBound(next.req.Txn) <= floor
 	}
-	for len(c.links) < limits.BatchWrites && reader.bytes < maxChainReadBytes {
-		next, ok := w.t.latches.Absorb(&w.guard, accept).(*write)
+	for !c.full() {
+		next, ok := t.latches.Absorb(&c.head.guard, accept).(*write)
 		if !ok {
-			break
+			return
 		}
 		next.endLatchWait()
 		if err := next.beginEvaluation(); err != nil {
 			next.end(err)
 			continue
 		}
-		reader.advance(c.out.Chain, stored)
-		err := next.compute(reader)
-		// Close the store snapshot, so that the next request in the chain opens a new one. That
-		// request's keys are not latched yet, so they may still change after this snapshot was
-		// taken.
-		stored.close()
-		if next.lostRegistration(err) || err == nil && c.out.Bytes+next.out.Bytes > maxEffectBytes {
-			err = errRestart
-		}
+		err := c.evaluate(next)
 		c.add(next, err)
-		w.t.pipeline.Discharge(0)
 	}
-	if len(c.links) == 1 {
-		return false
-	}
-	c.send()
-	return true
 }
 
-// canFollow reports whether w may join the chain of requests that starts with head, and so commit
-// in the same raft entry (see [writeChain]). The argument bytes is the size of the chain's effects
-// so far. The argument floor is a revision that the cluster has already reached. w must not compare
-// keys with any revision above floor, because the result could depend on the revisions that the
-// chain will get.
-func (w *write) canFollow(head *write, bytes int, floor int64) bool {
-	return w.chainable && w.req.Auth == head.req.Auth &&
-		bytes+w.out.Size <= head.t.cfg.Limits.BatchBytes && overlay.RevisionBound(w.req.Txn) <= floor
+// accepts reports whether w may be in the same Raft entry as the chain, which has a head.
+func (c *writeChain) accepts(w *write) bool {
+	return w.chainable && w.req.Auth == c.head.req.Auth &&
+		c.out.Bytes+w.out.Size <= c.head.t.cfg.Limits.BatchBytes
+}
+
+// full reports whether the chain has reached a limit on its length, memory or time.
+func (c *writeChain) full() bool {
+	return c.head != nil && (len(c.links) >= c.head.t.cfg.Limits.BatchWrites || c.reader.bytes >= maxChainReadBytes ||
+		c.reader.scanned && len(c.links) > 1 && time.Since(c.began) > maxChainScanTime)
+}
+
+// evaluate evaluates w on the effects of the chain's requests.
+func (c *writeChain) evaluate(w *write) error {
+	ctx, discard := w.req.Ctx, func() {}
+	if w.req.Put == nil {
+		ctx, discard = memlimit.Temporary(ctx)
+	}
+	c.reader.advance(c.out.Chain)
+	err := w.compute(ctx, &c.reader)
+	// Close the store snapshot, so that the next request in the chain opens a new one. That
+	// request's keys are not latched yet, so they may still change after this snapshot was taken.
+	c.reader.stored.close()
+	switch {
+	case errors.Is(err, errTooLargeForChain):
+		w.chainable = false
+	case w.lostRegistration(err) || err == nil && c.out.Bytes+w.out.Bytes > maxEffectBytes:
+	default:
+		return err
+	}
+	// The response must not count twice toward the request's memory limit.
+	discard()
+	return errRestart
+}
+
+// restart executes w's request again, behind the requests that are waiting now.
+func (w *write) restart() {
+	r := w.first.r
+	if t := r.tenure.Load(); t != nil && t.Serves() {
+		t.startWrite(w.req, w.chainable)
+	} else {
+		w.req.Done(nil, r.notServing())
+	}
 }
 
 // reachedRevision returns the highest revision that the owner knows to be assigned, without
@@ -126,6 +199,9 @@ func (t *tenure) reachedRevision() int64 {
 }
 
 func (c *writeChain) add(w *write, err error) {
+	if w != c.head {
+		w.t.pipeline.Discharge(0)
+	}
 	c.out.Size += w.out.Size
 	if err == nil && len(w.out.Txn.Effects) > 0 {
 		if invariants.Enabled {
@@ -140,6 +216,13 @@ func (c *writeChain) add(w *write, err error) {
 }
 
 func (c *writeChain) send() {
+	switch {
+	case c.head == nil:
+		return
+	case len(c.links) == 1 && c.released == nil:
+		c.head.finishAlone(nil)
+		return
+	}
 	t := c.head.t
 	if len(c.out.Chain) > 0 {
 		c.out.Sender, c.out.Ctx, c.out.Auth = c, context.Background(), c.head.req.Auth
@@ -159,8 +242,16 @@ func (c *writeChain) send() {
 	})
 }
 
-func (c *writeChain) letGo() {
+func (c *writeChain) release() {
 	c.head.t.latches.Release(&c.head.guard)
+	select {
+	case c.released <- struct{}{}:
+	default:
+	}
+}
+
+func (c *writeChain) letGo() {
+	c.release()
 	c.head.t.pipeline.Discharge(c.out.Size)
 }
 
@@ -174,7 +265,7 @@ func (c *writeChain) Applied() {
 	for _, w := range c.out.Chain {
 		t.heads.Applied(w.Txn.Revision, w.Txn.Effects)
 	}
-	t.latches.Release(&c.head.guard)
+	c.release()
 }
 
 // Answer implements pipeline.Sender.
@@ -183,7 +274,7 @@ func (c *writeChain) Answer(o pipeline.Outcome) {
 		switch {
 		case l.err == errRestart:
 			if l.firstAnswer() {
-				l.first.cfg.Workers.Go(func() { l.first.r.Do(l.req) })
+				l.first.cfg.Workers.Go(l.restart)
 			}
 		case l.err != nil:
 			l.answer(l.err)

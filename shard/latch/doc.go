@@ -19,7 +19,8 @@
 //     it is no longer blocked. This keeps point 4 true.
 //
 // [Manager.Absorb] lets a holder take over the latches of the request that is next in line, so that
-// both can be committed together. [Manager.TryAdd] gives a holder further latches if they are free.
+// both can be committed together. [Manager.Merge] does the same for two holders.
+// [Manager.TryAdd] gives a holder further latches if they are free.
 //
 // [Manager.WaitWriters] waits for the requests that hold a write latch at the time of the call. It
 // takes no position in the order and blocks no other request. This is enough for linearizable

@@ -48,6 +48,9 @@ type Guard struct {
 	onePoint [1]pointRef
 }
 
+// hasLatches reports whether g holds or waits for a latch. A guard of WaitWriters has none.
+func (g *Guard) hasLatches() bool { return len(g.points)+len(g.ranges) > 0 }
+
 // pointRef is a latch on one key.
 type pointRef struct {
 	point *point

@@ -2,17 +2,19 @@ package latch
 
 import "github.com/kvd-io/kvd/internal/base/invariants"
 
-// checkGrantLocked asserts that no guard holds a latch that conflicts with a latch of g, which is
-// about to be granted. To keep the cost linear, it skips range latches if g has wideFrom or more
-// latches.
-func (m *Manager) checkGrantLocked(g *Guard) {
+// checkGrantLocked asserts that only holder has latches that conflict with those of g, which holder
+// is about to get. holder is g, or the guard that absorbs g. To keep the cost linear, the check
+// skips range latches if g has wideFrom or more latches.
+func (m *Manager) checkGrantLocked(g, holder *Guard) {
 	checkPoint := func(p *point, write bool) {
-		invariants.Assert(p.holder == nil, "latch: %q is granted while a writer holds it", p.key)
-		invariants.Assert(!write || m.mu.heldReads[p] == 0, "latch: %q is granted for writing while a reader holds it", p.key)
+		invariants.Assert(p.holder == nil || p.holder == holder, "latch: %q is granted while a writer holds it", p.key)
+		readers := m.mu.heldReads[p]
+		invariants.Assert(!write || len(readers) == 0 || len(readers) == 1 && readers[holder] > 0,
+			"latch: %q is granted for writing while a reader holds it", p.key)
 	}
 	checkRanges := func(start, end string, write bool) {
 		m.mu.ranges.Ascend(func(r *ranged) bool {
-			if r.start < end && start < r.end && (write || r.write) {
+			if r.guard != holder && r.start < end && start < r.end && (write || r.write) {
 				invariants.Assert(r.guard.state != held, "latch: [%q, %q) is granted while [%q, %q) is held", start, end, r.start, r.end)
 			}
 			return r.start < end
@@ -37,16 +39,24 @@ func (m *Manager) checkGrantLocked(g *Guard) {
 	}
 }
 
-// countReadsLocked updates heldReads when g is granted (1) or released (-1).
-func (m *Manager) countReadsLocked(g *Guard, delta int) {
+// countReadsLocked updates heldReads when holder gets (1) or gives up (-1) the latches of g.
+func (m *Manager) countReadsLocked(g, holder *Guard, delta int) {
 	for _, ref := range g.points {
 		if ref.write {
 			continue
 		}
 		if m.mu.heldReads == nil {
-			m.mu.heldReads = map[*point]int{}
+			m.mu.heldReads = map[*point]map[*Guard]int{}
 		}
-		if m.mu.heldReads[ref.point] += delta; m.mu.heldReads[ref.point] == 0 {
+		readers := m.mu.heldReads[ref.point]
+		if readers == nil {
+			readers = map[*Guard]int{}
+			m.mu.heldReads[ref.point] = readers
+		}
+		if readers[holder] += delta; readers[holder] == 0 {
+			delete(readers, holder)
+		}
+		if len(readers) == 0 {
 			delete(m.mu.heldReads, ref.point)
 		}
 	}
@@ -58,13 +68,5 @@ func (m *Manager) countReadsLocked(g *Guard, delta int) {
 func stallIfQueued(status *Status) {
 	if *status == Queued {
 		invariants.Stall()
-	}
-}
-
-// checkAbsorbLocked asserts that no guard but g holds a write latch on a key of d.
-func (m *Manager) checkAbsorbLocked(g, d *Guard) {
-	for _, ref := range d.points {
-		p := ref.point
-		invariants.Assert(p.holder == nil || p.holder == g, "latch: %q is absorbed while another writer holds it", p.key)
 	}
 }

@@ -148,6 +148,18 @@ type twinRequest struct {
 	held, cancelled, expects bool
 }
 
+// writesKey reports whether l is on a single key, on which r has a single-key write latch.
+func (r *twinRequest) writesKey(l Latch) bool {
+	return slices.ContainsFunc(r.latches, func(own Latch) bool { return own.Write && own.Span.IsKey() && own.Span.Equal(l.Span) })
+}
+
+// covers reports whether TryAdd skips l.
+func (r *twinRequest) covers(l Latch) bool {
+	return r.writesKey(l) || slices.ContainsFunc(r.latches, func(own Latch) bool {
+		return !own.Span.IsKey() && (own.Write || !l.Write) && own.Span.ContainsSpan(l.Span)
+	})
+}
+
 func (t *twin) conflict(a, b *twinRequest) bool {
 	for _, x := range a.latches {
 		for _, y := range b.latches {
@@ -260,14 +272,40 @@ func TestLatchManagerMatchesReferenceModel(t *testing.T) {
 					r.latches = slices.Concat(r.latches, o.latches)
 					tw.remove(o)
 				}
+				for i, o := range tw.requests {
+					if next == nil && !o.held {
+						require.True(t, slices.ContainsFunc(tw.requests[:i], func(e *twinRequest) bool { return e != r && tw.conflict(e, o) }),
+							"a request that waits only for the holder was not absorbed")
+					}
+				}
+			},
+			"merge": func(t *rapid.T) {
+				r, o := pick(t, true), pick(t, true)
+				if r == o {
+					t.Skip("one holder")
+				}
+				m.Merge(&r.guard, &o.guard)
+				r.latches = slices.Concat(r.latches, o.latches)
+				tw.remove(o)
+				tw.remove(r)
+				tw.requests = slices.Insert(tw.requests, 0, r)
+				for _, w := range waits {
+					if w.holders[o] {
+						delete(w.holders, o)
+						w.holders[r] = true
+					}
+				}
 			},
 			"try to add": func(t *rapid.T) {
-				r, l := pick(t, true), point1(key.Draw(t, "key"), rapid.Bool().Draw(t, "write"))
-				covered := slices.ContainsFunc(r.latches, func(own Latch) bool { return own.Write && own.Span.IsKey() && own.Span.Overlaps(l.Span) })
-				free := !slices.ContainsFunc(tw.requests, func(o *twinRequest) bool { return o != r && tw.conflict(o, &twinRequest{latches: []Latch{l}}) })
-				require.Equal(t, covered || free, m.TryAdd(&r.guard, []Latch{l}))
+				r, latches := pick(t, true), rapid.SliceOfN(latch, 1, 2).Draw(t, "latches")
+				missing := slices.DeleteFunc(slices.Clone(latches), r.covers)
+				free := !slices.ContainsFunc(tw.requests, func(o *twinRequest) bool {
+					others := slices.DeleteFunc(slices.Clone(o.latches), r.writesKey)
+					return o != r && tw.conflict(&twinRequest{latches: others}, &twinRequest{latches: missing})
+				})
+				require.Equal(t, free, m.TryAdd(&r.guard, latches))
 				if free {
-					r.latches = append(slices.Clip(r.latches), l)
+					r.latches = slices.Concat(r.latches, missing)
 				}
 			},
 			"wait for writers": func(t *rapid.T) {
@@ -294,6 +332,9 @@ func TestLatchManagerMatchesReferenceModel(t *testing.T) {
 						want = 1
 					}
 					require.Equal(t, want, r.calls)
+					for _, o := range tw.requests {
+						require.False(t, o != r && o.held && r.held && tw.conflict(o, r), "conflicting latches are held")
+					}
 				}
 				for _, w := range waits {
 					require.Equal(t, len(w.holders) == 0, w.calls == 1)
@@ -319,6 +360,15 @@ func TestWaiterIsQueuedOnceEvenIfManyLatchesConflict(t *testing.T) {
 	require.Len(t, first.guard.blocked, 1)
 	m.Release(&first.guard)
 	require.Equal(t, 1, second.calls)
+}
+
+func TestTryAddLimitsNumberOfRanges(t *testing.T) {
+	m, latches := New(), slices.Repeat([]Latch{range1("a", "z", true)}, wideFrom)
+	var g Guard
+	require.False(t, m.TryAdd(&g, latches))
+	require.False(t, m.HasWriter(latches[0].Span))
+	require.True(t, m.TryAdd(&g, latches[1:]))
+	require.True(t, m.HasWriter(latches[0].Span))
 }
 
 // chanWaiter wakes the goroutine that waits.

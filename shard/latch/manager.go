@@ -36,8 +36,8 @@ type Manager struct {
 		// free holds unused [point] structs for reuse. A point becomes unused when no guard refers
 		// to it.
 		free []*point
-		// heldReads counts the read latches held on each key. Only assertions use it.
-		heldReads map[*point]int
+		// heldReads counts the read latches that each guard holds on a key. Only assertions use it.
+		heldReads map[*point]map[*Guard]int
 	}
 }
 
@@ -318,8 +318,8 @@ func (m *Manager) dropPointLocked(p *point) {
 // grantLocked marks the latches of g as held.
 func (m *Manager) grantLocked(g *Guard) {
 	if invariants.Enabled {
-		m.checkGrantLocked(g)
-		m.countReadsLocked(g, 1)
+		m.checkGrantLocked(g, g)
+		m.countReadsLocked(g, g, 1)
 	}
 	g.state = held
 	n := int64(0)
@@ -343,7 +343,7 @@ func (m *Manager) grantLocked(g *Guard) {
 // Canceled guards (ghosts) among those are released in turn.
 func (m *Manager) releaseLocked(g *Guard, granted []*Guard) []*Guard {
 	if invariants.Enabled {
-		m.countReadsLocked(g, -1)
+		m.countReadsLocked(g, g, -1)
 	}
 	n := int64(0)
 	for _, ref := range g.points {
