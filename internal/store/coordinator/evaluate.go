@@ -83,9 +83,9 @@ func (g *group) refused(x *txn, p *participant) error {
 	case p.acquireErr != nil && g.cluster.Delivery(p.acquireErr) == Failed:
 		return p.acquireErr
 	}
-	// A transaction must not keep its latches in healthy shards while it waits for an unavailable
-	// one. A shard that has merely responded with "busy" will be available in a moment.
-	if p.stalled && x.stalls > 1 || !p.stalled && p.acquireErr != nil {
+	// A transaction must not keep its latches in healthy shards while it waits for a failed one. If
+	// the shard is merely slow or busy, expiredLocked limits the wait.
+	if !p.stalled && p.acquireErr != nil {
 		if x.leaveSet(); x.req == nil {
 			return ErrRetry
 		}

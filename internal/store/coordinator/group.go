@@ -217,7 +217,6 @@ func (g *group) dropUnusedShards(refusals int) {
 	g.shards = slices.DeleteFunc(g.shards, func(p *participant) bool {
 		switch {
 		case p.reply == nil:
-			g.hold()
 			go g.awaitShard(p, refusals)
 		case p.used == 0:
 			g.release(p.owner, g.id)
@@ -241,6 +240,9 @@ func (g *group) respond(x *txn, err error) {
 	// A transaction without effects reports the revision of the state that it has read.
 	revision := g.revisions.First - 1 + int64(x.writes)
 	switch {
+	case errors.Is(err, ErrUnknown) && x.req != nil && (x.err != nil || len(x.result.Effects) == 0):
+		// The transaction has written nothing, whatever the outcome of its group.
+		g.c.fail(x, ErrRetry)
 	case err != nil:
 		g.c.fail(x, err)
 	case x.err != nil:

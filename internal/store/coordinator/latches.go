@@ -6,6 +6,8 @@ import (
 	"slices"
 	"sync/atomic"
 
+	"github.com/kvd-io/kvd/internal/base/backoff"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -52,6 +54,8 @@ func (s *latchSet) run(txns []*txn) {
 		}
 	} else {
 		s.end()
+		txns[0].refusals++
+		timeutil.Sleep(s.c.cfg.Ctx, backoff.Delay(minRetryDelay, maxRetryDelay, txns[0].refusals))
 	}
 	s.c.requeue(txns...)
 }

@@ -1,6 +1,7 @@
 package coordinator
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -16,41 +17,65 @@ const (
 	maxRetryDelay = 100 * time.Millisecond
 )
 
-// awaitShard frees a shard that the group could not reserve, once it is likely to work again or no
-// transaction waits for it. Until then, no other shard is reserved in vain. The caller has called
-// g.hold.
+// awaitShard frees a shard that the group could not reserve, once it is likely to work again or
+// nothing waits for it. Until then, no other shard is reserved in vain.
 func (g *group) awaitShard(p *participant, refusals int) {
 	c := g.c
-	defer g.unhold()
 	defer c.free(p)
-	ctx, cancel := context.WithTimeout(g.ctx, c.cfg.Timeout)
+	ctx, cancel := context.WithCancel(c.cfg.Ctx)
 	defer cancel()
 	if p.stalled || p.acquireErr != nil {
 		c.mu.Lock()
-		c.mu.busy[p.id] = time.Time{}
+		c.mu.busy[p.id] = time.Now()
 		c.wakeLocked()
 		c.mu.Unlock()
 	}
-	if !awaitClosed(ctx, p.responded) || !errors.Is(p.acquireErr, errNoOwner) && !errors.Is(p.acquireErr, errRemoteOwner) {
-		g.release(p.owner, g.id)
-	}
-	probe := &kvdpb.PartRequest{Txn: g.id, Step: &kvdpb.PartRequest_Probe{Probe: &kvdpb.PartProbe{}}}
-	for try := refusals; c.awaits(p.id) && timeutil.Sleep(ctx, backoff.Delay(minRetryDelay, maxRetryDelay, try)); try++ {
-		var reply *kvdpb.PartReply
-		var err error
-		switch {
-		case g.cluster.MayUseRemote():
-			reply, err = g.cluster.Call(ctx, p.key, probe)
-		case g.cluster.Owner(p.id) == c.cfg.Member && g.cluster.Lookup(p.key).GetShard() == p.id:
-			reply, err = g.call(ctx, owner{c.cfg.Member, p.id}, probe)
-		default:
-			// The transactions need another coordinator or other routes.
+	go func() {
+		// An earlier release could overtake the reservation, which never expires in a local owner.
+		<-p.responded
+		if !errors.Is(p.acquireErr, errNoOwner) && !errors.Is(p.acquireErr, errRemoteOwner) {
+			s := c.newSession()
+			s.release(p.owner, g.id)
+			s.close()
+		}
+		if p.stalled && len(p.acquireReply.GetTxns()) > 0 {
+			cancel() // the shard is only slow
+		}
+	}()
+	// g.ctx lasts while the Acquire step waits for its response.
+	for try := 0; p.stalled && g.ctx.Err() == nil || c.awaits(p.id); try++ {
+		// A short timeout finds the successor of a silent owner. It grows for the sake of slow owners.
+		if !timeutil.Sleep(ctx, backoff.Delay(minRetryDelay, maxRetryDelay, refusals+try)) ||
+			c.probe(ctx, p, backoff.Delay(c.stallTimeout(), c.cfg.Timeout, try)) {
 			return
 		}
-		if err == nil && !reply.Busy {
-			return
-		}
 	}
+}
+
+// probe reports whether the transactions that wait for a shard should try again. They should if the
+// shard would admit a group or has an error for them, or if they need other routes or another
+// coordinator.
+func (c *Coordinator) probe(ctx context.Context, p *participant, timeout time.Duration) bool {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	s := c.newSession()
+	defer s.close()
+	m := &kvdpb.PartRequest{Txn: s.id, Step: &kvdpb.PartRequest_Probe{Probe: &kvdpb.PartProbe{}}}
+	var r response
+	switch {
+	case s.cluster.Lookup(p.key).GetShard() != p.id:
+		return true
+	case s.cluster.MayUseRemote():
+		r.reply, r.err = s.cluster.Call(ctx, p.key, m)
+	case s.cluster.Owner(p.id) == c.cfg.Member:
+		r.reply, r.err = s.call(ctx, owner{c.cfg.Member, p.id}, m)
+	default:
+		return true
+	}
+	if r.err != nil {
+		return s.cluster.Delivery(r.err) == Failed
+	}
+	return !r.reply.Busy
 }
 
 // awaits reports whether a waiting transaction needs the shard.
@@ -79,10 +104,11 @@ func (c *Coordinator) registerLeases(x *txn) {
 		select {
 		case r = <-responses:
 		case <-s.ctx.Done():
+		case <-x.Ctx.Done():
 		}
 		if r.err != nil {
 			if s.cluster.Delivery(r.err) != Failed {
-				r.err = ErrRetry
+				r.err = cmp.Or(x.Ctx.Err(), ErrRetry)
 			}
 			c.fail(x, r.err)
 			return

@@ -116,6 +116,17 @@ func (c *Coordinator) busyLocked(x *txn, now time.Time) (busy, stalled bool) {
 	return busy, stalled
 }
 
+// expiredLocked reports whether a transaction should stop waiting. If it holds latches, it blocks
+// healthy shards, so it does not wait long for a stalled shard.
+func (c *Coordinator) expiredLocked(x *txn, now time.Time) bool {
+	if x.latchedBy != nil {
+		if _, stalled := c.busyLocked(x, now.Add(-c.stallTimeout())); stalled {
+			return true
+		}
+	}
+	return x.Ctx.Err() != nil || now.Sub(x.began) >= c.cfg.Timeout
+}
+
 func (c *Coordinator) wakeLocked() {
 	if !c.mu.dispatching && len(c.mu.queue) > 0 {
 		c.mu.dispatching = true
@@ -172,7 +183,7 @@ func (c *Coordinator) selectLocked() (g *group, dropped []*txn) {
 	now, stopped, full := time.Now(), c.cfg.Ctx.Err() != nil, false
 	claimed := map[uint64]bool{}
 	c.mu.queue = slices.DeleteFunc(c.mu.queue, func(x *txn) bool {
-		if stopped || x.Ctx.Err() != nil || now.Sub(x.began) >= c.cfg.Timeout {
+		if stopped || c.expiredLocked(x, now) {
 			dropped = append(dropped, x)
 			return true
 		}
@@ -184,7 +195,10 @@ func (c *Coordinator) selectLocked() (g *group, dropped []*txn) {
 			full = true
 		}
 		for i := 0; i < len(x.parts) && !stalled; i++ {
-			claimed[x.parts[i].desc.Shard] = true
+			// In the group's own shards, x has to wait for the group however many others join.
+			if shard := x.parts[i].desc.Shard; g.byID[shard] == nil {
+				claimed[shard] = true
+			}
 		}
 		return false
 	})

@@ -53,7 +53,7 @@ type part struct {
 	// keys is sorted by the first key, and leases by ID.
 	keys   []*kvdpb.KeyAccess
 	leases []int64
-	// bytes estimates the part's size in the shard's log.
+	// bytes estimates the part's size in a message or in the shard's log.
 	bytes int
 	// shard and index locate the part in its current group.
 	shard *participant
@@ -195,7 +195,7 @@ func (x *txn) add(cluster Cluster, u use) error {
 			end = d.End
 		}
 		p.keys = append(p.keys, &kvdpb.KeyAccess{Start: span.Start, End: end, Write: u.write, Values: u.values})
-		p.bytes += len(span.Start) + u.valueBytes + keyOverhead
+		p.bytes += len(span.Start) + len(end) + u.valueBytes + keyOverhead
 		if u.lease != 0 && !slices.Contains(x.missingLeases, u.lease) {
 			p.leases = append(p.leases, u.lease)
 		}
