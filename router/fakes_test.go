@@ -127,6 +127,11 @@ type fakeMember struct {
 
 // newWorld creates a cluster of n members whose key space is split into shards at cuts.
 func newWorld(t testing.TB, n int, cuts ...string) *world {
+	return newWorldWith(t, n, func(*Config) {}, cuts...)
+}
+
+// newWorldWith is like newWorld, and lets configure change each router's configuration.
+func newWorldWith(t testing.TB, n int, configure func(*Config), cuts ...string) *world {
 	w := &world{t: t, log: zap.NewNop(), rev: 1, index: 10, epoch: 1, keys: make(map[string][]keyVersion),
 		shards: make(map[uint64]*fakeShard), reads: make(map[string]int)}
 	if testing.Verbose() {
@@ -143,7 +148,7 @@ func newWorld(t testing.TB, n int, cuts ...string) *world {
 	}
 	w.publish()
 	for i := range n {
-		w.members = append(w.members, w.newMember(uint64(i+1)))
+		w.members = append(w.members, w.newMember(uint64(i+1), configure))
 	}
 	t.Cleanup(w.close)
 	return w
@@ -174,12 +179,14 @@ func (w *world) publish() {
 	}
 }
 
-func (w *world) newMember(id uint64) *fakeMember {
+func (w *world) newMember(id uint64, configure func(*Config)) *fakeMember {
 	m := &fakeMember{w: w, id: id, without: make(map[uint64]bool), done: make(chan struct{}), conns: make(map[uint64]*grpc.ClientConn)}
 	m.link.down = make(map[uint64]bool)
 	m.link.queue = make(chan func(), 1<<12)
-	r, err := New(Config{Member: id, Replicas: m, Placement: m, Mesh: m, Connected: m.connected,
-		Logger: w.log, RequestTimeout: time.Minute, ResolveInterval: -1, Oldest: w.held})
+	cfg := Config{Member: id, Replicas: m, Placement: m, Mesh: m, Connected: m.connected,
+		Logger: w.log, RequestTimeout: time.Minute, ResolveInterval: -1, Oldest: w.held}
+	configure(&cfg)
+	r, err := New(cfg)
 	require.NoError(w.t, err)
 	m.router = r
 	m.listener = bufconn.Listen(1 << 20)

@@ -54,8 +54,9 @@ func (x *transactions) write(ctx context.Context, f *flight, q *op) (Response, e
 	}
 }
 
+// isTooLarge reports whether a transaction was refused because of its size or that of its response.
 func isTooLarge(err error) bool {
-	return errors.Is(err, link.ErrTooLarge) || errors.Is(err, peer.ErrFrameTooLarge)
+	return judge(err) != unknown && (errors.Is(err, link.ErrTooLarge) || errors.Is(err, peer.ErrFrameTooLarge))
 }
 
 // hadNoEffect reports whether a transaction or one of its steps was refused, and may be repeated.

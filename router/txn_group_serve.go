@@ -26,7 +26,9 @@ import (
 
 // Do passes a transaction or a Submit step to this member's coordinator. It implements executor.
 func (x *transactions) Do(req *shard.Request) {
-	if x.coordinator == nil {
+	// This member may reach level 9 after the sender. Until then, its shards would reject a bulk
+	// delete, after the group has got its revisions.
+	if x.coordinator == nil || req.Txn == nil && !x.groupsAll() {
 		req.Done(nil, link.ErrNoReplica)
 		return
 	}
@@ -67,10 +69,11 @@ type forwardedAuth struct{}
 // cheapest here, because the coordinator's member usually owns the shards.
 func (x *transactions) doLarge(req *shard.Request) {
 	res, err := x.doAcross(context.WithValue(writers.As(req.Ctx, req.Writer), forwardedAuth{}, req.Auth), req.Txn)
-	if err != nil && judge(err) == unknown {
-		// The error must not be mistaken for a refusal that it wraps.
+	if judge(err) == unknown {
+		// Between members, only this type says that the outcome is unknown.
 		err = &shard.AmbiguousError{Cause: err}
 	} else if errors.Is(err, errTimeout) {
+		// The error must not be mistaken for a refusal that it wraps.
 		err = timeoutError(err)
 	}
 	if err != nil {
@@ -101,7 +104,7 @@ func (o owners) Delivery(err error) coordinator.Delivery {
 		return coordinator.Unknown
 	case errors.Is(err, peer.ErrNotConnected) || errors.Is(err, peer.ErrBacklog):
 		return coordinator.NotSent
-	case hadNoEffect(err):
+	case hadNoEffect(err) || isTooLarge(err):
 		return coordinator.Refused
 	case errors.As(err, new(*shard.DamagedError)) || status.Code(err) != codes.Unknown:
 		return coordinator.Failed

@@ -1,78 +1,219 @@
 package router
 
 import (
-	"sync/atomic"
+	"context"
+	"fmt"
+	"sync"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
+	"github.com/kvd-io/kvd/auth"
+	"github.com/kvd-io/kvd/internal/store/coordinator"
+	"github.com/kvd-io/kvd/multiraft/peer"
+	"github.com/kvd-io/kvd/mvcc/writers"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/router/internal/link"
 	"github.com/kvd-io/kvd/shard"
+	"github.com/kvd-io/kvd/shard/command"
+	"github.com/kvd-io/kvd/shard/ownership"
 	"github.com/kvd-io/kvd/version"
 )
 
-// If one member owns all shards of a transaction, the gateway sends the whole transaction to that
-// member once. The gateway falls back to coordinating a two-phase commit only if that attempt
-// certainly wrote nothing.
-func TestFastCommitFallsBackToTwoPhaseCommitOnlyIfNothingWasWritten(t *testing.T) {
-	const parallel, anchored = 7, 11
+// In a groupWorld, a transaction's revision shows how it committed: with the anchor commit, or in
+// a group of the member with that ID.
+const (
+	bySequencer = 1
+	byOwner     = 2
+	byAnchor    = 99
+)
+
+// groupWorld has three members with coordinators. Member 2 owns both shards, and member 3 is the
+// gateway.
+type groupWorld struct {
+	*world
+	// status is the owners' response for transactions that hold no latches.
+	status kvdpb.GroupTxnReply_Status
+
+	state sync.Mutex
+	// stageErrors are the results of the first Stage steps in shard 100.
+	stageErrors []error
+	// auths has the auth version of each group, and batch is the last part that was staged.
+	auths []uint64
+	batch command.Batch
+}
+
+type groupSequencer struct {
+	ownership.Sequencer
+	w      *groupWorld
+	member uint64
+}
+
+func (groupSequencer) TryCurrent() (ownership.Grant, bool) { return ownership.Grant{}, false }
+
+func (s groupSequencer) Allocate(_ context.Context, _ int, auth uint64) (ownership.Grant, error) {
+	s.w.state.Lock()
+	defer s.w.state.Unlock()
+	s.w.auths = append(s.w.auths, auth)
+	return ownership.Grant{First: int64(s.member)}, nil
+}
+
+func withGroups(t *testing.T, level version.Level, test func(*testing.T, *groupWorld)) {
+	synctest.Test(t, func(t *testing.T) {
+		w := &groupWorld{}
+		w.world = newWorldWith(t, 3, func(c *Config) {
+			c.Sequencer, c.SequencerMember = groupSequencer{w: w, member: c.Member}, func() uint64 { return bySequencer }
+			c.Level, c.AuthOff = func() version.Level { return level }, func() bool { return false }
+		}, "m")
+		for _, s := range w.shards {
+			s.owner = byOwner
+			s.part = func(m *kvdpb.PartRequest) (*kvdpb.PartReply, error) { return w.respond(s.desc, m) }
+		}
+		test(t, w)
+	})
+}
+
+func (w *groupWorld) respond(d *kvdpb.Descriptor, m *kvdpb.PartRequest) (reply *kvdpb.PartReply, err error) {
+	w.state.Lock()
+	defer w.state.Unlock()
+	reply = &kvdpb.PartReply{FirstKey: d.Start, Values: []*kvdpb.PartValue{{}}}
+	switch {
+	case m.GetAcquire() != nil:
+		reply.Txns = []*kvdpb.GroupTxnReply{{}}
+		if !m.GetAcquire().Txns[0].Evaluated {
+			reply.Txns[0].Status = w.status
+		}
+	case m.GetStage() != nil && d.Shard == 100 && len(w.stageErrors) > 0:
+		err, w.stageErrors = w.stageErrors[0], w.stageErrors[1:]
+	case m.GetStage() != nil:
+		reply.Outcome, err = kvdpb.PartReply_STAGED, w.batch.Decode(m.GetStage().Writes.Batch)
+	case m.GetInquire() != nil:
+		reply.Outcome = kvdpb.PartReply_ABORTED
+	case m.GetCommit() != nil:
+		reply.Outcome, reply.Revision = kvdpb.PartReply_COMMITTED, byAnchor
+	}
+	return reply, err
+}
+
+func (w *groupWorld) commit(ctx context.Context) (revision int64, _ error) {
+	defer synctest.Wait()
+	resp, err := w.member(3).router.Txn(ctx, &pb.TxnRequest{Success: []*pb.RequestOp{op1("z"), op1("a")}})
+	return resp.GetHeader().GetRevision(), err
+}
+
+func (w *groupWorld) requireCommit(ctx context.Context, by int64) {
+	w.t.Helper()
+	revision, err := w.commit(ctx)
+	require.NoError(w.t, err)
+	require.Equal(w.t, by, revision)
+}
+
+func TestCommitProtocolDependsOnLevelAndOwners(t *testing.T) {
 	for _, c := range []struct {
-		name       string
-		level      version.Level
-		otherOwner bool
-		refusal    error
-		offers     int32
-		revision   int64
-		err        error
+		level                  version.Level
+		spread, large, refused bool
+		by                     int64
 	}{
-		{name: "committed", level: version.Level6, revision: parallel},
-		{name: "refused", level: version.Level6, refusal: &shard.WrongRangeError{}, offers: 1, revision: anchored},
-		{name: "owner gone", level: version.Level6, refusal: &shard.NotOwnerError{}, offers: 1, revision: anchored},
-		{name: "response too large", level: version.Level6, refusal: link.ErrTooLarge, offers: 1, revision: anchored},
-		{name: "outcome unknown", level: version.Level6, refusal: &shard.AmbiguousError{Cause: shard.ErrClosed}, offers: 1,
-			err: rpctypes.ErrGRPCTimeoutDueToLeaderFail},
-		{name: "two owners", level: version.Level6, otherOwner: true, revision: anchored},
-		{name: "older level", level: version.Level5, revision: anchored},
+		{level: version.Level5, by: byAnchor},
+		{level: version.Level6, by: byOwner},
+		{level: version.Level8, spread: true, by: byAnchor},
+		{level: version.Level8, large: true, by: byAnchor},
+		{level: version.Level8, refused: true, by: byAnchor},
+		{level: version.Level9, by: byOwner},
+		{level: version.Level9, large: true, by: byOwner},
+		{level: version.Level9, spread: true, by: bySequencer},
+		{level: version.Level9, spread: true, large: true, by: bySequencer},
+		{level: version.Level9, refused: true, by: bySequencer},
+		{level: version.Level9, refused: true, large: true, by: bySequencer},
 	} {
-		t.Run(c.name, func(t *testing.T) {
-			w := newWorld(t, 2, "m")
-			var offers, commits atomic.Int32
-			for id := range w.shards {
-				w.edit(id, func(s *fakeShard) {
-					if !c.otherOwner {
-						s.owner = 1
-					}
-					s.part = func(m *kvdpb.PartRequest) (*kvdpb.PartReply, error) {
-						if m.GetCommit() != nil {
-							commits.Add(1)
-						}
-						return &kvdpb.PartReply{Values: []*kvdpb.PartValue{{}}, Outcome: kvdpb.PartReply_COMMITTED, Revision: anchored}, nil
-					}
-					s.fail = func(uint64, *shard.Request) error {
-						offers.Add(1)
-						return c.refusal
-					}
-					if c.revision == parallel {
-						s.instant = &shard.Reply{Txn: &pb.TxnResponse{Succeeded: true}, Revision: parallel}
-					}
-				})
-			}
-			gateway := w.member(2).router
-			gateway.cfg.Level = func() version.Level { return c.level }
-			resp, err := gateway.Txn(t.Context(), &pb.TxnRequest{Success: []*pb.RequestOp{op1("z"), op1("a")}})
-			require.Equal(t, c.revision == anchored, commits.Load() == 1)
-			if c.revision != parallel {
-				require.Equal(t, c.offers, offers.Load())
-			}
-			if c.err != nil {
-				requireStatus(t, c.err, err)
-				return
-			}
-			require.NoError(t, err)
-			require.Equal(t, c.revision, resp.Header.Revision)
+		t.Run(fmt.Sprintf("%+v", c), func(t *testing.T) {
+			withGroups(t, c.level, func(t *testing.T, w *groupWorld) {
+				if c.spread {
+					w.setOwner(100, 3)
+				}
+				if c.large {
+					w.status = kvdpb.GroupTxnReply_LARGE
+				}
+				if c.refused {
+					w.stageErrors = []error{shard.ErrLatchLost}
+				}
+				writer := writers.Writer{User: "alice"}
+				w.requireCommit(auth.Exempt(writers.As(t.Context(), writer)), c.by)
+				if c.by != byAnchor {
+					require.EqualValues(t, uint64(ownership.AuthExempt), w.auths[len(w.auths)-1])
+					require.Equal(t, writer.Append(nil), w.batch.Txns[0].Writer)
+				}
+			})
 		})
+	}
+}
+
+func TestSequencerCoordinatesForAWhileAfterOwnersWereSpread(t *testing.T) {
+	withGroups(t, version.Level9, func(t *testing.T, w *groupWorld) {
+		w.setOwner(100, 3)
+		w.requireCommit(t.Context(), bySequencer)
+		w.setOwner(100, byOwner)
+		w.requireCommit(t.Context(), bySequencer)
+		time.Sleep(spreadMemory)
+		w.requireCommit(t.Context(), byOwner)
+	})
+}
+
+func TestGroupWithUnknownOutcomeIsNotRepeated(t *testing.T) {
+	for _, c := range []struct {
+		level  version.Level
+		status kvdpb.GroupTxnReply_Status
+	}{{level: version.Level8}, {level: version.Level9}, {version.Level9, kvdpb.GroupTxnReply_LARGE}} {
+		withGroups(t, c.level, func(t *testing.T, w *groupWorld) {
+			w.status, w.stageErrors = c.status, []error{&shard.AmbiguousError{Cause: shard.ErrClosed}}
+			_, err := w.commit(t.Context())
+			requireStatus(t, rpctypes.ErrGRPCTimeoutDueToLeaderFail, err)
+			require.Len(t, w.auths, 1)
+		})
+	}
+}
+
+// An older release passes the transaction to its first shard, which may refuse it.
+func TestRefusalByOlderOwnerSelectsAnchorCommit(t *testing.T) {
+	for _, refusal := range []error{&shard.WrongRangeError{}, &shard.NotOwnerError{}, link.ErrTooLarge} {
+		withGroups(t, version.Level8, func(t *testing.T, w *groupWorld) {
+			offers := 0
+			w.member(byOwner).router.txns.coordinator = nil
+			w.shards[100].fail = func(uint64, *shard.Request) error {
+				offers++
+				return refusal
+			}
+			w.requireCommit(t.Context(), byAnchor)
+			require.Equal(t, 1, offers)
+		})
+	}
+}
+
+func TestSubmitAvoidsMemberThatHasNotReachedLevel9(t *testing.T) {
+	withGroups(t, version.Level9, func(t *testing.T, w *groupWorld) {
+		w.member(byOwner).router.cfg.Level = func() version.Level { return version.Level8 }
+		req := &pb.TxnRequest{Success: []*pb.RequestOp{op1("z"), op1("a")}}
+		revision, err := w.member(3).router.TxnIf(t.Context(), req, func(context.Context) error { return nil })
+		require.NoError(t, err)
+		require.EqualValues(t, bySequencer, revision)
+	})
+}
+
+func TestStepErrorsAreClassified(t *testing.T) {
+	ambiguous := &shard.AmbiguousError{Cause: link.ErrTooLarge}
+	require.False(t, isTooLarge(ambiguous) || hadNoEffect(ambiguous))
+	for want, errs := range map[coordinator.Delivery][]error{
+		coordinator.Unknown: {ambiguous, link.ErrConnectionLost, link.ErrFrame, context.Canceled, endOf(shard.ErrClosed)},
+		coordinator.NotSent: {peer.ErrNotConnected, peer.ErrBacklog},
+		coordinator.Refused: {&shard.NotOwnerError{}, shard.ErrLatchLost, link.ErrNoReplica, peer.ErrFrameTooLarge},
+		coordinator.Failed:  {rpctypes.ErrGRPCRequestTooManyRequests, &shard.DamagedError{}},
+	} {
+		for _, err := range errs {
+			require.Equal(t, want, owners{}.Delivery(err), err)
+		}
 	}
 }

@@ -25,6 +25,10 @@ func TestRouterFramesSurviveEncodingRoundTrip(t *testing.T) {
 	got, err := DecodeRequestFrame(AppendRequestFrame(nil, &q))
 	require.NoError(t, err)
 	require.Equal(t, q, got)
+	for op, want := range map[OpKind]error{OpCrossTxn: nil, OpCrossTxn + 1: ErrFrame} {
+		_, err = DecodeRequestFrame(AppendRequestFrame(nil, &RequestFrame{Op: op}))
+		require.ErrorIs(t, err, want)
+	}
 	q.Parent = bytes.Repeat([]byte{7}, tracing.ParentBytes)
 	whole := AppendRequestFrame(nil, &q)
 	got, err = DecodeRequestFrame(whole)
