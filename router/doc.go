@@ -34,7 +34,8 @@
 // The gateway sends a transaction that may write to one member (txn_group.go): the owner of all its
 // shards, or else the sequencer's member. That member's coordinator commits it in a group with
 // others (txn_group_serve.go and package internal/store/coordinator). A transaction that is too
-// large for that is latched and evaluated alone (txn_latched.go), and only its effects join a group.
+// large for that is latched and evaluated alone (txn_latched.go), and only its effects join a
+// group.
 //
 // Below compatibility level 9, a group needs all its owners on one member. The other transactions
 // use the anchor commit (txn_anchor.go).

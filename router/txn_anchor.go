@@ -20,8 +20,8 @@ import (
 // the commit. If the anchor's response is lost, the gateway asks the anchor for the outcome.
 
 const (
-	// settleTimeout limits how long the gateway tries to send a transaction's outcome to its shards.
-	// After that, the anchor's owner takes over.
+	// settleTimeout limits how long the gateway tries to send a transaction's outcome to its
+	// shards. After that, the anchor's owner takes over.
 	settleTimeout = 5 * time.Second
 	// askEvery is the interval between queries for the outcome of a commit.
 	askEvery = 20 * time.Millisecond

@@ -65,8 +65,8 @@ func hadNoEffect(err error) bool {
 	return v == stale || v == later || v == final && errors.Is(err, shard.ErrLatchLost)
 }
 
-// chooseCoordinator returns the member that should commit a transaction, or 0 if none is known. That
-// is the sequencer's member, unless another one owns all the transaction's shards.
+// chooseCoordinator returns the member that should commit a transaction, or 0 if none is known.
+// That is the sequencer's member, unless another one owns all the transaction's shards.
 func (x *transactions) chooseCoordinator(attempt int, keys func() []eval.Touch) uint64 {
 	// Routes may be outdated, and only the sequencer's member can do without them.
 	if attempt == 0 && monotime.Now() >= x.spreadUntil.Load()-int64(spreadMemory/2) {

@@ -56,7 +56,8 @@ func (x *transactions) Do(req *shard.Request) {
 	var parts []coordinator.Evaluated
 	for _, p := range req.Part.GetSubmit().GetParts() {
 		effects, subs := shardstate.EffectsOf(p.GetEffects())
-		parts = append(parts, coordinator.Evaluated{Span: keyspace.Span{Start: p.GetSpan().GetStart(), End: p.GetSpan().GetEnd()}, Effects: effects, Subs: subs})
+		span := keyspace.Span{Start: p.GetSpan().GetStart(), End: p.GetSpan().GetEnd()}
+		parts = append(parts, coordinator.Evaluated{Span: span, Effects: effects, Subs: subs})
 	}
 	x.coordinator.SubmitEvaluated(r, req.Part.GetTxn(), parts)
 }

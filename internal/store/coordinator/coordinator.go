@@ -22,8 +22,8 @@ type Cluster interface {
 	Lookup(key []byte) *kvdpb.Descriptor
 	// Owner returns the member that owns a shard, or 0.
 	Owner(shard uint64) uint64
-	// Send sends a step once, without blocking. It calls done exactly once. For another member, that
-	// is at the latest when ctx ends. done must not block.
+	// Send sends a step once, without blocking. It calls done exactly once. For another member,
+	// that is at the latest when ctx ends. done must not block.
 	Send(ctx context.Context, member, shard uint64, m *kvdpb.PartRequest, done func(*kvdpb.PartReply, error))
 	// Call sends a step to the owner of a key, and repeats it until an owner responds.
 	Call(ctx context.Context, key []byte, m *kvdpb.PartRequest) (*kvdpb.PartReply, error)
@@ -101,11 +101,12 @@ type Coordinator struct {
 		arrivals                uint64
 		// queue holds the transactions that wait for a group, in arrival order.
 		queue []*txn
-		// blocked holds the transactions that wait for a latchSet. latching is set while one exists.
+		// blocked holds the transactions that wait for a latchSet. latching is set while one
+		// exists.
 		blocked  []*txn
 		latching bool
-		// busy has the shards that a group or a probe is using. The value is the time from which the
-		// shard counts as stalled.
+		// busy has the shards that a group or a probe is using. The value is the time from which
+		// the shard counts as stalled.
 		busy map[uint64]time.Time
 		// usual is a decaying maximum of the number of transactions per group.
 		usual int

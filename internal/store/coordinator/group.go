@@ -49,8 +49,8 @@ type participant struct {
 	responded    chan struct{}
 	acquireReply *kvdpb.PartReply
 	acquireErr   error
-	// reply is acquireReply if the shard was reserved in time. Otherwise it is nil, and stalled says
-	// whether the shard has failed to respond.
+	// reply is acquireReply if the shard was reserved in time. Otherwise it is nil, and stalled
+	// says whether the shard has failed to respond.
 	reply   *kvdpb.PartReply
 	stalled bool
 	// used counts the evaluated transactions, and writes has their effects. effectBytes is the size
@@ -156,13 +156,15 @@ func (g *group) acquire() (refusals int) {
 		step := &kvdpb.PartAcquire{Txns: p.request, Priority: uint32(refusals)}
 		g.send(p.owner, &kvdpb.PartRequest{Txn: g.id, Step: &kvdpb.PartRequest_Acquire{Acquire: step}}, done)
 	})
-	// The timeout doubles with each stall, so that transactions succeed even if all shards are slow.
+	// The timeout doubles with each stall, so that transactions succeed even if all shards are
+	// slow.
 	ctx, cancel := context.WithTimeout(g.ctx, min(g.c.stallTimeout()<<stalls, cfg.Timeout))
 	defer cancel()
 	var previous []byte
 	for _, p := range g.shards {
 		p.stalled = !awaitClosed(ctx, p.responded)
-		// A first key identifies a shard. After a merge and a split, two shards can report the same.
+		// A first key identifies a shard. After a merge and a split, two shards can report the
+		// same.
 		if !p.stalled && p.acquireErr == nil && len(p.acquireReply.GetTxns()) == len(p.request) &&
 			bytes.Compare(previous, p.acquireReply.FirstKey) < 0 {
 			p.reply, previous = p.acquireReply, p.acquireReply.FirstKey

@@ -12,11 +12,12 @@ import (
 )
 
 // latchSet gets the latches for transactions that a group cannot wait for. It waits shard by shard
-// in key order, like the transactions that block it, and reserves nothing. So it causes no deadlock,
-// and gets its turn. Its transactions then return to the queue, and need no further latches.
+// in key order, like the transactions that block it, and reserves nothing. So it causes no
+// deadlock, and gets its turn. Its transactions then return to the queue, and need no further
+// latches.
 //
-// A coordinator has one set at a time. Transactions that are blocked meanwhile get another try in an
-// ordinary group, so one set does not cause the next.
+// A coordinator has one set at a time. Transactions that are blocked meanwhile get another try in
+// an ordinary group, so one set does not cause the next.
 type latchSet struct {
 	c *Coordinator
 	*session

@@ -15,8 +15,8 @@ const (
 	// maxAdmitted and maxAdmittedBytes limit the transactions that have no response yet.
 	maxAdmitted      = 1 << 16
 	maxAdmittedBytes = 256 << 20
-	// A group has at most maxGroupShards shards, because each shard's log entry lists all of them. It
-	// has at most maxShardTxns transactions and maxShardBytes in each. Its first transaction may
+	// A group has at most maxGroupShards shards, because each shard's log entry lists all of them.
+	// It has at most maxShardTxns transactions and maxShardBytes in each. Its first transaction may
 	// exceed these limits.
 	maxGroupShards = 64
 	maxShardTxns   = 512
@@ -154,8 +154,8 @@ func (c *Coordinator) tick() {
 // dispatch runs a group of the waiting transactions, if any can start.
 func (c *Coordinator) dispatch() {
 	c.mu.Lock()
-	// The clients of the last group are probably about to send more. On a busy machine, yielding lets
-	// them join this group. On an idle machine, it takes no time.
+	// The clients of the last group are probably about to send more. On a busy machine, yielding
+	// lets them join this group. On an idle machine, it takes no time.
 	for i := 0; i < yields && len(c.mu.queue) < c.mu.usual; i++ {
 		c.mu.Unlock()
 		process.Yield()
