@@ -59,6 +59,8 @@ func (r *Replica) Freeze(ctx context.Context, attempt, left uint64, right *kvdpb
 	}
 	patient, cancel := context.WithTimeout(ctx, r.cfg.waits.freeze)
 	defer cancel()
+	t.rangeWrites.Add(1)
+	defer t.rangeWrites.Add(-1)
 	guard, err := t.latchSpan(patient, t.served.Load().Clone())
 	if err != nil {
 		return abort(err)

@@ -35,6 +35,8 @@ func (r *Replica) Split(ctx context.Context, child *kvdpb.Descriptor, generation
 	}
 	right := keyspace.Span{Start: bytes.Clone(child.GetStart()), End: bytes.Clone(child.GetEnd())}
 	c := &kvdpb.ShardSplit{Epoch: t.epoch, Child: child, Generation: generation}
+	t.rangeWrites.Add(1)
+	defer t.rangeWrites.Add(-1)
 	guard, err := t.latchSpan(ctx, right)
 	if err != nil {
 		return abort(err)

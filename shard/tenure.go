@@ -75,7 +75,8 @@ type tenure struct {
 	goroutines sync.WaitGroup
 
 	reads atomic.Int64
-	// rangeWrites counts the unfinished writes that have key ranges.
+	// rangeWrites counts the unfinished writes that have key ranges, and the splits and freezes.
+	// Commit groups do not wait for their latches.
 	rangeWrites atomic.Int64
 	chains      chainQueue
 }
@@ -238,7 +239,8 @@ func (t *tenure) latchSpan(ctx context.Context, span keyspace.Span) (*latch.Guar
 	return guard, nil
 }
 
-// latch waits until the guard holds the latches, and the store has all writes that held them before.
+// latch waits until the guard holds the latches, and the store has all writes that held them
+// before.
 func (t *tenure) latch(ctx context.Context, guard *latch.Guard, latches []latch.Latch) error {
 	if err := t.awaitLatches(ctx, guard, latches); err != nil {
 		return err

@@ -62,7 +62,8 @@ type Pipeline struct {
 		// gateTimer is set from [Pipeline.CloseGate] until the gate opens again.
 		gateTimer *time.Timer
 		// reservation is the pending call of [Pipeline.Reserve], or nil. reserved is set from its
-		// grant until Stage or Unreserve. reservedLast means that no write has left the queue since.
+		// grant until Stage or Unreserve. reservedLast means that no write has left the queue
+		// since.
 		reservation            *reservation
 		reserved, reservedLast bool
 		// absorb is set once the command that merges the right neighbor into this shard is queued.
@@ -274,6 +275,9 @@ func (p *Pipeline) writesReadyLocked() bool {
 		return true
 	case p.mu.inflight[n-1].proposal == nil:
 		return false
+	case p.mu.reservation != nil:
+		// The reservation waits for these writes, while its group may be blocking other shards.
+		return true
 	case n < l.Depth && (len(p.mu.queue) >= l.BatchWrites || p.mu.queueBytes >= l.BatchBytes):
 		return true
 	}

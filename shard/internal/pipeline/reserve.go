@@ -1,6 +1,8 @@
 package pipeline
 
-import "github.com/kvd-io/kvd/internal/base/invariants"
+import (
+	"github.com/kvd-io/kvd/internal/base/invariants"
+)
 
 // A parallel commit gets its revisions outside the pipeline, possibly on another member. It first
 // reserves the pipeline, which then requests no revisions until the commit's decision is queued.
@@ -26,7 +28,7 @@ func (p *Pipeline) Reserve(h *Hold, done func(error)) {
 	invariants.Assert(p.mu.reservation == nil && !p.mu.reserved, "pipeline: it is reserved twice")
 	p.mu.reservation = &reservation{h, done}
 	p.mu.Unlock()
-	p.grantReservation()
+	p.advance()
 }
 
 func (p *Pipeline) reservationDueLocked() bool {

@@ -32,6 +32,10 @@ func (x *Table) doDecide(req *Request, d *kvdpb.PartDecide) {
 	case x.mu.closed:
 		x.mu.Unlock()
 		req.Done(nil, x.env.NotOwner())
+	case p != nil && p.phase == partPrepared && p.prepared.Staged != nil && revision != 0 && revision != p.prepared.Staged.LastRevision:
+		// Applying this decision would give the shard a revision that differs from its store's.
+		x.mu.Unlock()
+		req.Done(nil, ErrLatchLost)
 	case p != nil && p.phase == partPrepared:
 		p.waiting = append(p.waiting, req)
 		if d.GetLazy() && p.commitLazilyLocked(revision) {

@@ -51,7 +51,7 @@ type Env struct {
 	Latches     *latch.Manager
 	Heads       *keycache.Heads
 	Attachments Attachments
-	// RangeWrites counts the unfinished single-shard writes that have key ranges.
+	// RangeWrites counts the unfinished single-shard writes with key ranges, splits and freezes.
 	RangeWrites *atomic.Int64
 	// Applied is the replicated state. Only the apply goroutine may access it.
 	Applied *shardstate.TxnTable

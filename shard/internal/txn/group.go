@@ -29,8 +29,8 @@ type groupPart struct {
 const (
 	// stalledAfter is how long a group's turn may last before other groups no longer wait for it.
 	stalledAfter = time.Second
-	// reconnectGrace is how long a reservation outlives the connection to its coordinator. The group
-	// may have its revisions, which would be skipped if the part could not be sent again.
+	// reconnectGrace is how long a reservation outlives the connection to its coordinator. The
+	// group may have its revisions, which would be skipped if the part could not be sent again.
 	reconnectGrace = 500 * time.Millisecond
 	// maxInlineKeys is the number of keys up to which a group is read on the caller's goroutine.
 	maxInlineKeys = 16
@@ -68,18 +68,23 @@ func (x *Table) doAcquire(req *Request, a *kvdpb.PartAcquire) {
 // checkAvailable returns an error if the shard cannot take part in the sender's groups now.
 func (x *Table) checkAvailable(req *Request) error {
 	if level := x.env.Level(); level < version.Level6 || level < min(x.env.ClusterLevel(), version.Level9) ||
-		req.Session != nil && level < version.Level9 || !x.canCommit() {
+		req.Session != nil && level < version.Level9 || !x.canCommit() || x.stalled() {
 		return ErrLatchLost
 	}
 	return nil
 }
 
+// stalled reports whether a group's turn is overdue. The shard then counts as unavailable and not
+// as busy, so that transactions that wait for it do not delay those of other shards.
+func (x *Table) stalled() bool {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	return len(x.mu.groups) > 0 && time.Since(x.mu.groups[0].group.arrived) >= x.env.scaled(stalledAfter)
+}
+
 // busyLocked reports whether a new group would have to wait for something that may depend on other
 // shards. If so, it also delays new anchor commits, so that they cannot starve the groups.
 func (x *Table) busyLocked() bool {
-	if len(x.mu.groups) > 0 && time.Since(x.mu.groups[0].group.arrived) > x.env.scaled(stalledAfter) {
-		return true
-	}
 	busy := x.mu.delayedPrepares > 0
 	for _, p := range x.mu.byID {
 		busy = busy || p.group == nil && (p.phase == partPreparing || p.phase == partPrepared)
@@ -103,7 +108,7 @@ func (p *part) beginTurn() {
 	g.reply = &kvdpb.PartReply{Txns: make([]*kvdpb.GroupTxnReply, len(g.request.Txns))}
 	replies := make([]kvdpb.GroupTxnReply, len(g.request.Txns))
 	p.latches = make([]latch.Latch, 0, len(replies))
-	// A write with a key range may hold its latches for long, so the group does not wait for it.
+	// A range write, a split or a freeze may hold its latches for long, so the group does not wait.
 	mayWait := x.env.RangeWrites.Load() == 0 && !x.hasOrderedParts()
 	for i, txn := range g.request.Txns {
 		g.reply.Txns[i] = &replies[i]
@@ -252,8 +257,8 @@ func (p *part) reserved(err error) {
 	x.reply(req, g.reply)
 }
 
-// refuseGroup ends the turn of a group that has no reservation. It responds to the Acquire step with
-// err, or with "busy" if err is nil.
+// refuseGroup ends the turn of a group that has no reservation. It responds to the Acquire step
+// with err, or with "busy" if err is nil.
 func (p *part) refuseGroup(err error) {
 	p.x.remove(p)
 	p.x.env.Pipeline.Discharge(0)

@@ -11,8 +11,9 @@ import (
 )
 
 const (
-	// The other shards of a group may be reserved while this one reads. So a transaction may read at
-	// most maxTxnReadBytes, and no further one is read once the group has read maxGroupReadBytes.
+	// The other shards of a group may be reserved while this one reads. So a transaction may read
+	// at most maxTxnReadBytes, and no further one is read once the group has read
+	// maxGroupReadBytes.
 	maxTxnReadBytes   = 256 << 10
 	maxGroupReadBytes = 1 << 20
 	// valueOverhead is the memory that a key needs in a response, apart from its name and value.

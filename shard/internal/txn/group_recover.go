@@ -46,8 +46,8 @@ func (p *part) stagedKeys() (spans []*kvdpb.KeySpan) {
 // ask only the first.
 const maxMutualRecovery = 65
 
-// settleDelay returns how long a shard waits before it sends a recorded outcome to all participants.
-// The shards of a very wide transaction take turns.
+// settleDelay returns how long a shard waits before it sends a recorded outcome to all
+// participants. The shards of a very wide transaction take turns.
 func settleDelay(r *kvdpb.TxnRecord) time.Duration {
 	if len(r.Participants) <= maxMutualRecovery {
 		return settleAfter
@@ -103,8 +103,8 @@ func (x *Table) inquireGroup(ctx context.Context, own *kvdpb.Prepared) (_ *kvdpb
 }
 
 // AnswerFrozen responds to a step of a cross-shard transaction while the shard is frozen for a
-// merge. All steps fail, except a query for the outcome of a parallel commit (invariant 5 of
-// doc.go). If the shard froze after that commit began, the response is "aborted".
+// merge. All steps fail, except a release and a query for the outcome of a parallel commit
+// (invariant 5 of doc.go). If the shard froze after that commit began, the response is "aborted".
 //
 // A shard freezes only when it has no prepared transactions and no transaction records. That
 // response is therefore safe in both possible cases:
@@ -116,6 +116,11 @@ func (x *Table) inquireGroup(ctx context.Context, own *kvdpb.Prepared) (_ *kvdpb
 // merged away. Its generation or epoch is then older than the one in the query, and the query
 // fails. A step that fails gets the error refusal.
 func (x *Table) AnswerFrozen(req *Request, refusal error) {
+	if req.Part.GetRelease() != nil {
+		// A group without latches may have reserved the shard while it froze.
+		x.doRelease(req)
+		return
+	}
 	q, v := req.Part.GetInquire().GetRecord(), x.env.View()
 	frozeLater := v.Generation() > q.GetGeneration() || v.Generation() == q.GetGeneration() && v.Ownership.Epoch >= q.GetEpoch()
 	if q.GetEpoch() == 0 || v.Frozen == nil || !v.Span.Contains(q.GetAnchor()) || !frozeLater {

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"time"
 
@@ -71,6 +72,8 @@ func (p *part) buildPrepared(s *kvdpb.PartStage) error {
 	case w.GetFirstRevision() <= p.group.reply.Floor || w.LastRevision < w.FirstRevision ||
 		len(txns) > 0 && (txns[0].Revision < w.FirstRevision || txns[len(txns)-1].Revision > w.LastRevision):
 		return errors.New("its revisions are out of order")
+	case !slices.ContainsFunc(s.Participants, func(k *kvdpb.KeySpan) bool { return bytes.Equal(k.GetStart(), s.Anchor) }):
+		return errors.New("its participants do not include this shard")
 	case bulk && (level < version.Level9 || !w.DeliverWithDecision):
 		return errors.New("it may not have a bulk delete")
 	}
@@ -102,7 +105,7 @@ func (p *part) checkEffects(txns []command.Txn) ([]*kvdpb.KeySpan, error) {
 			span := spanOfEffect(e)
 			latched := func(p *part) bool { return p.coverage().Writes(span) }
 			switch {
-			case span.Empty() || e.Gap || !e.Tombstone && (e.Version < 1 || e.Create < 0 || e.Create >= txns[i].Revision):
+			case span.Empty() || !wellFormed(&txns[i], j):
 				return nil, fmt.Errorf("revision %d has a malformed write", txns[i].Revision)
 			case !latched(p) && !slices.ContainsFunc(p.group.borrowed, latched):
 				return nil, fmt.Errorf("revision %d writes a key that is not latched", txns[i].Revision)
@@ -114,6 +117,21 @@ func (p *part) checkEffects(txns []command.Txn) ([]*kvdpb.KeySpan, error) {
 		return nil, nil
 	}
 	return []*kvdpb.KeySpan{{Start: hull.Start, End: hull.End, Write: true}}, nil
+}
+
+// wellFormed reports whether the store would accept the i-th effect of t.
+func wellFormed(t *command.Txn, i int) bool {
+	e := &t.Effects[i]
+	validPut := func(create, version int64) bool { return version >= 1 && create >= 0 && create < t.Revision }
+	switch {
+	case e.Gap || t.Subs == nil:
+		return false
+	case !e.Tombstone:
+		return e.Ended == nil && e.Bulk == nil && validPut(e.Create, e.Version)
+	case e.Bulk != nil:
+		return e.Ended == nil && e.Bulk.Count > 0 && t.Subs[i] <= math.MaxInt64-e.Bulk.Count
+	}
+	return e.Ended == nil || e.Ended.Sub < t.Subs[i] && validPut(e.Ended.Create, e.Ended.Version)
 }
 
 func spanOfEffect(e *mvcc.Effect) keyspace.Span {

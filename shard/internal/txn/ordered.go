@@ -106,7 +106,8 @@ func (p *part) Latched(_ *latch.Guard, ok bool) {
 	p.beginOnWorker()
 }
 
-// beginOnWorker is called once the transaction holds its latches. Its scans will use only the store.
+// beginOnWorker is called once the transaction holds its latches. Its scans will use only the
+// store.
 func (p *part) beginOnWorker() { p.x.AfterApplied(p.spans, p.begin) }
 
 // begin reads the values that the coordinator's latch request asked for, and responds to that

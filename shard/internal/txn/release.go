@@ -31,11 +31,9 @@ func (x *Table) take(req *Request) *part {
 // are released in that case too.
 func (x *Table) doRelease(req *Request) {
 	x.mu.Lock()
-	p := x.latchedLocked(req)
-	if p == nil && req.Part.GetEpoch() == 0 && !x.mu.closed {
-		if p = x.mu.byID[string(req.Part.GetTxn())]; p != nil && p.phase > partReserved {
-			p = nil
-		}
+	p, epoch := x.mu.byID[string(req.Part.GetTxn())], req.Part.GetEpoch()
+	if p != nil && (p.phase > partReserved || epoch != 0 && epoch != x.env.Epoch || x.mu.closed) {
+		p = nil
 	}
 	latched := p != nil && p.granted()
 	if p != nil {
