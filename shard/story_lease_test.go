@@ -132,6 +132,9 @@ func init() {
 		// that may attach more keys.
 		"attached": func(s *story, c *kvdpb.LeaseCall) {
 			users := keyspace.Users()
+			if from := s.optional("from"); from != nil {
+				users.Start = keyspace.User(from)
+			}
 			c.Step = &kvdpb.LeaseCall_Attached{Attached: &kvdpb.LeaseAttached{
 				Id: id(s), Span: &kvdpb.LeaseSpan{Start: users.Start, End: users.End}, Fence: s.d.HasArg("fence")}}
 		},

@@ -16,12 +16,15 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/kvd-io/kvd/internal/store/coordinator"
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard/command"
+	"github.com/kvd-io/kvd/shard/internal/txn"
 	"github.com/kvd-io/kvd/shard/ownership"
 	"github.com/kvd-io/kvd/shard/shardstate"
+	"github.com/kvd-io/kvd/version"
 )
 
 // TestReplicaMatchesExpectedOutputInScriptedScenarios runs the test scripts (stories) in testdata.
@@ -77,6 +80,8 @@ type story struct {
 	right *story
 	// hosts is set if the replicas of both shards run on the same members.
 	hosts *storyHosts
+	// intercepted holds the steps that the command "intercept" has kept from this shard.
+	intercepted []message
 }
 
 type storyRequest struct {
@@ -97,7 +102,7 @@ var storyCommands = map[string]func(*story) string{
 		}
 		s.right = &story{t: s.t, d: s.d, seq: s.seq, requests: s.requests, clock: s.clock}
 		if s.d.HasArg("colocated") {
-			s.hosts = newStoryHosts(n)
+			s.hosts = newStoryHosts(s.t, s.seq, n, s.level())
 			s.right.hosts = s.hosts
 		}
 		s.cluster(n, limits, leftShard())
@@ -273,7 +278,7 @@ var storyCommands = map[string]func(*story) string{
 
 func (s *story) cluster(n int, limits Limits, desc *kvdpb.Descriptor) {
 	s.g = newFakeGroup(s.t)
-	for i := range n {
+	for range n {
 		sink, leases := &recordingSink{}, &storyLeases{}
 		s.sinks, s.leases = append(s.sinks, sink), append(s.leases, leases)
 		leases.n = s.g.addNode(s.seq, func(c *Config) {
@@ -285,7 +290,12 @@ func (s *story) cluster(n int, limits Limits, desc *kvdpb.Descriptor) {
 				return ownership.Stamp{AuthVersion: s.seq.mu.auth}.Standby()
 			}
 			c.waits = waits{propose: patience, freeze: patience, quiet: patience, held: patience, latch: patience}
-			s.hosts.configure(s, i, c)
+			if s.d.HasArg("expiry") {
+				c.waits.latch = txn.LatchTimeout
+			}
+			level := s.level()
+			c.Level = func() version.Level { return level }
+			s.hosts.configure(c)
 			if s.d.HasArg("ordered") {
 				c.Raft = orderedNode{c.Raft.(*fakeNode)}
 			}
@@ -295,6 +305,12 @@ func (s *story) cluster(n int, limits Limits, desc *kvdpb.Descriptor) {
 		})
 		s.hosts.add(leases.n.replica)
 	}
+}
+
+func (s *story) level() version.Level {
+	level := uint64(version.Newest)
+	s.scan("level", &level)
+	return version.Level(level)
 }
 
 func (s *story) scan(name string, v any) { s.d.MaybeScanArgs(s.t, name, v) }
@@ -501,7 +517,9 @@ func describeError(err error) string {
 	var ambiguous *AmbiguousError
 	var wrongRange *WrongRangeError
 	switch {
-	case errors.As(err, &ambiguous):
+	case errors.Is(err, coordinator.ErrRetry):
+		return "retry\n"
+	case errors.As(err, &ambiguous), errors.Is(err, coordinator.ErrUnknown):
 		return "ambiguous\n"
 	case errors.As(err, &notOwner):
 		return "not owner\n"

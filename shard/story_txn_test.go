@@ -42,7 +42,7 @@ func init() {
 			m.Step = &kvdpb.PartRequest_Commit{Commit: &kvdpb.PartCommit{Record: s.record(), Effects: s.effects()}}
 		},
 		"decide": func(s *story, m *kvdpb.PartRequest) {
-			d := &kvdpb.PartDecide{}
+			d := &kvdpb.PartDecide{Lazy: s.d.HasArg("lazy")}
 			s.scan("rev", &d.Revision)
 			m.Step = &kvdpb.PartRequest_Decide{Decide: d}
 		},
@@ -164,6 +164,12 @@ func describePart(m *kvdpb.PartReply) string {
 	if m.Outcome != kvdpb.PartReply_PENDING || m.Revision != 0 {
 		out += fmt.Sprintf(" %s revision=%d", m.Outcome, m.Revision)
 	}
+	if m.Busy {
+		out += " busy"
+	}
+	for _, txn := range m.Txns {
+		out += " " + txn.Status.String()
+	}
 	if m.GetHorizon() != 0 {
 		out += fmt.Sprintf(" horizon=%d", m.GetHorizon())
 	}
@@ -181,6 +187,9 @@ func describeTransactions(s *shardstate.State, c *kvdpb.ShardTransactions, accep
 	for _, p := range c.Prepares {
 		if p.Staged != nil {
 			what = append(what, describeStaged(p.Staged))
+			if p.Staged.DeliverWithDecision {
+				what = append(what, "deliver with decision")
+			}
 			continue
 		}
 		what = append(what, fmt.Sprintf("prepare %s", p.Txn))

@@ -13,15 +13,15 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/kvd-io/kvd/mvcc/keyspace"
+	"github.com/kvd-io/kvd/internal/store/coordinator"
 )
 
 // competingLoad runs clients on eight shards whose commits take one round trip of virtual time. The
 // first digit of a key selects its shard. The result has the sorted latencies in round trips.
 func competingLoad(t *testing.T, roundTrip time.Duration, choose func(*rand.Rand) []string) (took []float64) {
-	shards, _ := localShards(t, "1", "2", "3", "4", "5", "6", "7")
-	for i, r := range shards {
-		g := r.cfg.Raft.(*fakeNode).g
+	c := startShards(t, 2, "1", "2", "3", "4", "5", "6", "7")
+	for i, r := range c.shards {
+		g := groupOf(r)
 		g.do(func() { g.mu.delay = roundTrip + time.Duration(i)*roundTrip/1000 })
 	}
 	var mu sync.Mutex
@@ -32,7 +32,7 @@ func competingLoad(t *testing.T, roundTrip time.Duration, choose func(*rand.Rand
 			for range 20 {
 				time.Sleep(time.Duration(rng.Int64N(int64(roundTrip))))
 				keys, began := choose(rng), time.Now()
-				a := <-call(shards[slices.Min(keys)[0]-'0'], putKeys(keys...))
+				a := <-c.call(putKeys(keys...))
 				assert.NoError(t, a.err)
 				mu.Lock()
 				took = append(took, float64(time.Since(began))/float64(roundTrip))
@@ -41,7 +41,7 @@ func competingLoad(t *testing.T, roundTrip time.Duration, choose func(*rand.Rand
 		})
 	}
 	clients.Wait()
-	requireNothingWaits(t, shards...)
+	requireNothingWaits(t, c.shards...)
 	slices.Sort(took)
 	return took
 }
@@ -77,9 +77,9 @@ func TestCompetingTransactionsTakeFewRoundTrips(t *testing.T) {
 		{"a hot key in the first shard", 4, func(r *rand.Rand) []string { return append(someOf(r, 1, 5000), "0") }},
 		{"a hot key in the last shard", 4, func(r *rand.Rand) []string { return append(someOf(r, 1, 5000), "7z") }},
 		{"two of 5000 keys", 3, func(r *rand.Rand) []string { return someOf(r, 2, 5000) }},
-		{"two of 100 keys", 11, func(r *rand.Rand) []string { return someOf(r, 2, 100) }},
-		{"two of ten keys", 8, func(r *rand.Rand) []string { return someOf(r, 2, 10) }},
-		{"one or two of ten keys", 14, func(r *rand.Rand) []string { return someOf(r, 1+r.IntN(2), 10) }},
+		{"two of 100 keys", 6, func(r *rand.Rand) []string { return someOf(r, 2, 100) }},
+		{"two of ten keys", 6, func(r *rand.Rand) []string { return someOf(r, 2, 10) }},
+		{"one or two of ten keys", 7, func(r *rand.Rand) []string { return someOf(r, 1+r.IntN(2), 10) }},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -94,8 +94,8 @@ func TestCompetingTransactionsTakeFewRoundTrips(t *testing.T) {
 
 func TestKeyThatStaysLatchedBlocksOnlyTheTransactionsThatNeedIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		left, right, _ := twoShards(t, "m")
-		answers, release := queueForHotKey(t, left, putKeys("hot", "x"), putKeys("a", "x"), putKeys("a", "y"))
+		left, right, c := twoShards(t, "m")
+		answers, release := c.queueBehindTxn("hot", putKeys("hot", "x"), putKeys("a", "x"), putKeys("a", "y"))
 		await(t, answers[1])
 		await(t, answers[2])
 		require.Empty(t, answers[0])
@@ -107,16 +107,15 @@ func TestKeyThatStaysLatchedBlocksOnlyTheTransactionsThatNeedIt(t *testing.T) {
 
 func TestCanceledTransactionsLeaveTheirQueueAndReleaseTheirLatches(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		left, right, _ := twoShards(t, "m")
-		release, err := right.tenure.Load().Exclude(t.Context(), keyspace.UserSpan([]byte("z"), nil))
-		require.NoError(t, err)
+		left, right, c := twoShards(t, "m")
+		_, release := c.queueBehindTxn("z")
 		ctx, cancel := context.WithCancel(t.Context())
 		var canceled []<-chan answer
 		for _, req := range []*Request{putKeys("a", "z"), putKeys("b", "z")} {
 			req.Ctx = ctx
-			canceled = append(canceled, call(left, req))
+			canceled = append(canceled, c.call(req))
 		}
-		waiting := call(left, putKeys("a", "y"))
+		waiting := c.call(putKeys("a", "y"))
 		cancel()
 		for _, a := range canceled {
 			require.ErrorIs(t, (<-a).err, context.Canceled)
@@ -129,14 +128,15 @@ func TestCanceledTransactionsLeaveTheirQueueAndReleaseTheirLatches(t *testing.T)
 
 func TestLostShardFailsOnlyTheQueuedTransactionsThatNeedIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		shards, _ := localShards(t, "m", "t")
-		answers, release := queueForHotKey(t, shards[0], putKeys("hot", "x"), putKeys("hot", "n"), putKeys("hot", "y"))
-		shards[2].tenure.Load().End()
+		c := startShards(t, 2, "m", "t")
+		groupOf(c.shards[2]).lead(nil)
+		synctest.Wait()
+		answers, release := c.queueBehind("hot", putKeys("hot", "x"), putKeys("hot", "n"), putKeys("hot", "y"))
 		release()
-		require.ErrorAs(t, (<-answers[0]).err, new(*WrongRangeError))
+		require.ErrorIs(t, (<-answers[0]).err, coordinator.ErrRetry)
 		require.EqualValues(t, 2, await(t, answers[1]).Revision)
-		require.ErrorAs(t, (<-answers[2]).err, new(*WrongRangeError))
-		requireNothingWaits(t, shards[:2]...)
+		require.ErrorIs(t, (<-answers[2]).err, coordinator.ErrRetry)
+		requireNothingWaits(t, c.shards[:2]...)
 	})
 }
 
@@ -147,13 +147,13 @@ func withTimeout(t *testing.T, timeout time.Duration, req *Request) *Request {
 	return req
 }
 
-func TestCanceledFrontDoesNotTieFreeKeysToALatchedKey(t *testing.T) {
+func TestCanceledTransactionDoesNotTieFreeKeysToALatchedKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		left, right, _ := twoShards(t, "m")
-		answers, release := queueForHotKey(t, left,
+		left, right, c := twoShards(t, "m")
+		answers, release := c.queueBehindTxn("hot",
 			withTimeout(t, time.Second/2, putKeys("hot", "x")), putKeys("hot", "x"), putKeys("a", "x"))
 		require.ErrorIs(t, (<-answers[0]).err, context.DeadlineExceeded)
-		await(t, call(left, withTimeout(t, time.Minute, putReq("a", "v"))))
+		await(t, c.call(withTimeout(t, time.Minute, putReq("a", "v"))))
 		await(t, answers[2])
 		release()
 		await(t, answers[1])
@@ -163,42 +163,42 @@ func TestCanceledFrontDoesNotTieFreeKeysToALatchedKey(t *testing.T) {
 
 // stallFirstShard starts four shards, and leaves a Prepare in the first shard uncommitted although
 // that shard appears to have quorum. The keys from "n" on are in the two unaffected shards.
-func stallFirstShard(t *testing.T) (shards []*Replica, resume func()) {
-	shards, _ = localShards(t, "k", "n", "t")
-	g := shards[0].cfg.Raft.(*fakeNode).g
+func stallFirstShard(t *testing.T) (c *shardSet, resume func()) {
+	c = startShards(t, 2, "k", "n", "t")
+	g := groupOf(c.shards[0])
 	g.do(func() { g.mu.hold = true })
-	call(shards[0], putKeys("a", "k"))
+	c.call(putKeys("a", "k"))
 	synctest.Wait()
-	return shards, g.commitAll
+	return c, g.commitAll
 }
 
 func TestStalledShardDoesNotBlockTheTransactionsOfOtherShards(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		shards, resume := stallFirstShard(t)
-		first := call(shards[0], putKeys("b", "n"))
-		await(t, call(shards[2], withTimeout(t, 2*time.Second, putKeys("o", "x"))))
-		second := call(shards[0], putKeys("c", "p"))
-		await(t, call(shards[2], withTimeout(t, time.Millisecond, putKeys("q", "y"))))
+		c, resume := stallFirstShard(t)
+		first := c.call(putKeys("b", "n"))
+		await(t, c.call(withTimeout(t, 2*time.Second, putKeys("o", "x"))))
+		second := c.call(putKeys("c", "p"))
+		await(t, c.call(withTimeout(t, time.Millisecond, putKeys("q", "y"))))
 		resume()
 		await(t, first)
 		await(t, second)
-		requireNothingWaits(t, shards...)
+		requireNothingWaits(t, c.shards...)
 	})
 }
 
-func TestEachRequestOfACanceledChainGetsItsOwnError(t *testing.T) {
+func TestEachRequestOfACanceledGroupGetsItsOwnError(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		shards, resume := stallFirstShard(t)
+		c, resume := stallFirstShard(t)
 		ctx, cancel := context.WithCancel(t.Context())
 		canceled := putKeys("hot", "y")
 		canceled.Ctx = ctx
-		answers, release := queueForHotKey(t, shards[0], withTimeout(t, time.Second, putKeys("hot", "x")), canceled)
+		answers, release := c.queueBehind("hot", withTimeout(t, time.Second, putKeys("hot", "x")), canceled)
 		release()
 		synctest.Wait()
 		cancel()
 		require.ErrorIs(t, (<-answers[0]).err, context.DeadlineExceeded)
 		require.ErrorIs(t, (<-answers[1]).err, context.Canceled)
 		resume()
-		requireNothingWaits(t, shards...)
+		requireNothingWaits(t, c.shards...)
 	})
 }
