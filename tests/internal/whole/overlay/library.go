@@ -48,7 +48,6 @@ var libraryEdits = []edit{
 	after("runtime/debug.go", "func GOMAXPROCS(n int) int {\n", "\tif n <= 0 && getg().simProc != 0 {\n\t\treturn sim.cores\n\t}\n"),
 	{"runtime/debug.go", "\treturn int(numCPUStartup)\n", "\treturn 2\n"},
 	{"runtime/proc.go", "sched.timeToRun.record(gp.runnableTime)", ""},
-	after("runtime/mgc.go", "\nfunc GC() {\n", "\tif getg().simProc != 0 {\n\t\treturn\n\t}\n"),
 	{"os/sys.go", "\treturn hostname()\n", "\treturn \"simulated\", nil\n"},
 	// Derive the process ID from the simulation's seed, because Dragonboat seeds its election
 	// timeouts from the process ID when the program starts.
@@ -77,6 +76,10 @@ var libraryEdits = []edit{
 	{"runtime/mgcscavenge.go", "released, workTime := scavenger.run()", "released, workTime := uintptr(0), 0.0"},
 	after("runtime/mfinal.go", "func SetFinalizer(obj any, finalizer any) {\n", "\tif true {\n\t\treturn\n\t}\n"),
 	after("runtime/mcleanup.go", "func AddCleanup[T, S any](ptr *T, cleanup func(S), arg S) Cleanup {\n", "\tif true {\n\t\treturn Cleanup{}\n\t}\n"),
+
+	// Only the simulator may collect garbage. The caller's process does not identify the other
+	// calls, because "go runtime.GC()" starts a system goroutine, which belongs to no process.
+	after("runtime/mgc.go", "\nfunc GC() {\n", "\tif sim.on && !sim.collecting {\n\t\treturn\n\t}\n"),
 
 	// Use huge pages. Each simulation touches hundreds of megabytes only once, so huge pages avoid
 	// most of its page faults.
