@@ -48,6 +48,8 @@ const (
 )
 
 var features = []feature{
+	{name: oldLevelFeature, setUp: holdLevel, burst: raiseLevel},
+	{name: "no-level-rise"},
 	{name: "zones", flags: func(m *member) []string { return []string{fmt.Sprint("--zone=z", m.Number%3)} }},
 	{name: "backup", setUp: startBackup, check: checkBackup},
 	{name: tenantFeature, flags: func(*member) []string { return []string{"--tenant-ports=23800-23809"} }, setUp: moveIntoTenant},
@@ -67,6 +69,7 @@ var features = []feature{
 	{name: "read-options", work: listWithoutValues},
 	{name: "range-streams"},
 	{name: "hot-keys", burst: contendForHotKeys},
+	{name: "hot-ranges", burst: contendForHotRange},
 	{name: "leased-txns", burst: putWithLease, check: checkLeasesExpire},
 	{name: "bulk-deletes", burst: deleteInBulk},
 	// With the quota feature, the simulation replaces one of its fault injections with a call of

@@ -62,8 +62,8 @@ func newPlan(seed uint64, only []string) (*plan, error) {
 	if p.has(tenantFeature) {
 		// Keep the default replica count, so that every host runs a member of the tenant.
 		p.founders, p.threeReplicas = pick(rng, []int{3, 3, 5}), false
-		// Drop the quota feature, because its flag sets the quota of the host cluster, not that of
-		// the tenant.
+		// These features would configure the host cluster, not the tenant.
+		p.dropFeature(oldLevelFeature)
 		p.dropFeature("quota")
 	}
 	if p.has(slowCopiesFeature) {

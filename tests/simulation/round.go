@@ -124,6 +124,9 @@ func (r *round) startCluster() {
 	}
 	for _, m := range r.members {
 		m.Flags = append(m.Flags, r.initialCluster())
+		if r.has(oldLevelFeature) {
+			m.RaiseTo = oldLevel
+		}
 		m.Start()
 	}
 	r.awaitReady("at the start")

@@ -27,6 +27,7 @@ var aims = []aim{
 	{"lost-coordinator", loseCoordinator},
 	{"deposed-owner", deposeOwner},
 	{"lost-successor", loseSuccessor},
+	{"held-step", holdStep},
 }
 
 // keysOf returns the indexes of the test keys in a shard. Every shard has at least one.
@@ -76,17 +77,22 @@ func loseCoordinator(r *round) {
 	r.Counts["faults"]++
 	f.inject(r, victim, pick(r.rng, r.others(victim)))
 	// Prefer a merge, because it has the most special cases for undecided transactions.
-	op := operations[slices.Index(namesOf(operations), pick(r.rng, []string{"merge", "merge", "merge", "split", "transfer"}))]
-	r.operate(operation{op.name, func(ctx context.Context, o *operator) error {
-		o.shards = shards
-		return op.run(ctx, o)
-	}}, between(r.rng, time.Millisecond, 20*time.Millisecond), victim)
+	r.operateOn(shards, pick(r.rng, []string{"merge", "merge", "merge", "split", "transfer"}), victim)
 	// Keep the fault active for 1 to 6 seconds, so that it may end before or after each of these
 	// two timeouts:
 	//   - After 2 seconds, the shard that stores a transaction's commit decision forgets a finished
 	//     transaction.
 	//   - After 3 seconds, a connection times out.
 	time.Sleep(between(r.rng, time.Second, 6*time.Second))
+}
+
+// operateOn starts the named operation on the given shards, through a member other than avoid.
+func (r *round) operateOn(shards []*kvdpb.ShardInfo, name string, avoid *member) {
+	op := operations[slices.Index(namesOf(operations), name)]
+	r.operate(operation{name, func(ctx context.Context, o *operator) error {
+		o.shards = shards
+		return op.run(ctx, o)
+	}}, between(r.rng, time.Millisecond, 20*time.Millisecond), avoid)
 }
 
 // deposeOwner replaces a shard's owner without the owner noticing. Clients write the shard's keys

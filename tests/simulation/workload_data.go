@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -44,6 +45,25 @@ func contendForHotKeys(r *round, via *member) {
 				}
 				seen = op.Revision()
 				r.Counts["hot key updates"]++
+			}
+		})
+	}
+}
+
+// contendForHotRange has several clients write overlapping pairs and ranges of a few adjacent keys.
+func contendForHotRange(r *round, via *member) {
+	const width = 6
+	first, end := r.rng.IntN(traffic.Keys-width+1), r.Now()+burstTime
+	for range 4 + r.rng.IntN(4) {
+		c := r.newClient(pick(r.rng, []*member{via, pick(r.rng, r.gateways())}))
+		r.working.Go(func() {
+			for n := 0; n < 4 && r.Now() < end; n++ {
+				pair := c.Rand.Perm(width)[:2]
+				request := rangeWrite(c, first+slices.Min(pair), first+slices.Max(pair), r.traffic.Seen())
+				if _, err := c.Do(context.Background(), request); err != nil {
+					return
+				}
+				r.Counts["hot range updates"]++
 			}
 		})
 	}

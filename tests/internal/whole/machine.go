@@ -13,6 +13,7 @@ import (
 	"github.com/kvd-io/kvd/server"
 	"github.com/kvd-io/kvd/server/config"
 	"github.com/kvd-io/kvd/tests/internal/whole/disk"
+	"github.com/kvd-io/kvd/version"
 )
 
 // stopTimeout is how long kvd tries to stop gracefully before it exits anyway.
@@ -24,7 +25,10 @@ type Machine struct {
 	Name   string
 	// Flags are passed to the member at each start, after its name, data directory and URLs.
 	Flags []string
-	Disk  *disk.Disk
+	// RaiseTo limits the compatibility level to which the member raises its cluster, from the next
+	// start on.
+	RaiseTo version.Level
+	Disk    *disk.Disk
 	// SyncDelay is added to the mean duration of a sync.
 	SyncDelay time.Duration
 	// MinSyncTime is added to the duration of every sync.
@@ -62,7 +66,7 @@ func (p *process) gate() {
 // AddMachine adds a machine with an empty disk.
 func (w *World) AddMachine() *Machine {
 	n := len(w.Machines) + 1
-	m := &Machine{Number: n, Name: fmt.Sprint("m", n), Disk: disk.New(), w: w}
+	m := &Machine{Number: n, Name: fmt.Sprint("m", n), RaiseTo: version.Settled, Disk: disk.New(), w: w}
 	// Simulate clock drift: the rates of two machines differ by up to 200 parts per million.
 	m.clock = clock{uptime: time.Duration(n) * time.Hour, drift: (w.rng.Float64() - 0.5) * 200e-6}
 	w.Machines = append(w.Machines, m)
@@ -106,7 +110,7 @@ func (m *Machine) Start() {
 		w.Fail("the flags of %s: %v", m.Name, err)
 	}
 	cfg := parsed.Config
-	cfg.Logger, cfg.Listen = w.logger(), w.Network.listen
+	cfg.Logger, cfg.Listen, cfg.RaiseTo = w.logger(), w.Network.listen, m.RaiseTo
 	go func() {
 		rt.enter(p.id)
 		p.exit(p.run(cfg))

@@ -1,0 +1,45 @@
+package simulation
+
+import (
+	"context"
+	"time"
+
+	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/version"
+)
+
+// With oldLevelFeature, a cluster begins at oldLevel, the last compatibility level that uses the
+// anchor commit.
+const (
+	oldLevelFeature = "old-level"
+	oldLevel        = version.Level8
+)
+
+// holdLevel upgrades the members, so that only the setting raise-level holds the level back.
+func holdLevel(r *round) {
+	r.changeSetting("raise-level", "off")
+	for _, m := range r.members {
+		m.Kill()
+		m.RaiseTo = version.Settled
+	}
+	r.awaitReady("after the upgrade")
+}
+
+// raiseLevel sometimes lets the level rise during a burst of requests.
+func raiseLevel(r *round, via *member) {
+	const count = "level rises"
+	if r.Counts[count] > 0 || r.has("no-level-rise") || r.rng.IntN(episodes/2) > 0 {
+		return
+	}
+	delay := between(r.rng, time.Millisecond, burstTime/2)
+	r.working.Go(func() {
+		time.Sleep(delay)
+		err := within(callTimeout, func(ctx context.Context) error {
+			_, err := via.admin().ChangeSetting(ctx, &kvdpb.ChangeSettingRequest{Name: "raise-level", Value: "on"})
+			return err
+		})
+		if r.Note("OPERATION raise-level returned %v", err); err == nil {
+			r.Counts[count] = 1
+		}
+	})
+}
