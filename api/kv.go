@@ -15,6 +15,7 @@ import (
 	"github.com/kvd-io/kvd/api/codec"
 	"github.com/kvd-io/kvd/auth"
 	"github.com/kvd-io/kvd/internal/admission"
+	"github.com/kvd-io/kvd/internal/admission/overload"
 	"github.com/kvd-io/kvd/internal/feature"
 	"github.com/kvd-io/kvd/internal/request/reqctx"
 	"github.com/kvd-io/kvd/proto/servedby"
@@ -27,6 +28,7 @@ type kvServer struct {
 	router          Router
 	gate            *gate
 	admit           *admission.Control
+	writes          *overload.Shedder
 	stats           *callStats
 	meters          *meters
 	busy            *busy.Sampler
@@ -160,7 +162,9 @@ func (s *kvServer) do(ctx context.Context, r *admission.Request, m proto.Message
 	}
 	err := r.Execute(ctx, m, len(raw), func(ctx context.Context) (int64, error) {
 		discard()
+		write := s.beginWrite(ctx, m)
 		got, err := s.router.Do(ctx, m, raw)
+		write.End(ctx, err)
 		if err != nil {
 			return 0, err
 		}

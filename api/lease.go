@@ -12,6 +12,7 @@ import (
 
 	"github.com/kvd-io/kvd/api/limit"
 	"github.com/kvd-io/kvd/internal/admission"
+	"github.com/kvd-io/kvd/internal/admission/overload"
 	"github.com/kvd-io/kvd/lease"
 )
 
@@ -22,6 +23,7 @@ type leaseServer struct {
 	leases Leases
 	guard  Guard
 	admit  *admission.Control
+	writes *overload.Shedder
 	// stopping is canceled when the server stops.
 	stopping context.Context
 }
@@ -40,7 +42,9 @@ func (s *leaseServer) LeaseGrant(ctx context.Context, req *pb.LeaseGrantRequest)
 	if _, err := s.admit.Limit(ctx, req, 0, limit.Patience); err != nil {
 		return nil, err
 	}
+	write := s.writes.Begin(ctx)
 	l, err := s.leases.Grant(ctx, req.ID, req.TTL)
+	write.End(ctx, err)
 	if err != nil {
 		return nil, err
 	}
@@ -52,7 +56,9 @@ func (s *leaseServer) LeaseRevoke(ctx context.Context, req *pb.LeaseRevokeReques
 	if err := s.guard.Change(); err != nil {
 		return nil, err
 	}
+	write := s.writes.Begin(ctx)
 	revision, err := s.leases.Revoke(ctx, req.ID)
+	write.End(ctx, err)
 	if err != nil {
 		return nil, err
 	}

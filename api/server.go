@@ -27,6 +27,7 @@ import (
 	"github.com/kvd-io/kvd/api/usage"
 	"github.com/kvd-io/kvd/internal/admission"
 	"github.com/kvd-io/kvd/internal/admission/memlimit"
+	"github.com/kvd-io/kvd/internal/admission/overload"
 	"github.com/kvd-io/kvd/internal/net/clientport"
 )
 
@@ -61,6 +62,7 @@ type Server struct {
 	memory     *tenantMemory
 	gateway    *ownGateway
 	grpc       *grpc.Server
+	writes     *overload.Shedder // nil for a tenant, whose concurrency is always limited
 	web        *webCalls
 	// inner holds the services that the Lock and Election servers call in process.
 	inner      *inner.Services
@@ -115,6 +117,9 @@ func New(cfg Config) (*Server, error) {
 	}
 	s.meters.prepare()
 	s.Count(s.meters.requests[:])
+	if !cfg.Tenancy.Tenant {
+		s.writes = overload.New(s.cfg.RequestTimeout, s.cfg.Logger)
+	}
 	s.grpc = grpc.NewServer(s.options()...)
 	s.web = &webCalls{grpc: s.grpc, cors: cfg.CORS}
 	s.register()
@@ -236,7 +241,7 @@ func (s *Server) options() []grpc.ServerOption {
 	if !s.cfg.Tenancy.Tenant {
 		opts = append(opts, grpc.NumStreamWorkers(streamWorkers))
 	}
-	if s.cfg.Tenancy.Whose != nil || s.memory != nil {
+	if s.cfg.Tenancy.Whose != nil || s.memory != nil || s.writes != nil {
 		opts = append(opts, grpc.InTapHandle(s.tap))
 	}
 	if s.cfg.Calls != nil {
@@ -260,6 +265,9 @@ func (s *Server) streamWindow() int32 {
 
 // tap sees the headers of each gRPC call before the call starts.
 func (s *Server) tap(ctx context.Context, info *tap.Info) (context.Context, error) {
+	if err := s.shed(ctx, info.FullMethodName); err != nil {
+		return ctx, err
+	}
 	ctx, err := s.cfg.Tenancy.tap(ctx, info)
 	if err != nil || s.memory == nil {
 		return ctx, err
@@ -276,7 +284,7 @@ func (s *Server) register() {
 	}
 	both := registrars{outer, s.inner}
 	both.RegisterService(s.auditor.wrapKV(kvDesc()), &kvServer{
-		headers: h, router: outageRouter{s.cfg.Router, s.authorizer.outages}, gate: s.gate, admit: s.admit,
+		headers: h, router: outageRouter{s.cfg.Router, s.authorizer.outages}, gate: s.gate, admit: s.admit, writes: s.writes,
 		stats: &s.stats, meters: &s.meters, busy: &s.Busy, caughtUp: s.cfg.CaughtUp,
 		turn: s.cfg.Tenancy.Turn, maxTxnOps: int(s.cfg.MaxTxnOps), maxRequestBytes: int(s.cfg.MaxRequestBytes),
 	})
@@ -295,7 +303,7 @@ func (s *Server) register() {
 	watches.stopping = s.ctx
 	pb.RegisterWatchServer(outer, &watches)
 	pb.RegisterWatchServer(s.inner, &inside)
-	pb.RegisterLeaseServer(both, &leaseServer{headers: h, leases: s.cfg.Leases, guard: s.cfg.Guard, admit: s.admit, stopping: s.ctx})
+	pb.RegisterLeaseServer(both, &leaseServer{headers: h, leases: s.cfg.Leases, guard: s.cfg.Guard, admit: s.admit, writes: s.writes, stopping: s.ctx})
 	pb.RegisterClusterServer(outer, &clusterServer{headers: h, membership: s.cfg.Membership})
 	pb.RegisterMaintenanceServer(outer, &maintenanceServer{
 		headers: h, router: s.cfg.Router, storage: s.cfg.Storage, snapshots: s.cfg.Snapshots, guard: s.cfg.Guard, timeout: s.cfg.RequestTimeout,

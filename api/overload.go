@@ -1,0 +1,47 @@
+package api
+
+import (
+	"context"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"go.etcd.io/etcd/server/v3/etcdserver/api/v3lock/v3lockpb"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/kvd-io/kvd/api/check"
+	"github.com/kvd-io/kvd/internal/admission/overload"
+)
+
+// shed rejects a call during an overload, before gRPC starts a goroutine for it. The request is not
+// decoded yet, so a read-only transaction counts as a write. Calls that clean up are never rejected.
+func (s *Server) shed(ctx context.Context, method string) error {
+	var writes int
+	switch method {
+	case pb.KV_Put_FullMethodName, pb.KV_Txn_FullMethodName:
+		writes = 1
+	case pb.Lease_LeaseGrant_FullMethodName, v3lockpb.Lock_Lock_FullMethodName:
+		// These are useful only if a later write succeeds too, so they are rejected first.
+		writes = 2
+	}
+	if writes == 0 || !s.writes.Rejects(ctx, writes) {
+		return nil
+	}
+	if stats := s.stats.all[method]; stats != nil {
+		stats.started()
+		stats.handled(rpctypes.ErrGRPCRequestTooManyRequests, 0)
+	}
+	return rpctypes.ErrGRPCRequestTooManyRequests
+}
+
+// beginWrite counts a request toward the member's backlog, unless it only reads.
+func (s *kvServer) beginWrite(ctx context.Context, m proto.Message) overload.Write {
+	switch m := m.(type) {
+	case *pb.RangeRequest:
+		return overload.Write{}
+	case *pb.TxnRequest:
+		if check.ReadOnly(m) {
+			return overload.Write{}
+		}
+	}
+	return s.writes.Begin(ctx)
+}
