@@ -13,7 +13,8 @@
 //   - a limit on concurrency. A request that has passed such a stage holds a concurrency slot,
 //     which is called a turn ([Turn]).
 //
-// The host cluster's requests wait only for rate limits and for response memory.
+// The host cluster's requests wait only for rate limits and for response memory. During an
+// overload, package internal/admission/overload rejects some of its writes.
 //
 // # Invariants
 //
