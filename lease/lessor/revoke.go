@@ -3,7 +3,6 @@ package lessor
 import (
 	"context"
 	"slices"
-	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/codes"
@@ -12,10 +11,6 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/version"
 )
-
-// localDeleteTimeout is how long a shard's owner tries to delete a revoked lease's keys itself
-// (endLocally). After that, it hands the lease to Env.Endings.
-const localDeleteTimeout = 5 * time.Second
 
 // isForOtherLease reports whether a call is meant for a different lease that had the same ID as
 // record. The nonce distinguishes such leases.
@@ -180,9 +175,8 @@ func (r *revocation) finish(err error) {
 // in the same Raft log and applies only if that command has applied before it.
 func (r *revocation) endLocally(record *kvdpb.LeaseRecord) {
 	s := r.s
-	ctx, cancel := context.WithTimeout(s.env.Ctx, localDeleteTimeout)
-	defer cancel()
-	deleted, err := s.shard.DeleteKeys(ctx, record, func() bool { return s.find(record.Id) == r.l })
+	// A timeout would only replace a slow deletion with a more expensive one.
+	deleted, err := s.shard.DeleteKeys(s.env.Ctx, record, func() bool { return s.find(record.Id) == r.l })
 	if <-r.done; r.err != nil {
 		// This replica is losing its ownership of the shard. If the lease was marked as being
 		// revoked, the next owner completes the revocation.
