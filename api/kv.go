@@ -162,7 +162,7 @@ func (s *kvServer) do(ctx context.Context, r *admission.Request, m proto.Message
 	}
 	err := r.Execute(ctx, m, len(raw), func(ctx context.Context) (int64, error) {
 		discard()
-		write := s.beginWrite(ctx, m)
+		write := s.beginWrite(m)
 		got, err := s.router.Do(ctx, m, raw)
 		write.End(ctx, err)
 		if err != nil {

@@ -42,7 +42,7 @@ func (s *leaseServer) LeaseGrant(ctx context.Context, req *pb.LeaseGrantRequest)
 	if _, err := s.admit.Limit(ctx, req, 0, limit.Patience); err != nil {
 		return nil, err
 	}
-	write := s.writes.Begin(ctx)
+	write := s.writes.Begin()
 	l, err := s.leases.Grant(ctx, req.ID, req.TTL)
 	write.End(ctx, err)
 	if err != nil {
@@ -56,7 +56,7 @@ func (s *leaseServer) LeaseRevoke(ctx context.Context, req *pb.LeaseRevokeReques
 	if err := s.guard.Change(); err != nil {
 		return nil, err
 	}
-	write := s.writes.Begin(ctx)
+	write := s.writes.Begin()
 	revision, err := s.leases.Revoke(ctx, req.ID)
 	write.End(ctx, err)
 	if err != nil {

@@ -13,17 +13,11 @@ import (
 )
 
 // shed rejects a call during an overload, before gRPC starts a goroutine for it. The request is not
-// decoded yet, so a read-only transaction counts as a write. Calls that clean up are never rejected.
+// decoded yet, so a read-only transaction counts as a write. Calls that clean up always pass.
 func (s *Server) shed(ctx context.Context, method string) error {
-	var writes int
-	switch method {
-	case pb.KV_Put_FullMethodName, pb.KV_Txn_FullMethodName:
-		writes = 1
-	case pb.Lease_LeaseGrant_FullMethodName, v3lockpb.Lock_Lock_FullMethodName:
-		// These are useful only if a later write succeeds too, so they are rejected first.
-		writes = 2
-	}
-	if writes == 0 || !s.writes.Rejects(ctx, writes) {
+	writes := method == pb.KV_Put_FullMethodName || method == pb.KV_Txn_FullMethodName
+	needsMore := method == pb.Lease_LeaseGrant_FullMethodName || method == v3lockpb.Lock_Lock_FullMethodName
+	if !writes && !needsMore || !s.writes.Rejects(ctx, needsMore) {
 		return nil
 	}
 	if stats := s.stats.all[method]; stats != nil {
@@ -34,7 +28,7 @@ func (s *Server) shed(ctx context.Context, method string) error {
 }
 
 // beginWrite counts a request toward the member's backlog, unless it only reads.
-func (s *kvServer) beginWrite(ctx context.Context, m proto.Message) overload.Write {
+func (s *kvServer) beginWrite(m proto.Message) overload.Write {
 	switch m := m.(type) {
 	case *pb.RangeRequest:
 		return overload.Write{}
@@ -43,5 +37,5 @@ func (s *kvServer) beginWrite(ctx context.Context, m proto.Message) overload.Wri
 			return overload.Write{}
 		}
 	}
-	return s.writes.Begin(ctx)
+	return s.writes.Begin()
 }

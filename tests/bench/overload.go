@@ -33,7 +33,7 @@ type overloadOptions struct {
 func (v *overloadOptions) addFlags(fs *flag.FlagSet) {
 	fs.StringVar(&v.workloads, "overload-workloads", strings.Join(overloadWorkloads, ","), "`workloads` of the overload cell")
 	fs.Float64Var(&v.cores, "overload-cpu", 0.25, "CPU quota of each member in the overload cell, in `cores`; 0 is none")
-	fs.DurationVar(&v.deadline, "overload-deadline", 2*time.Second, "client `deadline` in the overload cell; the overload lasts four times as long")
+	fs.DurationVar(&v.deadline, "overload-deadline", 2*time.Second, "client `deadline` in the overload cell; the overload lasts seven times as long")
 }
 
 func (v *overloadOptions) check() error {
@@ -74,7 +74,7 @@ func measureOverload(ctx context.Context, o *options, r *report, members int) (e
 		cpu = fmt.Sprintf("%v cores each", o.overload.cores)
 	}
 	show("Overload of %d members with %s, %d shards and a deadline of %v, one run:\n\n", members, cpu, overloadShards, o.overload.deadline)
-	show("| workload | system | peak ops/s | ops/s at 2x | %% of peak | normal p90 ms | after overload | after stall "+
+	show("| workload | system | peak ops/s | %% of peak at first | %% of peak later | normal p90 ms | after overload | after stall "+
 		"| generator lag ms | foreign %% | goals |\n| --- | --- |%s --- |\n", strings.Repeat(" ---: |", 8))
 	names, workloads := o.stores(), strings.Split(o.overload.workloads, ",")
 	if o.other != "" {
@@ -91,7 +91,7 @@ func measureOverload(ctx context.Context, o *options, r *report, members int) (e
 			}
 			p90 := func(p *phaseResult) float64 { return 1000 * p.latency.quantile(0.9).Seconds() }
 			show("| %s | %s | %.0f | %.0f | %.0f | %.0f | %.0f | %.0f | %d | %.0f | %s |\n", workload, name,
-				s.peak, s.overload.goodput, 100*s.overload.goodput/s.peak, p90(&s.normal), p90(&s.afterOverload), p90(&s.afterStall),
+				s.peak, 100*s.onset.goodput/s.peak, 100*s.overload.goodput/s.peak, p90(&s.normal), p90(&s.afterOverload), p90(&s.afterStall),
 				s.overload.lag.quantile(0.99).Milliseconds(), 100*s.foreign, s.verdict())
 			if name == kindKvd && len(s.missed()) > 0 {
 				r.missed = append(r.missed, fmt.Sprintf("overload of kvd with workload %s: %s", workload, s.verdict()))
@@ -155,9 +155,10 @@ func (s *system) overload(ctx context.Context, g *generator, rtt time.Duration) 
 	normal := out.peak / 2
 	g.openLoop(ctx, []loadPhase{{rate: normal, duration: sampleTime, into: &out.normal}})
 	g.openLoop(ctx, []loadPhase{
-		// At twice its capacity, a FIFO queue still meets the deadline for two deadlines.
-		{rate: 2 * out.peak, duration: 2 * g.deadline},
-		{rate: 2 * out.peak, duration: 2 * g.deadline, into: &out.overload},
+		// At twice its capacity, a FIFO queue still meets the deadline for two deadlines. A
+		// system that reacts to timeouts then needs time to clear its backlog.
+		{rate: 2 * out.peak, duration: 4 * g.deadline, into: &out.onset},
+		{rate: 2 * out.peak, duration: 3 * g.deadline, into: &out.overload},
 		{rate: normal, duration: recoveryTime},
 		{rate: normal, duration: sampleTime, into: &out.afterOverload},
 	})
@@ -181,8 +182,8 @@ func (s *system) overload(ctx context.Context, g *generator, rtt time.Duration) 
 
 // overloadSample holds the results of one workload on one system.
 type overloadSample struct {
-	peak, foreign                               float64
-	normal, overload, afterOverload, afterStall phaseResult
+	peak, foreign                                      float64
+	normal, onset, overload, afterOverload, afterStall phaseResult
 }
 
 // missed lists the goals that the system missed. Latency is back to normal if nothing fails, and

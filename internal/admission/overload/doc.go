@@ -6,12 +6,13 @@
 //
 // # Invariants
 //
-//  1. Nothing is rejected unless a tenth of the writes have recently missed their deadlines, or have
-//     arrived behind a backlog that is longer than their deadlines. So clients that all get their
-//     responses in time are never rejected, however many they are.
-//  2. A call is rejected only if the backlog would take a large share of its own deadline.
-//  3. Only a backlog that keeps delaying successful writes counts. Writes that wait for a failover
-//     finish together, and those for a shard without quorum do not delay the others.
+//  1. Nothing is rejected until a tenth of the writes time out. So clients that all get their
+//     responses in time are never rejected, however many they are. The price is that few writes
+//     succeed during the first two or three deadlines of an overload.
+//  2. Timeouts count only if the last successful writes were slow too. So an outage after normal
+//     service is no overload.
+//  3. Writes that later ones have overtaken are not part of the backlog. So those that wait for a
+//     shard without quorum keep no others out.
 //
-// The package has no goroutine. Writes that finish drive all changes.
+// The package has no goroutine. Calls that arrive or finish drive all changes.
 package overload

@@ -1,33 +1,29 @@
 package overload
 
 import (
-	"cmp"
 	"context"
 	"errors"
-	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"go.uber.org/zap"
-
-	"github.com/kvd-io/kvd/internal/base/monotime"
 )
 
 const (
-	// sampleInterval is the shortest duration of a sample. Estimates use the last few samples.
+	// sampleInterval is the shortest duration of a sample. Writes that take longer count as slow.
 	sampleInterval = 100 * time.Millisecond
-	samples        = 4
-	// minBacklog is the number of running writes up to which there is no backlog. Fewer would make
-	// batches too small.
-	minBacklog = 64
-	// shedFor is how long calls may be rejected after writes have missed their deadlines. An overload
-	// that lasts longer is detected again.
-	shedFor = 30 * time.Second
-	// During an overload, the backlog may take one deadlineShare-th of a call's deadline. The rest is
-	// a margin, because some writes take much longer than the average.
-	deadlineShare = 4
+	// During an overload, the backlog may have minBacklog writes, plus those that finish in one
+	// deadlineShare-th of a call's deadline. The fixed part keeps batches large, and keeps the
+	// member with the lowest latency from taking all of the cluster's capacity.
+	minBacklog    = 256
+	deadlineShare = 8
+	// minTimeouts is the number of timeouts in one sample below which they may be a coincidence.
+	minTimeouts = 8
+	// An overload ends when nothing has been rejected for calmTime. It also ends after maxOverload,
+	// because the cluster may by then be able to serve all clients, although slowly.
+	calmTime    = 10 * time.Second
+	maxOverload = 5 * time.Minute
 )
 
 // Shedder measures the backlog of a member's writes. A nil Shedder rejects nothing.
@@ -35,66 +31,86 @@ type Shedder struct {
 	timeout time.Duration
 	log     *zap.Logger
 
-	running atomic.Int64
-	// succeeded, latency and late belong to the current sample, which began at sampledAt. latency is
-	// the total of the successful writes.
-	succeeded, latency, late, sampledAt atomic.Int64
-	// perWrite is the time between two successes, and standing the lowest mean latency of a sample.
-	perWrite, standing atomic.Int64
-	shedUntil          atomic.Int64
-
-	mu     sync.Mutex
-	recent [samples]sample
+	mu sync.Mutex
+	// begun numbers the writes, and served is a moving average of the numbers of successful ones.
+	// Older writes are not ahead of a new one, even if they are still running.
+	begun, served int64
+	// accepted counts the calls that were not rejected during an overload, but have not begun yet.
+	running, accepted int64
+	sample            sample
+	// rate is a moving average of the successful writes per second.
+	rate float64
+	// slowing counts the consecutive samples whose successful writes were slow.
+	slowing int
+	// overloadBegan is zero unless there is an overload.
+	overloadBegan, lastRejected time.Time
 }
 
-type sample struct{ succeeded, mean, duration int64 }
+// sample describes the writes that have ended since a point in time.
+type sample struct {
+	began               time.Time
+	succeeded, timedOut int64
+	// latency is the total of the successful writes.
+	latency time.Duration
+}
 
 // New returns a Shedder. timeout is the server's limit for a request.
 func New(timeout time.Duration, log *zap.Logger) *Shedder {
-	s := &Shedder{timeout: timeout, log: log}
-	s.sampledAt.Store(monotime.Now())
-	return s
+	return &Shedder{timeout: timeout, log: log, sample: sample{began: time.Now()}}
 }
 
-// Rejects reports whether to reject a call that needs the given number of consecutive writes.
-func (s *Shedder) Rejects(ctx context.Context, writes int) bool {
-	return s != nil && monotime.Now() < s.shedUntil.Load() &&
-		time.Duration(deadlineShare*writes)*s.backlog() > max(s.timeLeft(ctx), 0)
-}
-
-// backlog estimates how long a new write will take.
-func (s *Shedder) backlog() time.Duration {
-	running := s.running.Load()
-	if running <= minBacklog {
-		return 0
+// Rejects reports whether to reject a call. A call that is useless without further writes is
+// rejected at half the backlog, so that those find room.
+func (s *Shedder) Rejects(ctx context.Context, needsMore bool) bool {
+	if s == nil {
+		return false
 	}
-	// Writes that finish now arrived behind a shorter backlog, so their latency is only a rough bound.
-	return time.Duration(min(running*s.perWrite.Load(), 3*s.standing.Load()))
-}
-
-func (s *Shedder) timeLeft(ctx context.Context) time.Duration {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.overloadBegan.IsZero() {
+		return false
+	}
+	now, left := time.Now(), s.timeout
+	if now.Sub(s.lastRejected) > calmTime || now.Sub(s.overloadBegan) > maxOverload {
+		s.overloadBegan = time.Time{}
+		return false
+	}
 	if deadline, ok := ctx.Deadline(); ok {
-		return min(time.Until(deadline), s.timeout)
+		left = min(left, deadline.Sub(now))
 	}
-	return s.timeout
+	s.endSampleIfDue(now)
+	limit := minBacklog + int64(s.rate*left.Seconds()/deadlineShare)
+	if needsMore {
+		limit /= 2
+	}
+	if s.backlog()+s.accepted >= limit {
+		s.lastRejected = now
+		return true
+	}
+	s.accepted++
+	return false
 }
+
+// backlog estimates the number of writes that will finish before a new one.
+func (s *Shedder) backlog() int64 { return min(s.running, s.begun-s.served) }
 
 // Write is a running write. End does nothing for the zero value.
 type Write struct {
-	s     *Shedder
-	began int64
+	s      *Shedder
+	number int64
+	began  time.Time
 }
 
 // Begin counts a write until its End is called.
-func (s *Shedder) Begin(ctx context.Context) Write {
+func (s *Shedder) Begin() Write {
 	if s == nil {
 		return Write{}
 	}
-	s.running.Add(1)
-	if backlog := s.backlog(); backlog > sampleInterval && backlog > s.timeLeft(ctx) {
-		s.late.Add(1)
-	}
-	return Write{s, monotime.Now()}
+	now := time.Now()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.begun, s.running, s.accepted = s.begun+1, s.running+1, max(s.accepted-1, 0)
+	return Write{s, s.begun, now}
 }
 
 // End records the write's result.
@@ -103,40 +119,40 @@ func (w Write) End(ctx context.Context, err error) {
 	if s == nil {
 		return
 	}
-	now := monotime.Now()
-	switch {
-	case err == nil:
-		s.succeeded.Add(1)
-		s.latency.Add(now - w.began)
+	took := time.Since(w.began)
 	// A client's deadline may arrive as a cancellation.
-	case (ctx.Err() != nil || errors.Is(err, rpctypes.ErrGRPCTimeout)) && s.backlog() > sampleInterval:
-		s.late.Add(1)
-	}
-	s.running.Add(-1)
-	if at := s.sampledAt.Load(); now-at >= int64(sampleInterval) && s.sampledAt.CompareAndSwap(at, now) {
-		s.endSample(now, now-at)
-	}
-}
-
-func (s *Shedder) endSample(now, duration int64) {
+	timedOut := err != nil && (ctx.Err() != nil || errors.Is(err, rpctypes.ErrGRPCTimeout))
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	succeeded, latency, late := s.succeeded.Swap(0), s.latency.Swap(0), s.late.Swap(0)
-	if 10*late > max(succeeded, minBacklog) && s.shedUntil.Swap(now+int64(shedFor)) < now {
-		s.log.Warn("the cluster is overloaded and writes miss their deadlines, so this member rejects the excess",
-			zap.Int64("running-writes", s.running.Load()), zap.Duration("backlog", s.backlog()))
+	s.running--
+	if err == nil {
+		s.served += (w.number - s.served) / 8
+		s.sample.succeeded++
+		s.sample.latency += took
+	} else if timedOut {
+		s.sample.timedOut++
 	}
-	if succeeded == 0 {
+	s.endSampleIfDue(w.began.Add(took))
+}
+
+func (s *Shedder) endSampleIfDue(now time.Time) {
+	last, duration := s.sample, now.Sub(s.sample.began)
+	if duration < sampleInterval {
 		return
 	}
-	// A sample may include idle time, but none before its writes began.
-	mean := latency / succeeded
-	copy(s.recent[1:], s.recent[:])
-	s.recent[0] = sample{succeeded, mean, min(duration, int64(sampleInterval)+mean)}
-	var total sample
-	for _, r := range s.recent {
-		total.succeeded, total.duration = total.succeeded+r.succeeded, total.duration+r.duration
+	// Some accepted calls never write, for example because they are invalid.
+	s.sample, s.accepted = sample{began: now}, s.accepted/2
+	weight := duration.Seconds() / (duration + 4*sampleInterval).Seconds()
+	s.rate += weight * (float64(last.succeeded)/duration.Seconds() - s.rate)
+	if last.succeeded > 0 {
+		latency := last.latency / time.Duration(last.succeeded)
+		if s.slowing++; latency <= sampleInterval {
+			s.slowing = 0
+		}
 	}
-	s.perWrite.Store(total.duration / total.succeeded)
-	s.standing.Store(slices.MinFunc(s.recent[:], func(a, b sample) int { return cmp.Compare(a.mean, b.mean) }).mean)
+	if s.overloadBegan.IsZero() && s.slowing >= 2 && s.backlog() > minBacklog && last.timedOut >= max(last.succeeded/10, minTimeouts) {
+		s.overloadBegan, s.lastRejected = now, now
+		s.log.Warn("the cluster is overloaded and writes miss their deadlines, so this member rejects the excess",
+			zap.Int64("running-writes", s.running))
+	}
 }
