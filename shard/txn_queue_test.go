@@ -18,8 +18,8 @@ import (
 
 // competingLoad runs clients on eight shards whose commits take one round trip of virtual time. The
 // first digit of a key selects its shard. The result has the sorted latencies in round trips.
-func competingLoad(t *testing.T, roundTrip time.Duration, choose func(*rand.Rand) []string) (took []float64) {
-	c := startShards(t, 2, "1", "2", "3", "4", "5", "6", "7")
+func competingLoad(t *testing.T, members int, roundTrip time.Duration, choose func(*rand.Rand) []string) (took []float64) {
+	c := startShards(t, members, "1", "2", "3", "4", "5", "6", "7")
 	for i, r := range c.shards {
 		g := groupOf(r)
 		g.do(func() { g.mu.delay = roundTrip + time.Duration(i)*roundTrip/1000 })
@@ -70,25 +70,28 @@ func someOf(rng *rand.Rand, n, keys int) (chosen []string) {
 
 func TestCompetingTransactionsTakeFewRoundTrips(t *testing.T) {
 	for _, c := range []struct {
-		name   string
-		maxP90 float64
+		name string
+		// maxP90 is for one owner and for two. Messages between members take no time.
+		maxP90 [2]float64
 		choose func(*rand.Rand) []string
 	}{
-		{"a hot key in the first shard", 4, func(r *rand.Rand) []string { return append(someOf(r, 1, 5000), "0") }},
-		{"a hot key in the last shard", 4, func(r *rand.Rand) []string { return append(someOf(r, 1, 5000), "7z") }},
-		{"two of 5000 keys", 3, func(r *rand.Rand) []string { return someOf(r, 2, 5000) }},
-		{"two of 100 keys", 6, func(r *rand.Rand) []string { return someOf(r, 2, 100) }},
-		{"two of ten keys", 6, func(r *rand.Rand) []string { return someOf(r, 2, 10) }},
-		{"one or two of ten keys", 7, func(r *rand.Rand) []string { return someOf(r, 1+r.IntN(2), 10) }},
+		{"a hot key in the first shard", [2]float64{3, 4}, func(r *rand.Rand) []string { return append(someOf(r, 1, 5000), "0") }},
+		{"a hot key in the last shard", [2]float64{3, 4}, func(r *rand.Rand) []string { return append(someOf(r, 1, 5000), "7z") }},
+		{"two of 5000 keys", [2]float64{3, 3}, func(r *rand.Rand) []string { return someOf(r, 2, 5000) }},
+		{"two of 100 keys", [2]float64{5, 6}, func(r *rand.Rand) []string { return someOf(r, 2, 100) }},
+		{"two of ten keys", [2]float64{4, 6}, func(r *rand.Rand) []string { return someOf(r, 2, 10) }},
+		{"one or two of ten keys", [2]float64{6, 7}, func(r *rand.Rand) []string { return someOf(r, 1+r.IntN(2), 10) }},
 	} {
-		t.Run(c.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				took := competingLoad(t, 300*time.Millisecond, c.choose)
-				p90 := took[len(took)*9/10]
-				t.Logf("p90: %.1f round trips", p90)
-				require.LessOrEqual(t, p90, c.maxP90)
+		for i, limit := range c.maxP90 {
+			t.Run(fmt.Sprintf("%s, owners=%d", c.name, i+1), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					took := competingLoad(t, i+1, 300*time.Millisecond, c.choose)
+					p90 := took[len(took)*9/10]
+					t.Logf("p90: %.1f round trips", p90)
+					require.LessOrEqual(t, p90, limit)
+				})
 			})
-		})
+		}
 	}
 }
 

@@ -26,7 +26,7 @@ type GroupTxnReply_Status int32
 
 const (
 	GroupTxnReply_READY GroupTxnReply_Status = 0
-	// FULL: the response has no room for this transaction's keys.
+	// FULL: the transaction has to wait for the next group.
 	GroupTxnReply_FULL GroupTxnReply_Status = 1
 	// BLOCKED: the transaction would have to wait for latches that may be held for long.
 	GroupTxnReply_BLOCKED GroupTxnReply_Status = 2
@@ -82,7 +82,7 @@ func (x GroupTxnReply_Status) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use GroupTxnReply_Status.Descriptor instead.
 func (GroupTxnReply_Status) EnumDescriptor() ([]byte, []int) {
-	return file_kvdpb_txn_proto_rawDescGZIP(), []int{13, 0}
+	return file_kvdpb_txn_proto_rawDescGZIP(), []int{14, 0}
 }
 
 type PartReply_Outcome int32
@@ -136,7 +136,7 @@ func (x PartReply_Outcome) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use PartReply_Outcome.Descriptor instead.
 func (PartReply_Outcome) EnumDescriptor() ([]byte, []int) {
-	return file_kvdpb_txn_proto_rawDescGZIP(), []int{28, 0}
+	return file_kvdpb_txn_proto_rawDescGZIP(), []int{29, 0}
 }
 
 // KeySpan is a range of encoded keys, end exclusive.
@@ -927,6 +927,7 @@ type PartRequest struct {
 	//	*PartRequest_Stage
 	//	*PartRequest_Probe
 	//	*PartRequest_Submit
+	//	*PartRequest_Extend
 	Step          isPartRequest_Step `protobuf_oneof:"step"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1109,6 +1110,15 @@ func (x *PartRequest) GetSubmit() *PartSubmit {
 	return nil
 }
 
+func (x *PartRequest) GetExtend() *PartExtend {
+	if x != nil {
+		if x, ok := x.Step.(*PartRequest_Extend); ok {
+			return x.Extend
+		}
+	}
+	return nil
+}
+
 type isPartRequest_Step interface {
 	isPartRequest_Step()
 }
@@ -1170,6 +1180,10 @@ type PartRequest_Submit struct {
 	Submit *PartSubmit `protobuf:"bytes,16,opt,name=submit,proto3,oneof"`
 }
 
+type PartRequest_Extend struct {
+	Extend *PartExtend `protobuf:"bytes,17,opt,name=extend,proto3,oneof"`
+}
+
 func (*PartRequest_Latch) isPartRequest_Step() {}
 
 func (*PartRequest_Scan) isPartRequest_Step() {}
@@ -1197,6 +1211,8 @@ func (*PartRequest_Stage) isPartRequest_Step() {}
 func (*PartRequest_Probe) isPartRequest_Step() {}
 
 func (*PartRequest_Submit) isPartRequest_Step() {}
+
+func (*PartRequest_Extend) isPartRequest_Step() {}
 
 // PartAcquire latches and reads the keys of a commit group, and reserves the shard for it.
 type PartAcquire struct {
@@ -1252,6 +1268,52 @@ func (x *PartAcquire) GetPriority() uint32 {
 	return 0
 }
 
+// PartExtend adds transactions to a group that has reserved the shard, if their latches are free or
+// the group's own. Only the coordinator on the owner's member may send it.
+type PartExtend struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Txns          []*GroupTxn            `protobuf:"bytes,1,rep,name=txns,proto3" json:"txns,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PartExtend) Reset() {
+	*x = PartExtend{}
+	mi := &file_kvdpb_txn_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PartExtend) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PartExtend) ProtoMessage() {}
+
+func (x *PartExtend) ProtoReflect() protoreflect.Message {
+	mi := &file_kvdpb_txn_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PartExtend.ProtoReflect.Descriptor instead.
+func (*PartExtend) Descriptor() ([]byte, []int) {
+	return file_kvdpb_txn_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *PartExtend) GetTxns() []*GroupTxn {
+	if x != nil {
+		return x.Txns
+	}
+	return nil
+}
+
 // GroupTxn is what one transaction of a commit group needs in one shard.
 type GroupTxn struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1269,7 +1331,7 @@ type GroupTxn struct {
 
 func (x *GroupTxn) Reset() {
 	*x = GroupTxn{}
-	mi := &file_kvdpb_txn_proto_msgTypes[11]
+	mi := &file_kvdpb_txn_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1281,7 +1343,7 @@ func (x *GroupTxn) String() string {
 func (*GroupTxn) ProtoMessage() {}
 
 func (x *GroupTxn) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_txn_proto_msgTypes[11]
+	mi := &file_kvdpb_txn_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1294,7 +1356,7 @@ func (x *GroupTxn) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GroupTxn.ProtoReflect.Descriptor instead.
 func (*GroupTxn) Descriptor() ([]byte, []int) {
-	return file_kvdpb_txn_proto_rawDescGZIP(), []int{11}
+	return file_kvdpb_txn_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *GroupTxn) GetKeys() []*KeyAccess {
@@ -1339,7 +1401,7 @@ type KeyAccess struct {
 
 func (x *KeyAccess) Reset() {
 	*x = KeyAccess{}
-	mi := &file_kvdpb_txn_proto_msgTypes[12]
+	mi := &file_kvdpb_txn_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1351,7 +1413,7 @@ func (x *KeyAccess) String() string {
 func (*KeyAccess) ProtoMessage() {}
 
 func (x *KeyAccess) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_txn_proto_msgTypes[12]
+	mi := &file_kvdpb_txn_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1364,7 +1426,7 @@ func (x *KeyAccess) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyAccess.ProtoReflect.Descriptor instead.
 func (*KeyAccess) Descriptor() ([]byte, []int) {
-	return file_kvdpb_txn_proto_rawDescGZIP(), []int{12}
+	return file_kvdpb_txn_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *KeyAccess) GetStart() []byte {
@@ -1407,7 +1469,7 @@ type GroupTxnReply struct {
 
 func (x *GroupTxnReply) Reset() {
 	*x = GroupTxnReply{}
-	mi := &file_kvdpb_txn_proto_msgTypes[13]
+	mi := &file_kvdpb_txn_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1419,7 +1481,7 @@ func (x *GroupTxnReply) String() string {
 func (*GroupTxnReply) ProtoMessage() {}
 
 func (x *GroupTxnReply) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_txn_proto_msgTypes[13]
+	mi := &file_kvdpb_txn_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1432,7 +1494,7 @@ func (x *GroupTxnReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GroupTxnReply.ProtoReflect.Descriptor instead.
 func (*GroupTxnReply) Descriptor() ([]byte, []int) {
-	return file_kvdpb_txn_proto_rawDescGZIP(), []int{13}
+	return file_kvdpb_txn_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *GroupTxnReply) GetStatus() GroupTxnReply_Status {
@@ -1465,7 +1527,7 @@ type PartStage struct {
 
 func (x *PartStage) Reset() {
 	*x = PartStage{}
-	mi := &file_kvdpb_txn_proto_msgTypes[14]
+	mi := &file_kvdpb_txn_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1477,7 +1539,7 @@ func (x *PartStage) String() string {
 func (*PartStage) ProtoMessage() {}
 
 func (x *PartStage) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_txn_proto_msgTypes[14]
+	mi := &file_kvdpb_txn_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1490,7 +1552,7 @@ func (x *PartStage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartStage.ProtoReflect.Descriptor instead.
 func (*PartStage) Descriptor() ([]byte, []int) {
-	return file_kvdpb_txn_proto_rawDescGZIP(), []int{14}
+	return file_kvdpb_txn_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *PartStage) GetAnchor() []byte {
@@ -1532,7 +1594,7 @@ type PartProbe struct {
 
 func (x *PartProbe) Reset() {
 	*x = PartProbe{}
-	mi := &file_kvdpb_txn_proto_msgTypes[15]
+	mi := &file_kvdpb_txn_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1544,7 +1606,7 @@ func (x *PartProbe) String() string {
 func (*PartProbe) ProtoMessage() {}
 
 func (x *PartProbe) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_txn_proto_msgTypes[15]
+	mi := &file_kvdpb_txn_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1557,7 +1619,7 @@ func (x *PartProbe) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartProbe.ProtoReflect.Descriptor instead.
 func (*PartProbe) Descriptor() ([]byte, []int) {
-	return file_kvdpb_txn_proto_rawDescGZIP(), []int{15}
+	return file_kvdpb_txn_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *PartProbe) GetLeases() []int64 {
@@ -1578,7 +1640,7 @@ type PartSubmit struct {
 
 func (x *PartSubmit) Reset() {
 	*x = PartSubmit{}
-	mi := &file_kvdpb_txn_proto_msgTypes[16]
+	mi := &file_kvdpb_txn_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1590,7 +1652,7 @@ func (x *PartSubmit) String() string {
 func (*PartSubmit) ProtoMessage() {}
 
 func (x *PartSubmit) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_txn_proto_msgTypes[16]
+	mi := &file_kvdpb_txn_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1603,7 +1665,7 @@ func (x *PartSubmit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartSubmit.ProtoReflect.Descriptor instead.
 func (*PartSubmit) Descriptor() ([]byte, []int) {
-	return file_kvdpb_txn_proto_rawDescGZIP(), []int{16}
+	return file_kvdpb_txn_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *PartSubmit) GetParts() []*SubmittedPart {
@@ -1625,7 +1687,7 @@ type SubmittedPart struct {
 
 func (x *SubmittedPart) Reset() {
 	*x = SubmittedPart{}
-	mi := &file_kvdpb_txn_proto_msgTypes[17]
+	mi := &file_kvdpb_txn_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1637,7 +1699,7 @@ func (x *SubmittedPart) String() string {
 func (*SubmittedPart) ProtoMessage() {}
 
 func (x *SubmittedPart) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_txn_proto_msgTypes[17]
+	mi := &file_kvdpb_txn_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1650,7 +1712,7 @@ func (x *SubmittedPart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SubmittedPart.ProtoReflect.Descriptor instead.
 func (*SubmittedPart) Descriptor() ([]byte, []int) {
-	return file_kvdpb_txn_proto_rawDescGZIP(), []int{17}
+	return file_kvdpb_txn_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *SubmittedPart) GetSpan() *KeySpan {
@@ -1684,7 +1746,7 @@ type PartLatch struct {
 
 func (x *PartLatch) Reset() {
 	*x = PartLatch{}
-	mi := &file_kvdpb_txn_proto_msgTypes[18]
+	mi := &file_kvdpb_txn_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1696,7 +1758,7 @@ func (x *PartLatch) String() string {
 func (*PartLatch) ProtoMessage() {}
 
 func (x *PartLatch) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_txn_proto_msgTypes[18]
+	mi := &file_kvdpb_txn_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1709,7 +1771,7 @@ func (x *PartLatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartLatch.ProtoReflect.Descriptor instead.
 func (*PartLatch) Descriptor() ([]byte, []int) {
-	return file_kvdpb_txn_proto_rawDescGZIP(), []int{18}
+	return file_kvdpb_txn_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *PartLatch) GetSpans() []*KeySpan {
@@ -1761,7 +1823,7 @@ type PartScan struct {
 
 func (x *PartScan) Reset() {
 	*x = PartScan{}
-	mi := &file_kvdpb_txn_proto_msgTypes[19]
+	mi := &file_kvdpb_txn_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1773,7 +1835,7 @@ func (x *PartScan) String() string {
 func (*PartScan) ProtoMessage() {}
 
 func (x *PartScan) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_txn_proto_msgTypes[19]
+	mi := &file_kvdpb_txn_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1786,7 +1848,7 @@ func (x *PartScan) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartScan.ProtoReflect.Descriptor instead.
 func (*PartScan) Descriptor() ([]byte, []int) {
-	return file_kvdpb_txn_proto_rawDescGZIP(), []int{19}
+	return file_kvdpb_txn_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *PartScan) GetStart() []byte {
@@ -1862,7 +1924,7 @@ type PartPrepare struct {
 
 func (x *PartPrepare) Reset() {
 	*x = PartPrepare{}
-	mi := &file_kvdpb_txn_proto_msgTypes[20]
+	mi := &file_kvdpb_txn_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1874,7 +1936,7 @@ func (x *PartPrepare) String() string {
 func (*PartPrepare) ProtoMessage() {}
 
 func (x *PartPrepare) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_txn_proto_msgTypes[20]
+	mi := &file_kvdpb_txn_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1887,7 +1949,7 @@ func (x *PartPrepare) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartPrepare.ProtoReflect.Descriptor instead.
 func (*PartPrepare) Descriptor() ([]byte, []int) {
-	return file_kvdpb_txn_proto_rawDescGZIP(), []int{20}
+	return file_kvdpb_txn_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *PartPrepare) GetPrepared() *Prepared {
@@ -1909,7 +1971,7 @@ type PartCommit struct {
 
 func (x *PartCommit) Reset() {
 	*x = PartCommit{}
-	mi := &file_kvdpb_txn_proto_msgTypes[21]
+	mi := &file_kvdpb_txn_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1921,7 +1983,7 @@ func (x *PartCommit) String() string {
 func (*PartCommit) ProtoMessage() {}
 
 func (x *PartCommit) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_txn_proto_msgTypes[21]
+	mi := &file_kvdpb_txn_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1934,7 +1996,7 @@ func (x *PartCommit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartCommit.ProtoReflect.Descriptor instead.
 func (*PartCommit) Descriptor() ([]byte, []int) {
-	return file_kvdpb_txn_proto_rawDescGZIP(), []int{21}
+	return file_kvdpb_txn_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *PartCommit) GetRecord() *TxnRecord {
@@ -1964,7 +2026,7 @@ type PartConfirm struct {
 
 func (x *PartConfirm) Reset() {
 	*x = PartConfirm{}
-	mi := &file_kvdpb_txn_proto_msgTypes[22]
+	mi := &file_kvdpb_txn_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1976,7 +2038,7 @@ func (x *PartConfirm) String() string {
 func (*PartConfirm) ProtoMessage() {}
 
 func (x *PartConfirm) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_txn_proto_msgTypes[22]
+	mi := &file_kvdpb_txn_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1989,7 +2051,7 @@ func (x *PartConfirm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartConfirm.ProtoReflect.Descriptor instead.
 func (*PartConfirm) Descriptor() ([]byte, []int) {
-	return file_kvdpb_txn_proto_rawDescGZIP(), []int{22}
+	return file_kvdpb_txn_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *PartConfirm) GetRevision() int64 {
@@ -2023,7 +2085,7 @@ type PartRelease struct {
 
 func (x *PartRelease) Reset() {
 	*x = PartRelease{}
-	mi := &file_kvdpb_txn_proto_msgTypes[23]
+	mi := &file_kvdpb_txn_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2035,7 +2097,7 @@ func (x *PartRelease) String() string {
 func (*PartRelease) ProtoMessage() {}
 
 func (x *PartRelease) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_txn_proto_msgTypes[23]
+	mi := &file_kvdpb_txn_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2048,7 +2110,7 @@ func (x *PartRelease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartRelease.ProtoReflect.Descriptor instead.
 func (*PartRelease) Descriptor() ([]byte, []int) {
-	return file_kvdpb_txn_proto_rawDescGZIP(), []int{23}
+	return file_kvdpb_txn_proto_rawDescGZIP(), []int{24}
 }
 
 // PartDecide delivers the outcome: a revision, or 0 for an abort. The owner responds once it has
@@ -2064,7 +2126,7 @@ type PartDecide struct {
 
 func (x *PartDecide) Reset() {
 	*x = PartDecide{}
-	mi := &file_kvdpb_txn_proto_msgTypes[24]
+	mi := &file_kvdpb_txn_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2076,7 +2138,7 @@ func (x *PartDecide) String() string {
 func (*PartDecide) ProtoMessage() {}
 
 func (x *PartDecide) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_txn_proto_msgTypes[24]
+	mi := &file_kvdpb_txn_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2089,7 +2151,7 @@ func (x *PartDecide) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartDecide.ProtoReflect.Descriptor instead.
 func (*PartDecide) Descriptor() ([]byte, []int) {
-	return file_kvdpb_txn_proto_rawDescGZIP(), []int{24}
+	return file_kvdpb_txn_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *PartDecide) GetRevision() int64 {
@@ -2121,7 +2183,7 @@ type PartInquire struct {
 
 func (x *PartInquire) Reset() {
 	*x = PartInquire{}
-	mi := &file_kvdpb_txn_proto_msgTypes[25]
+	mi := &file_kvdpb_txn_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2133,7 +2195,7 @@ func (x *PartInquire) String() string {
 func (*PartInquire) ProtoMessage() {}
 
 func (x *PartInquire) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_txn_proto_msgTypes[25]
+	mi := &file_kvdpb_txn_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2146,7 +2208,7 @@ func (x *PartInquire) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartInquire.ProtoReflect.Descriptor instead.
 func (*PartInquire) Descriptor() ([]byte, []int) {
-	return file_kvdpb_txn_proto_rawDescGZIP(), []int{25}
+	return file_kvdpb_txn_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *PartInquire) GetRecord() *TxnRecord {
@@ -2174,7 +2236,7 @@ type PartForget struct {
 
 func (x *PartForget) Reset() {
 	*x = PartForget{}
-	mi := &file_kvdpb_txn_proto_msgTypes[26]
+	mi := &file_kvdpb_txn_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2186,7 +2248,7 @@ func (x *PartForget) String() string {
 func (*PartForget) ProtoMessage() {}
 
 func (x *PartForget) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_txn_proto_msgTypes[26]
+	mi := &file_kvdpb_txn_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2199,7 +2261,7 @@ func (x *PartForget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartForget.ProtoReflect.Descriptor instead.
 func (*PartForget) Descriptor() ([]byte, []int) {
-	return file_kvdpb_txn_proto_rawDescGZIP(), []int{26}
+	return file_kvdpb_txn_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *PartForget) GetLazy() bool {
@@ -2218,7 +2280,7 @@ type PartTouch struct {
 
 func (x *PartTouch) Reset() {
 	*x = PartTouch{}
-	mi := &file_kvdpb_txn_proto_msgTypes[27]
+	mi := &file_kvdpb_txn_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2230,7 +2292,7 @@ func (x *PartTouch) String() string {
 func (*PartTouch) ProtoMessage() {}
 
 func (x *PartTouch) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_txn_proto_msgTypes[27]
+	mi := &file_kvdpb_txn_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2243,7 +2305,7 @@ func (x *PartTouch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartTouch.ProtoReflect.Descriptor instead.
 func (*PartTouch) Descriptor() ([]byte, []int) {
-	return file_kvdpb_txn_proto_rawDescGZIP(), []int{27}
+	return file_kvdpb_txn_proto_rawDescGZIP(), []int{28}
 }
 
 // PartReply is the response to a PartRequest.
@@ -2285,7 +2347,7 @@ type PartReply struct {
 
 func (x *PartReply) Reset() {
 	*x = PartReply{}
-	mi := &file_kvdpb_txn_proto_msgTypes[28]
+	mi := &file_kvdpb_txn_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2297,7 +2359,7 @@ func (x *PartReply) String() string {
 func (*PartReply) ProtoMessage() {}
 
 func (x *PartReply) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_txn_proto_msgTypes[28]
+	mi := &file_kvdpb_txn_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2310,7 +2372,7 @@ func (x *PartReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartReply.ProtoReflect.Descriptor instead.
 func (*PartReply) Descriptor() ([]byte, []int) {
-	return file_kvdpb_txn_proto_rawDescGZIP(), []int{28}
+	return file_kvdpb_txn_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *PartReply) GetEpoch() uint64 {
@@ -2428,7 +2490,7 @@ type PartValue struct {
 
 func (x *PartValue) Reset() {
 	*x = PartValue{}
-	mi := &file_kvdpb_txn_proto_msgTypes[29]
+	mi := &file_kvdpb_txn_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2440,7 +2502,7 @@ func (x *PartValue) String() string {
 func (*PartValue) ProtoMessage() {}
 
 func (x *PartValue) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_txn_proto_msgTypes[29]
+	mi := &file_kvdpb_txn_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2453,7 +2515,7 @@ func (x *PartValue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartValue.ProtoReflect.Descriptor instead.
 func (*PartValue) Descriptor() ([]byte, []int) {
-	return file_kvdpb_txn_proto_rawDescGZIP(), []int{29}
+	return file_kvdpb_txn_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *PartValue) GetKey() []byte {
@@ -2571,7 +2633,7 @@ const file_kvdpb_txn_proto_rawDesc = "" +
 	"\bprepares\x18\x03 \x03(\v2\x0f.kvdpb.PreparedR\bprepares\x120\n" +
 	"\tdecisions\x18\x04 \x03(\v2\x12.kvdpb.TxnDecisionR\tdecisions\x12(\n" +
 	"\x06aborts\x18\x05 \x03(\v2\x10.kvdpb.TxnRecordR\x06aborts\x12\x18\n" +
-	"\aforgets\x18\x06 \x03(\fR\aforgets\"\xb0\x05\n" +
+	"\aforgets\x18\x06 \x03(\fR\aforgets\"\xdd\x05\n" +
 	"\vPartRequest\x12\x10\n" +
 	"\x03txn\x18\x01 \x01(\fR\x03txn\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12(\n" +
@@ -2589,11 +2651,15 @@ const file_kvdpb_txn_proto_rawDesc = "" +
 	"\aacquire\x18\r \x01(\v2\x12.kvdpb.PartAcquireH\x00R\aacquire\x12(\n" +
 	"\x05stage\x18\x0e \x01(\v2\x10.kvdpb.PartStageH\x00R\x05stage\x12(\n" +
 	"\x05probe\x18\x0f \x01(\v2\x10.kvdpb.PartProbeH\x00R\x05probe\x12+\n" +
-	"\x06submit\x18\x10 \x01(\v2\x11.kvdpb.PartSubmitH\x00R\x06submitB\x06\n" +
+	"\x06submit\x18\x10 \x01(\v2\x11.kvdpb.PartSubmitH\x00R\x06submit\x12+\n" +
+	"\x06extend\x18\x11 \x01(\v2\x11.kvdpb.PartExtendH\x00R\x06extendB\x06\n" +
 	"\x04step\"N\n" +
 	"\vPartAcquire\x12#\n" +
 	"\x04txns\x18\x01 \x03(\v2\x0f.kvdpb.GroupTxnR\x04txns\x12\x1a\n" +
-	"\bpriority\x18\x02 \x01(\rR\bpriority\"\x85\x01\n" +
+	"\bpriority\x18\x02 \x01(\rR\bpriority\"1\n" +
+	"\n" +
+	"PartExtend\x12#\n" +
+	"\x04txns\x18\x01 \x03(\v2\x0f.kvdpb.GroupTxnR\x04txns\"\x85\x01\n" +
 	"\bGroupTxn\x12$\n" +
 	"\x04keys\x18\x01 \x03(\v2\x10.kvdpb.KeyAccessR\x04keys\x12\x16\n" +
 	"\x06leases\x18\x02 \x03(\x03R\x06leases\x12\x1d\n" +
@@ -2716,7 +2782,7 @@ func file_kvdpb_txn_proto_rawDescGZIP() []byte {
 }
 
 var file_kvdpb_txn_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_kvdpb_txn_proto_msgTypes = make([]protoimpl.MessageInfo, 30)
+var file_kvdpb_txn_proto_msgTypes = make([]protoimpl.MessageInfo, 31)
 var file_kvdpb_txn_proto_goTypes = []any{
 	(GroupTxnReply_Status)(0), // 0: kvdpb.GroupTxnReply.Status
 	(PartReply_Outcome)(0),    // 1: kvdpb.PartReply.Outcome
@@ -2731,25 +2797,26 @@ var file_kvdpb_txn_proto_goTypes = []any{
 	(*ShardTransactions)(nil), // 10: kvdpb.ShardTransactions
 	(*PartRequest)(nil),       // 11: kvdpb.PartRequest
 	(*PartAcquire)(nil),       // 12: kvdpb.PartAcquire
-	(*GroupTxn)(nil),          // 13: kvdpb.GroupTxn
-	(*KeyAccess)(nil),         // 14: kvdpb.KeyAccess
-	(*GroupTxnReply)(nil),     // 15: kvdpb.GroupTxnReply
-	(*PartStage)(nil),         // 16: kvdpb.PartStage
-	(*PartProbe)(nil),         // 17: kvdpb.PartProbe
-	(*PartSubmit)(nil),        // 18: kvdpb.PartSubmit
-	(*SubmittedPart)(nil),     // 19: kvdpb.SubmittedPart
-	(*PartLatch)(nil),         // 20: kvdpb.PartLatch
-	(*PartScan)(nil),          // 21: kvdpb.PartScan
-	(*PartPrepare)(nil),       // 22: kvdpb.PartPrepare
-	(*PartCommit)(nil),        // 23: kvdpb.PartCommit
-	(*PartConfirm)(nil),       // 24: kvdpb.PartConfirm
-	(*PartRelease)(nil),       // 25: kvdpb.PartRelease
-	(*PartDecide)(nil),        // 26: kvdpb.PartDecide
-	(*PartInquire)(nil),       // 27: kvdpb.PartInquire
-	(*PartForget)(nil),        // 28: kvdpb.PartForget
-	(*PartTouch)(nil),         // 29: kvdpb.PartTouch
-	(*PartReply)(nil),         // 30: kvdpb.PartReply
-	(*PartValue)(nil),         // 31: kvdpb.PartValue
+	(*PartExtend)(nil),        // 13: kvdpb.PartExtend
+	(*GroupTxn)(nil),          // 14: kvdpb.GroupTxn
+	(*KeyAccess)(nil),         // 15: kvdpb.KeyAccess
+	(*GroupTxnReply)(nil),     // 16: kvdpb.GroupTxnReply
+	(*PartStage)(nil),         // 17: kvdpb.PartStage
+	(*PartProbe)(nil),         // 18: kvdpb.PartProbe
+	(*PartSubmit)(nil),        // 19: kvdpb.PartSubmit
+	(*SubmittedPart)(nil),     // 20: kvdpb.SubmittedPart
+	(*PartLatch)(nil),         // 21: kvdpb.PartLatch
+	(*PartScan)(nil),          // 22: kvdpb.PartScan
+	(*PartPrepare)(nil),       // 23: kvdpb.PartPrepare
+	(*PartCommit)(nil),        // 24: kvdpb.PartCommit
+	(*PartConfirm)(nil),       // 25: kvdpb.PartConfirm
+	(*PartRelease)(nil),       // 26: kvdpb.PartRelease
+	(*PartDecide)(nil),        // 27: kvdpb.PartDecide
+	(*PartInquire)(nil),       // 28: kvdpb.PartInquire
+	(*PartForget)(nil),        // 29: kvdpb.PartForget
+	(*PartTouch)(nil),         // 30: kvdpb.PartTouch
+	(*PartReply)(nil),         // 31: kvdpb.PartReply
+	(*PartValue)(nil),         // 32: kvdpb.PartValue
 }
 var file_kvdpb_txn_proto_depIdxs = []int32{
 	5,  // 0: kvdpb.KeyEffect.ended:type_name -> kvdpb.EndedPut
@@ -2762,42 +2829,44 @@ var file_kvdpb_txn_proto_depIdxs = []int32{
 	6,  // 7: kvdpb.ShardTransactions.prepares:type_name -> kvdpb.Prepared
 	9,  // 8: kvdpb.ShardTransactions.decisions:type_name -> kvdpb.TxnDecision
 	8,  // 9: kvdpb.ShardTransactions.aborts:type_name -> kvdpb.TxnRecord
-	20, // 10: kvdpb.PartRequest.latch:type_name -> kvdpb.PartLatch
-	21, // 11: kvdpb.PartRequest.scan:type_name -> kvdpb.PartScan
-	22, // 12: kvdpb.PartRequest.prepare:type_name -> kvdpb.PartPrepare
-	23, // 13: kvdpb.PartRequest.commit:type_name -> kvdpb.PartCommit
-	24, // 14: kvdpb.PartRequest.confirm:type_name -> kvdpb.PartConfirm
-	25, // 15: kvdpb.PartRequest.release:type_name -> kvdpb.PartRelease
-	26, // 16: kvdpb.PartRequest.decide:type_name -> kvdpb.PartDecide
-	27, // 17: kvdpb.PartRequest.inquire:type_name -> kvdpb.PartInquire
-	28, // 18: kvdpb.PartRequest.forget:type_name -> kvdpb.PartForget
-	29, // 19: kvdpb.PartRequest.touch:type_name -> kvdpb.PartTouch
+	21, // 10: kvdpb.PartRequest.latch:type_name -> kvdpb.PartLatch
+	22, // 11: kvdpb.PartRequest.scan:type_name -> kvdpb.PartScan
+	23, // 12: kvdpb.PartRequest.prepare:type_name -> kvdpb.PartPrepare
+	24, // 13: kvdpb.PartRequest.commit:type_name -> kvdpb.PartCommit
+	25, // 14: kvdpb.PartRequest.confirm:type_name -> kvdpb.PartConfirm
+	26, // 15: kvdpb.PartRequest.release:type_name -> kvdpb.PartRelease
+	27, // 16: kvdpb.PartRequest.decide:type_name -> kvdpb.PartDecide
+	28, // 17: kvdpb.PartRequest.inquire:type_name -> kvdpb.PartInquire
+	29, // 18: kvdpb.PartRequest.forget:type_name -> kvdpb.PartForget
+	30, // 19: kvdpb.PartRequest.touch:type_name -> kvdpb.PartTouch
 	12, // 20: kvdpb.PartRequest.acquire:type_name -> kvdpb.PartAcquire
-	16, // 21: kvdpb.PartRequest.stage:type_name -> kvdpb.PartStage
-	17, // 22: kvdpb.PartRequest.probe:type_name -> kvdpb.PartProbe
-	18, // 23: kvdpb.PartRequest.submit:type_name -> kvdpb.PartSubmit
-	13, // 24: kvdpb.PartAcquire.txns:type_name -> kvdpb.GroupTxn
-	14, // 25: kvdpb.GroupTxn.keys:type_name -> kvdpb.KeyAccess
-	0,  // 26: kvdpb.GroupTxnReply.status:type_name -> kvdpb.GroupTxnReply.Status
-	31, // 27: kvdpb.GroupTxnReply.values:type_name -> kvdpb.PartValue
-	2,  // 28: kvdpb.PartStage.participants:type_name -> kvdpb.KeySpan
-	7,  // 29: kvdpb.PartStage.writes:type_name -> kvdpb.StagedWrites
-	19, // 30: kvdpb.PartSubmit.parts:type_name -> kvdpb.SubmittedPart
-	2,  // 31: kvdpb.SubmittedPart.span:type_name -> kvdpb.KeySpan
-	3,  // 32: kvdpb.SubmittedPart.effects:type_name -> kvdpb.KeyEffect
-	2,  // 33: kvdpb.PartLatch.spans:type_name -> kvdpb.KeySpan
-	6,  // 34: kvdpb.PartPrepare.prepared:type_name -> kvdpb.Prepared
-	8,  // 35: kvdpb.PartCommit.record:type_name -> kvdpb.TxnRecord
-	3,  // 36: kvdpb.PartCommit.effects:type_name -> kvdpb.KeyEffect
-	8,  // 37: kvdpb.PartInquire.record:type_name -> kvdpb.TxnRecord
-	31, // 38: kvdpb.PartReply.values:type_name -> kvdpb.PartValue
-	1,  // 39: kvdpb.PartReply.outcome:type_name -> kvdpb.PartReply.Outcome
-	15, // 40: kvdpb.PartReply.txns:type_name -> kvdpb.GroupTxnReply
-	41, // [41:41] is the sub-list for method output_type
-	41, // [41:41] is the sub-list for method input_type
-	41, // [41:41] is the sub-list for extension type_name
-	41, // [41:41] is the sub-list for extension extendee
-	0,  // [0:41] is the sub-list for field type_name
+	17, // 21: kvdpb.PartRequest.stage:type_name -> kvdpb.PartStage
+	18, // 22: kvdpb.PartRequest.probe:type_name -> kvdpb.PartProbe
+	19, // 23: kvdpb.PartRequest.submit:type_name -> kvdpb.PartSubmit
+	13, // 24: kvdpb.PartRequest.extend:type_name -> kvdpb.PartExtend
+	14, // 25: kvdpb.PartAcquire.txns:type_name -> kvdpb.GroupTxn
+	14, // 26: kvdpb.PartExtend.txns:type_name -> kvdpb.GroupTxn
+	15, // 27: kvdpb.GroupTxn.keys:type_name -> kvdpb.KeyAccess
+	0,  // 28: kvdpb.GroupTxnReply.status:type_name -> kvdpb.GroupTxnReply.Status
+	32, // 29: kvdpb.GroupTxnReply.values:type_name -> kvdpb.PartValue
+	2,  // 30: kvdpb.PartStage.participants:type_name -> kvdpb.KeySpan
+	7,  // 31: kvdpb.PartStage.writes:type_name -> kvdpb.StagedWrites
+	20, // 32: kvdpb.PartSubmit.parts:type_name -> kvdpb.SubmittedPart
+	2,  // 33: kvdpb.SubmittedPart.span:type_name -> kvdpb.KeySpan
+	3,  // 34: kvdpb.SubmittedPart.effects:type_name -> kvdpb.KeyEffect
+	2,  // 35: kvdpb.PartLatch.spans:type_name -> kvdpb.KeySpan
+	6,  // 36: kvdpb.PartPrepare.prepared:type_name -> kvdpb.Prepared
+	8,  // 37: kvdpb.PartCommit.record:type_name -> kvdpb.TxnRecord
+	3,  // 38: kvdpb.PartCommit.effects:type_name -> kvdpb.KeyEffect
+	8,  // 39: kvdpb.PartInquire.record:type_name -> kvdpb.TxnRecord
+	32, // 40: kvdpb.PartReply.values:type_name -> kvdpb.PartValue
+	1,  // 41: kvdpb.PartReply.outcome:type_name -> kvdpb.PartReply.Outcome
+	16, // 42: kvdpb.PartReply.txns:type_name -> kvdpb.GroupTxnReply
+	43, // [43:43] is the sub-list for method output_type
+	43, // [43:43] is the sub-list for method input_type
+	43, // [43:43] is the sub-list for extension type_name
+	43, // [43:43] is the sub-list for extension extendee
+	0,  // [0:43] is the sub-list for field type_name
 }
 
 func init() { file_kvdpb_txn_proto_init() }
@@ -2820,15 +2889,16 @@ func file_kvdpb_txn_proto_init() {
 		(*PartRequest_Stage)(nil),
 		(*PartRequest_Probe)(nil),
 		(*PartRequest_Submit)(nil),
+		(*PartRequest_Extend)(nil),
 	}
-	file_kvdpb_txn_proto_msgTypes[28].OneofWrappers = []any{}
+	file_kvdpb_txn_proto_msgTypes[29].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvdpb_txn_proto_rawDesc), len(file_kvdpb_txn_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   30,
+			NumMessages:   31,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -11,6 +11,7 @@
 //     coordinator is using. So groups grow with the load (queue.go).
 //  2. Acquire, in all shards at once. Each owner latches and reads the transactions' keys. It then
 //     reserves its shard: once its requests for revisions have their responses, it sends no more.
+//     If all owners are local, transactions that have arrived meanwhile join too (extend.go).
 //  3. Evaluate the transactions in arrival order, each on the effects of the earlier ones. A group
 //     without effects is a linearizable read, and ends by confirming the owners' read leases.
 //  4. Get one revision for each transaction that has effects.

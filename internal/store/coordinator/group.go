@@ -25,6 +25,8 @@ type group struct {
 	byID   map[uint64]*participant
 	// listedBytes is the size of the list of participants.
 	listedBytes int
+	// refusals is the group's priority: the most refusals among its initial transactions.
+	refusals int
 
 	// changes has the effects of the transactions that were evaluated so far.
 	changes   overlay.Writes
@@ -106,12 +108,17 @@ func (g *group) tryAdd(x *txn) bool {
 func (g *group) run() {
 	g.session = g.c.newSession()
 	defer g.close()
-	slices.SortFunc(g.shards, func(a, b *participant) int { return bytes.Compare(a.key, b.key) })
-	refusals := g.acquire()
+	for _, x := range g.txns {
+		g.refusals = max(g.refusals, x.refusals)
+	}
+	g.acquire()
+	if g.extend(true) {
+		g.extend(false)
+	}
 	g.acquired = time.Now()
 	g.evaluate()
 	g.evaluated = time.Now()
-	g.dropUnusedShards(refusals)
+	g.dropUnusedShards()
 	if len(g.txns) == 0 {
 		return
 	}
@@ -130,18 +137,24 @@ func (g *group) run() {
 // free lets other groups use the shards. If that is too early, the owners make them wait.
 func (g *group) free() { g.freed.Do(func() { g.c.free(g.shards...) }) }
 
-// acquire reserves the shards, and waits until they have responded or count as stalled. It returns
-// the highest number of refusals among the transactions.
-func (g *group) acquire() (refusals int) {
+// acquire reserves the shards that are not reserved yet, and waits until they have responded or
+// count as stalled.
+func (g *group) acquire() {
 	stalls := 0
 	for _, x := range g.txns {
-		refusals, stalls = max(refusals, x.refusals), max(stalls, x.stalls)
+		stalls = max(stalls, x.stalls)
 	}
 	cfg := &g.c.cfg
+	slices.SortFunc(g.shards, func(a, b *participant) int { return bytes.Compare(a.key, b.key) })
 	for _, p := range g.shards {
-		p.owner = owner{cfg.Cluster.Owner(p.id), p.id}
+		if p.reply == nil {
+			p.owner = owner{cfg.Cluster.Owner(p.id), p.id}
+		}
 	}
 	g.remoteFirst(func(p *participant) {
+		if p.reply != nil {
+			return
+		}
 		done := func(reply *kvdpb.PartReply, err error) {
 			p.acquireReply, p.acquireErr = reply, err
 			close(p.responded)
@@ -153,7 +166,7 @@ func (g *group) acquire() (refusals int) {
 		if p.owner.member != cfg.Member {
 			g.keepAlive(p.owner)
 		}
-		step := &kvdpb.PartAcquire{Txns: p.request, Priority: uint32(refusals)}
+		step := &kvdpb.PartAcquire{Txns: p.request, Priority: uint32(g.refusals)}
 		g.send(p.owner, &kvdpb.PartRequest{Txn: g.id, Step: &kvdpb.PartRequest_Acquire{Acquire: step}}, done)
 	})
 	// The timeout doubles with each stall, so that transactions succeed even if all shards are
@@ -162,7 +175,7 @@ func (g *group) acquire() (refusals int) {
 	defer cancel()
 	var previous []byte
 	for _, p := range g.shards {
-		p.stalled = !awaitClosed(ctx, p.responded)
+		p.reply, p.stalled = nil, !awaitClosed(ctx, p.responded)
 		// A first key identifies a shard. After a merge and a split, two shards can report the
 		// same.
 		if !p.stalled && p.acquireErr == nil && len(p.acquireReply.GetTxns()) == len(p.request) &&
@@ -170,7 +183,6 @@ func (g *group) acquire() (refusals int) {
 			p.reply, previous = p.acquireReply, p.acquireReply.FirstKey
 		}
 	}
-	return refusals
 }
 
 // mayUse returns an error unless this coordinator may use an owner on the given member.
@@ -214,12 +226,12 @@ func (g *group) remoteFirst(fn func(*participant)) {
 }
 
 // dropUnusedShards releases the shards that none of the evaluated transactions uses.
-func (g *group) dropUnusedShards(refusals int) {
+func (g *group) dropUnusedShards() {
 	var unused []*participant
 	g.shards = slices.DeleteFunc(g.shards, func(p *participant) bool {
 		switch {
 		case p.reply == nil:
-			go g.awaitShard(p, refusals)
+			go g.awaitShard(p)
 		case p.used == 0:
 			g.release(p.owner, g.id)
 			unused = append(unused, p)

@@ -19,7 +19,7 @@ const (
 
 // awaitShard frees a shard that the group could not reserve, once it is likely to work again or
 // nothing waits for it. Until then, no other shard is reserved in vain.
-func (g *group) awaitShard(p *participant, refusals int) {
+func (g *group) awaitShard(p *participant) {
 	c := g.c
 	defer c.free(p)
 	ctx, cancel := context.WithCancel(c.cfg.Ctx)
@@ -45,7 +45,7 @@ func (g *group) awaitShard(p *participant, refusals int) {
 	// g.ctx lasts while the Acquire step waits for its response.
 	for try := 0; p.stalled && g.ctx.Err() == nil || c.awaits(p.id); try++ {
 		// A short timeout finds the successor of a silent owner. It grows for slow owners.
-		if !timeutil.Sleep(ctx, backoff.Delay(minRetryDelay, maxRetryDelay, refusals+try)) ||
+		if !timeutil.Sleep(ctx, backoff.Delay(minRetryDelay, maxRetryDelay, g.refusals+try)) ||
 			c.probe(ctx, p, backoff.Delay(c.stallTimeout(), c.cfg.Timeout, try)) {
 			return
 		}

@@ -162,38 +162,49 @@ func (c *Coordinator) dispatch() {
 		c.mu.Lock()
 	}
 	c.mu.dispatching = false
-	g, dropped := c.selectLocked()
+	c.mu.Unlock()
+	g := &group{c: c, byID: map[uint64]*participant{}}
+	if c.fill(g, func(uint64) bool { return true }); len(g.txns) > 0 {
+		g.run()
+	}
+}
+
+// fill moves transactions from the queue to g, and fails those that should not wait any longer.
+// mayAdd says which shards g may add, if they are free.
+func (c *Coordinator) fill(g *group, mayAdd func(shard uint64) bool) {
+	c.mu.Lock()
+	dropped := c.selectLocked(g, mayAdd)
 	c.tickLaterLocked()
 	c.mu.Unlock()
 	for _, x := range dropped {
 		c.fail(x, cmp.Or(x.Ctx.Err(), ErrRetry))
 	}
-	if len(g.txns) > 0 {
-		g.run()
-	}
 }
 
-// selectLocked removes the next group from the queue, and the transactions that should not wait any
-// longer.
+// selectLocked implements fill, and returns the transactions to fail.
 //
 // A transaction that has to wait claims its shards, so that later ones cannot starve it. If one of
 // its shards is stalled, it claims nothing. Otherwise the stall would spread to all shards.
-func (c *Coordinator) selectLocked() (g *group, dropped []*txn) {
-	g = &group{c: c, byID: map[uint64]*participant{}}
+func (c *Coordinator) selectLocked(g *group, mayAdd func(shard uint64) bool) (dropped []*txn) {
+	before := len(g.txns)
 	now, stopped, full := time.Now(), c.cfg.Ctx.Err() != nil, false
 	claimed := map[uint64]bool{}
+	unavailable := func(p part) bool {
+		_, busy := c.mu.busy[p.desc.Shard]
+		return g.byID[p.desc.Shard] == nil && (busy || claimed[p.desc.Shard] || !mayAdd(p.desc.Shard))
+	}
 	c.mu.queue = slices.DeleteFunc(c.mu.queue, func(x *txn) bool {
 		if stopped || c.expiredLocked(x, now) {
 			dropped = append(dropped, x)
 			return true
 		}
-		busy, stalled := c.busyLocked(x, now)
-		if !busy && !slices.ContainsFunc(x.parts, func(p part) bool { return claimed[p.desc.Shard] }) {
+		if !slices.ContainsFunc(x.parts, unavailable) {
 			if g.tryAdd(x) {
 				return true
 			}
 			full = true
 		}
+		_, stalled := c.busyLocked(x, now)
 		for i := 0; i < len(x.parts) && !stalled; i++ {
 			// In the group's own shards, x has to wait for the group however many others join.
 			if shard := x.parts[i].desc.Shard; g.byID[shard] == nil {
@@ -205,11 +216,11 @@ func (c *Coordinator) selectLocked() (g *group, dropped []*txn) {
 	for _, p := range g.shards {
 		c.mu.busy[p.id] = now.Add(c.stallTimeout())
 	}
-	if len(g.txns) > 0 {
+	if len(g.txns) > before {
 		c.mu.usual = max(len(g.txns), c.mu.usual*7/8)
 	}
 	if full {
 		c.wakeLocked()
 	}
-	return g, dropped
+	return dropped
 }

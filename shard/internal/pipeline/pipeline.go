@@ -275,7 +275,7 @@ func (p *Pipeline) writesReadyLocked() bool {
 		return true
 	case p.mu.inflight[n-1].proposal == nil:
 		return false
-	case p.mu.reservation != nil:
+	case p.mu.reservation != nil && n < maxPacedDepth:
 		// The reservation waits for these writes, while its group may be blocking other shards.
 		return true
 	case n < l.Depth && (len(p.mu.queue) >= l.BatchWrites || p.mu.queueBytes >= l.BatchBytes):

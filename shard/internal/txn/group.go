@@ -224,7 +224,7 @@ func (w groupWaiter) Latched(_ *latch.Guard, ok bool) {
 
 // readAndReserve continues with a group that holds its latches.
 func (p *part) readAndReserve() {
-	if err := p.readGroup(); err != nil {
+	if err := p.readGroup(p.group.request.Txns, p.group.reply.Txns); err != nil {
 		p.refuseGroup(p.x.env.ReadError(err))
 		return
 	}
@@ -255,6 +255,33 @@ func (p *part) reserved(err error) {
 		return
 	}
 	x.reply(req, g.reply)
+}
+
+// doExtend adds transactions to a group that has reserved the shard. The coordinator must be on
+// this member, so that nothing else can use or end the reservation during this call.
+func (x *Table) doExtend(req *Request, txns []*kvdpb.GroupTxn) {
+	x.mu.Lock()
+	p := x.mu.byID[string(req.Part.GetTxn())]
+	reserved := p != nil && p.phase == partReserved && p.req.Session == nil && req.Session == nil && !x.mu.closed
+	x.mu.Unlock()
+	if !reserved {
+		req.Done(nil, ErrLatchLost)
+		return
+	}
+	reply := &kvdpb.PartReply{Txns: make([]*kvdpb.GroupTxnReply, len(txns))}
+	for i, txn := range txns {
+		status := p.addLatches(txn, false)
+		if status == kvdpb.GroupTxnReply_BLOCKED {
+			// The next group can probably wait for these latches.
+			status = kvdpb.GroupTxnReply_FULL
+		}
+		reply.Txns[i] = &kvdpb.GroupTxnReply{Status: status}
+	}
+	if err := p.readGroup(txns, reply.Txns); err != nil {
+		req.Done(nil, x.env.ReadError(err))
+		return
+	}
+	x.reply(req, reply)
 }
 
 // refuseGroup ends the turn of a group that has no reservation. It responds to the Acquire step

@@ -21,12 +21,12 @@ const (
 )
 
 // readGroup reads the keys of the group's transactions that have their latches.
-func (p *part) readGroup() error {
-	x, g := p.x, p.group
+func (p *part) readGroup(txns []*kvdpb.GroupTxn, replies []*kvdpb.GroupTxnReply) error {
+	x := p.x
 	r := groupReader{stored: x.env.NewReader(), ctx: x.env.Ctx}
 	defer r.stored.Close()
-	for i, txn := range g.request.Txns {
-		reply := g.reply.Txns[i]
+	for i, txn := range txns {
+		reply := replies[i]
 		if reply.Status == kvdpb.GroupTxnReply_READY {
 			// A split or the revocation of a lease may have had the latches first.
 			reply.Status = p.x.checkTxn(txn)

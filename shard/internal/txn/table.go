@@ -92,6 +92,8 @@ func (x *Table) Do(req *Request) {
 	switch s := req.Part.GetStep().(type) {
 	case *kvdpb.PartRequest_Acquire:
 		x.doAcquire(req, s.Acquire)
+	case *kvdpb.PartRequest_Extend:
+		x.doExtend(req, s.Extend.GetTxns())
 	case *kvdpb.PartRequest_Stage:
 		x.doStage(req, s.Stage)
 	case *kvdpb.PartRequest_Probe:
