@@ -50,6 +50,7 @@ var scenarios = []scenario{
 	{name: "background-sync", members: 3, shards: 1, together: true, story: powerOffAfterBackgroundSync},
 	{name: "sole-voter-sync", members: 1, shards: 1, together: true, story: powerOffSoleVoter},
 	{name: "concurrent-puts", members: 3, shards: 4, together: true, story: countConcurrentPuts},
+	{name: "concurrent-reservations", members: 3, shards: 2, together: true, story: putBetweenReservations},
 	{name: "concurrent-leases", members: 3, shards: 2, together: true, story: countConcurrentRevocations},
 	{name: "remote-owner", members: 3, shards: 6, story: countAtRemoteOwner},
 	{name: "lease-races", members: 3, shards: 2, together: true, story: raceWithRevocations},

@@ -76,6 +76,21 @@ func countConcurrentPuts(s *spread) {
 	s.checkMedian(concurrentLoad{"puts with slow syncs", leader, s.keys, timedPut}, roundTrip+syncTime, 1.4)
 }
 
+// putBetweenReservations checks that groups without effects, which reserve a shard many times
+// during one commit, neither delay its puts nor exceed its limit on log entries in flight.
+func putBetweenReservations(s *spread) {
+	owner := s.delayLinks()
+	defer s.stopWorking()
+	exists := clientv3.Compare(clientv3.Version(firstShardKey), ">", 0)
+	s.working.Go(func() {
+		for !s.stopped() {
+			s.do(owner, clientv3.OpTxn([]clientv3.Cmp{exists}, []clientv3.Op{putInBothShards}, nil))
+			time.Sleep(roundTrip / 50)
+		}
+	})
+	s.checkMedian(concurrentLoad{"puts next to failing compares", owner, s.keys[:1], timedPut}, roundTrip, 2)
+}
+
 // countConcurrentRevocations checks that a lease revocation does not wait for the revocations of
 // other clients.
 func countConcurrentRevocations(s *spread) {

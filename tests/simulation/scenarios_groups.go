@@ -20,6 +20,8 @@ import (
 const leftKey, rightKey, otherKey = 0, 1, 2
 
 const (
+	// graceTime is how long a reservation outlives the connection to its coordinator.
+	graceTime = 500 * time.Millisecond
 	// inquiryTime is enough for an owner without a decision to query the other shards. It is too
 	// short for a reservation or a connection to time out.
 	inquiryTime = 1500 * time.Millisecond
@@ -163,6 +165,7 @@ func mergeReservedShard(g groupCluster) {
 	g.startRequest(g.coordinator, putting(leftKey, rightKey))
 	g.moveSequencer(g.right)
 	g.Network.ResetEnds(g.right.Machine, g.coordinator.Machine, whole.RequestConns)
+	time.Sleep(graceTime)
 	g.must("merging the shards", func(ctx context.Context) error {
 		_, err := g.right.admin().Merge(ctx, &kvdpb.ShardMergeRequest{Id: g.shards[leftKey].Id})
 		return err
