@@ -318,10 +318,7 @@ func eventsOf(count int, sets ...[]command.Txn) []Event {
 // applyOther applies a command other than a batch of writes.
 func (m *machine) applyOther(e *multiraft.Entry) error {
 	var c kvdpb.ShardCommand
-	if err := proto.Unmarshal(e.Cmd, &c); err != nil {
-		return fmt.Errorf("decode command: %w", err)
-	}
-	if err := shardstate.Understood(&c); err != nil {
+	if err := decodeCommand(e.Cmd, &c); err != nil {
 		return err
 	}
 	staged := m.r.store.Load().NewBatch()
@@ -372,6 +369,22 @@ func (m *machine) applyOther(e *multiraft.Entry) error {
 	m.announce(&c, &before, direct, e.Index)
 	m.r.notifyChange()
 	return nil
+}
+
+// decodeCommand decodes a command, and fails if this build does not understand all of it.
+func decodeCommand(cmd []byte, c *kvdpb.ShardCommand) error {
+	err := proto.UnmarshalOptions{DiscardUnknown: true}.Unmarshal(cmd, c)
+	if err == nil && proto.Size(c) != len(cmd) {
+		// A field was probably discarded. Keep it, so that the check below can name it.
+		err = proto.Unmarshal(cmd, c)
+	} else if err == nil && c.GetTransactions() != nil {
+		// These commands are frequent, and comparing sizes is much cheaper than that check.
+		return nil
+	}
+	if err != nil {
+		return fmt.Errorf("decode command: %w", err)
+	}
+	return shardstate.Understood(c)
 }
 
 // skip advances the applied index past a raft entry that has no effect.

@@ -25,3 +25,16 @@ func TestSplitChildFailsToInitializeWithoutParentData(t *testing.T) {
 	index, _ := n.replica.Applied()
 	require.Zero(t, index)
 }
+
+func TestUnknownFieldInTransactionStepIsDetected(t *testing.T) {
+	staged := &kvdpb.StagedWrites{FirstRevision: 2}
+	decode := func() error {
+		cmd, err := proto.Marshal(&kvdpb.ShardCommand{Command: &kvdpb.ShardCommand_Transactions{
+			Transactions: &kvdpb.ShardTransactions{Prepares: []*kvdpb.Prepared{{Staged: staged}}}}})
+		require.NoError(t, err)
+		return decodeCommand(cmd, &kvdpb.ShardCommand{})
+	}
+	require.NoError(t, decode())
+	staged.ProtoReflect().SetUnknown([]byte{15 << 3, 1})
+	require.ErrorContains(t, decode(), "a field of StagedWrites was written by a newer kvd")
+}

@@ -2,6 +2,7 @@ package shard
 
 import (
 	"fmt"
+	"sync"
 
 	"google.golang.org/protobuf/proto"
 
@@ -34,8 +35,15 @@ func (m *machine) stageCommit(staged *mvcc.Batch, r *kvdpb.TxnRecord) error {
 	return m.setLocal(staged, shardstate.TxnRecordName(r.GetTxn()), r)
 }
 
+// recordBuffers holds buffers for encoding records. Larger records are allocated.
+var recordBuffers = sync.Pool{New: func() any { return new([recordBufferBytes]byte) }}
+
+const recordBufferBytes = 64 << 10
+
 func (m *machine) setLocal(staged *mvcc.Batch, name []byte, msg proto.Message) error {
-	b, err := proto.MarshalOptions{Deterministic: true}.Marshal(msg)
+	buf := recordBuffers.Get().(*[recordBufferBytes]byte)
+	defer recordBuffers.Put(buf)
+	b, err := proto.MarshalOptions{Deterministic: true}.MarshalAppend(buf[:0], msg)
 	if err != nil {
 		return fmt.Errorf("encode %s: %w", name, err)
 	}
@@ -56,7 +64,8 @@ func (m *machine) applyTransactions(staged *mvcc.Batch, c *kvdpb.ShardTransactio
 			return err
 		}
 	}
-	var applied []command.Txn
+	var applied [][]command.Txn
+	effectCount := 0
 	for _, d := range c.GetDecisions() {
 		id := string(d.GetTxn())
 		p := x.Prepared[id]
@@ -75,7 +84,7 @@ func (m *machine) applyTransactions(staged *mvcc.Batch, c *kvdpb.ShardTransactio
 			if err != nil {
 				return err
 			}
-			applied = append(applied, txns...)
+			applied, effectCount = append(applied, txns), effectCount+countEffects(txns)
 			continue
 		}
 		effects, subs, err := m.expand(shardstate.EffectsOf(p.GetEffects()))
@@ -84,7 +93,8 @@ func (m *machine) applyTransactions(staged *mvcc.Batch, c *kvdpb.ShardTransactio
 		}
 		staged.By(p.GetWriter())
 		staged.PutRevision(d.GetRevision(), effects, subs)
-		applied = append(applied, command.Txn{Revision: d.GetRevision(), Effects: effects, Subs: subs})
+		applied = append(applied, []command.Txn{{Revision: d.GetRevision(), Effects: effects, Subs: subs}})
+		effectCount += len(effects)
 	}
 	for _, a := range c.GetAborts() {
 		id := string(a.GetTxn())
@@ -113,7 +123,7 @@ func (m *machine) applyTransactions(staged *mvcc.Batch, c *kvdpb.ShardTransactio
 	}
 	m.publishProgress(index)
 	m.tellTransactions(c, shardstate.Accepted, index)
-	events := eventsOf(countEffects(applied), applied)
+	events := eventsOf(effectCount, applied...)
 	if invariants.Enabled {
 		m.checkEvents(events, lastRevision)
 	}

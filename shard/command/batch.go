@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 
 	"github.com/kvd-io/kvd/mvcc"
 )
@@ -100,6 +101,9 @@ const (
 	minTxnSize    = 2
 	minEffectSize = 3
 )
+
+// maxPreallocated limits the transactions for which the decoder allocates memory in advance.
+const maxPreallocated = 1024
 
 // IsBatch tells a batch from other commands by its first byte.
 func IsBatch(cmd []byte) bool {
@@ -256,6 +260,11 @@ func (b *Batch) Decode(cmd []byte) error {
 	b.Epoch = d.uvarint()
 	b.Seq = d.uvarint()
 	txns := d.count(minTxnSize)
+	expected := min(txns, maxPreallocated)
+	b.Txns, b.effects = slices.Grow(b.Txns, expected), slices.Grow(b.effects, expected)
+	if b.History {
+		b.subs = slices.Grow(b.subs, expected)
+	}
 	last := int64(0)
 	for range txns {
 		step := d.uvarint()

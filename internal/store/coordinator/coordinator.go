@@ -2,8 +2,11 @@ package coordinator
 
 import (
 	"context"
+	"crypto/rand"
+	"encoding/binary"
 	"errors"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -93,6 +96,10 @@ type Evaluated struct {
 // or timer while it is idle.
 type Coordinator struct {
 	cfg Config
+	// A session's ID is idPrefix followed by a counter, which both start at random values.
+	// Consecutive IDs keep a store's records together, which makes writing them cheaper.
+	idPrefix [8]byte
+	lastID   atomic.Uint64
 
 	mu struct {
 		sync.Mutex
@@ -117,7 +124,11 @@ type Coordinator struct {
 
 // New returns a coordinator.
 func New(cfg Config) *Coordinator {
-	c := &Coordinator{cfg: cfg}
+	var random [16]byte
+	// crypto/rand.Read never fails.
+	_, _ = rand.Read(random[:])
+	c := &Coordinator{cfg: cfg, idPrefix: [8]byte(random[:8])}
+	c.lastID.Store(binary.BigEndian.Uint64(random[8:]))
 	c.mu.busy = map[uint64]time.Time{}
 	return c
 }

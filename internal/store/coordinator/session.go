@@ -2,7 +2,7 @@ package coordinator
 
 import (
 	"context"
-	"crypto/rand"
+	"encoding/binary"
 	"sync"
 	"time"
 
@@ -10,7 +10,6 @@ import (
 )
 
 const (
-	idBytes = 16
 	// touchInterval is how often owners get a keep-alive for their latches and reservations.
 	touchInterval = 700 * time.Millisecond
 	// sessionSteps bounds the lifetime of a session, in multiples of Config.Timeout.
@@ -36,9 +35,7 @@ type session struct {
 type owner struct{ member, shard uint64 }
 
 func (c *Coordinator) newSession() *session {
-	s := &session{cluster: c.cfg.Cluster, id: make([]byte, idBytes)}
-	// crypto/rand.Read never fails.
-	_, _ = rand.Read(s.id)
+	s := &session{cluster: c.cfg.Cluster, id: binary.BigEndian.AppendUint64(c.idPrefix[:], c.lastID.Add(1))}
 	s.ctx, s.cancel = context.WithTimeout(c.cfg.Ctx, sessionSteps*c.cfg.Timeout)
 	return s
 }
