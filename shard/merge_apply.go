@@ -101,9 +101,10 @@ func (m *machine) announceMerge(c *kvdpb.ShardCommand, index uint64) {
 	case *kvdpb.ShardCommand_Freeze, *kvdpb.ShardCommand_Surrender, *kvdpb.ShardCommand_AbsorbBegin,
 		*kvdpb.ShardCommand_AbsorbChunk, *kvdpb.ShardCommand_AbsorbDiscard:
 	case *kvdpb.ShardCommand_Unfreeze:
-		// End the ownership, so that the shard is claimed again. An owner that has stopped serving
-		// a span never resumes it in the same epoch.
-		if t := r.tenure.Load(); t != nil {
+		// An owner that has stopped serving a span never resumes it in the same epoch, so the shard
+		// must be claimed again. Any other owner keeps its epoch, and thus its reservation. If that
+		// owner freezes concurrently, its Freeze is rejected, which also ends the epoch.
+		if t := r.tenure.Load(); t != nil && t.frozen.Load() {
 			t.End()
 		}
 	case *kvdpb.ShardCommand_Absorb:

@@ -91,6 +91,7 @@ var scenarios = []scenario{
 	groupScenario("group-lost-response", loseStageResponse),
 	groupScenario("group-lost-decision", loseDecision),
 	groupScenario("group-handover", transferReservedShard),
+	groupScenario("group-canceled-merge", cancelMergeOfReservedShard),
 	groupScenario("group-merge", mergeReservedShard),
 	replacementScenario(1),
 	replacementScenario(3),

@@ -147,9 +147,30 @@ func loseDecision(g groupCluster) {
 
 // transferReservedShard checks that a handover waits for a group that already has its revisions.
 func transferReservedShard(g groupCluster) {
+	g.checkReservationLasts(func() { g.transfer(rightKey, g.left) })
+}
+
+// cancelMergeOfReservedShard cancels a merge before the right shard could freeze.
+func cancelMergeOfReservedShard(g groupCluster) {
+	g.checkReservationLasts(func() {
+		g.must("canceling a merge", func(ctx context.Context) error {
+			admin, id := g.left.admin(), g.shards[leftKey].Id
+			_, err := admin.Merge(ctx, &kvdpb.ShardMergeRequest{Id: id, NoWait: true})
+			if err == nil {
+				_, err = admin.Cancel(ctx, &kvdpb.ShardCancelRequest{Id: id})
+			}
+			return err
+		})
+	})
+}
+
+// checkReservationLasts runs an operation while the right shard waits for its part. No revision may
+// be skipped.
+func (g groupCluster) checkReservationLasts(operate func()) {
 	before := g.traffic.Seen()
 	g.holdGroup(stageRequest)
-	g.working.Go(func() { g.transfer(rightKey, g.left) })
+	g.moveSequencer(g.left)
+	g.working.Go(operate)
 	time.Sleep(inquiryTime)
 	g.heal()
 	g.working.Wait()
