@@ -29,6 +29,7 @@ func TestOverloadRejectsNewWorkButNotReadsOrCleanup(t *testing.T) {
 			backlog[i] = s.writes.Begin()
 		}
 		require.NoError(t, call(pb.KV_Put_FullMethodName), "nothing has timed out")
+		time.Sleep(time.Second)
 		for i, w := range backlog[:500] {
 			time.Sleep(time.Millisecond)
 			w.End(t.Context(), []error{nil, rpctypes.ErrGRPCTimeout}[i%2])

@@ -18,6 +18,8 @@ const (
 	// member with the lowest latency from taking all of the cluster's capacity.
 	minBacklog    = 256
 	deadlineShare = 8
+	// There is no overload for promptFor after a prompt write.
+	promptFor = time.Second
 	// minTimeouts is the number of timeouts in one sample below which they may be a coincidence.
 	minTimeouts = 8
 	// An overload ends when nothing has been rejected for calmTime. It also ends after maxOverload,
@@ -42,6 +44,9 @@ type Shedder struct {
 	rate float64
 	// slowing counts the consecutive samples whose successful writes were slow.
 	slowing int
+	// lastPrompt is when a write last succeeded within one deadlineShare-th of its deadline, and
+	// lastDelayed is when one took longer.
+	lastPrompt, lastDelayed time.Time
 	// overloadBegan is zero unless there is an overload.
 	overloadBegan, lastRejected time.Time
 }
@@ -119,7 +124,13 @@ func (w Write) End(ctx context.Context, err error) {
 	if s == nil {
 		return
 	}
-	took := time.Since(w.began)
+	took, allowed := time.Since(w.began), s.timeout
+	now := w.began.Add(took)
+	if took > sampleInterval {
+		if deadline, ok := ctx.Deadline(); ok {
+			allowed = min(allowed, deadline.Sub(w.began))
+		}
+	}
 	// A client's deadline may arrive as a cancellation.
 	timedOut := err != nil && (ctx.Err() != nil || errors.Is(err, rpctypes.ErrGRPCTimeout))
 	s.mu.Lock()
@@ -127,12 +138,17 @@ func (w Write) End(ctx context.Context, err error) {
 	s.running--
 	if err == nil {
 		s.served += (w.number - s.served) / 8
+		if took <= allowed/deadlineShare {
+			s.lastPrompt = now
+		} else {
+			s.lastDelayed = now
+		}
 		s.sample.succeeded++
 		s.sample.latency += took
 	} else if timedOut {
 		s.sample.timedOut++
 	}
-	s.endSampleIfDue(w.began.Add(took))
+	s.endSampleIfDue(now)
 }
 
 func (s *Shedder) endSampleIfDue(now time.Time) {
@@ -150,7 +166,8 @@ func (s *Shedder) endSampleIfDue(now time.Time) {
 			s.slowing = 0
 		}
 	}
-	if s.overloadBegan.IsZero() && s.slowing >= 2 && s.backlog() > minBacklog && last.timedOut >= max(last.succeeded/10, minTimeouts) {
+	allSlow := s.slowing >= 2 && s.lastDelayed.After(s.lastPrompt) && now.Sub(s.lastPrompt) >= promptFor
+	if s.overloadBegan.IsZero() && allSlow && s.backlog() > minBacklog && last.timedOut >= max(last.succeeded/10, minTimeouts) {
 		s.overloadBegan, s.lastRejected = now, now
 		s.log.Warn("the cluster is overloaded and writes miss their deadlines, so this member rejects the excess",
 			zap.Int64("running-writes", s.running))

@@ -2,6 +2,7 @@ package overload
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -107,6 +108,14 @@ func TestOutageIsNoOverload(t *testing.T) {
 func TestShardWithoutQuorumBehindSlowLinksIsNoOverload(t *testing.T) {
 	withServer(t, func(t *testing.T, s *server) {
 		_, rejected := s.offer(capacity/2, 6, 200*time.Millisecond, time.Hour)
+		require.Zero(t, rejected)
+	})
+}
+
+func TestCongestedKeyNextToFewHealthyWritesIsNoOverload(t *testing.T) {
+	withServer(t, func(t *testing.T, s *server) {
+		delays := append(slices.Repeat([]time.Duration{time.Hour}, 48), 120*time.Millisecond, 1900*time.Millisecond)
+		_, rejected := s.offer(capacity/2, 6, delays...)
 		require.Zero(t, rejected)
 	})
 }
