@@ -36,8 +36,8 @@ const (
 // gateway.
 type groupWorld struct {
 	*world
-	// status is the owners' response for transactions that hold no latches.
-	status kvdpb.GroupTxnReply_Status
+	// large makes the transaction unfit for evaluation in a group.
+	large bool
 
 	state sync.Mutex
 	// stageErrors are the results of the first Stage steps in shard 100.
@@ -84,9 +84,6 @@ func (w *groupWorld) respond(d *kvdpb.Descriptor, m *kvdpb.PartRequest) (reply *
 	switch {
 	case m.GetAcquire() != nil:
 		reply.Txns = []*kvdpb.GroupTxnReply{{}}
-		if !m.GetAcquire().Txns[0].Evaluated {
-			reply.Txns[0].Status = w.status
-		}
 	case m.GetStage() != nil && d.Shard == 100 && len(w.stageErrors) > 0:
 		err, w.stageErrors = w.stageErrors[0], w.stageErrors[1:]
 	case m.GetStage() != nil:
@@ -101,7 +98,11 @@ func (w *groupWorld) respond(d *kvdpb.Descriptor, m *kvdpb.PartRequest) (reply *
 
 func (w *groupWorld) commit(ctx context.Context) (revision int64, _ error) {
 	defer synctest.Wait()
-	resp, err := w.member(3).router.Txn(ctx, &pb.TxnRequest{Success: []*pb.RequestOp{op1("z"), op1("a")}})
+	req := &pb.TxnRequest{Success: []*pb.RequestOp{op1("z"), op1("a")}}
+	if w.large {
+		req.Failure = []*pb.RequestOp{{Request: &pb.RequestOp_RequestRange{RequestRange: &pb.RangeRequest{Key: []byte("a"), Revision: 1}}}}
+	}
+	resp, err := w.member(3).router.Txn(ctx, req)
 	return resp.GetHeader().GetRevision(), err
 }
 
@@ -135,9 +136,7 @@ func TestCommitProtocolDependsOnLevelAndOwners(t *testing.T) {
 				if c.spread {
 					w.setOwner(100, 3)
 				}
-				if c.large {
-					w.status = kvdpb.GroupTxnReply_LARGE
-				}
+				w.large = c.large
 				if c.refused {
 					w.stageErrors = []error{shard.ErrLatchLost}
 				}
@@ -165,11 +164,11 @@ func TestSequencerCoordinatesForAWhileAfterOwnersWereSpread(t *testing.T) {
 
 func TestGroupWithUnknownOutcomeIsNotRepeated(t *testing.T) {
 	for _, c := range []struct {
-		level  version.Level
-		status kvdpb.GroupTxnReply_Status
-	}{{level: version.Level8}, {level: version.Level9}, {version.Level9, kvdpb.GroupTxnReply_LARGE}} {
+		level version.Level
+		large bool
+	}{{level: version.Level8}, {level: version.Level9}, {version.Level9, true}} {
 		withGroups(t, c.level, func(t *testing.T, w *groupWorld) {
-			w.status, w.stageErrors = c.status, []error{&shard.AmbiguousError{Cause: shard.ErrClosed}}
+			w.large, w.stageErrors = c.large, []error{&shard.AmbiguousError{Cause: shard.ErrClosed}}
 			_, err := w.commit(t.Context())
 			requireStatus(t, rpctypes.ErrGRPCTimeoutDueToLeaderFail, err)
 			require.Len(t, w.auths, 1)

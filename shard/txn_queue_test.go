@@ -12,6 +12,7 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/kvd-io/kvd/internal/store/coordinator"
 )
@@ -78,7 +79,7 @@ func TestCompetingTransactionsTakeFewRoundTrips(t *testing.T) {
 		{"a hot key in the first shard", [2]float64{3, 4}, func(r *rand.Rand) []string { return append(someOf(r, 1, 5000), "0") }},
 		{"a hot key in the last shard", [2]float64{3, 4}, func(r *rand.Rand) []string { return append(someOf(r, 1, 5000), "7z") }},
 		{"two of 5000 keys", [2]float64{3, 3}, func(r *rand.Rand) []string { return someOf(r, 2, 5000) }},
-		{"two of 100 keys", [2]float64{5, 6}, func(r *rand.Rand) []string { return someOf(r, 2, 100) }},
+		{"two of 100 keys", [2]float64{6, 6}, func(r *rand.Rand) []string { return someOf(r, 2, 100) }},
 		{"two of ten keys", [2]float64{4, 6}, func(r *rand.Rand) []string { return someOf(r, 2, 10) }},
 		{"one or two of ten keys", [2]float64{6, 7}, func(r *rand.Rand) []string { return someOf(r, 1+r.IntN(2), 10) }},
 	} {
@@ -204,4 +205,19 @@ func TestEachRequestOfACanceledGroupGetsItsOwnError(t *testing.T) {
 		resume()
 		requireNothingWaits(t, c.shards...)
 	})
+}
+
+func TestLargeValueInBranchThatIsNotTakenDoesNotPreventGrouping(t *testing.T) {
+	for members := 1; members <= 2; members++ {
+		synctest.Test(t, func(t *testing.T) {
+			c := startShards(t, members, "m")
+			large := putKeys("a", "z")
+			large.Txn.Success[1].GetRequestPut().Value = make([]byte, 300<<10)
+			await(t, c.call(large))
+			req := putKeys("a", "y")
+			req.Txn.Failure = []*pb.RequestOp{{Request: &pb.RequestOp_RequestRange{RequestRange: &pb.RangeRequest{Key: []byte("z")}}}}
+			// This client does not handle coordinator.ErrLarge.
+			require.True(t, await(t, c.call(req)).Txn.Succeeded)
+		})
+	}
 }

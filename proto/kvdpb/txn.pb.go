@@ -32,10 +32,8 @@ const (
 	GroupTxnReply_BLOCKED GroupTxnReply_Status = 2
 	// UNREGISTERED: the shard is not registered with one of the leases yet.
 	GroupTxnReply_UNREGISTERED GroupTxnReply_Status = 3
-	// LARGE: the transaction reads too much to be evaluated in a group.
-	GroupTxnReply_LARGE GroupTxnReply_Status = 4
 	// LOST: the shard does not serve the keys, or the latches of latched_by are gone.
-	GroupTxnReply_LOST GroupTxnReply_Status = 5
+	GroupTxnReply_LOST GroupTxnReply_Status = 4
 )
 
 // Enum value maps for GroupTxnReply_Status.
@@ -45,16 +43,14 @@ var (
 		1: "FULL",
 		2: "BLOCKED",
 		3: "UNREGISTERED",
-		4: "LARGE",
-		5: "LOST",
+		4: "LOST",
 	}
 	GroupTxnReply_Status_value = map[string]int32{
 		"READY":        0,
 		"FULL":         1,
 		"BLOCKED":      2,
 		"UNREGISTERED": 3,
-		"LARGE":        4,
-		"LOST":         5,
+		"LOST":         4,
 	}
 )
 
@@ -1462,7 +1458,10 @@ type GroupTxnReply struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Status GroupTxnReply_Status   `protobuf:"varint,1,opt,name=status,proto3,enum=kvdpb.GroupTxnReply_Status" json:"status,omitempty"`
 	// values has the existing keys of each KeyAccess, if the status is READY.
-	Values        []*PartValue `protobuf:"bytes,2,rep,name=values,proto3" json:"values,omitempty"`
+	Values []*PartValue `protobuf:"bytes,2,rep,name=values,proto3" json:"values,omitempty"`
+	// heads_only means that values has only the metadata of single keys. Values and ranges were not
+	// read, because they are large or because the coordinator is local and can use PartScan.
+	HeadsOnly     bool `protobuf:"varint,3,opt,name=heads_only,json=headsOnly,proto3" json:"heads_only,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1509,6 +1508,13 @@ func (x *GroupTxnReply) GetValues() []*PartValue {
 		return x.Values
 	}
 	return nil
+}
+
+func (x *GroupTxnReply) GetHeadsOnly() bool {
+	if x != nil {
+		return x.HeadsOnly
+	}
+	return false
 }
 
 // PartStage logs a reserved shard's part of a commit group. If the shard is not reserved for the
@@ -2670,17 +2676,18 @@ const file_kvdpb_txn_proto_rawDesc = "" +
 	"\x05start\x18\x01 \x01(\fR\x05start\x12\x10\n" +
 	"\x03end\x18\x02 \x01(\fR\x03end\x12\x14\n" +
 	"\x05write\x18\x03 \x01(\bR\x05write\x12\x16\n" +
-	"\x06values\x18\x04 \x01(\bR\x06values\"\xc1\x01\n" +
+	"\x06values\x18\x04 \x01(\bR\x06values\"\xd5\x01\n" +
 	"\rGroupTxnReply\x123\n" +
 	"\x06status\x18\x01 \x01(\x0e2\x1b.kvdpb.GroupTxnReply.StatusR\x06status\x12(\n" +
-	"\x06values\x18\x02 \x03(\v2\x10.kvdpb.PartValueR\x06values\"Q\n" +
+	"\x06values\x18\x02 \x03(\v2\x10.kvdpb.PartValueR\x06values\x12\x1d\n" +
+	"\n" +
+	"heads_only\x18\x03 \x01(\bR\theadsOnly\"F\n" +
 	"\x06Status\x12\t\n" +
 	"\x05READY\x10\x00\x12\b\n" +
 	"\x04FULL\x10\x01\x12\v\n" +
 	"\aBLOCKED\x10\x02\x12\x10\n" +
-	"\fUNREGISTERED\x10\x03\x12\t\n" +
-	"\x05LARGE\x10\x04\x12\b\n" +
-	"\x04LOST\x10\x05\"\xa8\x01\n" +
+	"\fUNREGISTERED\x10\x03\x12\b\n" +
+	"\x04LOST\x10\x04\"\xa8\x01\n" +
 	"\tPartStage\x12\x16\n" +
 	"\x06anchor\x18\x01 \x01(\fR\x06anchor\x122\n" +
 	"\fparticipants\x18\x02 \x03(\v2\x0e.kvdpb.KeySpanR\fparticipants\x12+\n" +

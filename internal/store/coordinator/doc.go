@@ -8,7 +8,8 @@
 // # Steps of a group
 //
 //  1. Select. The group takes all waiting transactions whose shards no other group of this
-//     coordinator is using. So groups grow with the load (queue.go).
+//     coordinator is using. So groups grow with the load (queue.go). Unrelated transactions with
+//     remote owners get separate groups (partition.go).
 //  2. Acquire, in all shards at once. Each owner latches and reads the transactions' keys. It then
 //     reserves its shard: once its requests for revisions have their responses, it sends no more.
 //     If all owners are local, transactions that have arrived meanwhile join too (extend.go).
@@ -59,8 +60,9 @@
 //   - A shard that fails or does not respond is left out, with its transactions. No group uses it
 //     again until it has answered a probe.
 //
-// A transaction that reads too much for one message fails with [ErrLarge]. The router latches and
-// evaluates it alone, and submits its effects, which join a group like any other transaction.
+// A remote owner reads in advance whatever a transaction may need, if that is little. A local one
+// reads values and ranges on demand. A transaction that needs too much fails with [ErrLarge]. The
+// router latches and evaluates it alone, and submits its effects, which then join a group.
 //
 // Three models in tests/model check these rules: parallel.pml (atomicity), parallel_order.pml
 // (revisions and reads) and parallel_wait.pml (deadlocks). The scripts parallel_* in shard/testdata

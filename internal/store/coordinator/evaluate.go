@@ -32,10 +32,17 @@ func (g *group) evaluate() {
 		case status == kvdpb.GroupTxnReply_READY && x.req == nil:
 			g.addEvaluated(x)
 			return false
-		case status == kvdpb.GroupTxnReply_READY && g.tryEvaluate(x, reached):
-			x.leaveSet()
-			return false
-		case status == kvdpb.GroupTxnReply_READY, status == kvdpb.GroupTxnReply_FULL:
+		case status == kvdpb.GroupTxnReply_READY:
+			switch err := g.tryEvaluate(x, reached); {
+			case err == nil:
+				x.leaveSet()
+				return false
+			case errors.Is(err, errLater):
+				later = append(later, x)
+			default:
+				g.c.fail(x, err)
+			}
+		case status == kvdpb.GroupTxnReply_FULL:
 			later = append(later, x)
 		case x.req == nil:
 			g.c.fail(x, ErrRetry)
@@ -45,8 +52,6 @@ func (g *group) evaluate() {
 		case status == kvdpb.GroupTxnReply_UNREGISTERED:
 			x.leaveSet()
 			go g.c.registerLeases(x)
-		case status == kvdpb.GroupTxnReply_LARGE:
-			g.c.fail(x, ErrLarge)
 		default:
 			g.c.fail(x, ErrRetry)
 		}
@@ -104,20 +109,24 @@ func (g *group) reachedRevision() (revision int64) {
 	return revision
 }
 
-// tryEvaluate evaluates x on the effects of the group's earlier transactions. It returns false if x
-// has to wait for the next group.
-func (g *group) tryEvaluate(x *txn, reached int64) bool {
+// tryEvaluate evaluates x on the effects of the group's earlier transactions. It returns errLater,
+// ErrLarge or ErrRetry if x cannot be part of this group.
+func (g *group) tryEvaluate(x *txn, reached int64) error {
 	// The result must not depend on the numbers that replace the placeholder revisions.
 	if overlay.RevisionBound(x.req) > reached && g.changesKeysOf(x) {
-		return false
+		return errLater
 	}
 	// Effects can be larger than their requests, for example with ignore_value.
 	if slices.ContainsFunc(x.parts, func(p part) bool { return p.shard.effectBytes > 2*maxShardBytes }) {
-		return false
+		return errLater
 	}
 	ctx, discard := memlimit.Temporary(x.Ctx)
 	x.discard = discard
-	x.result, x.err = eval.Txn(ctx, newReader(x, &g.changes), x.req, eval.Bounds{})
+	x.result, x.err = eval.Txn(ctx, newReader(g, x), x.req, eval.Bounds{})
+	if errors.Is(x.err, errLater) || errors.Is(x.err, ErrLarge) || errors.Is(x.err, ErrRetry) {
+		discard()
+		return x.err
+	}
 	if x.err == nil && len(x.result.Effects) > 0 {
 		revision, writer, effects := overlay.Provisional(g.revisions.Count), x.Writer.Append(nil), x.result.Effects
 		g.revisions.Count++
@@ -129,7 +138,7 @@ func (g *group) tryEvaluate(x *txn, reached int64) bool {
 		}
 	}
 	g.accept(x)
-	return true
+	return nil
 }
 
 func (g *group) changesKeysOf(x *txn) bool {

@@ -19,7 +19,7 @@ import (
 
 func TestTransactionThatIsNotReadyLeavesItsGroup(t *testing.T) {
 	for status, want := range map[kvdpb.GroupTxnReply_Status]error{
-		kvdpb.GroupTxnReply_FULL: nil, kvdpb.GroupTxnReply_LARGE: ErrLarge, kvdpb.GroupTxnReply_LOST: ErrRetry, 99: ErrRetry,
+		kvdpb.GroupTxnReply_FULL: nil, kvdpb.GroupTxnReply_LOST: ErrRetry, 99: ErrRetry,
 	} {
 		withCluster(t, func(t *testing.T, f *cluster) {
 			f.on('b', inTurn(f.withStatus(status), f.execute), "acquire")
@@ -103,8 +103,17 @@ func wrote(r *pb.TxnResponse) bool {
 }
 
 func TestGroupsMatchSerialExecution(t *testing.T) {
+	for _, local := range []string{"", "ab", "abcdefgh"} {
+		t.Run("local shards: "+local, func(t *testing.T) { compareWithSerialExecution(t, local) })
+	}
+}
+
+func compareWithSerialExecution(t *testing.T, localShards string) {
 	random := testseed.Shared(testseed.New(t))
 	withCluster(t, func(t *testing.T, f *cluster) {
+		for _, shard := range localShards {
+			f.owners[shard].Store(1)
+		}
 		type call struct {
 			req     *pb.TxnRequest
 			results <-chan result

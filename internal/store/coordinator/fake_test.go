@@ -193,6 +193,9 @@ func (f *cluster) deliver(ctx context.Context, to owner, m *kvdpb.PartRequest) (
 	if m.GetDecide() != nil {
 		delay /= 2 // links are ordered, so the decision precedes the next group
 	}
+	if m.GetScan() != nil || m.GetExtend() != nil {
+		delay = time.Microsecond // only local owners get these steps
+	}
 	if !timeutil.Sleep(ctx, delay) {
 		return nil, ctx.Err()
 	}
@@ -214,10 +217,21 @@ func (f *cluster) execute(s step) (*kvdpb.PartReply, error) {
 	defer f.mu.Unlock()
 	id, reply := hold{s.shard, string(s.Txn)}, &kvdpb.PartReply{Epoch: 1, FirstKey: firstKey(s.shard)}
 	switch s.kind {
-	case "acquire", "latch":
+	case "scan":
+		scan := s.GetScan()
+		reply.Values = f.readLocked([]*kvdpb.KeyAccess{{Start: scan.Start, End: scan.End, Values: !scan.KeysOnly}})
+		if reply.Count = int64(len(reply.Values)); scan.Descending {
+			slices.Reverse(reply.Values)
+		}
+		reply.Values = reply.Values[:min(cmp.Or(scan.Limit, reply.Count), reply.Count)]
+	case "acquire", "extend", "latch":
 		f.held[id] = nil
-		for _, txn := range s.GetAcquire().GetTxns() {
-			reply.Txns = append(reply.Txns, &kvdpb.GroupTxnReply{Values: f.readLocked(txn.Keys)})
+		for _, txn := range slices.Concat(s.GetAcquire().GetTxns(), s.GetExtend().GetTxns()) {
+			keys, local := txn.Keys, s.member == f.c.cfg.Member
+			if local {
+				keys = headsOf(keys)
+			}
+			reply.Txns = append(reply.Txns, &kvdpb.GroupTxnReply{Values: f.readLocked(keys), HeadsOnly: local})
 		}
 	case "stage":
 		assert.Contains(f.t, f.held, id, "a part needs a reservation")
@@ -235,6 +249,15 @@ func (f *cluster) execute(s step) (*kvdpb.PartReply, error) {
 		delete(f.held, id)
 	}
 	return reply, nil
+}
+
+func headsOf(keys []*kvdpb.KeyAccess) (heads []*kvdpb.KeyAccess) {
+	for _, k := range keys {
+		if (keyspace.Span{Start: k.Start, End: k.End}).IsKey() {
+			heads = append(heads, &kvdpb.KeyAccess{Start: k.Start, End: k.End})
+		}
+	}
+	return heads
 }
 
 func (f *cluster) readLocked(keys []*kvdpb.KeyAccess) (values []*kvdpb.PartValue) {

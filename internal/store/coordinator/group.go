@@ -31,6 +31,8 @@ type group struct {
 	// changes has the effects of the transactions that were evaluated so far.
 	changes   overlay.Writes
 	revisions overlay.Assigned
+	// scannedBytes is the size of what the evaluation has read on demand.
+	scannedBytes int
 	// deliverWithDecision is the field of that name in kvdpb.StagedWrites.
 	deliverWithDecision bool
 
@@ -72,6 +74,8 @@ var (
 	errNoOwner     = errors.New("the shard's owner is not known")
 	errRemoteOwner = errors.New("this coordinator may not use the shard's owner")
 )
+
+func (c *Coordinator) newGroup() *group { return &group{c: c, byID: map[uint64]*participant{}} }
 
 // tryAdd adds a transaction, unless the group is full or has another auth version.
 func (g *group) tryAdd(x *txn) bool {

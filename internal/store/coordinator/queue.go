@@ -151,7 +151,7 @@ func (c *Coordinator) tick() {
 	c.wakeLocked()
 }
 
-// dispatch runs a group of the waiting transactions, if any can start.
+// dispatch runs the waiting transactions that can start.
 func (c *Coordinator) dispatch() {
 	c.mu.Lock()
 	// The clients of the last group are probably about to send more. On a busy machine, yielding
@@ -163,10 +163,15 @@ func (c *Coordinator) dispatch() {
 	}
 	c.mu.dispatching = false
 	c.mu.Unlock()
-	g := &group{c: c, byID: map[uint64]*participant{}}
-	if c.fill(g, func(uint64) bool { return true }); len(g.txns) > 0 {
-		g.run()
+	all := c.newGroup()
+	if c.fill(all, func(uint64) bool { return true }); len(all.txns) == 0 {
+		return
 	}
+	groups := all.partition()
+	for _, g := range groups[1:] {
+		go g.run()
+	}
+	groups[0].run()
 }
 
 // fill moves transactions from the queue to g, and fails those that should not wait any longer.

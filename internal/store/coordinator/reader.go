@@ -17,36 +17,36 @@ import (
 // reader shows a transaction its keys, as the group's earlier transactions have left them.
 type reader struct {
 	overlay.Reader
-	x      *txn
-	stored storedKeys
+	before ownerKeys
 }
 
 var _ eval.Attacher = (*reader)(nil)
 
-func newReader(x *txn, changes *overlay.Writes) *reader {
-	r := &reader{x: x}
-	r.Writes, r.Base = changes, &r.stored
+func newReader(g *group, x *txn) *reader {
+	var stored storedKeys
 	for i := range x.parts {
-		r.stored = append(r.stored, x.parts[i].reply().GetValues()...)
+		stored = append(stored, x.parts[i].reply().GetValues()...)
 	}
 	// A key may have been read several times. Keep a copy that has the value.
-	slices.SortFunc(r.stored, func(a, b *kvdpb.PartValue) int {
+	slices.SortFunc(stored, func(a, b *kvdpb.PartValue) int {
 		if order := bytes.Compare(a.Key, b.Key); order != 0 {
 			return order
 		}
 		return len(b.Value) - len(a.Value)
 	})
-	r.stored = slices.CompactFunc(r.stored, func(a, b *kvdpb.PartValue) bool { return bytes.Equal(a.Key, b.Key) })
+	stored = slices.CompactFunc(stored, func(a, b *kvdpb.PartValue) bool { return bytes.Equal(a.Key, b.Key) })
+	r := &reader{before: ownerKeys{g: g, x: x, stored: stored}}
+	r.Writes, r.Base = &g.changes, &r.before
 	return r
 }
 
 // Attachable implements eval.Attacher. The owners have confirmed all leases that a part lists.
 func (r *reader) Attachable(lease int64, key []byte) bool {
-	_, found := slices.BinarySearch(r.x.partOf(key).leases, lease)
+	_, found := slices.BinarySearch(r.before.x.partOf(key).leases, lease)
 	return found
 }
 
-// storedKeys is an eval.Reader for all existing keys that a transaction may use, sorted by key.
+// storedKeys is an eval.Reader for keys that an owner has sent, sorted by key.
 type storedKeys []*kvdpb.PartValue
 
 func (s storedKeys) search(key []byte) (int, bool) {

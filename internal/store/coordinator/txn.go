@@ -36,6 +36,8 @@ type txn struct {
 	// refusals counts the groups that left the transaction out because of one of its shards, and
 	// stalls those in which that shard did not respond.
 	refusals, stalls int
+	// deferred is set once the transaction has waited because it would have connected two groups.
+	deferred bool
 	// parts has one element per shard, in key order.
 	parts []part
 

@@ -257,14 +257,22 @@ func (p *part) reserved(err error) {
 	x.reply(req, g.reply)
 }
 
-// doExtend adds transactions to a group that has reserved the shard. The coordinator must be on
-// this member, so that nothing else can use or end the reservation during this call.
-func (x *Table) doExtend(req *Request, txns []*kvdpb.GroupTxn) {
+// localGroup returns the request's group, if it has reserved the shard and its coordinator is on
+// this member. Nothing else can then use or end the reservation during the coordinator's call.
+func (x *Table) localGroup(req *Request) *part {
 	x.mu.Lock()
+	defer x.mu.Unlock()
 	p := x.mu.byID[string(req.Part.GetTxn())]
-	reserved := p != nil && p.phase == partReserved && p.req.Session == nil && req.Session == nil && !x.mu.closed
-	x.mu.Unlock()
-	if !reserved {
+	if p == nil || p.phase != partReserved || p.req.Session != nil || req.Session != nil || x.mu.closed {
+		return nil
+	}
+	return p
+}
+
+// doExtend adds transactions to a group that has reserved the shard.
+func (x *Table) doExtend(req *Request, txns []*kvdpb.GroupTxn) {
+	p := x.localGroup(req)
+	if p == nil {
 		req.Done(nil, ErrLatchLost)
 		return
 	}

@@ -3,19 +3,22 @@ package txn
 import (
 	"cmp"
 	"context"
+	"slices"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"github.com/kvd-io/kvd/mvcc"
+	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
 const (
-	// The other shards of a group may be reserved while this one reads. So a transaction may read
-	// at most maxTxnReadBytes, and no further one is read once the group has read
-	// maxGroupReadBytes.
-	maxTxnReadBytes   = 256 << 10
-	maxGroupReadBytes = 1 << 20
+	// For a remote coordinator, an owner reads all values and ranges that a transaction may need,
+	// unless they exceed maxTxnReadBytes. It does so until the group has read maxGroupReadBytes.
+	maxTxnReadBytes   = 64 << 10
+	maxGroupReadBytes = 4 << 20
+	// maxGroupScanBytes limits a range that a local coordinator reads on demand.
+	maxGroupScanBytes = 256 << 10
 	// valueOverhead is the memory that a key needs in a response, apart from its name and value.
 	valueOverhead = 128
 )
@@ -31,18 +34,44 @@ func (p *part) readGroup(txns []*kvdpb.GroupTxn, replies []*kvdpb.GroupTxnReply)
 			// A split or the revocation of a lease may have had the latches first.
 			reply.Status = p.x.checkTxn(txn)
 		}
+		if reply.Status != kvdpb.GroupTxnReply_READY || txn.Evaluated {
+			continue
+		}
+		x.env.SampleWrite(txn.Keys[0].Start)
+		reply.HeadsOnly = slices.ContainsFunc(txn.Keys, func(k *kvdpb.KeyAccess) bool { return k.Values || !spanOf(k).IsKey() })
+		var err error
 		switch {
-		case reply.Status != kvdpb.GroupTxnReply_READY || txn.Evaluated:
+		case !reply.HeadsOnly || p.req.Session == nil:
+			reply.Values, err = r.heads(txn)
 		case r.bytes >= maxGroupReadBytes:
 			reply.Status = kvdpb.GroupTxnReply_FULL
 		default:
-			x.env.SampleWrite(txn.Keys[0].Start)
-			if err := r.readTxn(txn, reply); err != nil {
-				return cmp.Or(x.env.Serveable(nil), err)
-			}
+			err = r.readTxn(txn, reply)
+		}
+		if err != nil {
+			return cmp.Or(x.env.Serveable(nil), err)
 		}
 	}
 	return nil
+}
+
+// scanGroup reads on demand for a group whose coordinator is on this member.
+func (x *Table) scanGroup(req *Request, s *kvdpb.PartScan) {
+	r := groupReader{stored: x.env.NewReader(), ctx: x.env.Ctx}
+	span, reply := keyspace.Span{Start: s.Start, End: s.End}, &kvdpb.PartReply{}
+	var err error
+	if s.CountOnly {
+		reply.Count, err = r.stored.Count(r.ctx, span, 0)
+	} else {
+		reply.Values, err = r.read(nil, span, mvcc.RangeOptions{Limit: s.Limit, KeysOnly: s.KeysOnly, Desc: s.Descending}, maxGroupScanBytes)
+		reply.More = r.bytes > maxGroupScanBytes && !span.IsKey()
+	}
+	r.stored.Close()
+	if err != nil {
+		req.Done(nil, x.env.ReadError(cmp.Or(x.env.Serveable(nil), err)))
+		return
+	}
+	x.reply(req, reply)
 }
 
 // groupReader reads keys for a response, and counts their size.
@@ -52,37 +81,62 @@ type groupReader struct {
 	bytes  int
 }
 
+// readTxn reads all keys of a transaction, or only its heads if they are too large.
 func (r *groupReader) readTxn(txn *kvdpb.GroupTxn, reply *kvdpb.GroupTxnReply) (err error) {
 	limit := r.bytes + maxTxnReadBytes
-	add := func(v *kvdpb.PartValue) bool {
-		reply.Values = append(reply.Values, v)
-		r.bytes += len(v.Key) + len(v.Value) + valueOverhead
-		return r.bytes <= limit
-	}
 	for _, k := range txn.Keys {
-		switch span := spanOf(k); {
-		case !span.IsKey():
-			err = r.stored.Range(r.ctx, span, mvcc.RangeOptions{KeysOnly: !k.Values}, func(kv *mvccpb.KeyValue) bool {
-				return add(partValue(kv.Key, kv))
-			})
-		case k.Values:
-			var kv *mvccpb.KeyValue
-			if kv, err = r.stored.Get(k.Start, 0); kv != nil {
-				add(partValue(k.Start, kv))
-			}
-		default:
-			var h mvcc.Head
-			if h, err = r.stored.Head(k.Start); h.Exists {
-				add(&kvdpb.PartValue{Key: k.Start, Create: h.Create, Mod: h.Mod, Version: h.Version, Lease: h.Lease})
-			}
-		}
-		if err != nil {
+		if reply.Values, err = r.read(reply.Values, spanOf(k), mvcc.RangeOptions{KeysOnly: !k.Values}, limit); err != nil {
 			return err
 		}
 		if r.bytes > limit {
-			reply.Status, reply.Values = kvdpb.GroupTxnReply_LARGE, nil
-			return nil
+			r.bytes = limit
+			reply.Values, err = r.heads(txn)
+			return err
 		}
 	}
+	reply.HeadsOnly = false
 	return nil
+}
+
+// heads returns the metadata of a transaction's single keys.
+func (r *groupReader) heads(txn *kvdpb.GroupTxn) (values []*kvdpb.PartValue, err error) {
+	for _, k := range txn.Keys {
+		if span := spanOf(k); span.IsKey() && err == nil {
+			values, err = r.read(values, span, mvcc.RangeOptions{KeysOnly: true}, 0)
+		}
+	}
+	return values, err
+}
+
+// read appends the keys of span to values. It stops once r.bytes exceeds limit.
+func (r *groupReader) read(values []*kvdpb.PartValue, span keyspace.Span, o mvcc.RangeOptions, limit int) ([]*kvdpb.PartValue, error) {
+	if !span.IsKey() {
+		found, err := r.scan(span, o, limit)
+		return append(values, found...), err
+	}
+	if o.KeysOnly {
+		h, err := r.stored.Head(span.Start)
+		if h.Exists {
+			values = append(values, &kvdpb.PartValue{Key: span.Start, Create: h.Create, Mod: h.Mod, Version: h.Version, Lease: h.Lease})
+		}
+		return values, err
+	}
+	kv, err := r.stored.Get(span.Start, 0)
+	if kv != nil {
+		values = append(values, r.count(span.Start, kv))
+	}
+	return values, err
+}
+
+func (r *groupReader) scan(span keyspace.Span, o mvcc.RangeOptions, limit int) (values []*kvdpb.PartValue, _ error) {
+	err := r.stored.Range(r.ctx, span, o, func(kv *mvccpb.KeyValue) bool {
+		values = append(values, r.count(kv.Key, kv))
+		return r.bytes <= limit
+	})
+	return values, err
+}
+
+func (r *groupReader) count(key []byte, kv *mvccpb.KeyValue) *kvdpb.PartValue {
+	r.bytes += len(key) + len(kv.Value) + valueOverhead
+	return partValue(key, kv)
 }

@@ -64,6 +64,10 @@ func partValue(key []byte, kv *mvccpb.KeyValue) *kvdpb.PartValue {
 
 // doScan reads one page of a key range for a cross-shard transaction that has latched the range.
 func (x *Table) doScan(req *Request, s *kvdpb.PartScan) {
+	if x.localGroup(req) != nil {
+		x.scanGroup(req, s)
+		return
+	}
 	x.mu.Lock()
 	p := x.latchedLocked(req)
 	if p != nil {

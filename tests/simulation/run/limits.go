@@ -87,7 +87,7 @@ var limits = []limit{
 	{"shard/internal/pipeline", "minPacedCommit minEntryInterval", "time.Duration", 1e3, 1e5},
 	{"shard/internal/txn", "maxForgotten", "int", 1, 16},
 	{"shard/internal/txn", "maxInlineKeys maxMutualRecovery", "int", 1, 3},
-	{"shard/internal/txn", "maxTxnReadBytes", "int", 128, 2 << 10},
+	{"shard/internal/txn", "maxTxnReadBytes maxGroupScanBytes", "int", 128, 2 << 10},
 	{"shard/internal/txn", "maxGroupReadBytes maxInlineStage", "int", 64, 2 << 10},
 	{"shard/internal/txn", "maxScanPage", "int", 64, 1 << 10},
 	{"shard/internal/txn", "maxLatchValues", "int", 8, 256},
