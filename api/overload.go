@@ -13,7 +13,7 @@ import (
 )
 
 // shed rejects a call during an overload, before gRPC starts a goroutine for it. The request is not
-// decoded yet, so a read-only transaction counts as a write. Calls that clean up always pass.
+// decoded yet, so every transaction counts as new work, even if it only reads or deletes.
 func (s *Server) shed(ctx context.Context, method string) error {
 	writes := method == pb.KV_Put_FullMethodName || method == pb.KV_Txn_FullMethodName
 	needsMore := method == pb.Lease_LeaseGrant_FullMethodName || method == v3lockpb.Lock_Lock_FullMethodName

@@ -1215,7 +1215,9 @@ type PartAcquire struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Txns  []*GroupTxn            `protobuf:"bytes,1,rep,name=txns,proto3" json:"txns,omitempty"`
 	// priority decides which of two coordinators' groups may wait for the other.
-	Priority      uint32 `protobuf:"varint,2,opt,name=priority,proto3" json:"priority,omitempty"`
+	Priority uint32 `protobuf:"varint,2,opt,name=priority,proto3" json:"priority,omitempty"`
+	// shards is the number of shards in the group, which share a limit on the size of the responses.
+	Shards        uint32 `protobuf:"varint,3,opt,name=shards,proto3" json:"shards,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1260,6 +1262,13 @@ func (x *PartAcquire) GetTxns() []*GroupTxn {
 func (x *PartAcquire) GetPriority() uint32 {
 	if x != nil {
 		return x.Priority
+	}
+	return 0
+}
+
+func (x *PartAcquire) GetShards() uint32 {
+	if x != nil {
+		return x.Shards
 	}
 	return 0
 }
@@ -2659,10 +2668,11 @@ const file_kvdpb_txn_proto_rawDesc = "" +
 	"\x05probe\x18\x0f \x01(\v2\x10.kvdpb.PartProbeH\x00R\x05probe\x12+\n" +
 	"\x06submit\x18\x10 \x01(\v2\x11.kvdpb.PartSubmitH\x00R\x06submit\x12+\n" +
 	"\x06extend\x18\x11 \x01(\v2\x11.kvdpb.PartExtendH\x00R\x06extendB\x06\n" +
-	"\x04step\"N\n" +
+	"\x04step\"f\n" +
 	"\vPartAcquire\x12#\n" +
 	"\x04txns\x18\x01 \x03(\v2\x0f.kvdpb.GroupTxnR\x04txns\x12\x1a\n" +
-	"\bpriority\x18\x02 \x01(\rR\bpriority\"1\n" +
+	"\bpriority\x18\x02 \x01(\rR\bpriority\x12\x16\n" +
+	"\x06shards\x18\x03 \x01(\rR\x06shards\"1\n" +
 	"\n" +
 	"PartExtend\x12#\n" +
 	"\x04txns\x18\x01 \x03(\v2\x0f.kvdpb.GroupTxnR\x04txns\"\x85\x01\n" +

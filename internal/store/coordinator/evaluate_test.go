@@ -154,3 +154,20 @@ func compareWithSerialExecution(t *testing.T, localShards string) {
 		require.Greater(t, slices.Max(f.groupSizes('b')), 5)
 	})
 }
+
+func TestTransactionThatNeedsAnIncompleteRangeIsLarge(t *testing.T) {
+	for _, owner := range []uint64{1, 2} {
+		for _, countOnly := range []bool{false, true} {
+			withCluster(t, func(t *testing.T, f *cluster) {
+				f.owners['b'].Store(owner)
+				f.on('b', replyWith(&kvdpb.PartReply{FirstKey: firstKey('b'), Txns: []*kvdpb.GroupTxnReply{{HeadsOnly: true}}}), "acquire")
+				f.on('b', replyWith(&kvdpb.PartReply{More: true}), "scan")
+				req := puts("a")
+				req.Success = append(req.Success, &pb.RequestOp{Request: &pb.RequestOp_RequestRange{
+					RequestRange: &pb.RangeRequest{Key: []byte("b"), RangeEnd: []byte("c"), CountOnly: countOnly}}})
+				require.ErrorIs(t, (<-f.submit(req)).err, ErrLarge)
+				require.EqualValues(t, base, f.revision.Load())
+			})
+		}
+	}
+}

@@ -170,7 +170,7 @@ func (g *group) acquire() {
 		if p.owner.member != cfg.Member {
 			g.keepAlive(p.owner)
 		}
-		step := &kvdpb.PartAcquire{Txns: p.request, Priority: uint32(g.refusals)}
+		step := &kvdpb.PartAcquire{Txns: p.request, Priority: uint32(g.refusals), Shards: uint32(len(g.shards))}
 		g.send(p.owner, &kvdpb.PartRequest{Txn: g.id, Step: &kvdpb.PartRequest_Acquire{Acquire: step}}, done)
 	})
 	// The timeout doubles with each stall, so that transactions succeed even if all shards are

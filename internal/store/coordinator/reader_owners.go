@@ -105,6 +105,9 @@ func (o *ownerKeys) Count(_ context.Context, span keyspace.Span, _ int64) (count
 		if err != nil {
 			return 0, err
 		}
+		if reply.More {
+			return 0, ErrLarge
+		}
 		count += reply.Count
 	}
 	return count, nil

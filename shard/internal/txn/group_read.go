@@ -3,7 +3,9 @@ package txn
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
+	"time"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
@@ -14,11 +16,15 @@ import (
 
 const (
 	// For a remote coordinator, an owner reads all values and ranges that a transaction may need,
-	// unless they exceed maxTxnReadBytes. It does so until the group has read maxGroupReadBytes.
+	// unless they exceed maxTxnReadBytes. It does so until it has used its share of
+	// maxGroupReadBytes.
 	maxTxnReadBytes   = 64 << 10
-	maxGroupReadBytes = 4 << 20
+	maxGroupReadBytes = 8 << 20
 	// maxGroupScanBytes limits a range that a local coordinator reads on demand.
 	maxGroupScanBytes = 256 << 10
+	// scanTimeout ends a scan of many rows that returns few, such as one over deleted keys. The
+	// store checks it only every few hundred rows, so small ranges pass even on a slow machine.
+	scanTimeout = 25 * time.Millisecond
 	// valueOverhead is the memory that a key needs in a response, apart from its name and value.
 	valueOverhead = 128
 )
@@ -43,7 +49,7 @@ func (p *part) readGroup(txns []*kvdpb.GroupTxn, replies []*kvdpb.GroupTxnReply)
 		switch {
 		case !reply.HeadsOnly || p.req.Session == nil:
 			reply.Values, err = r.heads(txn)
-		case r.bytes >= maxGroupReadBytes:
+		case r.bytes > maxGroupReadBytes/int(max(p.group.request.Shards, 1)):
 			reply.Status = kvdpb.GroupTxnReply_FULL
 		default:
 			err = r.readTxn(txn, reply)
@@ -61,11 +67,14 @@ func (x *Table) scanGroup(req *Request, s *kvdpb.PartScan) {
 	span, reply := keyspace.Span{Start: s.Start, End: s.End}, &kvdpb.PartReply{}
 	var err error
 	if s.CountOnly {
-		reply.Count, err = r.stored.Count(r.ctx, span, 0)
+		err = r.limitTime(func(ctx context.Context) (err error) {
+			reply.Count, err = r.stored.Count(ctx, span, 0)
+			return err
+		})
 	} else {
 		reply.Values, err = r.read(nil, span, mvcc.RangeOptions{Limit: s.Limit, KeysOnly: s.KeysOnly, Desc: s.Descending}, maxGroupScanBytes)
-		reply.More = r.bytes > maxGroupScanBytes && !span.IsKey()
 	}
+	reply.More = r.timedOut || r.bytes > maxGroupScanBytes && !span.IsKey()
 	r.stored.Close()
 	if err != nil {
 		req.Done(nil, x.env.ReadError(cmp.Or(x.env.Serveable(nil), err)))
@@ -79,6 +88,8 @@ type groupReader struct {
 	stored Reader
 	ctx    context.Context
 	bytes  int
+	// timedOut means that a scan is incomplete because it took too long. No further one runs.
+	timedOut bool
 }
 
 // readTxn reads all keys of a transaction, or only its heads if they are too large.
@@ -88,8 +99,8 @@ func (r *groupReader) readTxn(txn *kvdpb.GroupTxn, reply *kvdpb.GroupTxnReply) (
 		if reply.Values, err = r.read(reply.Values, spanOf(k), mvcc.RangeOptions{KeysOnly: !k.Values}, limit); err != nil {
 			return err
 		}
-		if r.bytes > limit {
-			r.bytes = limit
+		if r.bytes > limit || r.timedOut && !spanOf(k).IsKey() {
+			r.bytes = min(r.bytes, limit)
 			reply.Values, err = r.heads(txn)
 			return err
 		}
@@ -129,11 +140,26 @@ func (r *groupReader) read(values []*kvdpb.PartValue, span keyspace.Span, o mvcc
 }
 
 func (r *groupReader) scan(span keyspace.Span, o mvcc.RangeOptions, limit int) (values []*kvdpb.PartValue, _ error) {
-	err := r.stored.Range(r.ctx, span, o, func(kv *mvccpb.KeyValue) bool {
-		values = append(values, r.count(kv.Key, kv))
-		return r.bytes <= limit
+	err := r.limitTime(func(ctx context.Context) error {
+		return r.stored.Range(ctx, span, o, func(kv *mvccpb.KeyValue) bool {
+			values = append(values, r.count(kv.Key, kv))
+			return r.bytes <= limit
+		})
 	})
 	return values, err
+}
+
+func (r *groupReader) limitTime(scan func(context.Context) error) error {
+	if r.timedOut {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(r.ctx, scanTimeout)
+	defer cancel()
+	err := scan(ctx)
+	if r.timedOut = errors.Is(err, context.DeadlineExceeded); r.timedOut {
+		return nil
+	}
+	return err
 }
 
 func (r *groupReader) count(key []byte, kv *mvccpb.KeyValue) *kvdpb.PartValue {
