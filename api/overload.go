@@ -10,6 +10,7 @@ import (
 
 	"github.com/kvd-io/kvd/api/check"
 	"github.com/kvd-io/kvd/internal/admission/overload"
+	"github.com/kvd-io/kvd/internal/net/clientport"
 )
 
 // shed rejects a call during an overload, before gRPC starts a goroutine for it. The request is not
@@ -23,6 +24,10 @@ func (s *Server) shed(ctx context.Context, method string) error {
 	if stats := s.stats.all[method]; stats != nil {
 		stats.started()
 		stats.handled(rpctypes.ErrGRPCRequestTooManyRequests, 0)
+	}
+	// Reading and rejecting calls one by one would take the CPU from the accepted ones.
+	if c := connOf(ctx); c != nil {
+		clientport.BatchNextRead(c.Conn)
 	}
 	return rpctypes.ErrGRPCRequestTooManyRequests
 }

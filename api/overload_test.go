@@ -18,7 +18,7 @@ import (
 
 func TestOverloadRejectsNewWorkButNotReadsOrCleanup(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, puts := &Server{writes: overload.New(time.Second, zap.NewNop())}, &methodStats{}
+		s, puts := &Server{writes: overload.New(time.Second, func() bool { return false }, zap.NewNop())}, &methodStats{}
 		s.stats.all = map[string]*methodStats{pb.KV_Put_FullMethodName: puts}
 		call := func(method string) error {
 			_, err := s.tap(t.Context(), &tap.Info{FullMethodName: method})

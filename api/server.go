@@ -28,6 +28,7 @@ import (
 	"github.com/kvd-io/kvd/internal/admission"
 	"github.com/kvd-io/kvd/internal/admission/memlimit"
 	"github.com/kvd-io/kvd/internal/admission/overload"
+	"github.com/kvd-io/kvd/internal/admission/pressure"
 	"github.com/kvd-io/kvd/internal/net/clientport"
 )
 
@@ -118,7 +119,7 @@ func New(cfg Config) (*Server, error) {
 	s.meters.prepare()
 	s.Count(s.meters.requests[:])
 	if !cfg.Tenancy.Tenant {
-		s.writes = overload.New(s.cfg.RequestTimeout, s.cfg.Logger)
+		s.writes = overload.New(s.cfg.RequestTimeout, pressure.Short, s.cfg.Logger)
 	}
 	s.grpc = grpc.NewServer(s.options()...)
 	s.web = &webCalls{grpc: s.grpc, cors: cfg.CORS}

@@ -125,11 +125,19 @@ func refuse(stderr io.Writer, err error) int {
 // logGRPC redirects gRPC's log to kvd's logger. gRPC's entries below the error level only repeat
 // kvd's own, so they are shown only with --log-level debug.
 func logGRPC(logger *zap.Logger, level zap.AtomicLevel) {
-	if !level.Enabled(zapcore.DebugLevel) {
-		logger = logger.WithOptions(zap.IncreaseLevel(zapcore.ErrorLevel))
+	if level.Enabled(zapcore.DebugLevel) {
+		grpclog.SetLoggerV2(zapgrpc.NewLogger(logger))
+		return
 	}
-	grpclog.SetLoggerV2(zapgrpc.NewLogger(logger))
+	grpclog.SetLoggerV2(quietGRPCLogger{zapgrpc.NewLogger(logger.WithOptions(zap.IncreaseLevel(zapcore.ErrorLevel)))})
 }
+
+// quietGRPCLogger keeps gRPC from formatting verbose messages that would be discarded. zapgrpc
+// takes verbosity 2 for the error level, and so reports it as enabled.
+type quietGRPCLogger struct{ *zapgrpc.Logger }
+
+// V implements grpclog.LoggerV2.
+func (quietGRPCLogger) V(int) bool { return false }
 
 // serve runs a member until a signal comes or it crashes.
 func serve(p *invocation, cfg *config.Config) int {

@@ -18,8 +18,11 @@ const (
 	recoveryTime = 5 * time.Second
 	// stallTime is longer than an election timeout.
 	stallTime = 3 * time.Second
-	// sampleTime is the duration of one measurement of latency or of the peak rate.
+	// sampleTime is the duration of one measurement of latency.
 	sampleTime = 2 * time.Second
+	// normalSamples is the number of samples of the normal latency. One is not enough: under the
+	// quota, a garbage collection delays requests by hundreds of milliseconds every few seconds.
+	normalSamples = 4
 	// maxLag is how late the generator may start operations (p99) in a valid run.
 	maxLag = 100 * time.Millisecond
 )
@@ -33,7 +36,7 @@ type overloadOptions struct {
 func (v *overloadOptions) addFlags(fs *flag.FlagSet) {
 	fs.StringVar(&v.workloads, "overload-workloads", strings.Join(overloadWorkloads, ","), "`workloads` of the overload cell")
 	fs.Float64Var(&v.cores, "overload-cpu", 0.25, "CPU quota of each member in the overload cell, in `cores`; 0 is none")
-	fs.DurationVar(&v.deadline, "overload-deadline", 2*time.Second, "client `deadline` in the overload cell; the overload lasts seven times as long")
+	fs.DurationVar(&v.deadline, "overload-deadline", 2*time.Second, "client `deadline` in the overload cell; the overload lasts ten times as long")
 }
 
 func (v *overloadOptions) check() error {
@@ -130,7 +133,8 @@ func overloadFresh(ctx context.Context, o options, quota *runGroup, name, worklo
 		return nil, err
 	}
 	g := &generator{do: do, deadline: o.overload.deadline}
-	g.closedLoop(ctx, 100, o.load.warmup)
+	// Writes to an empty store are faster than the system can sustain.
+	g.closedLoop(ctx, 100, 2*sampleTime)
 	if quota != nil {
 		if err := quota.limitCPU(s.cluster.Pids(), o.overload.cores); err != nil {
 			return nil, err
@@ -146,19 +150,19 @@ func (s *system) overload(ctx context.Context, g *generator, rtt time.Duration) 
 	if err := before.read(); err != nil {
 		return nil, err
 	}
-	out := &overloadSample{peak: g.closedLoop(ctx, 100, sampleTime/2)}
+	out := &overloadSample{peak: g.closedLoop(ctx, 100, sampleTime)}
 	if out.peak == 0 {
 		return nil, errors.Join(errors.New("no operation succeeded"), g.run(ctx, time.Now()))
 	}
 	// More clients make larger batches. Try as many as wait for a quarter of the deadline.
-	out.peak = max(out.peak, g.closedLoop(ctx, min(maxPending, 1+int(out.peak*g.deadline.Seconds()/4)), sampleTime))
+	out.peak = max(out.peak, g.closedLoop(ctx, min(maxPending, 1+int(out.peak*g.deadline.Seconds()/4)), 3*sampleTime))
 	normal := out.peak / 2
-	g.openLoop(ctx, []loadPhase{{rate: normal, duration: sampleTime, into: &out.normal}})
+	out.normal = g.slowestSample(ctx, normal)
 	g.openLoop(ctx, []loadPhase{
 		// At twice its capacity, a FIFO queue still meets the deadline for two deadlines. A
 		// system that reacts to timeouts then needs time to clear its backlog.
 		{rate: 2 * out.peak, duration: 4 * g.deadline, into: &out.onset},
-		{rate: 2 * out.peak, duration: 3 * g.deadline, into: &out.overload},
+		{rate: 2 * out.peak, duration: 6 * g.deadline, into: &out.overload},
 		{rate: normal, duration: recoveryTime},
 		{rate: normal, duration: sampleTime, into: &out.afterOverload},
 	})
@@ -178,6 +182,23 @@ func (s *system) overload(ctx context.Context, g *generator, rtt time.Duration) 
 	}
 	out.foreign = foreignShare(&before, &after)
 	return out, nil
+}
+
+// slowestSample measures normalSamples samples. It returns the one with the highest p90, and the
+// failures of all.
+func (g *generator) slowestSample(ctx context.Context, rate float64) (slowest phaseResult) {
+	phases := make([]loadPhase, normalSamples)
+	for i := range phases {
+		phases[i] = loadPhase{rate: rate, duration: sampleTime, into: new(phaseResult)}
+	}
+	g.openLoop(ctx, phases)
+	for _, p := range phases {
+		slowest.failed += p.into.failed
+		if p.into.latency.quantile(0.9) > slowest.latency.quantile(0.9) {
+			slowest.latency = p.into.latency
+		}
+	}
+	return slowest
 }
 
 // overloadSample holds the results of one workload on one system.

@@ -13,10 +13,10 @@ import (
 const (
 	// sampleInterval is the shortest duration of a sample. Writes that take longer count as slow.
 	sampleInterval = 100 * time.Millisecond
-	// During an overload, the backlog may have minBacklog writes, plus those that finish in one
-	// deadlineShare-th of a call's deadline. The fixed part keeps batches large, and keeps the
-	// member with the lowest latency from taking all of the cluster's capacity.
-	minBacklog    = 256
+	// minBacklog is the lowest limit on the backlog. It keeps batches large, and keeps the member
+	// with the lowest latency from taking all of the cluster's capacity.
+	minBacklog = 256
+	// A write is prompt if it takes at most one deadlineShare-th of its deadline.
 	deadlineShare = 8
 	// There is no overload for promptFor after a prompt write.
 	promptFor = time.Second
@@ -30,8 +30,9 @@ const (
 
 // Shedder measures the backlog of a member's writes. A nil Shedder rejects nothing.
 type Shedder struct {
-	timeout time.Duration
-	log     *zap.Logger
+	timeout  time.Duration
+	pressure func() bool
+	log      *zap.Logger
 
 	mu sync.Mutex
 	// begun numbers the writes, and served is a moving average of the numbers of successful ones.
@@ -49,6 +50,8 @@ type Shedder struct {
 	lastPrompt, lastDelayed time.Time
 	// overloadBegan is zero unless there is an overload.
 	overloadBegan, lastRejected time.Time
+	// short is the last result of pressure, which is called only during an overload.
+	short bool
 }
 
 // sample describes the writes that have ended since a point in time.
@@ -59,9 +62,10 @@ type sample struct {
 	latency time.Duration
 }
 
-// New returns a Shedder. timeout is the server's limit for a request.
-func New(timeout time.Duration, log *zap.Logger) *Shedder {
-	return &Shedder{timeout: timeout, log: log, sample: sample{began: time.Now()}}
+// New returns a Shedder. timeout is the server's limit for a request, and pressure reports whether
+// the member is short of CPU, disk or memory.
+func New(timeout time.Duration, pressure func() bool, log *zap.Logger) *Shedder {
+	return &Shedder{timeout: timeout, pressure: pressure, log: log, sample: sample{began: time.Now()}}
 }
 
 // Rejects reports whether to reject a call. A call that is useless without further writes is
@@ -84,7 +88,7 @@ func (s *Shedder) Rejects(ctx context.Context, needsMore bool) bool {
 		left = min(left, deadline.Sub(now))
 	}
 	s.endSampleIfDue(now)
-	limit := minBacklog + int64(s.rate*left.Seconds()/deadlineShare)
+	limit := s.limit(left / deadlineShare)
 	if needsMore {
 		limit /= 2
 	}
@@ -94,6 +98,15 @@ func (s *Shedder) Rejects(ctx context.Context, needsMore bool) bool {
 	}
 	s.accepted++
 	return false
+}
+
+// limit returns the backlog at which calls are rejected. A member that waits for the network needs
+// many writes in flight. A member that is short of resources only pays for their goroutines.
+func (s *Shedder) limit(wait time.Duration) int64 {
+	if s.short {
+		return max(minBacklog, int64(s.rate*min(wait, sampleInterval).Seconds()))
+	}
+	return minBacklog + int64(s.rate*wait.Seconds())
 }
 
 // backlog estimates the number of writes that will finish before a new one.
@@ -172,4 +185,5 @@ func (s *Shedder) endSampleIfDue(now time.Time) {
 		s.log.Warn("the cluster is overloaded and writes miss their deadlines, so this member rejects the excess",
 			zap.Int64("running-writes", s.running))
 	}
+	s.short = !s.overloadBegan.IsZero() && s.pressure()
 }

@@ -25,11 +25,13 @@ type server struct {
 	busyUntil           time.Time
 	calls               sync.WaitGroup
 	succeeded, rejected atomic.Int64
+	busy                atomic.Bool
 }
 
 func withServer(t *testing.T, test func(*testing.T, *server)) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &server{Shedder: New(7*time.Second, zap.NewNop())}
+		s := &server{}
+		s.Shedder = New(7*time.Second, s.busy.Load, zap.NewNop())
 		defer s.calls.Wait()
 		test(t, s)
 	})
@@ -79,6 +81,22 @@ func TestWritesKeepSucceedingAtTwiceTheCapacity(t *testing.T) {
 		require.Zero(t, rejected)
 		_, rejected = s.offer(2*capacity, 1, 0)
 		require.Zero(t, rejected, "a burst after the overload")
+	})
+}
+
+func TestResourcePressureShortensTheBacklog(t *testing.T) {
+	withServer(t, func(t *testing.T, s *server) {
+		queued := func() float64 {
+			s.mu.Lock()
+			defer s.mu.Unlock()
+			return time.Until(s.busyUntil).Seconds() * capacity
+		}
+		s.offer(2*capacity, 12, 0)
+		require.InEpsilon(t, minBacklog+capacity*deadline.Seconds()/deadlineShare, queued(), 0.1)
+		s.busy.Store(true)
+		succeeded, _ := s.offer(2*capacity, 2, 0)
+		require.InEpsilon(t, minBacklog, queued(), 0.1)
+		require.Greater(t, succeeded, 2*capacity*9/10)
 	})
 }
 

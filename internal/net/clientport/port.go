@@ -238,9 +238,9 @@ func (p *Port) identify(raw net.Conn, known func() error) error {
 	if err := raw.SetDeadline(time.Now().Add(sniffTimeout)); err != nil {
 		return err
 	}
-	conn, secure := raw, p.TLS != nil
+	conn, secure := net.Conn(&batchingConn{Conn: raw}), p.TLS != nil
 	if secure && p.Plain {
-		begun, err := peek(raw, 1)
+		begun, err := peek(conn, 1)
 		if err != nil {
 			return err
 		}
