@@ -12,7 +12,6 @@ import (
 
 	"github.com/kvd-io/kvd/api/limit"
 	"github.com/kvd-io/kvd/internal/admission"
-	"github.com/kvd-io/kvd/internal/admission/overload"
 	"github.com/kvd-io/kvd/lease"
 )
 
@@ -23,7 +22,7 @@ type leaseServer struct {
 	leases Leases
 	guard  Guard
 	admit  *admission.Control
-	writes *overload.Shedder
+	shedders
 	// stopping is canceled when the server stops.
 	stopping context.Context
 }
@@ -56,9 +55,10 @@ func (s *leaseServer) LeaseRevoke(ctx context.Context, req *pb.LeaseRevokeReques
 	if err := s.guard.Change(); err != nil {
 		return nil, err
 	}
-	write := s.writes.Begin()
+	write, revocation := s.writes.Begin(), s.revocations.Begin()
 	revision, err := s.leases.Revoke(ctx, req.ID)
 	write.End(ctx, err)
+	revocation.End(ctx, err)
 	if err != nil {
 		return nil, err
 	}

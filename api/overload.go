@@ -2,23 +2,52 @@ package api
 
 import (
 	"context"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3lock/v3lockpb"
+	"go.uber.org/zap"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/kvd-io/kvd/api/check"
 	"github.com/kvd-io/kvd/internal/admission/overload"
+	"github.com/kvd-io/kvd/internal/admission/pressure"
 	"github.com/kvd-io/kvd/internal/net/clientport"
 )
+
+// revocationCost is about how many requests to shards it takes to revoke a lease with a key.
+const revocationCost = 8
+
+// shedders detect overloads. Revocations wait in a queue of their own, so they can time out while
+// all other writes are prompt. Only rejecting grants relieves that queue.
+type shedders struct{ writes, revocations *overload.Shedder }
+
+func newShedders(timeout time.Duration, log *zap.Logger) shedders {
+	create := func(name string, minBacklog int64) *overload.Shedder {
+		return overload.New(overload.Config{
+			MinBacklog: minBacklog, Timeout: timeout, Short: pressure.Short, Logger: log.With(zap.String("backlog", name)),
+		})
+	}
+	return shedders{create("writes", streamWorkers), create("lease revocations", streamWorkers/revocationCost)}
+}
+
+func (s shedders) rejects(ctx context.Context, method string) bool {
+	switch method {
+	case pb.KV_Put_FullMethodName, pb.KV_Txn_FullMethodName:
+		return s.writes.Rejects(ctx, false)
+	case pb.Lease_LeaseGrant_FullMethodName:
+		return s.revocations.Rejects(ctx, false) || s.writes.Rejects(ctx, true)
+	case v3lockpb.Lock_Lock_FullMethodName:
+		return s.writes.Rejects(ctx, true)
+	}
+	return false
+}
 
 // shed rejects a call during an overload, before gRPC starts a goroutine for it. The request is not
 // decoded yet, so every transaction counts as new work, even if it only reads or deletes.
 func (s *Server) shed(ctx context.Context, method string) error {
-	writes := method == pb.KV_Put_FullMethodName || method == pb.KV_Txn_FullMethodName
-	needsMore := method == pb.Lease_LeaseGrant_FullMethodName || method == v3lockpb.Lock_Lock_FullMethodName
-	if !writes && !needsMore || !s.writes.Rejects(ctx, needsMore) {
+	if !s.rejects(ctx, method) {
 		return nil
 	}
 	if stats := s.stats.all[method]; stats != nil {

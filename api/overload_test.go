@@ -16,24 +16,44 @@ import (
 	"github.com/kvd-io/kvd/internal/admission/overload"
 )
 
-func TestOverloadRejectsNewWorkButNotReadsOrCleanup(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s, puts := &Server{writes: overload.New(time.Second, func() bool { return false }, zap.NewNop())}, &methodStats{}
-		s.stats.all = map[string]*methodStats{pb.KV_Put_FullMethodName: puts}
-		call := func(method string) error {
-			_, err := s.tap(t.Context(), &tap.Info{FullMethodName: method})
-			return err
-		}
-		backlog := make([]overload.Write, 1000)
-		for i := range backlog {
-			backlog[i] = s.writes.Begin()
-		}
-		require.NoError(t, call(pb.KV_Put_FullMethodName), "nothing has timed out")
+// beginBacklog begins many writes. It returns a function that ends half of them late, every second
+// one with a timeout.
+func beginBacklog(t *testing.T, s *overload.Shedder) (timeOut func()) {
+	backlog := make([]overload.Write, 1000)
+	for i := range backlog {
+		backlog[i] = s.Begin()
+	}
+	return func() {
 		time.Sleep(time.Second)
 		for i, w := range backlog[:500] {
 			time.Sleep(time.Millisecond)
 			w.End(t.Context(), []error{nil, rpctypes.ErrGRPCTimeout}[i%2])
 		}
+	}
+}
+
+func TestBacklogOfRevocationsRejectsOnlyGrants(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newShedders(time.Second, zap.NewNop())
+		beginBacklog(t, s.revocations)()
+		require.True(t, s.rejects(t.Context(), pb.Lease_LeaseGrant_FullMethodName))
+		for _, method := range []string{pb.KV_Put_FullMethodName, pb.Lease_LeaseRevoke_FullMethodName, v3lockpb.Lock_Lock_FullMethodName} {
+			require.False(t, s.rejects(t.Context(), method), method)
+		}
+	})
+}
+
+func TestOverloadRejectsNewWorkButNotReadsOrCleanup(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, puts := &Server{shedders: newShedders(time.Second, zap.NewNop())}, &methodStats{}
+		s.stats.all = map[string]*methodStats{pb.KV_Put_FullMethodName: puts}
+		call := func(method string) error {
+			_, err := s.tap(t.Context(), &tap.Info{FullMethodName: method})
+			return err
+		}
+		timeOut := beginBacklog(t, s.writes)
+		require.NoError(t, call(pb.KV_Put_FullMethodName), "nothing has timed out")
+		timeOut()
 
 		for _, method := range []string{
 			pb.KV_Put_FullMethodName, pb.KV_Txn_FullMethodName, pb.Lease_LeaseGrant_FullMethodName, v3lockpb.Lock_Lock_FullMethodName,

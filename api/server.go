@@ -27,8 +27,6 @@ import (
 	"github.com/kvd-io/kvd/api/usage"
 	"github.com/kvd-io/kvd/internal/admission"
 	"github.com/kvd-io/kvd/internal/admission/memlimit"
-	"github.com/kvd-io/kvd/internal/admission/overload"
-	"github.com/kvd-io/kvd/internal/admission/pressure"
 	"github.com/kvd-io/kvd/internal/net/clientport"
 )
 
@@ -63,7 +61,7 @@ type Server struct {
 	memory     *tenantMemory
 	gateway    *ownGateway
 	grpc       *grpc.Server
-	writes     *overload.Shedder // nil for a tenant, whose concurrency is always limited
+	shedders   // zero for a tenant, whose concurrency is always limited
 	web        *webCalls
 	// inner holds the services that the Lock and Election servers call in process.
 	inner      *inner.Services
@@ -119,7 +117,7 @@ func New(cfg Config) (*Server, error) {
 	s.meters.prepare()
 	s.Count(s.meters.requests[:])
 	if !cfg.Tenancy.Tenant {
-		s.writes = overload.New(s.cfg.RequestTimeout, pressure.Short, s.cfg.Logger)
+		s.shedders = newShedders(s.cfg.RequestTimeout, s.cfg.Logger)
 	}
 	s.grpc = grpc.NewServer(s.options()...)
 	s.web = &webCalls{grpc: s.grpc, cors: cfg.CORS}
@@ -304,7 +302,7 @@ func (s *Server) register() {
 	watches.stopping = s.ctx
 	pb.RegisterWatchServer(outer, &watches)
 	pb.RegisterWatchServer(s.inner, &inside)
-	pb.RegisterLeaseServer(both, &leaseServer{headers: h, leases: s.cfg.Leases, guard: s.cfg.Guard, admit: s.admit, writes: s.writes, stopping: s.ctx})
+	pb.RegisterLeaseServer(both, &leaseServer{headers: h, leases: s.cfg.Leases, guard: s.cfg.Guard, admit: s.admit, shedders: s.shedders, stopping: s.ctx})
 	pb.RegisterClusterServer(outer, &clusterServer{headers: h, membership: s.cfg.Membership})
 	pb.RegisterMaintenanceServer(outer, &maintenanceServer{
 		headers: h, router: s.cfg.Router, storage: s.cfg.Storage, snapshots: s.cfg.Snapshots, guard: s.cfg.Guard, timeout: s.cfg.RequestTimeout,

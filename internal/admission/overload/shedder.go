@@ -13,9 +13,6 @@ import (
 const (
 	// sampleInterval is the shortest duration of a sample. Writes that take longer count as slow.
 	sampleInterval = 100 * time.Millisecond
-	// minBacklog is the lowest limit on the backlog. It keeps batches large, and keeps the member
-	// with the lowest latency from taking all of the cluster's capacity.
-	minBacklog = 256
 	// A write is prompt if it takes at most one deadlineShare-th of its deadline.
 	deadlineShare = 8
 	// There is no overload for promptFor after a prompt write.
@@ -28,11 +25,21 @@ const (
 	maxOverload = 5 * time.Minute
 )
 
+// Config configures a [Shedder].
+type Config struct {
+	// MinBacklog is the lowest limit on the backlog. It keeps batches large, and keeps the member
+	// with the lowest latency from taking all of the cluster's capacity.
+	MinBacklog int64
+	// Timeout is the server's limit for a request.
+	Timeout time.Duration
+	// Short reports whether the member is short of CPU, disk or memory.
+	Short  func() bool
+	Logger *zap.Logger
+}
+
 // Shedder measures the backlog of a member's writes. A nil Shedder rejects nothing.
 type Shedder struct {
-	timeout  time.Duration
-	pressure func() bool
-	log      *zap.Logger
+	cfg Config
 
 	mu sync.Mutex
 	// begun numbers the writes, and served is a moving average of the numbers of successful ones.
@@ -50,7 +57,7 @@ type Shedder struct {
 	lastPrompt, lastDelayed time.Time
 	// overloadBegan is zero unless there is an overload.
 	overloadBegan, lastRejected time.Time
-	// short is the last result of pressure, which is called only during an overload.
+	// short is the last result of Config.Short, which is called only during an overload.
 	short bool
 }
 
@@ -62,10 +69,9 @@ type sample struct {
 	latency time.Duration
 }
 
-// New returns a Shedder. timeout is the server's limit for a request, and pressure reports whether
-// the member is short of CPU, disk or memory.
-func New(timeout time.Duration, pressure func() bool, log *zap.Logger) *Shedder {
-	return &Shedder{timeout: timeout, pressure: pressure, log: log, sample: sample{began: time.Now()}}
+// New returns a Shedder.
+func New(cfg Config) *Shedder {
+	return &Shedder{cfg: cfg, sample: sample{began: time.Now()}}
 }
 
 // Rejects reports whether to reject a call. A call that is useless without further writes is
@@ -79,7 +85,7 @@ func (s *Shedder) Rejects(ctx context.Context, needsMore bool) bool {
 	if s.overloadBegan.IsZero() {
 		return false
 	}
-	now, left := time.Now(), s.timeout
+	now, left := time.Now(), s.cfg.Timeout
 	if now.Sub(s.lastRejected) > calmTime || now.Sub(s.overloadBegan) > maxOverload {
 		s.overloadBegan = time.Time{}
 		return false
@@ -104,9 +110,9 @@ func (s *Shedder) Rejects(ctx context.Context, needsMore bool) bool {
 // many writes in flight. A member that is short of resources only pays for their goroutines.
 func (s *Shedder) limit(wait time.Duration) int64 {
 	if s.short {
-		return max(minBacklog, int64(s.rate*min(wait, sampleInterval).Seconds()))
+		return max(s.cfg.MinBacklog, int64(s.rate*min(wait, sampleInterval).Seconds()))
 	}
-	return minBacklog + int64(s.rate*wait.Seconds())
+	return s.cfg.MinBacklog + int64(s.rate*wait.Seconds())
 }
 
 // backlog estimates the number of writes that will finish before a new one.
@@ -137,7 +143,7 @@ func (w Write) End(ctx context.Context, err error) {
 	if s == nil {
 		return
 	}
-	took, allowed := time.Since(w.began), s.timeout
+	took, allowed := time.Since(w.began), s.cfg.Timeout
 	now := w.began.Add(took)
 	if took > sampleInterval {
 		if deadline, ok := ctx.Deadline(); ok {
@@ -180,10 +186,10 @@ func (s *Shedder) endSampleIfDue(now time.Time) {
 		}
 	}
 	allSlow := s.slowing >= 2 && s.lastDelayed.After(s.lastPrompt) && now.Sub(s.lastPrompt) >= promptFor
-	if s.overloadBegan.IsZero() && allSlow && s.backlog() > minBacklog && last.timedOut >= max(last.succeeded/10, minTimeouts) {
+	if s.overloadBegan.IsZero() && allSlow && s.backlog() > s.cfg.MinBacklog && last.timedOut >= max(last.succeeded/10, minTimeouts) {
 		s.overloadBegan, s.lastRejected = now, now
-		s.log.Warn("the cluster is overloaded and writes miss their deadlines, so this member rejects the excess",
+		s.cfg.Logger.Warn("the cluster is overloaded and writes miss their deadlines, so this member rejects the excess",
 			zap.Int64("running-writes", s.running))
 	}
-	s.short = !s.overloadBegan.IsZero() && s.pressure()
+	s.short = !s.overloadBegan.IsZero() && s.cfg.Short()
 }

@@ -14,8 +14,9 @@ import (
 )
 
 const (
-	capacity = 1000 // writes per second
-	deadline = 2 * time.Second
+	capacity   = 1000 // writes per second
+	minBacklog = 256
+	deadline   = 2 * time.Second
 )
 
 // server serves writes in arrival order, including those whose clients have given up.
@@ -31,7 +32,7 @@ type server struct {
 func withServer(t *testing.T, test func(*testing.T, *server)) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &server{}
-		s.Shedder = New(7*time.Second, s.busy.Load, zap.NewNop())
+		s.Shedder = New(Config{MinBacklog: minBacklog, Timeout: 7 * time.Second, Short: s.busy.Load, Logger: zap.NewNop()})
 		defer s.calls.Wait()
 		test(t, s)
 	})
