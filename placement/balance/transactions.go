@@ -2,8 +2,9 @@ package balance
 
 import "time"
 
-// A cross-shard transaction is several times cheaper if one member owns all its shards. The
-// balancer therefore keeps the shards that such transactions use on the sequencer's member.
+// A cross-shard transaction takes one round trip instead of three if one member owns all its
+// shards. The balancer therefore keeps the shards that such transactions use on the sequencer's
+// member.
 
 const (
 	// A shard counts as "transactional" when its rate of cross-shard transactions reaches both
