@@ -12,6 +12,7 @@ import (
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/placement/sequencer"
 	"github.com/kvd-io/kvd/shard/ownership"
+	"github.com/kvd-io/kvd/version"
 )
 
 // sequencing connects the sequencer and its client to raft and to the other members.
@@ -49,6 +50,7 @@ func newSequencing(l *local) *sequencing {
 		Stats:       &l.stats,
 		Closed:      make(chan struct{}),
 		Quorum:      cfg.ReadMode == ReadQuorum,
+		MayOverlap:  func() bool { return l.View().Level() >= version.Level9 },
 	}
 	return s
 }
@@ -61,6 +63,14 @@ func (n *Node) Allocate(ctx context.Context, count int, auth uint64) (ownership.
 		return ownership.Grant{}, fmt.Errorf("placement: allocation of %d revisions", count)
 	}
 	return n.sequencing.ask(ctx, int64(count), auth)
+}
+
+// OverlapRoundTrip implements [ownership.OverlappingSequencer].
+func (n *Node) OverlapRoundTrip() time.Duration { return n.sequencing.client.OverlapRoundTrip() }
+
+// BeginAllocate implements [ownership.OverlappingSequencer].
+func (n *Node) BeginAllocate(count int, auth uint64) func(context.Context) (ownership.Grant, error) {
+	return n.sequencing.client.BeginAllocate(count, auth)
 }
 
 // Current returns the largest assigned revision, as of a time after the call began. It waits for a
@@ -228,4 +238,7 @@ func (s *sequencing) runWindow() {
 	}
 }
 
-var _ ownership.Sequencer = (*Node)(nil)
+var (
+	_ ownership.Sequencer            = (*Node)(nil)
+	_ ownership.OverlappingSequencer = (*Node)(nil)
+)

@@ -73,7 +73,8 @@ const (
 	//   - A backup's recorded progress never moves back below the history floor.
 	Level8
 	// Level9 extends parallel commits to shards with different owners, and to bulk deletes. No
-	// transaction begins an anchor commit from this level on.
+	// transaction begins an anchor commit from this level on. A member's requests for revisions may
+	// overlap.
 	Level9
 
 	// Newest is the highest compatibility level that this build supports.

@@ -35,9 +35,10 @@ const (
 
 // Client is one member's connection to the sequencer. It has two independent message streams
 // (lanes): the main lane for revisions, and the probe lane for reading the sequencer's clock. Each
-// lane has at most one message in flight, and batches the requests that arrive meanwhile into its
+// lane usually has one message in flight, and batches the requests that arrive meanwhile into its
 // next message. An idle client sends immediately. Requests for the current revision bypass the
-// lanes while a remote sequencer responds normally (see readings).
+// lanes while a remote sequencer responds normally (see readings). [Client.BeginAllocate] adds
+// further messages to the main lane.
 //
 // Rules:
 //
@@ -46,7 +47,7 @@ const (
 //  2. A message on the main lane keeps its number when it is resent, so the same sequencer, or its
 //     successor after a graceful handover, returns the same revisions. A probe assigns nothing, so
 //     it gets a new number each time and serves all callers that are waiting by then.
-//  3. A response counts only if it has the number of the message in flight. Late responses are
+//  3. A response counts only if it has the number of a message in flight. Late responses are
 //     dropped, because their callers have been served.
 //  4. The main lane serves its callers in order of arrival: each caller gets the result that it
 //     would get if the callers were served one by one.
@@ -78,6 +79,11 @@ type Client struct {
 	// The client then sends one request for the current revision at a time, instead of pipelining
 	// them.
 	Quorum bool
+	// MayOverlap reports whether all members understand overlapping requests for revisions. It is
+	// called with the client's lock held. If it is nil, requests do not overlap.
+	MayOverlap func() bool
+	// roundTrip is the result of OverlapRoundTrip.
+	roundTrip atomic.Int64
 	// clock replaces time.Now in tests.
 	clock func() time.Time
 
@@ -90,12 +96,16 @@ type Client struct {
 	}
 }
 
+// laneState describes a lane's queue and its oldest unanswered message.
 type laneState struct {
+	overlapState
 	queue []*waiter
 	// inFlight holds the callers that wait for the response to the current message, in order.
 	inFlight []*waiter
 	busy     bool
 	ask      Ask
+	// sent is when the message was first sent to another member.
+	sent time.Time
 	// target is the member that the message was last sent to, and epoch is the epoch in which that
 	// member was believed to be the sequencer.
 	target, epoch uint64
@@ -145,6 +155,10 @@ func (c *Client) Request(ctx context.Context, l Lane, n int64, auth uint64) (own
 	if err != nil {
 		return ownership.Grant{}, err
 	}
+	return c.wait(ctx, l, w)
+}
+
+func (c *Client) wait(ctx context.Context, l Lane, w *waiter) (ownership.Grant, error) {
 	select {
 	case o := <-w.done:
 		w.done = invariants.RecycleChan(w.done)
@@ -235,13 +249,22 @@ func (c *Client) leave(l Lane, w *waiter, err error) (ownership.Grant, error) {
 }
 
 // nextLocked batches the callers that are queued on the message stream l into a new message. It
-// returns false if no caller is queued or a message is still in flight. Callers that request new
-// revisions share a message only if they have the same auth version.
+// returns false if no caller is queued or a message is still in flight.
 func (c *Client) nextLocked(l Lane) bool {
 	ls := &c.mu.lanes[l]
 	if ls.busy || len(ls.queue) == 0 {
 		return false
 	}
+	ls.ask, ls.inFlight = c.batchLocked(l, ls.ask.Number+1, ls.inFlight[:0])
+	ls.busy = true
+	ls.tries, ls.resent, ls.floor = 0, false, 0
+	return true
+}
+
+// batchLocked moves waiters from the queue to callers, and returns their message. Callers that
+// request new revisions share a message only if they have the same auth version.
+func (c *Client) batchLocked(l Lane, number uint64, callers []*waiter) (Ask, []*waiter) {
+	ls := &c.mu.lanes[l]
 	count, taken, auth := int64(0), 0, uint64(0)
 	for _, w := range ls.queue {
 		if count+w.n > maxCount || (count > 0 && w.n > 0 && w.auth != auth) {
@@ -254,15 +277,12 @@ func (c *Client) nextLocked(l Lane) bool {
 		count += w.n
 		taken++
 	}
-	ls.inFlight = append(ls.inFlight[:0], ls.queue[:taken]...)
+	callers = append(callers, ls.queue[:taken]...)
 	rest := copy(ls.queue, ls.queue[taken:])
 	clear(ls.queue[rest:])
 	ls.queue = ls.queue[:rest]
-	ls.busy = true
-	ls.tries, ls.resent = 0, false
-	ls.ask = Ask{lane: l, Incarnation: c.Incarnation, Number: ls.ask.Number + 1, Count: count, auth: auth}
 	c.Stats.Messages.Add(1)
-	return true
+	return Ask{lane: l, Incarnation: c.Incarnation, Number: number, Count: count, auth: auth}, callers
 }
 
 // drive sends the current batch of requests on the message stream l to the sequencer. A sequencer
@@ -285,6 +305,9 @@ func (c *Client) drive(l Lane) {
 			return
 		}
 		if target != c.Me {
+			if !ls.resent {
+				ls.sent = c.now()
+			}
 			c.armLocked(l, c.retryAfter(l))
 		}
 		c.mu.Unlock()
@@ -297,6 +320,8 @@ func (c *Client) drive(l Lane) {
 		case !now:
 			if target == c.Me {
 				c.await(l, a.Number)
+			} else if l == MainLane {
+				c.postAfter(a.Number)
 			}
 			return
 		case !c.answerFrom(&out, epoch):
@@ -450,6 +475,7 @@ func (c *Client) Answer(a *Answer) {
 	if c.answerFrom(a, epoch) {
 		c.drive(a.lane)
 	}
+	c.overlap()
 }
 
 // answerFrom processes a response from the sequencer, and reports whether the client has a message
@@ -459,7 +485,11 @@ func (c *Client) Answer(a *Answer) {
 func (c *Client) answerFrom(a *Answer, known uint64) bool {
 	c.mu.Lock()
 	ls := &c.mu.lanes[a.lane]
-	if !ls.busy || a.number != ls.ask.Number || a.incarnation != c.Incarnation {
+	if a.incarnation == c.Incarnation && ls.keepEarly(a) {
+		c.mu.Unlock()
+		return false
+	}
+	if !ls.busy || a.number != ls.ask.Number || a.incarnation != c.Incarnation || ls.superseded(a) {
 		c.mu.Unlock()
 		c.Stats.Late.Add(1)
 		return false
@@ -480,22 +510,38 @@ func (c *Client) answerFrom(a *Answer, known uint64) bool {
 		c.backOffLocked(a.lane)
 		return false
 	}
+	defer c.mu.Unlock()
+	c.deliverLocked(a)
+	for len(ls.behind) > 0 {
+		if a = ls.promote(a); a == nil {
+			if ls.awaitingResponse {
+				c.armLocked(MainLane, c.RetryAfter)
+			}
+			// A local sequencer gets one message at a time.
+			return ls.target == c.Me
+		}
+		c.deliverLocked(a)
+	}
 	if ls.timer != nil {
 		ls.timer.Stop()
 	}
 	ls.busy = false
+	return c.nextLocked(a.lane)
+}
+
+// deliverLocked serves the callers of a lane's oldest message.
+func (c *Client) deliverLocked(a *Answer) {
+	ls := &c.mu.lanes[a.lane]
 	c.countLocked(a.lane, -len(ls.inFlight))
 	if a.lane == MainLane {
 		c.allowReadingsLocked()
+		c.measureLocked()
 	}
 	for i, w := range ls.inFlight {
 		// This never blocks: the channel has a buffer of one, and each waiter gets one outcome.
 		w.done <- a.outcomeFor(w)
 		ls.inFlight[i] = nil
 	}
-	ready := c.nextLocked(a.lane)
-	c.mu.Unlock()
-	return ready
 }
 
 // outcomeFor extracts one caller's result from the response to a batch of requests.

@@ -2,8 +2,8 @@
 // group, the client that every member uses to reach it, and the frames between the two.
 //
 // The sequencer picks the next revision from memory. The client batches the requests of a member's
-// callers. It has one request for revisions in flight at a time, while requests for the current
-// revision may overlap (readings.go). Neither knows about raft: package placement tells the
+// callers. Requests for revisions overlap on long links (overlap.go), and those for the current
+// revision on any link (readings.go). Neither knows about raft: package placement tells the
 // sequencer what was applied and proposes the revision windows that it requests. [SequencerCore]
 // runs the same logic on a clock that the caller controls.
 //
@@ -30,6 +30,26 @@
 //     that is sent again gets the same revisions.
 //  4. Only a process whose claim has applied, and that has given no clock reading in that epoch,
 //     responds with "not yet serving".
+//
+// # Overlapping requests
+//
+// From level 9 on, a member with a long round trip to the sequencer has up to eight requests for
+// revisions in flight. Its callers still get increasing revisions in the order of their calls, and
+// no revision is skipped unless the member or the sequencer fails:
+//
+//  1. Messages have consecutive numbers. All but the oldest unanswered one are marked as following
+//     their predecessors. The sequencer answers a marked message only after its predecessor: it
+//     queues the message if the predecessor is queued, and otherwise ignores it. So one sequencer
+//     assigns revisions in the order of the numbers.
+//  2. The sequencer saves every response that the member may lack (saved.go). An unmarked message
+//     proves that all earlier responses have arrived, and a marked one that all but seven have. A
+//     planned handover passes the saved responses on, so both sequencers act as one. Below level 9
+//     no message is marked, and a handover has one response per member, as older releases expect.
+//  3. The client serves callers in the order of the numbers. A retry repeats all unanswered
+//     messages. The oldest is unmarked, so a sequencer without saved responses can start there.
+//  4. After a crash, the successor may answer a message before the failed sequencer's response to
+//     the next message is processed. The client drops that response, because its revisions are
+//     smaller, and takes the successor's.
 //
 // # Lock order
 //

@@ -44,7 +44,13 @@ type Ask struct {
 	// auth is the auth version at which the callers that request revisions were authorized, or
 	// ownership.AuthExempt if they need no authorization.
 	auth uint64
+	// follows means that the member still waits for the response to the previous number.
+	follows bool
 }
+
+// followsLane is the lane byte of a request on [MainLane] that has Ask.follows set. It is sent from
+// level 9 on.
+const followsLane = 0x80
 
 // verdict is the status of a response.
 type verdict uint8
@@ -111,7 +117,11 @@ const maxCount = 1 << 24
 
 // AppendAsk encodes a request to the sequencer.
 func AppendAsk(b []byte, a *Ask) []byte {
-	b = append(b, FrameAsk, byte(a.lane))
+	lane := byte(a.lane)
+	if a.follows {
+		lane = followsLane
+	}
+	b = append(b, FrameAsk, lane)
 	b = binary.AppendUvarint(b, a.Incarnation)
 	b = binary.AppendUvarint(b, a.Number)
 	b = binary.AppendUvarint(b, uint64(a.Count))
@@ -123,6 +133,9 @@ func DecodeAsk(b []byte) (Ask, error) {
 	r := reader{b: b}
 	r.kind(FrameAsk)
 	a := Ask{lane: Lane(r.byte()), Incarnation: r.uvarint(), Number: r.uvarint()}
+	if a.lane == followsLane {
+		a.lane, a.follows = MainLane, true
+	}
 	count := r.uvarint()
 	a.auth = r.uvarint()
 	if err := r.end(); err != nil {

@@ -14,6 +14,7 @@ var frameSamples = [][]byte{
 	AppendAsk(nil, &Ask{lane: MainLane, Incarnation: math.MaxUint64, Number: 7, Count: 3}),
 	AppendAsk(nil, &Ask{lane: ProbeLane, Incarnation: 1, Number: 1}),
 	AppendAsk(nil, &Ask{lane: MainLane, Incarnation: 1, Number: 7, Count: 3, auth: 12}),
+	AppendAsk(nil, &Ask{lane: MainLane, Incarnation: 1, Number: 8, Count: 3, follows: true}),
 	AppendAnswer(nil, &Answer{incarnation: 5, number: 9, first: 2}),
 	AppendAnswer(nil, &Answer{verdict: refused, incarnation: 5, number: 9, first: 2, stamp: ownership.Stamp{AuthVersion: 9}}),
 	AppendAnswer(nil, &Answer{lane: ProbeLane, verdict: answered, incarnation: 5, number: 9, first: math.MaxInt64,

@@ -3,12 +3,14 @@ package sequencer
 import (
 	"slices"
 	"time"
+
+	"github.com/kvd-io/kvd/shard/ownership"
 )
 
 // readings pipelines requests for the current revision to a remote sequencer. Each such message is
 // called a reading.
 //
-// The client also has two message streams (lanes) with one message in flight each. The main lane
+// The client also has two message streams (lanes), which retry their messages. The main lane
 // requests revisions. The probe lane sends probes, which request the time on the sequencer's clock.
 // Readings are encoded as probes, because every kvd release includes the current revision in its
 // response to a probe. Readings assign no revisions, so they need no order among themselves or with
@@ -69,6 +71,9 @@ const (
 func (a *Ask) slot() uint64 {
 	if a.lane == ProbeLane && a.Number > firstReading {
 		return uint64(lanes) + a.Number%maxReadings
+	}
+	if a.follows {
+		return uint64(lanes) + maxReadings + a.Number%ownership.MaxOverlap
 	}
 	return uint64(a.lane)
 }

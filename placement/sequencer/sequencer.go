@@ -100,7 +100,7 @@ type Sequencer struct {
 		leased       bool
 		begin, lease time.Duration
 
-		answers map[uint64]lastAnswer
+		answers map[uint64]savedAnswers
 		parked  []parked
 		// arrivals counts the requests that have been queued in the field "parked". Each queued
 		// request gets the new count as its arrival number.
@@ -145,14 +145,6 @@ const (
 	// Closed means that this process has stopped serving as the sequencer in its current epoch.
 	Closed
 )
-
-// lastAnswer is the sequencer's last response to a member's request for revisions. It is kept so
-// that a retry gets the same revisions. A rejected request is recorded with a count that is lower
-// than the requested number of revisions.
-type lastAnswer struct {
-	incarnation, number uint64
-	first, count        int64
-}
 
 // parked is a queued request that waits until the lease is renewed or more revisions are reserved.
 type parked struct {
@@ -229,9 +221,9 @@ func (s *Sequencer) claimedLocked(v *clusterstate.View, now time.Duration) {
 	if !direct {
 		s.mu.next, s.mu.inherited = v.WindowEnd, v.WindowEnd-1
 		s.mu.used = false
-		s.mu.answers = map[uint64]lastAnswer{}
+		s.mu.answers = map[uint64]savedAnswers{}
 		for _, a := range v.Released.GetAnswers() {
-			s.mu.answers[a.Member] = lastAnswer{a.Incarnation, a.Number, a.First, int64(a.Count)}
+			s.mu.answers[a.Member] = append(s.mu.answers[a.Member], savedAnswer{a.Incarnation, a.Number, a.First, int64(a.Count)})
 		}
 	}
 	s.mu.phase = Claimed
@@ -348,7 +340,7 @@ func (s *Sequencer) wakeDriverLocked(now time.Duration) {
 
 // Take processes a request and returns its response. ok is false if there is no immediate response.
 // In that case the request was either queued, to be answered later through Reply, or ignored
-// because a newer request from the same member has already been answered.
+// because it is out of order.
 func (s *Sequencer) Take(from uint64, a Ask) (out Answer, ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -360,13 +352,12 @@ func (s *Sequencer) Take(from uint64, a Ask) (out Answer, ok bool) {
 		return Answer{lane: a.lane, verdict: notServing, incarnation: a.Incarnation, number: a.Number,
 			stamp: ownership.Stamp{SeqEpoch: s.mu.epoch}}, true
 	}
-	if a.lane == MainLane {
-		if last, ok := s.mu.answers[from]; ok && last.incarnation == a.Incarnation && a.Number < last.number {
-			return Answer{}, false
-		}
+	inOrder := s.mu.answers[from].inOrder(a)
+	if !inOrder && !followsParked(s.mu.parked, from, a) {
+		return Answer{}, false
 	}
 	now := s.Clock()
-	if !s.Quorum && s.leasedLocked(now) {
+	if inOrder && !s.Quorum && s.leasedLocked(now) {
 		if out, ok := s.answerLocked(from, a, now); ok {
 			s.wakeDriverLocked(now)
 			return out, true
@@ -396,14 +387,15 @@ func (s *Sequencer) redirectLocked(a Ask) Answer {
 }
 
 // answerLocked builds the response to a request. It returns false if too few reserved revisions
-// remain for the request. The caller must have checked the lease.
+// remain for the request. The caller must have checked the lease and the request's order.
 func (s *Sequencer) answerLocked(from uint64, a Ask, now time.Duration) (Answer, bool) {
 	out := Answer{lane: a.lane, verdict: answered, incarnation: a.Incarnation, number: a.Number, stamp: s.stampLocked(now)}
 	if a.lane == ProbeLane {
 		out.first = s.mu.next
 		return out, true
 	}
-	if last, ok := s.mu.answers[from]; ok && last.incarnation == a.Incarnation && last.number == a.Number {
+	saved := s.mu.answers[from]
+	if last, ok := saved.find(a); ok {
 		out.first = last.first
 		if last.count < a.Count {
 			out.verdict = refused
@@ -414,7 +406,7 @@ func (s *Sequencer) answerLocked(from uint64, a Ask, now time.Duration) (Answer,
 	if a.Count > 0 && s.refusesLocked(a.auth) {
 		// Assign nothing, and record the refusal so that retries get the same response.
 		out.verdict, out.first = refused, s.mu.next
-		s.mu.answers[from] = lastAnswer{a.Incarnation, a.Number, out.first, 0}
+		s.mu.answers[from] = saved.add(a, out.first, 0)
 		return out, true
 	}
 	if s.mu.limit-s.mu.next < a.Count {
@@ -422,7 +414,7 @@ func (s *Sequencer) answerLocked(from uint64, a Ask, now time.Duration) (Answer,
 	}
 	out.first = s.mu.next
 	s.advanceLocked(a.Count)
-	s.mu.answers[from] = lastAnswer{a.Incarnation, a.Number, out.first, a.Count}
+	s.mu.answers[from] = saved.add(a, out.first, a.Count)
 	return out, true
 }
 
@@ -481,16 +473,21 @@ func (s *Sequencer) serveLocked(now time.Duration, upTo uint64) (out []outgoing)
 }
 
 func (s *Sequencer) answerParkedLocked(now time.Duration, upTo uint64) (out []outgoing) {
-	s.mu.parked = slices.DeleteFunc(s.mu.parked, func(p parked) bool {
-		if p.arrival > upTo {
-			return false
+	kept := s.mu.parked[:0]
+	for _, p := range s.mu.parked {
+		if !s.mu.answers[p.from].inOrder(p.ask) {
+			if !followsParked(kept, p.from, p.ask) {
+				continue
+			}
+		} else if p.arrival <= upTo {
+			if a, ok := s.answerLocked(p.from, p.ask, now); ok {
+				out = append(out, outgoing{p.from, a})
+				continue
+			}
 		}
-		a, ok := s.answerLocked(p.from, p.ask, now)
-		if ok {
-			out = append(out, outgoing{p.from, a})
-		}
-		return ok
-	})
+		kept = append(kept, p)
+	}
+	s.mu.parked = kept
 	return out
 }
 
@@ -690,10 +687,11 @@ func (s *Sequencer) Close() (rel *kvdpb.PlacementRelease, ok bool) {
 	s.mu.leased = false
 	rel = &kvdpb.PlacementRelease{Epoch: s.mu.epoch, NextRevision: s.mu.next}
 	for _, member := range slices.Sorted(maps.Keys(s.mu.answers)) {
-		a := s.mu.answers[member]
-		rel.Answers = append(rel.Answers, &kvdpb.SequencerAnswer{
-			Member: member, Incarnation: a.incarnation, Number: a.number, First: a.first, Count: uint64(a.count),
-		})
+		for _, a := range s.mu.answers[member] {
+			rel.Answers = append(rel.Answers, &kvdpb.SequencerAnswer{
+				Member: member, Incarnation: a.incarnation, Number: a.number, First: a.first, Count: uint64(a.count),
+			})
+		}
 	}
 	out := s.redirectParkedLocked()
 	s.mu.Unlock()

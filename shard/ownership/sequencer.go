@@ -2,6 +2,7 @@ package ownership
 
 import (
 	"context"
+	"time"
 )
 
 // Grant is a sequencer response.
@@ -31,4 +32,20 @@ type Sequencer interface {
 	// sequencer has claimed the placement group but does not serve yet. A new owner calls it while
 	// it waits for earlier read leases to expire.
 	Probe(ctx context.Context) (Stamp, error)
+}
+
+// MaxOverlap is the most requests for revisions that a member has in flight. The sequencer saves as
+// many responses per member, so a larger value needs a new compatibility level.
+const MaxOverlap = 8
+
+// OverlappingSequencer is an optional interface of a [Sequencer].
+//
+// Without it, the owners on a member fall back to one call of Allocate at a time.
+type OverlappingSequencer interface {
+	// OverlapRoundTrip returns the round-trip time to the sequencer if requests for revisions
+	// should overlap, and otherwise 0.
+	OverlapRoundTrip() time.Duration
+	// BeginAllocate starts an Allocate of at least one revision without blocking. The caller must
+	// call wait once. A later call gets larger revisions, even if this one has no result yet.
+	BeginAllocate(n int, auth uint64) (wait func(context.Context) (Grant, error))
 }

@@ -86,6 +86,8 @@ var scenarios = []scenario{
 	{name: "grow-after-shrink", members: 2, shards: 2, flags: []string{"--read-mode=quorum"}, story: growAfterShrinking},
 	{name: "dense-revisions", members: 4, shards: 2, together: true, story: operateWithoutFaults},
 	{name: "dense-revisions-spread", members: 4, shards: 4, story: operateWithoutFaults},
+	{name: "dense-revisions-far", members: 4, shards: 4, story: operateOnLongLinks},
+	{name: "overlapping-revisions", members: 3, shards: 3, story: overlapRevisionRequests},
 	groupScenario("group-late-part", delayPart),
 	groupScenario("group-lost-part", losePart),
 	groupScenario("group-lost-response", loseStageResponse),

@@ -23,7 +23,8 @@ import (
 //
 // There is no timer: a round starts as soon as a pipeline has joined, with all that have joined by
 // then. Pipelines that join during the sequencer request form the next round. If CPU is scarce and
-// fewer writes than usual have arrived, other runnable goroutines go first (yield).
+// fewer writes than usual have arrived, other runnable goroutines go first (yield). If the
+// sequencer is far away, rounds overlap and start at even intervals instead (overlap.go).
 //
 // # Invariants
 //
@@ -48,6 +49,8 @@ type GroupCommitter struct {
 		waiting []*Pipeline
 		running bool
 		delay   decisionDelay
+		// joined is signaled when a pipeline joins. It is nil unless rounds overlap.
+		joined chan struct{}
 		// cancelRequest cancels the running sequencer request, and is nil if there is none.
 		// Pipeline.asks is set in each pipeline that shares the request.
 		cancelRequest context.CancelFunc
@@ -87,6 +90,9 @@ func (c *GroupCommitter) joinLocked(p *Pipeline) {
 		p.joined = true
 		c.mu.waiting = append(c.mu.waiting, p)
 		c.startLocked()
+		if c.mu.joined != nil && len(c.mu.joined) == 0 {
+			c.mu.joined <- struct{}{}
+		}
 	}
 }
 
@@ -105,20 +111,30 @@ func (c *GroupCommitter) run() {
 	for {
 		c.yield()
 		c.mu.Lock()
-		all, c.mu.waiting = c.mu.waiting, all[:0]
-		for _, p := range all {
-			p.joined = false
-		}
+		all = c.takeWaitingLocked(all)
 		running := len(all) > 0
 		c.mu.running = running
 		c.mu.Unlock()
 		if !running {
 			return
 		}
-		participants = c.runRound(all, participants[:0])
-		clear(participants)
+		if s := all[0].overlapping; c.overlapInterval(s) > 0 {
+			c.runOverlapping(s, all)
+		} else {
+			participants = c.runRound(all, participants[:0])
+			clear(participants)
+		}
 		clear(all)
 	}
+}
+
+// takeWaitingLocked returns the pipelines that have joined, and reuses spare for the next ones.
+func (c *GroupCommitter) takeWaitingLocked(spare []*Pipeline) (all []*Pipeline) {
+	all, c.mu.waiting = c.mu.waiting, spare[:0]
+	for _, p := range all {
+		p.joined = false
+	}
+	return all
 }
 
 // yield gives up the CPU a few times if fewer writes than usual have arrived. The clients of the
@@ -144,26 +160,7 @@ func (c *GroupCommitter) noteRoundSize(writes int) {
 // runRound performs one group commit. It proposes the pipelines' writes, and then the commit
 // decisions that are due and were not sent with those.
 func (c *GroupCommitter) runRound(all []*Pipeline, participants []participant) []participant {
-	var due []*Pipeline
-	count := 0
-	for _, p := range all {
-		p.turn.Lock()
-		writes, ticket, decisionDue := p.gather()
-		if len(writes) > 0 {
-			participants = append(participants, participant{p: p, writes: writes, ticket: ticket})
-			count += countRevisions(writes)
-			continue
-		}
-		p.turn.Unlock()
-		// A reservation may have waited for writes that were all canceled.
-		p.grantReservation()
-		if decisionDue {
-			due = append(due, p)
-		}
-	}
-	if count > 0 {
-		c.noteRoundSize(count)
-	}
+	participants, due := c.gather(all, participants, false)
 	for rest := participants; len(rest) > 0; {
 		n := shareable(rest)
 		c.requestRevisions(rest[:n])
@@ -172,6 +169,32 @@ func (c *GroupCommitter) runRound(all []*Pipeline, participants []participant) [
 	}
 	c.sendDecisions(due)
 	return participants
+}
+
+// gather appends the pipelines that have writes to participants, and keeps their turns. It also
+// returns the other pipelines whose commit decisions are due.
+func (c *GroupCommitter) gather(all []*Pipeline, participants []participant, overlap bool) (_ []participant, due []*Pipeline) {
+	count := 0
+	for _, p := range all {
+		p.takeTurn()
+		writes, ticket, decisionDue := p.gather(overlap)
+		if len(writes) > 0 {
+			participants = append(participants, participant{p: p, writes: writes, ticket: ticket})
+			count += countRevisions(writes)
+			continue
+		}
+		p.releaseTurn()
+		// A reservation may have waited for writes that were all canceled.
+		p.grantReservation()
+		// If a request is in flight, the decision is sent with its writes.
+		if decisionDue && p.turns == 0 {
+			due = append(due, p)
+		}
+	}
+	if count > 0 {
+		c.noteRoundSize(count)
+	}
+	return participants, due
 }
 
 // shareable returns how many participants, from the start of the slice, can share one sequencer
@@ -197,17 +220,25 @@ const maxAllocate = 1 << 14
 func (c *GroupCommitter) requestRevisions(participants []participant) {
 	first := participants[0].writes[0]
 	if first.Foreign != nil {
-		participants[0].batch = participants[0].p.launch(participants[0].writes, participants[0].ticket)
+		launchAll(participants, ownership.Grant{}, nil, false)
 		return
 	}
-	count := 0
+	ctx, end := c.begin(participants)
+	grant, err := participants[0].p.env.Sequencer.Allocate(ctx, totalRevisions(participants), first.Auth)
+	givenUp := ctx.Err() != nil
+	end()
+	launchAll(participants, grant, err, givenUp)
+}
+
+func totalRevisions(participants []participant) (count int) {
 	for i := range participants {
 		count += countRevisions(participants[i].writes)
 	}
-	ctx, end := c.begin(participants)
-	grant, err := participants[0].p.env.Sequencer.Allocate(ctx, count, first.Auth)
-	givenUp := ctx.Err() != nil
-	end()
+	return count
+}
+
+// launchAll puts the participants' writes in flight, unless their request has failed with err.
+func launchAll(participants []participant, grant ownership.Grant, err error, givenUp bool) {
 	for i := range participants {
 		a := &participants[i]
 		switch {
@@ -215,6 +246,8 @@ func (c *GroupCommitter) requestRevisions(participants []participant) {
 			a.p.failOldAuth(a.writes)
 		case err != nil:
 			a.p.requeue(a.writes, givenUp)
+		case a.writes[0].Foreign != nil:
+			a.batch = a.p.launch(a.writes, a.ticket)
 		default:
 			a.p.env.Observe(grant.Stamp)
 			for _, w := range a.writes {
@@ -269,15 +302,15 @@ func (c *GroupCommitter) ended(p *Pipeline) {
 	}
 }
 
-// propose proposes the log entries of the pipelines that take part in a group commit. It unlocks
-// each pipeline's mutex Pipeline.turn, which the caller has locked.
+// propose proposes the log entries of the pipelines that take part in a group commit. It releases
+// each pipeline's turn, which the caller has taken.
 func (c *GroupCommitter) propose(participants []participant) {
 	for i := range participants {
 		a := &participants[i]
 		if b := a.batch; b != nil && (b.lazy == nil || a.p.propose(b.lazy)) {
 			a.p.propose(b)
 		}
-		a.p.turn.Unlock()
+		a.p.releaseTurn()
 	}
 	c.mu.Lock()
 	for i := range participants {

@@ -51,6 +51,20 @@
 // Rejected alternative: a caller that finds the pipeline idle could propose on its own goroutine.
 // That saves one hop for a single client, but halves the batch size with many clients.
 //
+// # Overlapping requests
+//
+// If the sequencer is far away, the committer starts up to eight group commits per round trip,
+// without waiting for the earlier responses (overlap.go). The invariants hold for these reasons:
+//
+//   - One goroutine begins the requests, and proposes their writes in the same order. A later
+//     request gets larger revisions ([ownership.OverlappingSequencer]).
+//   - The committer holds a pipeline's turn until its last request has ended, so no step comes
+//     between them. Barriers and reservations wait for all requests that have begun.
+//   - A pipeline begins no further request while a reservation, a step or a repeated proposal
+//     waits. Each of those therefore still waits for at most one round trip.
+//   - A request may fail while a later one succeeds. The writes of both hold their latches, so
+//     they do not depend on each other.
+//
 // # What it must never do
 //
 // It must never call a Sender, or a Step's Done, while holding its lock, and it must never block

@@ -1,6 +1,9 @@
 package pipeline
 
-import "github.com/kvd-io/kvd/internal/base/invariants"
+import (
+	"github.com/kvd-io/kvd/internal/base/invariants"
+	"github.com/kvd-io/kvd/shard/ownership"
+)
 
 // checkTurn asserts that the mutex p.turn is locked. It cannot tell whether the caller is the
 // goroutine that locked it.
@@ -14,7 +17,7 @@ func (p *Pipeline) checkLaunchLocked() {
 	p.checkTurn()
 	n := len(p.mu.inflight)
 	b := p.mu.inflight[n-1]
-	invariants.Assert(p.mu.asking == 0, "pipeline: batch %d overtakes writes that are requesting revisions", b.seq)
+	invariants.Assert(p.mu.asking == 0 || b.ticket < p.mu.asking, "pipeline: batch %d overtakes writes that are requesting revisions", b.seq)
 	if n > 1 {
 		before := p.mu.inflight[n-2]
 		invariants.Assert(before.seq < b.seq && before.ticket <= b.ticket,
@@ -27,7 +30,9 @@ func (p *Pipeline) checkLaunchLocked() {
 		if b.lazy != nil {
 			n--
 		}
-		invariants.Assert(n <= max(maxPacedDepth, p.env.Limits.Depth), "pipeline: %d batches are in flight", n)
+		// Since this batch left the queue, each earlier request may have added steps and writes.
+		const overlapped = 2 * (ownership.MaxOverlap - 1)
+		invariants.Assert(n <= max(maxPacedDepth, p.env.Limits.Depth)+overlapped, "pipeline: %d batches are in flight", n)
 	case b.steps != nil && b.steps[len(b.steps)-1].Prepare.GetStaged() != nil:
 		invariants.Assert(len(p.mu.held) == p.mu.passable+1, "pipeline: batch %d is staged while the queue is held", b.seq)
 		invariants.Assert(!p.mu.lazyDecision, "pipeline: batch %d overtakes a decision", b.seq)

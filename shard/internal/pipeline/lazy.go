@@ -128,7 +128,7 @@ func (p *Pipeline) decisionDueLocked() bool { return p.mu.lazyDecision && p.mu.e
 func (c *GroupCommitter) sendDecisions(due []*Pipeline) {
 	var participants []participant
 	for _, p := range due {
-		p.turn.Lock()
+		p.takeTurn()
 		p.mu.Lock()
 		a := participant{p: p}
 		if p.decisionDueLocked() && !p.mu.paused {
@@ -140,7 +140,7 @@ func (c *GroupCommitter) sendDecisions(due []*Pipeline) {
 			// Skip this pipeline. If it still has a decision to send, it is backing off or has
 			// other steps queued ahead of the decision. The pipeline's own goroutine then sends the
 			// decision.
-			p.turn.Unlock()
+			p.releaseTurn()
 			continue
 		}
 		participants = append(participants, a)

@@ -93,7 +93,11 @@ func (p *Pipeline) paceDueLocked() bool {
 	if bytes >= l.Depth*l.BatchBytes {
 		return false
 	}
-	wait := interval - p.env.Now().Sub(p.mu.inflight[len(p.mu.inflight)-1].launched)
+	last := p.mu.overlapFrom
+	if last.IsZero() {
+		last = p.mu.inflight[len(p.mu.inflight)-1].launched
+	}
+	wait := interval - p.env.Now().Sub(last)
 	if wait > 0 && !c.armed {
 		c.armed = true
 		time.AfterFunc(wait, func() {

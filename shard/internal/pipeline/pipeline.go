@@ -3,6 +3,7 @@ package pipeline
 import (
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -11,18 +12,25 @@ import (
 	"github.com/kvd-io/kvd/internal/base/backoff"
 	"github.com/kvd-io/kvd/internal/base/invariants"
 	"github.com/kvd-io/kvd/multiraft"
+	"github.com/kvd-io/kvd/shard/ownership"
 )
 
 // Pipeline assigns revisions to the writes of a shard's owner and proposes them to the shard's raft
 // log. It exists for one period of ownership ([Tenure]).
 type Pipeline struct {
 	env Env
+	// overlapping is env.Sequencer, or nil if its requests cannot overlap.
+	overlapping ownership.OverlappingSequencer
 	// wake wakes the pipeline's goroutine.
 	wake chan struct{}
 	// turn is the mutex that a goroutine must hold to request revisions or to propose for this
 	// pipeline. It is locked before all other locks. No function that is called under it locks it
 	// again.
 	turn sync.Mutex
+	// turns counts the rounds for which the committer holds turn. Only its goroutine uses turns.
+	turns int
+	// turnWanted counts the calls of send that wait for turn.
+	turnWanted atomic.Int32
 	// These flags record the pipeline's state in the [GroupCommitter], and the committer's mutex
 	// guards them:
 	//   - joined: the pipeline waits for the next group commit.
@@ -85,9 +93,13 @@ type Pipeline struct {
 		paused, moved bool
 
 		// ticket is a counter that numbers the batches in the order in which they request
-		// revisions. asking is the number of the batch whose sequencer request is running, or 0.
+		// revisions. asking is the oldest batch whose sequencer request is running, or 0. requests
+		// counts such batches, whose numbers are consecutive.
 		ticket, asking uint64
-		waiting        []barrier
+		requests       int
+		// overlapFrom is when the last request began, or zero if no request may overlap it.
+		overlapFrom time.Time
+		waiting     []barrier
 	}
 }
 
@@ -119,7 +131,10 @@ const (
 )
 
 // New returns a pipeline, which does nothing before Run.
-func New(env Env) *Pipeline { return &Pipeline{env: env, wake: make(chan struct{}, 1)} }
+func New(env Env) *Pipeline {
+	overlapping, _ := env.Sequencer.(ownership.OverlappingSequencer)
+	return &Pipeline{env: env, overlapping: overlapping, wake: make(chan struct{}, 1)}
+}
 
 // Kick wakes the pipeline to check for work.
 func (p *Pipeline) Kick() {
@@ -262,7 +277,7 @@ func (p *Pipeline) heldLocked() bool { return len(p.mu.held) > p.mu.passable }
 
 // openLocked reports whether the committer may request revisions for this pipeline.
 func (p *Pipeline) openLocked() bool {
-	return !p.mu.stopped && !p.mu.paused && p.mu.asking == 0 && !p.heldLocked() && !p.ownWorkLocked() && !p.reservationDueLocked()
+	return !p.mu.stopped && !p.mu.paused && p.mayAskLocked() && !p.heldLocked() && !p.ownWorkLocked() && !p.reservationDueLocked()
 }
 
 // writesReadyLocked reports whether the next batch of writes may be sent.
@@ -438,7 +453,7 @@ func (p *Pipeline) Backlog() Backlog {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return Backlog{
-		Queued: len(p.mu.queue), Steps: len(p.mu.steps), Batches: len(p.mu.inflight) + int(min(p.mu.asking, 1)),
+		Queued: len(p.mu.queue), Steps: len(p.mu.steps), Batches: len(p.mu.inflight) + p.mu.requests,
 		Barriers: len(p.mu.waiting), Gated: len(p.mu.gated), Absorbing: p.mu.absorb != nil,
 	}
 }

@@ -17,7 +17,11 @@ import (
 // completes a merge, and steps of cross-shard transactions. The [GroupCommitter] proposes the
 // queued writes.
 func (p *Pipeline) send() {
-	p.turn.Lock()
+	if !p.turn.TryLock() {
+		p.turnWanted.Add(1)
+		p.turn.Lock()
+		p.turnWanted.Add(-1)
+	}
 	proposed := false
 	for {
 		b := p.unproposed()
@@ -86,8 +90,8 @@ func (p *Pipeline) unproposed() *batch {
 
 // gather takes the next batch of writes off the queue, skipping canceled writes, and records that
 // the batch is requesting revisions. It also reports whether a delayed commit decision
-// ([Step.Lazy]) must be sent now.
-func (p *Pipeline) gather() (writes []*Write, ticket uint64, decisionDue bool) {
+// ([Step.Lazy]) must be sent now. overlap allows further requests behind this one.
+func (p *Pipeline) gather(overlap bool) (writes []*Write, ticket uint64, decisionDue bool) {
 	l := &p.env.Limits
 	var gone []*Write
 	p.mu.Lock()
@@ -113,11 +117,10 @@ func (p *Pipeline) gather() (writes []*Write, ticket uint64, decisionDue bool) {
 			p.openGateLocked()
 		}
 		if len(writes) > 0 {
-			p.mu.ticket++
-			p.mu.asking = p.mu.ticket
+			ticket = p.beginRequestLocked(overlap, size)
 		}
 	}
-	ticket, decisionDue = p.mu.asking, p.decisionDueLocked()
+	decisionDue = p.decisionDueLocked()
 	p.mu.Unlock()
 	for _, w := range gone {
 		w.Sender.Abandon(w.Ctx.Err())
@@ -130,7 +133,7 @@ func (p *Pipeline) gather() (writes []*Write, ticket uint64, decisionDue bool) {
 func (p *Pipeline) launch(writes []*Write, ticket uint64) *batch {
 	b := &batch{ticket: ticket, writes: writes}
 	p.mu.Lock()
-	p.mu.asking = 0
+	p.endRequestLocked()
 	// If the pipeline has stopped while a cross-shard transaction is undecided, fail the writes.
 	// They must follow that transaction's commit decision in the log, but Stop has dropped the
 	// queued decisions.
@@ -214,7 +217,7 @@ func nameWriters(txns []command.Txn, writes []*Write) {
 // revisions.
 func (p *Pipeline) failOldAuth(writes []*Write) {
 	p.mu.Lock()
-	p.mu.asking = 0
+	p.endRequestLocked()
 	p.wakeBarriersLocked()
 	p.mu.Unlock()
 	for _, w := range writes {
@@ -228,7 +231,7 @@ func (p *Pipeline) failOldAuth(writes []*Write) {
 // (givenUp), and otherwise after a delay.
 func (p *Pipeline) requeue(writes []*Write, givenUp bool) {
 	p.mu.Lock()
-	p.mu.asking = 0
+	p.endRequestLocked()
 	p.wakeBarriersLocked()
 	stopped := p.mu.stopped
 	if !stopped {
