@@ -1319,7 +1319,8 @@ func (x *ExtendWindow) GetSeq() uint64 {
 }
 
 // PlacementRelease is a graceful handover of the sequencer. It holds the exact next revision, which
-// becomes the end of the window, and the last response to each member.
+// becomes the end of the window, and the last response to each member. From level 9 on, it has up
+// to eight consecutive responses per member, in order.
 type PlacementRelease struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Epoch         uint64                 `protobuf:"varint,1,opt,name=epoch,proto3" json:"epoch,omitempty"`
@@ -1380,7 +1381,7 @@ func (x *PlacementRelease) GetAnswers() []*SequencerAnswer {
 	return nil
 }
 
-// SequencerAnswer is the sequencer's last response to a member. It is kept so that a retried
+// SequencerAnswer is a response of the sequencer to a member. It is kept so that a retried
 // request gets the same revisions.
 type SequencerAnswer struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`

@@ -138,7 +138,7 @@ func countAtRemoteOwner(s *spread) {
 	}
 	reads, puts := concurrentLoad{"reads", remote, remoteKeys, get}, concurrentLoad{"puts", remote, remoteKeys, timedPut}
 	s.checkMedian(reads, roundTrip, 1.5)
-	s.checkMedian(puts, roundTrip, 4.4)
+	s.checkMedian(puts, roundTrip, 2.6)
 	puts.name = "puts next to reads"
 	for _, key := range remoteKeys {
 		s.working.Go(func() {
