@@ -35,7 +35,7 @@
 //
 // From level 9 on, a member with a long round trip to the sequencer has up to eight requests for
 // revisions in flight. Its callers still get increasing revisions in the order of their calls, and
-// no revision is skipped unless the member or the sequencer fails:
+// no revision is skipped unless the member or the sequencer fails, or a shard loses its owner:
 //
 //  1. Messages have consecutive numbers. All but the oldest unanswered one are marked as following
 //     their predecessors. The sequencer answers a marked message only after its predecessor: it

@@ -208,10 +208,11 @@ type overloadSample struct {
 }
 
 // missed lists the goals that the system missed. Latency is back to normal if nothing fails, and
-// p90 is at most twice the normal p90 plus one pause of the CPU quota.
+// p50 and p90 are at most twice their normal values plus one pause of the CPU quota.
 func (s *overloadSample) missed() (goals []string) {
 	slow := func(p *phaseResult) bool {
-		return p.failed > 0 || p.latency.quantile(0.9) > 2*s.normal.latency.quantile(0.9)+quotaPeriod
+		above := func(q float64) bool { return p.latency.quantile(q) > 2*s.normal.latency.quantile(q)+quotaPeriod }
+		return p.failed > 0 || above(0.5) || above(0.9)
 	}
 	if s.normal.failed > 0 {
 		goals = append(goals, "normal load")

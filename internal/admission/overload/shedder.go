@@ -17,6 +17,8 @@ const (
 	deadlineShare = 8
 	// There is no overload for promptFor after a prompt write.
 	promptFor = time.Second
+	// Nothing is rejected once the backlog has been short for backlogFor.
+	backlogFor = time.Second
 	// minTimeouts is the number of timeouts in one sample below which they may be a coincidence.
 	minTimeouts = 8
 	// An overload ends when nothing has been rejected for calmTime. It also ends after maxOverload,
@@ -57,6 +59,8 @@ type Shedder struct {
 	lastPrompt, lastDelayed time.Time
 	// overloadBegan is zero unless there is an overload.
 	overloadBegan, lastRejected time.Time
+	// lastBacklog is when a call last found the backlog at half of its limit or more.
+	lastBacklog time.Time
 	// short is the last result of Config.Short, which is called only during an overload.
 	short bool
 }
@@ -98,7 +102,11 @@ func (s *Shedder) Rejects(ctx context.Context, needsMore bool) bool {
 	if needsMore {
 		limit /= 2
 	}
-	if s.backlog()+s.accepted >= limit {
+	// Accepted calls may never write. They must not keep the overload going without a real backlog.
+	if s.backlog() >= limit/2 {
+		s.lastBacklog = now
+	}
+	if s.backlog()+s.accepted >= limit && now.Sub(s.lastBacklog) < backlogFor {
 		s.lastRejected = now
 		return true
 	}

@@ -101,6 +101,17 @@ func TestResourcePressureShortensTheBacklog(t *testing.T) {
 	})
 }
 
+func TestCallsThatNeverWriteDoNotProlongAnOverload(t *testing.T) {
+	withServer(t, func(t *testing.T, s *server) {
+		_, rejected := s.offer(2*capacity, 10, 0)
+		require.NotZero(t, rejected)
+		time.Sleep(deadline)
+		for range 10 * minBacklog {
+			require.False(t, s.Rejects(t.Context(), false))
+		}
+	})
+}
+
 func TestClientsThatMeetTheirDeadlinesAreNeverRejected(t *testing.T) {
 	withServer(t, func(t *testing.T, s *server) {
 		const clients, writes = capacity * 19 / 10, 5

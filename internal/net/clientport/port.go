@@ -238,7 +238,10 @@ func (p *Port) identify(raw net.Conn, known func() error) error {
 	if err := raw.SetDeadline(time.Now().Add(sniffTimeout)); err != nil {
 		return err
 	}
-	conn, secure := net.Conn(&batchingConn{Conn: raw}), p.TLS != nil
+	conn, secure := raw, p.TLS != nil
+	if p.GRPC != nil {
+		conn = &batchingConn{Conn: raw}
+	}
 	if secure && p.Plain {
 		begun, err := peek(conn, 1)
 		if err != nil {

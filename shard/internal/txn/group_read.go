@@ -23,7 +23,7 @@ const (
 	// maxGroupScanBytes limits a range that a local coordinator reads on demand.
 	maxGroupScanBytes = 256 << 10
 	// scanTimeout ends a scan of many rows that returns few, such as one over deleted keys. The
-	// store checks it only every few hundred rows, so small ranges pass even on a slow machine.
+	// store checks it once per few hundred rows, so it rarely ends a small scan on a slow machine.
 	scanTimeout = 25 * time.Millisecond
 	// valueOverhead is the memory that a key needs in a response, apart from its name and value.
 	valueOverhead = 128
@@ -92,8 +92,13 @@ type groupReader struct {
 	timedOut bool
 }
 
-// readTxn reads all keys of a transaction, or only its heads if they are too large.
+// readTxn reads all keys of a transaction, or only its heads if they are too large. After another
+// transaction's slow scan, a transaction with a range waits for the next group.
 func (r *groupReader) readTxn(txn *kvdpb.GroupTxn, reply *kvdpb.GroupTxnReply) (err error) {
+	if r.timedOut && slices.ContainsFunc(txn.Keys, func(k *kvdpb.KeyAccess) bool { return !spanOf(k).IsKey() }) {
+		reply.Status = kvdpb.GroupTxnReply_FULL
+		return nil
+	}
 	limit := r.bytes + maxTxnReadBytes
 	for _, k := range txn.Keys {
 		if reply.Values, err = r.read(reply.Values, spanOf(k), mvcc.RangeOptions{KeysOnly: !k.Values}, limit); err != nil {
@@ -150,9 +155,6 @@ func (r *groupReader) scan(span keyspace.Span, o mvcc.RangeOptions, limit int) (
 }
 
 func (r *groupReader) limitTime(scan func(context.Context) error) error {
-	if r.timedOut {
-		return nil
-	}
 	ctx, cancel := context.WithTimeout(r.ctx, scanTimeout)
 	defer cancel()
 	err := scan(ctx)

@@ -26,9 +26,10 @@ func (endlessScans) Range(ctx context.Context, span keyspace.Span, _ mvcc.RangeO
 func TestSlowScansDelayAGroupOnceAndReturnNoPartialRange(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, began := groupReader{stored: endlessScans{}, ctx: t.Context()}, time.Now()
-		for range 3 {
-			reply := &kvdpb.GroupTxnReply{HeadsOnly: true}
+		for _, want := range []kvdpb.GroupTxnReply_Status{kvdpb.GroupTxnReply_READY, kvdpb.GroupTxnReply_FULL} {
+			reply := &kvdpb.GroupTxnReply{Status: kvdpb.GroupTxnReply_READY, HeadsOnly: true}
 			require.NoError(t, r.readTxn(&kvdpb.GroupTxn{Keys: []*kvdpb.KeyAccess{{Start: userKeys.Start, End: userKeys.End}}}, reply))
+			require.Equal(t, want, reply.Status)
 			require.True(t, reply.HeadsOnly)
 			require.Empty(t, reply.Values)
 		}
