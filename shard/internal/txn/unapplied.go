@@ -15,7 +15,7 @@ import (
 //
 // A group releases its latches when its commit is queued, one Raft round before it is applied. So
 // competing writes commit in consecutive entries. During that round, Table.unapplied points to
-// the writes, and whoever has waited for latches must do one of two things:
+// the writes, and a request that has waited for latches must do one of two things:
 //
 //   - Read through a [Reader], which shows the writes on top of the store.
 //   - Wait until they are applied (AfterApplied, AwaitApplied).
