@@ -32,6 +32,7 @@ import (
 // implementations are stubs that must not be called.
 func withAllFeatures(t *testing.T) Config {
 	cfg := newFixture(t, nil).server.cfg
+	cfg.Usage = nil // the fixture's server is running this recorder
 	users, err := auth.NewService(auth.Config{Placement: newFakeUsers(t), Token: "simple"})
 	require.NoError(t, err)
 	t.Cleanup(users.Close)

@@ -1,8 +1,10 @@
 package usage
 
 import (
+	"cmp"
 	"context"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
@@ -40,7 +42,7 @@ type Recorder struct {
 
 	cfg       Config
 	heat      *heat.Recorder
-	durations [][2]*histogram.Histogram
+	durations atomic.Pointer[[][2]*histogram.Histogram]
 }
 
 // New returns a recorder. The caller must call Run.
@@ -59,8 +61,8 @@ func New(cfg Config) *Recorder {
 }
 
 // Count gives the recorder the latency histograms that it reports from: one pair per method, for
-// failed and for successful calls. Count must be called before the first report.
-func (r *Recorder) Count(durations [][2]*histogram.Histogram) { r.durations = durations }
+// failed and for successful calls. Until Count is called, reports show no requests.
+func (r *Recorder) Count(durations [][2]*histogram.Histogram) { r.durations.Store(&durations) }
 
 // Run does the recorder's background work, such as computing rates and saving files, until ctx is
 // canceled.
@@ -113,7 +115,7 @@ func (r *Recorder) Work() *kvdpb.Work {
 	w := &kvdpb.Work{}
 	var counts []uint64
 	var bounds []time.Duration
-	for _, method := range r.durations {
+	for _, method := range *cmp.Or(r.durations.Load(), new([][2]*histogram.Histogram)) {
 		for ok, h := range method {
 			one := h.Snapshot()
 			w.Requests += one.Count
