@@ -76,7 +76,8 @@ type Batch struct {
 	Messages []raftpb.Message
 	Member   uint64
 	Now      time.Time
-	// NewSender is set if the batch has the first incoming message from some remote replica.
+	// NewSender is set if the batch has a message from a replica whose address Dragonboat may not
+	// know yet.
 	NewSender bool
 	// Err is why an outgoing batch cannot be sent, or why an incoming message was rejected.
 	Err error
@@ -133,6 +134,11 @@ func (c *Chain) Receive(b Batch) Batch {
 		if receive := filters[i].receive; receive != nil {
 			b = receive(c, b)
 		}
+	}
+	// Dragonboat learns a sender's address only from a message that passes all filters. Without the
+	// leader's address, a joining replica could never respond.
+	if b.NewSender {
+		c.recordSenders(b)
 	}
 	return b
 }

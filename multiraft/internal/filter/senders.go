@@ -43,8 +43,8 @@ func (c *Chain) checkSenders(b Batch) Batch {
 	return b
 }
 
-// checkSender reports whether a member may send messages on behalf of a replica, and whether this
-// is the first such message.
+// checkSender reports whether a member may send messages on behalf of a replica, and whether none
+// of these messages has been delivered yet.
 func (c *Chain) checkSender(member uint64, from replicaKey) (accepted, first bool, err error) {
 	if local := c.cfg.Replica(from.shard); local != nil && local.ID == from.replica {
 		return false, false, fmt.Errorf("multiraft: replica %d of shard %d is this member's own", from.replica, from.shard)
@@ -63,15 +63,23 @@ func (c *Chain) checkSender(member uint64, from replicaKey) (accepted, first boo
 	case home != member:
 		return false, false, fmt.Errorf("multiraft: replica %d of shard %d is on member %016x", from.replica, from.shard, home)
 	}
-	if c.cfg.Replica(from.shard) != nil {
-		c.senders.mu.Lock()
-		defer c.senders.mu.Unlock()
-		if c.senders.shards[from.shard] == nil {
-			c.senders.shards[from.shard] = map[uint64]uint64{}
-		}
-		c.senders.shards[from.shard][from.replica] = member
-	}
 	return true, true, nil
+}
+
+// recordSenders remembers the member of each replica whose first message is being delivered.
+func (c *Chain) recordSenders(b Batch) {
+	c.senders.mu.Lock()
+	defer c.senders.mu.Unlock()
+	for i := range b.Messages {
+		m := &b.Messages[i]
+		if c.cfg.Replica(m.ShardID) == nil {
+			continue
+		}
+		if c.senders.shards[m.ShardID] == nil {
+			c.senders.shards[m.ShardID] = map[uint64]uint64{}
+		}
+		c.senders.shards[m.ShardID][m.From] = b.Member
+	}
 }
 
 func (s *senders) forget(shard uint64) {

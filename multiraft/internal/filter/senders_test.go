@@ -2,6 +2,7 @@ package filter
 
 import (
 	"testing"
+	"time"
 
 	"github.com/lni/dragonboat/v4/raftpb"
 	"github.com/stretchr/testify/require"
@@ -48,4 +49,19 @@ func TestMessagesAreAcceptedOnlyFromMemberThatHostsReplica(t *testing.T) {
 	require.NoError(t, err)
 	_, err = heard(30, 4)
 	require.ErrorContains(t, err, "is on member")
+}
+
+// A joining replica has no membership yet, so it can respond only if Dragonboat has learned the
+// leader's address from a message.
+func TestSenderIsNewUntilOneOfItsMessagesIsDelivered(t *testing.T) {
+	entries := raftpb.Message{Type: raftpb.Replicate, ShardID: 7, From: leaderID, To: 1}
+	heartbeat := raftpb.Message{Type: raftpb.Heartbeat, ShardID: 7, From: leaderID, To: 1}
+	otherShard := raftpb.Message{Type: raftpb.Heartbeat, ShardID: 8, From: leaderID, To: 1}
+	for _, first := range [][]raftpb.Message{{entries}, {entries, otherShard}} {
+		h, now := newTestHost(t), time.Now()
+		h.cfg.Paused = func(uint64) bool { return true }
+		require.Len(t, h.Receive(batch(now, first...)).Messages, len(first)-1)
+		require.True(t, h.Receive(batch(now, heartbeat)).NewSender)
+		require.False(t, h.Receive(batch(now, heartbeat)).NewSender)
+	}
 }
