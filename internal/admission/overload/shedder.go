@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -17,8 +18,11 @@ const (
 	deadlineShare = 8
 	// There is no overload for promptFor after a prompt write.
 	promptFor = time.Second
-	// Nothing is rejected once the backlog has been short for backlogFor.
+	// Nothing is rejected once the backlog has been short for backlogFor. After the same time without
+	// a rejection, the backlog may grow to half of a deadline.
 	backlogFor = time.Second
+	// shortInterval is the time between calls of Config.Short, which reads several files.
+	shortInterval = time.Second
 	// minTimeouts is the number of timeouts in one sample below which they may be a coincidence.
 	minTimeouts = 8
 	// An overload ends when nothing has been rejected for calmTime. It also ends after maxOverload,
@@ -42,6 +46,8 @@ type Config struct {
 // Shedder measures the backlog of a member's writes. A nil Shedder rejects nothing.
 type Shedder struct {
 	cfg Config
+	// overloaded changes only under mu.
+	overloaded atomic.Bool
 
 	mu sync.Mutex
 	// begun numbers the writes, and served is a moving average of the numbers of successful ones.
@@ -57,12 +63,13 @@ type Shedder struct {
 	// lastPrompt is when a write last succeeded within one deadlineShare-th of its deadline, and
 	// lastDelayed is when one took longer.
 	lastPrompt, lastDelayed time.Time
-	// overloadBegan is zero unless there is an overload.
+	// overloadBegan is the start of the last overload.
 	overloadBegan, lastRejected time.Time
 	// lastBacklog is when a call last found the backlog at half of its limit or more.
 	lastBacklog time.Time
 	// short is the last result of Config.Short, which is called only during an overload.
-	short bool
+	short   bool
+	shortAt time.Time
 }
 
 // sample describes the writes that have ended since a point in time.
@@ -81,17 +88,14 @@ func New(cfg Config) *Shedder {
 // Rejects reports whether to reject a call. A call that is useless without further writes is
 // rejected at half the backlog, so that those find room.
 func (s *Shedder) Rejects(ctx context.Context, needsMore bool) bool {
-	if s == nil {
+	if s == nil || !s.overloaded.Load() {
 		return false
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.overloadBegan.IsZero() {
-		return false
-	}
 	now, left := time.Now(), s.cfg.Timeout
 	if now.Sub(s.lastRejected) > calmTime || now.Sub(s.overloadBegan) > maxOverload {
-		s.overloadBegan = time.Time{}
+		s.overloaded.Store(false)
 		return false
 	}
 	if deadline, ok := ctx.Deadline(); ok {
@@ -99,6 +103,10 @@ func (s *Shedder) Rejects(ctx context.Context, needsMore bool) bool {
 	}
 	s.endSampleIfDue(now)
 	limit := s.limit(left / deadlineShare)
+	if now.Sub(s.lastRejected) > backlogFor {
+		// The load has dropped. A pause or a burst must not cause rejections while deadlines are safe.
+		limit = s.cfg.MinBacklog + int64(s.rate*left.Seconds()/2)
+	}
 	if needsMore {
 		limit /= 2
 	}
@@ -194,10 +202,13 @@ func (s *Shedder) endSampleIfDue(now time.Time) {
 		}
 	}
 	allSlow := s.slowing >= 2 && s.lastDelayed.After(s.lastPrompt) && now.Sub(s.lastPrompt) >= promptFor
-	if s.overloadBegan.IsZero() && allSlow && s.backlog() > s.cfg.MinBacklog && last.timedOut >= max(last.succeeded/10, minTimeouts) {
+	if !s.overloaded.Load() && allSlow && s.backlog() > s.cfg.MinBacklog && last.timedOut >= max(last.succeeded/10, minTimeouts) {
 		s.overloadBegan, s.lastRejected = now, now
+		s.overloaded.Store(true)
 		s.cfg.Logger.Warn("the cluster is overloaded and writes miss their deadlines, so this member rejects the excess",
 			zap.Int64("running-writes", s.running))
 	}
-	s.short = !s.overloadBegan.IsZero() && s.cfg.Short()
+	if s.overloaded.Load() && now.Sub(s.shortAt) >= shortInterval {
+		s.short, s.shortAt = s.cfg.Short(), now
+	}
 }

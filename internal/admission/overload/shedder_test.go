@@ -149,3 +149,20 @@ func TestCongestedKeyNextToFewHealthyWritesIsNoOverload(t *testing.T) {
 		require.Zero(t, rejected)
 	})
 }
+
+func TestPauseSoonAfterAnOverloadRejectsNothing(t *testing.T) {
+	withServer(t, func(t *testing.T, s *server) {
+		s.busy.Store(true)
+		s.offer(2*capacity, 10, 0)
+		s.offer(capacity/2, 3, 0)
+		s.mu.Lock()
+		s.busyUntil = time.Now().Add(deadline / 3)
+		s.mu.Unlock()
+		_, rejected := s.offer(capacity/2, 3, 0)
+		require.Zero(t, rejected)
+
+		succeeded, rejected := s.offer(2*capacity, 6, 0)
+		require.NotZero(t, rejected)
+		require.Greater(t, succeeded, 6*capacity*9/10, "the overload returns, and needs no timeouts to be detected")
+	})
+}
