@@ -12,6 +12,8 @@ import (
 
 const (
 	overloadShards = 8
+	// fewClients is the first number of clients with which the peak rate is measured.
+	fewClients = 100
 	// overloadGoal is the share of the peak rate that must succeed at twice that rate.
 	overloadGoal = 0.8
 	// recoveryTime is how long after an overload or a stall the latency must be back to normal.
@@ -23,6 +25,9 @@ const (
 	// normalSamples is the number of samples of the normal latency. One is not enough: under the
 	// quota, a garbage collection delays requests by hundreds of milliseconds every few seconds.
 	normalSamples = 4
+	// rateTime is how long the peak rate and the rate under overload are each measured. If it were
+	// shorter, a flush of all memtables would fall into only one of the two measurements.
+	rateTime = 30 * time.Second
 	// maxLag is how late the generator may start operations (p99) in a valid run.
 	maxLag = 100 * time.Millisecond
 )
@@ -36,7 +41,7 @@ type overloadOptions struct {
 func (v *overloadOptions) addFlags(fs *flag.FlagSet) {
 	fs.StringVar(&v.workloads, "overload-workloads", strings.Join(overloadWorkloads, ","), "`workloads` of the overload cell")
 	fs.Float64Var(&v.cores, "overload-cpu", 0.25, "CPU quota of each member in the overload cell, in `cores`; 0 is none")
-	fs.DurationVar(&v.deadline, "overload-deadline", 2*time.Second, "client `deadline` in the overload cell; the overload lasts ten times as long")
+	fs.DurationVar(&v.deadline, "overload-deadline", 2*time.Second, "client `deadline` in the overload cell")
 }
 
 func (v *overloadOptions) check() error {
@@ -77,8 +82,8 @@ func measureOverload(ctx context.Context, o *options, r *report, members int) (e
 		cpu = fmt.Sprintf("%v cores each", o.overload.cores)
 	}
 	show("Overload of %d members with %s, %d shards and a deadline of %v, one run:\n\n", members, cpu, overloadShards, o.overload.deadline)
-	show("| workload | system | peak ops/s | %% of peak at first | %% of peak later | normal p90 ms | after overload | after stall "+
-		"| generator lag ms | foreign %% | goals |\n| --- | --- |%s --- |\n", strings.Repeat(" ---: |", 8))
+	show("| workload | system | peak ops/s | peak after | %% of peak at first | %% of peak later | normal p90 ms | after overload | after stall "+
+		"| generator lag ms | foreign %% | goals |\n| --- | --- |%s --- |\n", strings.Repeat(" ---: |", 9))
 	names, workloads := o.stores(), strings.Split(o.overload.workloads, ",")
 	if o.other != "" {
 		names = append(names, "other")
@@ -93,8 +98,8 @@ func measureOverload(ctx context.Context, o *options, r *report, members int) (e
 				return fmt.Errorf("overload of %s with workload %s: %w", name, workload, err)
 			}
 			p90 := func(p *phaseResult) float64 { return 1000 * p.latency.quantile(0.9).Seconds() }
-			show("| %s | %s | %.0f | %.0f | %.0f | %.0f | %.0f | %.0f | %d | %.0f | %s |\n", workload, name,
-				s.peak, 100*s.onset.goodput/s.peak, 100*s.overload.goodput/s.peak, p90(&s.normal), p90(&s.afterOverload), p90(&s.afterStall),
+			show("| %s | %s | %.0f | %.0f | %.0f | %.0f | %.0f | %.0f | %.0f | %d | %.0f | %s |\n", workload, name,
+				s.peak, s.peakAfter, 100*s.share(&s.onset), 100*s.share(&s.overload), p90(&s.normal), p90(&s.afterOverload), p90(&s.afterStall),
 				s.overload.lag.quantile(0.99).Milliseconds(), 100*s.foreign, s.verdict())
 			if name == kindKvd && len(s.missed()) > 0 {
 				r.missed = append(r.missed, fmt.Sprintf("overload of kvd with workload %s: %s", workload, s.verdict()))
@@ -134,7 +139,7 @@ func overloadFresh(ctx context.Context, o options, quota *runGroup, name, worklo
 	}
 	g := &generator{do: do, deadline: o.overload.deadline}
 	// Writes to an empty store are faster than the system can sustain.
-	g.closedLoop(ctx, 100, 2*sampleTime)
+	g.closedLoop(ctx, fewClients, 2*sampleTime)
 	if quota != nil {
 		if err := quota.limitCPU(s.cluster.Pids(), o.overload.cores); err != nil {
 			return nil, err
@@ -150,19 +155,25 @@ func (s *system) overload(ctx context.Context, g *generator, rtt time.Duration) 
 	if err := before.read(); err != nil {
 		return nil, err
 	}
-	out := &overloadSample{peak: g.closedLoop(ctx, 100, sampleTime)}
+	out := &overloadSample{peak: g.closedLoop(ctx, fewClients, sampleTime)}
 	if out.peak == 0 {
 		return nil, errors.Join(errors.New("no operation succeeded"), g.run(ctx, time.Now()))
 	}
 	// More clients make larger batches. Try as many as wait for a quarter of the deadline.
-	out.peak = max(out.peak, g.closedLoop(ctx, min(maxPending, 1+int(out.peak*g.deadline.Seconds()/4)), 3*sampleTime))
+	clients := min(maxPending, 1+int(out.peak*g.deadline.Seconds()/4))
+	if rate := g.closedLoop(ctx, clients, rateTime/2); rate > out.peak {
+		out.peak = rate
+	} else {
+		clients = fewClients
+		out.peak = max(rate, g.closedLoop(ctx, clients, rateTime/2))
+	}
 	normal := out.peak / 2
 	out.normal = g.slowestSample(ctx, normal)
 	g.openLoop(ctx, []loadPhase{
 		// At twice its capacity, a FIFO queue still meets the deadline for two deadlines. A
 		// system that reacts to timeouts then needs time to clear its backlog.
 		{rate: 2 * out.peak, duration: 4 * g.deadline, into: &out.onset},
-		{rate: 2 * out.peak, duration: 6 * g.deadline, into: &out.overload},
+		{rate: 2 * out.peak, duration: rateTime, into: &out.overload},
 		{rate: normal, duration: recoveryTime},
 		{rate: normal, duration: sampleTime, into: &out.afterOverload},
 	})
@@ -177,6 +188,7 @@ func (s *system) overload(ctx context.Context, g *generator, rtt time.Duration) 
 		{rate: normal, duration: recoveryTime, begin: func() { network.Heal(); network.DelayAll(rtt / 2) }},
 		{rate: normal, duration: sampleTime, into: &out.afterStall},
 	})
+	out.peakAfter = g.closedLoop(ctx, clients, rateTime/2)
 	if err := errors.Join(ctx.Err(), after.read()); err != nil {
 		return nil, err
 	}
@@ -203,9 +215,13 @@ func (g *generator) slowestSample(ctx context.Context, rate float64) (slowest ph
 
 // overloadSample holds the results of one workload on one system.
 type overloadSample struct {
-	peak, foreign                                      float64
+	peak, peakAfter, foreign                           float64
 	normal, onset, overload, afterOverload, afterStall phaseResult
 }
+
+// share returns a phase's rate as a share of the peak rate. That is the mean of the peaks before and
+// after the overload, because the store grows and a shared machine changes its speed.
+func (s *overloadSample) share(p *phaseResult) float64 { return 2 * p.goodput / (s.peak + s.peakAfter) }
 
 // missed lists the goals that the system missed. Latency is back to normal if nothing fails, and
 // p50 and p90 are at most twice their normal values plus one pause of the CPU quota.
@@ -217,10 +233,11 @@ func (s *overloadSample) missed() (goals []string) {
 	if s.normal.failed > 0 {
 		goals = append(goals, "normal load")
 	}
-	if s.overload.goodput < overloadGoal*s.peak {
+	if s.share(&s.overload) < overloadGoal {
 		goals = append(goals, "throughput")
 	}
-	if slow(&s.afterOverload) {
+	// Lasting damage must not pass as a lower peak.
+	if slow(&s.afterOverload) || s.peakAfter < s.peak/2 {
 		goals = append(goals, "overload recovery")
 	}
 	if slow(&s.afterStall) {

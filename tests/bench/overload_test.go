@@ -18,7 +18,7 @@ func TestOpenLoopKeepsItsRateAndCountsFailures(t *testing.T) {
 			}
 			return ctx.Err()
 		}}
-		s := &overloadSample{peak: 500}
+		s := &overloadSample{peak: 500, peakAfter: 500}
 		g.openLoop(t.Context(), []loadPhase{
 			{rate: 100, duration: time.Second, into: &s.normal},
 			{rate: 500, duration: time.Second, into: &s.overload},
