@@ -22,6 +22,8 @@ const leftKey, rightKey, otherKey = 0, 1, 2
 const (
 	// graceTime is how long a reservation outlives the connection to its coordinator.
 	graceTime = 500 * time.Millisecond
+	// stallTime is how long a coordinator waits for a reservation.
+	stallTime = time.Second
 	// inquiryTime is enough for an owner without a decision to query the other shards. It is too
 	// short for a reservation or a connection to time out.
 	inquiryTime = 1500 * time.Millisecond
@@ -197,4 +199,50 @@ func mergeReservedShard(g groupCluster) {
 	time.Sleep(stepTime)
 	steps.pass(2)
 	time.Sleep(inquiryTime)
+}
+
+// delayReservation holds a shard's Acquire step. If the other shard already had its part, it would
+// query the outcome and abort in that time.
+func delayReservation(g groupCluster) {
+	g.holdRequests(g.coordinator, g.right)
+	g.startRequest(g.coordinator, func(c *traffic.Client) history.Request {
+		request, create := putAll(c, []int{leftKey}), c.Put([]byte(traffic.Key(rightKey)+"/new"))
+		request.Txn.Success = append(request.Txn.Success, history.Part(history.Request{Put: create}))
+		return request
+	})
+	time.Sleep(stallTime + inquiryTime)
+}
+
+// askDeposedOwner lets two shards commit a group without its coordinator, and kills their owner.
+// The coordinator then reaches only a former owner that does not know that it was replaced.
+func askDeposedOwner(g groupCluster) {
+	stallRaft(g.round, g.right, nil)
+	g.right.Pause()
+	g.write(g.coordinator, rightKey)
+	g.transfer(rightKey, g.left)
+	// After a transaction with several owners, the sequencer's member coordinates the next one too.
+	g.write(g.coordinator, leftKey, rightKey, otherKey)
+	time.Sleep(stepTime)
+	steps := g.holdRequests(g.coordinator, g.left)
+	g.startRequest(g.coordinator, putting(leftKey, rightKey))
+	steps.pass(stageResponse)
+	time.Sleep(inquiryTime)
+	g.left.Kill()
+	g.Network.ResetEnds(g.coordinator.Machine, g.left.Machine, whole.RequestConns)
+	g.right.Resume()
+	time.Sleep(inquiryTime)
+}
+
+// extendGroup sends two transactions while a group with local owners waits for a latch. The first
+// may join the group. The second may not, because a put has latched one of its keys.
+func extendGroup(g groupCluster) {
+	const freeKey, latchedKey = otherKey + 1, otherKey + 2 // in the same shard as otherKey
+	g.transfer(rightKey, g.coordinator)
+	g.write(g.coordinator, rightKey, otherKey)
+	// The first put holds its latch for one round trip, during which all other requests arrive.
+	g.setRoundTrip(4 * stepTime)
+	for _, keys := range [][]int{{rightKey}, {rightKey, otherKey}, {latchedKey}, {rightKey, freeKey}, {rightKey, latchedKey}} {
+		g.startRequest(g.coordinator, putting(keys...))
+	}
+	g.working.Wait()
 }
