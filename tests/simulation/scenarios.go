@@ -88,6 +88,7 @@ var scenarios = []scenario{
 	{name: "dense-revisions-spread", members: 4, shards: 4, story: operateWithoutFaults},
 	{name: "dense-revisions-far", members: 4, shards: 4, story: operateOnLongLinks},
 	{name: "overlapping-revisions", members: 3, shards: 3, story: overlapRevisionRequests},
+	groupScenario("late-revisions", delayRevisions),
 	groupScenario("group-late-part", delayPart),
 	groupScenario("group-lost-part", losePart),
 	groupScenario("group-lost-response", loseStageResponse),

@@ -8,6 +8,8 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/kvd-io/kvd/placement/sequencer"
+	"github.com/kvd-io/kvd/tests/history"
 	"github.com/kvd-io/kvd/tests/internal/whole"
 	"github.com/kvd-io/kvd/tests/traffic"
 )
@@ -61,4 +63,42 @@ func overlapRevisionRequests(s *spread) {
 	if used := s.get(g.left, firstShardKey).Header.Revision - second; used != second-first+burst {
 		s.Fail("%d puts used %d revisions", second-first+burst, used)
 	}
+}
+
+// delayRevisions delivers a crashed sequencer's responses to overlapping requests, after its
+// successor has answered only the first of those requests.
+func delayRevisions(g groupCluster) {
+	// The left member usually wins the election. Otherwise the responses arrive too late to matter.
+	owner, successor, key := g.right, g.left, traffic.Key(rightKey)
+	put := func(i int) {
+		c := g.newClient(owner)
+		g.must("a put", func(ctx context.Context) error {
+			_, err := g.traffic.Recorder.Do(ctx, c.KV, c.ID, c.Member, history.Request{Put: c.Put(fmt.Append(nil, key, "/", i))})
+			return err
+		})
+	}
+	g.setRoundTrip(roundTrip)
+	for i := range 20 {
+		put(i) // the owner measures the round trip
+	}
+	far, held := whole.Link{Delay: roundTrip / 2}, stalled(whole.RequestConns)
+	held.Delay = far.Delay
+	g.Network.Set(g.coordinator.Machine, owner.Machine, held)
+	g.working.Go(func() { put(0) })
+	time.Sleep(roundTrip / 2)
+	// These puts exceed the revision window, so a sequencer answers them one round trip later.
+	for i := range sequencer.MinWindow {
+		g.working.Go(func() { put(1 + i) })
+	}
+	time.Sleep(3 * roundTrip)
+	g.coordinator.Kill()
+	g.Network.Set(owner.Machine, successor.Machine, held)
+	c := g.newClient(successor)
+	if _, err := c.Do(context.Background(), putAll(c, []int{leftKey})); err != nil {
+		g.Note("%s has not become the sequencer: %v", successor.Name, err)
+	}
+	g.Network.Set(owner.Machine, successor.Machine, far)
+	time.Sleep(roundTrip)
+	g.Network.Set(g.coordinator.Machine, owner.Machine, far)
+	g.working.Wait()
 }
