@@ -81,6 +81,7 @@ var scenarios = []scenario{
 	{name: "round-trips", members: 3, shards: 2, together: true, story: countRoundTrips},
 	{name: "merge-owner-killed", members: 3, shards: 1, together: true, story: killDuringMerge},
 	{name: "blackout-after-move", members: 4, shards: 1, together: true, story: blackoutAfterMove},
+	{name: "move-to-full-disk", members: 4, shards: 4, story: moveToFullDisk},
 	{name: "stop-during-promotion", members: 3, shards: 1, together: true, story: stopDuringPromotion},
 	{name: "power-loss-in-shrink", members: 2, shards: 4, story: powerOffWhileShrinking},
 	{name: "grow-after-shrink", members: 2, shards: 2, flags: []string{"--read-mode=quorum"}, story: growAfterShrinking},
