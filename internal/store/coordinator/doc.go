@@ -24,7 +24,7 @@
 //  7. Once all owners have applied the decision, tell them to remove their records.
 //
 // An owner that gets no decision asks the other shards. It commits if all have staged their parts
-// or one has a commit record, and aborts if one has neither a reservation, a part nor such a
+// or one knows of the commit, and aborts if one has neither a reservation, a part nor a commit
 // record. A shard is identified by its first key, which a split does not move. After a merge, a
 // shard answers for the absorbed shard's key too, but never with its own part.
 //

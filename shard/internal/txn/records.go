@@ -44,8 +44,14 @@ func (x *Table) doInquire(req *Request, q *kvdpb.PartInquire) {
 		p, staged = nil, false
 	}
 	if staged {
+		reply := &kvdpb.PartReply{Outcome: kvdpb.PartReply_STAGED}
+		if p.decided && p.revision != 0 {
+			// Logging the commit may wait for an anchor commit, which may in turn wait for the
+			// asking shard.
+			reply.Outcome, reply.Revision = kvdpb.PartReply_COMMITTED, p.revision
+		}
 		x.mu.Unlock()
-		x.reply(req, &kvdpb.PartReply{Outcome: kvdpb.PartReply_STAGED})
+		x.reply(req, reply)
 		return
 	}
 	pending := p != nil && (p.phase == partCommitting || p.group != nil || !q.GetForce())
