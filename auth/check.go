@@ -149,12 +149,28 @@ func (c *Caller) KV(m proto.Message, keys func(lease int64) ([][]byte, error)) e
 	case *pb.DeleteRangeRequest:
 		return c.delete(m)
 	case *pb.TxnRequest:
-		if err := c.txn(m, keys); err != nil || !reads(m) {
+		if err := c.txn(m, oncePerLease(keys)); err != nil || !reads(m) {
 			return err
 		}
 		return c.checkCurrentRevision()
 	}
 	return rpctypes.ErrGRPCPermissionDenied
+}
+
+// oncePerLease wraps keys to return nothing for a lease that it has listed before, because those
+// keys have passed the check. Each listing queries all shards of the lease.
+func oncePerLease(keys func(int64) ([][]byte, error)) func(int64) ([][]byte, error) {
+	if keys == nil {
+		return nil
+	}
+	listed := map[int64]bool{}
+	return func(lease int64) ([][]byte, error) {
+		if listed[lease] {
+			return nil, nil
+		}
+		listed[lease] = true
+		return keys(lease)
+	}
 }
 
 // checkCurrentRevision rejects a token whose auth revision is older or newer than the current one.

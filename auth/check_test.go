@@ -165,3 +165,26 @@ func TestTokenRevisionMustNotBeStaleAndMustMatchExactlyForReads(t *testing.T) {
 	require.NoError(t, (&Caller{rules: rules, name: "root", revision: present + 1}).Watch(key, nil))
 	require.Equal(t, old, (&Caller{rules: rules, name: "root", revision: present - 1}).Watch(key, nil))
 }
+
+func TestTransactionListsEachLeaseOnce(t *testing.T) {
+	w := newFixture(t, nil)
+	w.user("root", "x", "root")
+	w.role("role")
+	w.grant("role", "w", "", kvdpb.AuthPermission_WRITE)
+	w.user("u", "x", "role")
+	w.turn(true)
+	w.f.catchUp()
+	txn := &pb.TxnRequest{}
+	for _, lease := range []int64{1, 2, 1, 2, 3} {
+		op := put("w")
+		op.GetRequestPut().Lease = lease
+		txn.Success = append(txn.Success, op)
+	}
+	var listed []int64
+	err := w.s.Rules().Named("u").KV(txn, func(lease int64) ([][]byte, error) {
+		listed = append(listed, lease)
+		return map[int64][][]byte{1: {[]byte("w")}, 3: {[]byte("forbidden")}}[lease], nil
+	})
+	require.Equal(t, rpctypes.ErrGRPCPermissionDenied, err)
+	require.Equal(t, []int64{1, 2, 3}, listed)
+}
