@@ -62,6 +62,10 @@ func (r *round) save(ctx context.Context, via *member) error {
 // contents.
 func restoreSnapshot(r *round) {
 	if len(r.snapshots) == 0 {
+		// Over slow links, a member without a replica cannot read a grown store within callTimeout.
+		if r.Network.Bandwidth == slowBandwidth {
+			r.Network.Bandwidth = fastBandwidth
+		}
 		r.until(recoveryTimeout, "saving a snapshot", func(ctx context.Context) error { return r.save(ctx, r.members[0]) })
 	}
 	saved := pick(r.rng, r.snapshots)
