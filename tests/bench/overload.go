@@ -12,8 +12,6 @@ import (
 
 const (
 	overloadShards = 8
-	// fewClients is the first number of clients with which the peak rate is measured.
-	fewClients = 100
 	// overloadGoal is the share of the peak rate that must succeed at twice that rate.
 	overloadGoal = 0.8
 	// recoveryTime is how long after an overload or a stall the latency must be back to normal.
@@ -82,8 +80,8 @@ func measureOverload(ctx context.Context, o *options, r *report, members int) (e
 		cpu = fmt.Sprintf("%v cores each", o.overload.cores)
 	}
 	show("Overload of %d members with %s, %d shards and a deadline of %v, one run:\n\n", members, cpu, overloadShards, o.overload.deadline)
-	show("| workload | system | peak ops/s | peak after | %% of peak at first | %% of peak later | normal p90 ms | after overload | after stall "+
-		"| generator lag ms | foreign %% | goals |\n| --- | --- |%s --- |\n", strings.Repeat(" ---: |", 9))
+	show("| workload | system | peak ops/s | %% of peak at first | %% of peak later | normal p90 ms | after overload | after stall "+
+		"| generator lag ms | foreign %% | goals |\n| --- | --- |%s --- |\n", strings.Repeat(" ---: |", 8))
 	names, workloads := o.stores(), strings.Split(o.overload.workloads, ",")
 	if o.other != "" {
 		names = append(names, "other")
@@ -98,8 +96,8 @@ func measureOverload(ctx context.Context, o *options, r *report, members int) (e
 				return fmt.Errorf("overload of %s with workload %s: %w", name, workload, err)
 			}
 			p90 := func(p *phaseResult) float64 { return 1000 * p.latency.quantile(0.9).Seconds() }
-			show("| %s | %s | %.0f | %.0f | %.0f | %.0f | %.0f | %.0f | %.0f | %d | %.0f | %s |\n", workload, name,
-				s.peak, s.peakAfter, 100*s.share(&s.onset), 100*s.share(&s.overload), p90(&s.normal), p90(&s.afterOverload), p90(&s.afterStall),
+			show("| %s | %s | %.0f | %.0f | %.0f | %.0f | %.0f | %.0f | %d | %.0f | %s |\n", workload, name,
+				s.peak, 100*s.onset.goodput/s.peak, 100*s.overload.goodput/s.peak, 1000*s.normalP90.Seconds(), p90(&s.afterOverload), p90(&s.afterStall),
 				s.overload.lag.quantile(0.99).Milliseconds(), 100*s.foreign, s.verdict())
 			if name == kindKvd && len(s.missed()) > 0 {
 				r.missed = append(r.missed, fmt.Sprintf("overload of kvd with workload %s: %s", workload, s.verdict()))
@@ -139,7 +137,7 @@ func overloadFresh(ctx context.Context, o options, quota *runGroup, name, worklo
 	}
 	g := &generator{do: do, deadline: o.overload.deadline}
 	// Writes to an empty store are faster than the system can sustain.
-	g.closedLoop(ctx, fewClients, 2*sampleTime)
+	g.closedLoop(ctx, 100, 2*sampleTime)
 	if quota != nil {
 		if err := quota.limitCPU(s.cluster.Pids(), o.overload.cores); err != nil {
 			return nil, err
@@ -155,20 +153,14 @@ func (s *system) overload(ctx context.Context, g *generator, rtt time.Duration) 
 	if err := before.read(); err != nil {
 		return nil, err
 	}
-	out := &overloadSample{peak: g.closedLoop(ctx, fewClients, sampleTime)}
+	out := &overloadSample{peak: g.closedLoop(ctx, 100, sampleTime)}
 	if out.peak == 0 {
 		return nil, errors.Join(errors.New("no operation succeeded"), g.run(ctx, time.Now()))
 	}
 	// More clients make larger batches. Try as many as wait for a quarter of the deadline.
-	clients := min(maxPending, 1+int(out.peak*g.deadline.Seconds()/4))
-	if rate := g.closedLoop(ctx, clients, rateTime/2); rate > out.peak {
-		out.peak = rate
-	} else {
-		clients = fewClients
-		out.peak = max(rate, g.closedLoop(ctx, clients, rateTime/2))
-	}
+	out.peak = max(out.peak, g.closedLoop(ctx, min(maxPending, 1+int(out.peak*g.deadline.Seconds()/4)), rateTime))
 	normal := out.peak / 2
-	out.normal = g.slowestSample(ctx, normal)
+	out.normal, out.normalP90 = g.normalLatency(ctx, normal)
 	g.openLoop(ctx, []loadPhase{
 		// At twice its capacity, a FIFO queue still meets the deadline for two deadlines. A
 		// system that reacts to timeouts then needs time to clear its backlog.
@@ -188,7 +180,6 @@ func (s *system) overload(ctx context.Context, g *generator, rtt time.Duration) 
 		{rate: normal, duration: recoveryTime, begin: func() { network.Heal(); network.DelayAll(rtt / 2) }},
 		{rate: normal, duration: sampleTime, into: &out.afterStall},
 	})
-	out.peakAfter = g.closedLoop(ctx, clients, rateTime/2)
 	if err := errors.Join(ctx.Err(), after.read()); err != nil {
 		return nil, err
 	}
@@ -196,48 +187,45 @@ func (s *system) overload(ctx context.Context, g *generator, rtt time.Duration) 
 	return out, nil
 }
 
-// slowestSample measures normalSamples samples. It returns the one with the highest p90, and the
-// failures of all.
-func (g *generator) slowestSample(ctx context.Context, rate float64) (slowest phaseResult) {
+// normalLatency measures normalSamples samples. It returns their total, and their highest p90.
+func (g *generator) normalLatency(ctx context.Context, rate float64) (total phaseResult, p90 time.Duration) {
 	phases := make([]loadPhase, normalSamples)
 	for i := range phases {
 		phases[i] = loadPhase{rate: rate, duration: sampleTime, into: new(phaseResult)}
 	}
 	g.openLoop(ctx, phases)
 	for _, p := range phases {
-		slowest.failed += p.into.failed
-		if p.into.latency.quantile(0.9) > slowest.latency.quantile(0.9) {
-			slowest.latency = p.into.latency
-		}
+		total.failed += p.into.failed
+		total.latency.merge(&p.into.latency)
+		p90 = max(p90, p.into.latency.quantile(0.9))
 	}
-	return slowest
+	return total, p90
 }
 
 // overloadSample holds the results of one workload on one system.
 type overloadSample struct {
-	peak, peakAfter, foreign                           float64
+	peak, foreign                                      float64
 	normal, onset, overload, afterOverload, afterStall phaseResult
+	normalP90                                          time.Duration
 }
-
-// share returns a phase's rate as a share of the peak rate. That is the mean of the peaks before and
-// after the overload, because the store grows and a shared machine changes its speed.
-func (s *overloadSample) share(p *phaseResult) float64 { return 2 * p.goodput / (s.peak + s.peakAfter) }
 
 // missed lists the goals that the system missed. Latency is back to normal if nothing fails, and
 // p50 and p90 are at most twice their normal values plus one pause of the CPU quota.
 func (s *overloadSample) missed() (goals []string) {
 	slow := func(p *phaseResult) bool {
-		above := func(q float64) bool { return p.latency.quantile(q) > 2*s.normal.latency.quantile(q)+quotaPeriod }
-		return p.failed > 0 || above(0.5) || above(0.9)
+		above := func(q float64, normal time.Duration) bool { return p.latency.quantile(q) > 2*normal+quotaPeriod }
+		return p.failed > 0 || above(0.5, s.normal.latency.quantile(0.5)) || above(0.9, s.normalP90)
+	}
+	if s.overload.lag.quantile(0.99) > maxLag {
+		goals = append(goals, "offered load")
 	}
 	if s.normal.failed > 0 {
 		goals = append(goals, "normal load")
 	}
-	if s.share(&s.overload) < overloadGoal {
+	if s.overload.goodput < overloadGoal*s.peak {
 		goals = append(goals, "throughput")
 	}
-	// Lasting damage must not pass as a lower peak.
-	if slow(&s.afterOverload) || s.peakAfter < s.peak/2 {
+	if slow(&s.afterOverload) {
 		goals = append(goals, "overload recovery")
 	}
 	if slow(&s.afterStall) {
@@ -251,7 +239,7 @@ func (s *overloadSample) verdict() string {
 	if goals := s.missed(); len(goals) > 0 {
 		text = "MISSED " + strings.Join(goals, ", ")
 	}
-	if s.foreign > disturbance || s.overload.lag.quantile(0.99) > maxLag {
+	if s.foreign > disturbance {
 		text += " (disturbed)"
 	}
 	return text

@@ -18,7 +18,7 @@ func TestOpenLoopKeepsItsRateAndCountsFailures(t *testing.T) {
 			}
 			return ctx.Err()
 		}}
-		s := &overloadSample{peak: 500, peakAfter: 500}
+		s := &overloadSample{peak: 500}
 		g.openLoop(t.Context(), []loadPhase{
 			{rate: 100, duration: time.Second, into: &s.normal},
 			{rate: 500, duration: time.Second, into: &s.overload},
@@ -31,4 +31,14 @@ func TestOpenLoopKeepsItsRateAndCountsFailures(t *testing.T) {
 			t.Errorf("missed %q, want %q", got, want)
 		}
 	})
+}
+
+func TestSlowBaselineOrLateGeneratorDoesNotMeetOverloadGoals(t *testing.T) {
+	s := &overloadSample{normalP90: 400 * time.Millisecond}
+	s.normal.latency.add(50 * time.Millisecond)
+	s.afterStall.latency.add(700 * time.Millisecond)
+	s.overload.lag.add(time.Second)
+	if got, want := s.missed(), []string{"offered load", "stall recovery"}; !slices.Equal(got, want) {
+		t.Errorf("missed %q, want %q", got, want)
+	}
 }

@@ -18,8 +18,8 @@ const (
 	deadlineShare = 8
 	// There is no overload for promptFor after a prompt write.
 	promptFor = time.Second
-	// Nothing is rejected once the backlog has been short for backlogFor. After the same time without
-	// a rejection, the backlog may grow to half of a deadline.
+	// Nothing is rejected once the backlog has been short for backlogFor. After the same time
+	// without a rejection, the backlog may grow to half of a deadline.
 	backlogFor = time.Second
 	// shortInterval is the time between calls of Config.Short, which reads several files.
 	shortInterval = time.Second
@@ -104,7 +104,7 @@ func (s *Shedder) Rejects(ctx context.Context, needsMore bool) bool {
 	s.endSampleIfDue(now)
 	limit := s.limit(left / deadlineShare)
 	if now.Sub(s.lastRejected) > backlogFor {
-		// The load has dropped. A pause or a burst must not cause rejections while deadlines are safe.
+		// The load has dropped. A pause must not cause rejections while deadlines are safe.
 		limit = s.cfg.MinBacklog + int64(s.rate*left.Seconds()/2)
 	}
 	if needsMore {
