@@ -105,7 +105,13 @@ func (c *checker) deadlines() []int64 {
 // Several operations may fit one revision, so this is bipartite matching with augmenting paths.
 func (c *checker) match(orphans []int64, deletes []*Operation, deadline []int64) map[*Operation]int64 {
 	taken := make(map[*Operation]int64)
+	// A lease cannot end before its last put. If nothing else explains a revision, match accepts
+	// such an end anyway, and checkLeases reports the put.
+	lastPut, acceptEarlyEnd := c.lastPutByLease(), false
 	fits := func(op *Operation, rev int64) bool {
+		if end := op.Request.Revoke; end != nil && rev < lastPut[end.ID] && !acceptEarlyEnd {
+			return false
+		}
 		i, _ := slices.BinarySearch(c.log.Revisions, rev)
 		return op.Call <= deadline[i] && c.producesEvents(op, rev)
 	}
@@ -123,7 +129,9 @@ func (c *checker) match(orphans []int64, deletes []*Operation, deadline []int64)
 		}
 		return false
 	}
-	for _, rev := range orphans {
+	unexplained := slices.DeleteFunc(orphans, func(rev int64) bool { return assign(rev, map[*Operation]bool{}) })
+	acceptEarlyEnd = true
+	for _, rev := range unexplained {
 		if !assign(rev, map[*Operation]bool{}) {
 			c.violate("revision %d belongs to no request: %s", rev, describeEvents(c.log.Events(rev)))
 		}
@@ -132,6 +140,19 @@ func (c *checker) match(orphans []int64, deletes []*Operation, deadline []int64)
 		c.own(rev, op)
 	}
 	return taken
+}
+
+// lastPutByLease returns the last revision that attaches a key to each lease.
+func (c *checker) lastPutByLease() map[int64]int64 {
+	last := map[int64]int64{}
+	for _, rev := range c.log.Revisions {
+		for _, e := range c.log.Events(rev) {
+			if e.Type == mvccpb.Event_PUT {
+				last[e.Kv.Lease] = rev
+			}
+		}
+	}
+	return last
 }
 
 // values returns every value that a request might put. Clients never reuse a value, so a value

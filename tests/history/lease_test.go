@@ -101,6 +101,19 @@ func TestCheckAcceptsValidAndRejectsInvalidLeaseHistories(t *testing.T) {
 			d.do(leased("b", "2", 7))
 			return calls
 		}},
+		{"a lost delete looks like the expiry", "", func(d *fakeStore) []*LeaseCall {
+			calls := []*LeaseCall{d.leaseCall(Grant, 7, 2)}
+			d.do(leased("a", "1", 7))
+			d.advance(3 * time.Second)
+			lost(d.do(del("a", "")))
+			d.do(leased("b", "2", 7))
+			d.do(put("b", "3"))
+			calls = append(calls, d.leaseCall(Grant, 8, 2))
+			d.do(leased("c", "4", 8))
+			d.advance(2 * time.Second)
+			d.do(end(8))
+			return calls
+		}},
 		{"kept alive although revoked", "was kept alive", func(d *fakeStore) []*LeaseCall {
 			calls := []*LeaseCall{d.leaseCall(Grant, 7, 2), d.leaseCall(Revoke, 7, 0)}
 			return append(calls, d.leaseCall(KeepAlive, 7, 2))
