@@ -90,6 +90,30 @@ func (m *Manager) home(d *kvdpb.Descriptor) (member uint64, asked bool) {
 	return 0, false
 }
 
+// firstSequencerTimeout bounds a new shard's wait for a sequencer. In a new cluster, the sequencer
+// begins to serve a few log entries after the shards are described.
+const firstSequencerTimeout = 300 * time.Millisecond
+
+// firstCandidate returns the replica that campaigns at once in a new shard that has no parent. It
+// prefers the member that should own the shard, because a handover would stall the first clients.
+// Members that disagree only cause an ordinary election.
+func (m *Manager) firstCandidate(ctx context.Context, d *kvdpb.Descriptor) uint64 {
+	ctx, cancel := context.WithTimeout(ctx, m.cfg.scaled(firstSequencerTimeout))
+	defer cancel()
+	for delay := backoff.New(time.Millisecond, firstSequencerTimeout/16); len(d.Initial) > 1 && m.placement.Sequencer() == 0; {
+		if !delay.Wait(ctx) {
+			break
+		}
+	}
+	home, _ := m.home(d)
+	for _, r := range d.Initial {
+		if r.Member == home {
+			return r.Replica
+		}
+	}
+	return d.Initial[0].Replica
+}
+
 // away reports whether a shard's ownership should move now, and to which replica. It never moves
 // ownership during a split, a merge or a replica change. If the owner's own replica is being
 // removed, reshape moves the ownership instead.

@@ -126,3 +126,16 @@ func TestOwnershipIsNotTransferredToStoppingMember(t *testing.T) {
 func TestShardRemovedByMergeHasNoCandidateOwners(t *testing.T) {
 	require.Empty(t, assemble(Config{Leaves: none}, nil).successors(nil))
 }
+
+func TestNewShardElectsTheMemberThatShouldOwnIt(t *testing.T) {
+	for _, c := range []struct{ sequencer, preferred, want uint64 }{
+		{sequencer: 20, want: 20},
+		{sequencer: 20, preferred: 30, want: 30},
+		{sequencer: 40, want: 10},
+		{want: 10},
+	} {
+		m := assemble(Config{Member: 10, Placement: &fakePlacement{sequencer: c.sequencer}, Alive: func(uint64) bool { return true }, Leaves: none}, nil)
+		d := &kvdpb.Descriptor{Shard: 2, Replicas: replicas(10, 20, 30), Initial: replicas(10, 20, 30), PreferredOwner: c.preferred}
+		require.Equal(t, d.ReplicaOn(c.want).Replica, m.firstCandidate(t.Context(), d), "%+v", c)
+	}
+}

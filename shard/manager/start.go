@@ -56,9 +56,7 @@ func (m *Manager) start(ctx context.Context, a action) error {
 			for _, r := range desc.Initial {
 				rc.Initial[r.Replica] = r.Member
 			}
-			// In a shard that was not created by a split, the first initial replica starts an
-			// election immediately.
-			rc.QuickFirstElection = a.campaign || (desc.Parent == 0 && desc.Initial[0].Replica == a.replica)
+			rc.QuickFirstElection = a.campaign || (desc.Parent == 0 && m.firstCandidate(ctx, desc) == a.replica)
 		}
 		// Create the store's directory before the raft log. After a restart, a raft log without a
 		// store then always means that the store was lost. A store without a log means that the
