@@ -168,22 +168,17 @@ func TestTokenRevisionMustNotBeStaleAndMustMatchExactlyForReads(t *testing.T) {
 
 func TestTransactionListsEachLeaseOnce(t *testing.T) {
 	w := newFixture(t, nil)
-	w.user("root", "x", "root")
-	w.role("role")
-	w.grant("role", "w", "", kvdpb.AuthPermission_WRITE)
-	w.user("u", "x", "role")
-	w.turn(true)
-	w.f.catchUp()
+	w.enableWithUsers()
 	txn := &pb.TxnRequest{}
 	for _, lease := range []int64{1, 2, 1, 2, 3} {
-		op := put("w")
+		op := put("k")
 		op.GetRequestPut().Lease = lease
 		txn.Success = append(txn.Success, op)
 	}
 	var listed []int64
-	err := w.s.Rules().Named("u").KV(txn, func(lease int64) ([][]byte, error) {
+	err := w.s.Rules().Named("alice").KV(txn, func(lease int64) ([][]byte, error) {
 		listed = append(listed, lease)
-		return map[int64][][]byte{1: {[]byte("w")}, 3: {[]byte("forbidden")}}[lease], nil
+		return map[int64][][]byte{1: {[]byte("k")}, 3: {[]byte("forbidden")}}[lease], nil
 	})
 	require.Equal(t, rpctypes.ErrGRPCPermissionDenied, err)
 	require.Equal(t, []int64{1, 2, 3}, listed)
