@@ -375,6 +375,9 @@ func _[_ any]() {
 	var _ interface{ Barrier(context.Context) error } = new(placement.Node)
 	var _ = placement.Node.Barrier
 	var _ interface {
+		BeginAllocate(int, uint64) func(context.Context) (ownership.Grant, error)
+	} = new(placement.Node)
+	var _ interface {
 		BeginSplit(context.Context, uint64, uint64, []byte) (*kvdpb.Descriptor, error)
 	} = new(placement.Node)
 	var _ interface {
@@ -431,6 +434,7 @@ func _[_ any]() {
 		NoteBackup(context.Context, int64, int64) (int64, error)
 	} = new(placement.Node)
 	var _ interface{ OnLeader() } = new(placement.Node)
+	var _ interface{ OverlapRoundTrip() time.Duration } = new(placement.Node)
 	var _ interface{ PeerDown(uint64) } = new(placement.Node)
 	var _ interface {
 		Probe(context.Context) (ownership.Stamp, error)

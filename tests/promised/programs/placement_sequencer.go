@@ -73,9 +73,14 @@ func _[_ any]() {
 	var _ *chan struct{} = &new(sequencer.Client).Closed
 	var _ *atomic.Int64 = &new(sequencer.Client).Waiting
 	var _ *bool = &new(sequencer.Client).Quorum
+	var _ *func() bool = &new(sequencer.Client).MayOverlap
 	var _ interface{ Answer(*sequencer.Answer) } = new(sequencer.Client)
+	var _ interface {
+		BeginAllocate(int, uint64) func(context.Context) (ownership.Grant, error)
+	} = new(sequencer.Client)
 	var _ interface{ Close() } = new(sequencer.Client)
 	var _ interface{ Kick() } = new(sequencer.Client)
+	var _ interface{ OverlapRoundTrip() time.Duration } = new(sequencer.Client)
 	var _ interface{ PeerDown(uint64) } = new(sequencer.Client)
 	var _ interface {
 		Request(context.Context, sequencer.Lane, int64, uint64) (ownership.Grant, error)

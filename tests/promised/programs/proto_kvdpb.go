@@ -2537,6 +2537,101 @@ func _[_ any]() {
 	var _ interface{ String() string } = new(kvdpb.ForgetMember)
 }
 
+// GroupTxn
+func _[_ any]() {
+	type _ = kvdpb.GroupTxn
+	var _ *[]*kvdpb.KeyAccess = &new(kvdpb.GroupTxn).Keys
+	var _ *[]int64 = &new(kvdpb.GroupTxn).Leases
+	var _ *[]byte = &new(kvdpb.GroupTxn).LatchedBy
+	var _ *bool = &new(kvdpb.GroupTxn).Evaluated
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.GroupTxn)
+	var _ interface{ GetEvaluated() bool } = new(kvdpb.GroupTxn)
+	var _ interface{ GetKeys() []*kvdpb.KeyAccess } = new(kvdpb.GroupTxn)
+	var _ interface{ GetLatchedBy() []byte } = new(kvdpb.GroupTxn)
+	var _ interface{ GetLeases() []int64 } = new(kvdpb.GroupTxn)
+	var _ interface{ ProtoMessage() } = new(kvdpb.GroupTxn)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.GroupTxn)
+	var _ interface{ Reset() } = new(kvdpb.GroupTxn)
+	var _ interface{ String() string } = new(kvdpb.GroupTxn)
+}
+
+// GroupTxnReply
+func _[_ any]() {
+	type _ = kvdpb.GroupTxnReply
+	var _ *kvdpb.GroupTxnReply_Status = &new(kvdpb.GroupTxnReply).Status
+	var _ *[]*kvdpb.PartValue = &new(kvdpb.GroupTxnReply).Values
+	var _ *bool = &new(kvdpb.GroupTxnReply).HeadsOnly
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.GroupTxnReply)
+	var _ interface{ GetHeadsOnly() bool } = new(kvdpb.GroupTxnReply)
+	var _ interface {
+		GetStatus() kvdpb.GroupTxnReply_Status
+	} = new(kvdpb.GroupTxnReply)
+	var _ interface{ GetValues() []*kvdpb.PartValue } = new(kvdpb.GroupTxnReply)
+	var _ interface{ ProtoMessage() } = new(kvdpb.GroupTxnReply)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.GroupTxnReply)
+	var _ interface{ Reset() } = new(kvdpb.GroupTxnReply)
+	var _ interface{ String() string } = new(kvdpb.GroupTxnReply)
+}
+
+// GroupTxnReply_BLOCKED
+func _[_ any]() {
+	const _ kvdpb.GroupTxnReply_Status = kvdpb.GroupTxnReply_BLOCKED
+}
+
+// GroupTxnReply_FULL
+func _[_ any]() {
+	const _ kvdpb.GroupTxnReply_Status = kvdpb.GroupTxnReply_FULL
+}
+
+// GroupTxnReply_LOST
+func _[_ any]() {
+	const _ kvdpb.GroupTxnReply_Status = kvdpb.GroupTxnReply_LOST
+}
+
+// GroupTxnReply_READY
+func _[_ any]() {
+	const _ kvdpb.GroupTxnReply_Status = kvdpb.GroupTxnReply_READY
+}
+
+// GroupTxnReply_Status
+func _[_ any]() {
+	type _ = kvdpb.GroupTxnReply_Status
+	var _ = (*int32)(new(kvdpb.GroupTxnReply_Status))
+	var _ interface {
+		Descriptor() protoreflect.EnumDescriptor
+	} = new(kvdpb.GroupTxnReply_Status)
+	var _ = kvdpb.GroupTxnReply_Status.Descriptor
+	var _ interface {
+		Enum() *kvdpb.GroupTxnReply_Status
+	} = new(kvdpb.GroupTxnReply_Status)
+	var _ = kvdpb.GroupTxnReply_Status.Enum
+	var _ interface{ EnumDescriptor() ([]byte, []int) } = new(kvdpb.GroupTxnReply_Status)
+	var _ = kvdpb.GroupTxnReply_Status.EnumDescriptor
+	var _ interface {
+		Number() protoreflect.EnumNumber
+	} = new(kvdpb.GroupTxnReply_Status)
+	var _ = kvdpb.GroupTxnReply_Status.Number
+	var _ interface{ String() string } = new(kvdpb.GroupTxnReply_Status)
+	var _ = kvdpb.GroupTxnReply_Status.String
+	var _ interface{ Type() protoreflect.EnumType } = new(kvdpb.GroupTxnReply_Status)
+	var _ = kvdpb.GroupTxnReply_Status.Type
+}
+
+// GroupTxnReply_Status_name
+func _[_ any]() {
+	var _ *map[int32]string = &kvdpb.GroupTxnReply_Status_name
+}
+
+// GroupTxnReply_Status_value
+func _[_ any]() {
+	var _ *map[string]int32 = &kvdpb.GroupTxnReply_Status_value
+}
+
+// GroupTxnReply_UNREGISTERED
+func _[_ any]() {
+	const _ kvdpb.GroupTxnReply_Status = kvdpb.GroupTxnReply_UNREGISTERED
+}
+
 // HashAnswer
 func _[_ any]() {
 	type _ = kvdpb.HashAnswer
@@ -3543,6 +3638,24 @@ func _[_ any]() {
 	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.KeepHistory)
 	var _ interface{ Reset() } = new(kvdpb.KeepHistory)
 	var _ interface{ String() string } = new(kvdpb.KeepHistory)
+}
+
+// KeyAccess
+func _[_ any]() {
+	type _ = kvdpb.KeyAccess
+	var _ *[]byte = &new(kvdpb.KeyAccess).Start
+	var _ *[]byte = &new(kvdpb.KeyAccess).End
+	var _ *bool = &new(kvdpb.KeyAccess).Write
+	var _ *bool = &new(kvdpb.KeyAccess).Values
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.KeyAccess)
+	var _ interface{ GetEnd() []byte } = new(kvdpb.KeyAccess)
+	var _ interface{ GetStart() []byte } = new(kvdpb.KeyAccess)
+	var _ interface{ GetValues() bool } = new(kvdpb.KeyAccess)
+	var _ interface{ GetWrite() bool } = new(kvdpb.KeyAccess)
+	var _ interface{ ProtoMessage() } = new(kvdpb.KeyAccess)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.KeyAccess)
+	var _ interface{ Reset() } = new(kvdpb.KeyAccess)
+	var _ interface{ String() string } = new(kvdpb.KeyAccess)
 }
 
 // KeyEffect
@@ -5097,6 +5210,22 @@ func _[_ any]() {
 	var _ interface{ String() string } = new(kvdpb.PaceStep)
 }
 
+// PartAcquire
+func _[_ any]() {
+	type _ = kvdpb.PartAcquire
+	var _ *[]*kvdpb.GroupTxn = &new(kvdpb.PartAcquire).Txns
+	var _ *uint32 = &new(kvdpb.PartAcquire).Priority
+	var _ *uint32 = &new(kvdpb.PartAcquire).Shards
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.PartAcquire)
+	var _ interface{ GetPriority() uint32 } = new(kvdpb.PartAcquire)
+	var _ interface{ GetShards() uint32 } = new(kvdpb.PartAcquire)
+	var _ interface{ GetTxns() []*kvdpb.GroupTxn } = new(kvdpb.PartAcquire)
+	var _ interface{ ProtoMessage() } = new(kvdpb.PartAcquire)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.PartAcquire)
+	var _ interface{ Reset() } = new(kvdpb.PartAcquire)
+	var _ interface{ String() string } = new(kvdpb.PartAcquire)
+}
+
 // PartCommit
 func _[_ any]() {
 	type _ = kvdpb.PartCommit
@@ -5131,7 +5260,9 @@ func _[_ any]() {
 func _[_ any]() {
 	type _ = kvdpb.PartDecide
 	var _ *int64 = &new(kvdpb.PartDecide).Revision
+	var _ *bool = &new(kvdpb.PartDecide).Lazy
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.PartDecide)
+	var _ interface{ GetLazy() bool } = new(kvdpb.PartDecide)
 	var _ interface{ GetRevision() int64 } = new(kvdpb.PartDecide)
 	var _ interface{ ProtoMessage() } = new(kvdpb.PartDecide)
 	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.PartDecide)
@@ -5139,10 +5270,24 @@ func _[_ any]() {
 	var _ interface{ String() string } = new(kvdpb.PartDecide)
 }
 
+// PartExtend
+func _[_ any]() {
+	type _ = kvdpb.PartExtend
+	var _ *[]*kvdpb.GroupTxn = &new(kvdpb.PartExtend).Txns
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.PartExtend)
+	var _ interface{ GetTxns() []*kvdpb.GroupTxn } = new(kvdpb.PartExtend)
+	var _ interface{ ProtoMessage() } = new(kvdpb.PartExtend)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.PartExtend)
+	var _ interface{ Reset() } = new(kvdpb.PartExtend)
+	var _ interface{ String() string } = new(kvdpb.PartExtend)
+}
+
 // PartForget
 func _[_ any]() {
 	type _ = kvdpb.PartForget
+	var _ *bool = &new(kvdpb.PartForget).Lazy
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.PartForget)
+	var _ interface{ GetLazy() bool } = new(kvdpb.PartForget)
 	var _ interface{ ProtoMessage() } = new(kvdpb.PartForget)
 	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.PartForget)
 	var _ interface{ Reset() } = new(kvdpb.PartForget)
@@ -5193,6 +5338,18 @@ func _[_ any]() {
 	var _ interface{ String() string } = new(kvdpb.PartPrepare)
 }
 
+// PartProbe
+func _[_ any]() {
+	type _ = kvdpb.PartProbe
+	var _ *[]int64 = &new(kvdpb.PartProbe).Leases
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.PartProbe)
+	var _ interface{ GetLeases() []int64 } = new(kvdpb.PartProbe)
+	var _ interface{ ProtoMessage() } = new(kvdpb.PartProbe)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.PartProbe)
+	var _ interface{ Reset() } = new(kvdpb.PartProbe)
+	var _ interface{ String() string } = new(kvdpb.PartProbe)
+}
+
 // PartRelease
 func _[_ any]() {
 	type _ = kvdpb.PartRelease
@@ -5215,17 +5372,27 @@ func _[_ any]() {
 	var _ *[]int64 = &new(kvdpb.PartReply).Leases
 	var _ *int64 = &new(kvdpb.PartReply).Floor
 	var _ **int64 = &new(kvdpb.PartReply).Horizon
+	var _ *[]*kvdpb.GroupTxnReply = &new(kvdpb.PartReply).Txns
+	var _ *[]byte = &new(kvdpb.PartReply).FirstKey
+	var _ *uint64 = &new(kvdpb.PartReply).Generation
+	var _ *bool = &new(kvdpb.PartReply).Busy
+	var _ *[]int64 = &new(kvdpb.PartReply).MissingLeases
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.PartReply)
+	var _ interface{ GetBusy() bool } = new(kvdpb.PartReply)
 	var _ interface{ GetCount() int64 } = new(kvdpb.PartReply)
 	var _ interface{ GetEpoch() uint64 } = new(kvdpb.PartReply)
+	var _ interface{ GetFirstKey() []byte } = new(kvdpb.PartReply)
 	var _ interface{ GetFloor() int64 } = new(kvdpb.PartReply)
+	var _ interface{ GetGeneration() uint64 } = new(kvdpb.PartReply)
 	var _ interface{ GetHorizon() int64 } = new(kvdpb.PartReply)
 	var _ interface{ GetLeases() []int64 } = new(kvdpb.PartReply)
+	var _ interface{ GetMissingLeases() []int64 } = new(kvdpb.PartReply)
 	var _ interface{ GetMore() bool } = new(kvdpb.PartReply)
 	var _ interface {
 		GetOutcome() kvdpb.PartReply_Outcome
 	} = new(kvdpb.PartReply)
 	var _ interface{ GetRevision() int64 } = new(kvdpb.PartReply)
+	var _ interface{ GetTxns() []*kvdpb.GroupTxnReply } = new(kvdpb.PartReply)
 	var _ interface{ GetValues() []*kvdpb.PartValue } = new(kvdpb.PartReply)
 	var _ interface{ ProtoMessage() } = new(kvdpb.PartReply)
 	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.PartReply)
@@ -5294,23 +5461,35 @@ func _[_ any]() {
 	var _ *uint64 = &new(kvdpb.PartRequest).Epoch
 	var _ = &new(kvdpb.PartRequest).Step
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.PartRequest)
+	var _ interface{ GetAcquire() *kvdpb.PartAcquire } = new(kvdpb.PartRequest)
 	var _ interface{ GetCommit() *kvdpb.PartCommit } = new(kvdpb.PartRequest)
 	var _ interface{ GetConfirm() *kvdpb.PartConfirm } = new(kvdpb.PartRequest)
 	var _ interface{ GetDecide() *kvdpb.PartDecide } = new(kvdpb.PartRequest)
 	var _ interface{ GetEpoch() uint64 } = new(kvdpb.PartRequest)
+	var _ interface{ GetExtend() *kvdpb.PartExtend } = new(kvdpb.PartRequest)
 	var _ interface{ GetForget() *kvdpb.PartForget } = new(kvdpb.PartRequest)
 	var _ interface{ GetInquire() *kvdpb.PartInquire } = new(kvdpb.PartRequest)
 	var _ interface{ GetLatch() *kvdpb.PartLatch } = new(kvdpb.PartRequest)
 	var _ interface{ GetPrepare() *kvdpb.PartPrepare } = new(kvdpb.PartRequest)
+	var _ interface{ GetProbe() *kvdpb.PartProbe } = new(kvdpb.PartRequest)
 	var _ interface{ GetRelease() *kvdpb.PartRelease } = new(kvdpb.PartRequest)
 	var _ interface{ GetScan() *kvdpb.PartScan } = new(kvdpb.PartRequest)
+	var _ interface{ GetStage() *kvdpb.PartStage } = new(kvdpb.PartRequest)
 	var _ = (*kvdpb.PartRequest).GetStep
+	var _ interface{ GetSubmit() *kvdpb.PartSubmit } = new(kvdpb.PartRequest)
 	var _ interface{ GetTouch() *kvdpb.PartTouch } = new(kvdpb.PartRequest)
 	var _ interface{ GetTxn() []byte } = new(kvdpb.PartRequest)
 	var _ interface{ ProtoMessage() } = new(kvdpb.PartRequest)
 	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.PartRequest)
 	var _ interface{ Reset() } = new(kvdpb.PartRequest)
 	var _ interface{ String() string } = new(kvdpb.PartRequest)
+}
+
+// PartRequest_Acquire
+func _[_ any]() {
+	type _ = kvdpb.PartRequest_Acquire
+	var _ **kvdpb.PartAcquire = &new(kvdpb.PartRequest_Acquire).Acquire
+	var _ = *new(kvdpb.PartRequest_Acquire) == *new(kvdpb.PartRequest_Acquire)
 }
 
 // PartRequest_Commit
@@ -5332,6 +5511,13 @@ func _[_ any]() {
 	type _ = kvdpb.PartRequest_Decide
 	var _ **kvdpb.PartDecide = &new(kvdpb.PartRequest_Decide).Decide
 	var _ = *new(kvdpb.PartRequest_Decide) == *new(kvdpb.PartRequest_Decide)
+}
+
+// PartRequest_Extend
+func _[_ any]() {
+	type _ = kvdpb.PartRequest_Extend
+	var _ **kvdpb.PartExtend = &new(kvdpb.PartRequest_Extend).Extend
+	var _ = *new(kvdpb.PartRequest_Extend) == *new(kvdpb.PartRequest_Extend)
 }
 
 // PartRequest_Forget
@@ -5362,6 +5548,13 @@ func _[_ any]() {
 	var _ = *new(kvdpb.PartRequest_Prepare) == *new(kvdpb.PartRequest_Prepare)
 }
 
+// PartRequest_Probe
+func _[_ any]() {
+	type _ = kvdpb.PartRequest_Probe
+	var _ **kvdpb.PartProbe = &new(kvdpb.PartRequest_Probe).Probe
+	var _ = *new(kvdpb.PartRequest_Probe) == *new(kvdpb.PartRequest_Probe)
+}
+
 // PartRequest_Release
 func _[_ any]() {
 	type _ = kvdpb.PartRequest_Release
@@ -5374,6 +5567,20 @@ func _[_ any]() {
 	type _ = kvdpb.PartRequest_Scan
 	var _ **kvdpb.PartScan = &new(kvdpb.PartRequest_Scan).Scan
 	var _ = *new(kvdpb.PartRequest_Scan) == *new(kvdpb.PartRequest_Scan)
+}
+
+// PartRequest_Stage
+func _[_ any]() {
+	type _ = kvdpb.PartRequest_Stage
+	var _ **kvdpb.PartStage = &new(kvdpb.PartRequest_Stage).Stage
+	var _ = *new(kvdpb.PartRequest_Stage) == *new(kvdpb.PartRequest_Stage)
+}
+
+// PartRequest_Submit
+func _[_ any]() {
+	type _ = kvdpb.PartRequest_Submit
+	var _ **kvdpb.PartSubmit = &new(kvdpb.PartRequest_Submit).Submit
+	var _ = *new(kvdpb.PartRequest_Submit) == *new(kvdpb.PartRequest_Submit)
 }
 
 // PartRequest_Touch
@@ -5409,6 +5616,36 @@ func _[_ any]() {
 	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.PartScan)
 	var _ interface{ Reset() } = new(kvdpb.PartScan)
 	var _ interface{ String() string } = new(kvdpb.PartScan)
+}
+
+// PartStage
+func _[_ any]() {
+	type _ = kvdpb.PartStage
+	var _ *[]byte = &new(kvdpb.PartStage).Anchor
+	var _ *[]*kvdpb.KeySpan = &new(kvdpb.PartStage).Participants
+	var _ **kvdpb.StagedWrites = &new(kvdpb.PartStage).Writes
+	var _ *uint32 = &new(kvdpb.PartStage).Transactions
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.PartStage)
+	var _ interface{ GetAnchor() []byte } = new(kvdpb.PartStage)
+	var _ interface{ GetParticipants() []*kvdpb.KeySpan } = new(kvdpb.PartStage)
+	var _ interface{ GetTransactions() uint32 } = new(kvdpb.PartStage)
+	var _ interface{ GetWrites() *kvdpb.StagedWrites } = new(kvdpb.PartStage)
+	var _ interface{ ProtoMessage() } = new(kvdpb.PartStage)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.PartStage)
+	var _ interface{ Reset() } = new(kvdpb.PartStage)
+	var _ interface{ String() string } = new(kvdpb.PartStage)
+}
+
+// PartSubmit
+func _[_ any]() {
+	type _ = kvdpb.PartSubmit
+	var _ *[]*kvdpb.SubmittedPart = &new(kvdpb.PartSubmit).Parts
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.PartSubmit)
+	var _ interface{ GetParts() []*kvdpb.SubmittedPart } = new(kvdpb.PartSubmit)
+	var _ interface{ ProtoMessage() } = new(kvdpb.PartSubmit)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.PartSubmit)
+	var _ interface{ Reset() } = new(kvdpb.PartSubmit)
+	var _ interface{ String() string } = new(kvdpb.PartSubmit)
 }
 
 // PartTouch
@@ -9402,8 +9639,10 @@ func _[_ any]() {
 	var _ *[]byte = &new(kvdpb.StagedWrites).Batch
 	var _ *[]uint64 = &new(kvdpb.StagedWrites).Generations
 	var _ *[]uint64 = &new(kvdpb.StagedWrites).Epochs
+	var _ *bool = &new(kvdpb.StagedWrites).DeliverWithDecision
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.StagedWrites)
 	var _ interface{ GetBatch() []byte } = new(kvdpb.StagedWrites)
+	var _ interface{ GetDeliverWithDecision() bool } = new(kvdpb.StagedWrites)
 	var _ interface{ GetEpochs() []uint64 } = new(kvdpb.StagedWrites)
 	var _ interface{ GetFirstRevision() int64 } = new(kvdpb.StagedWrites)
 	var _ interface{ GetGenerations() []uint64 } = new(kvdpb.StagedWrites)
@@ -10123,6 +10362,20 @@ func _[_ any]() {
 	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.StoreCapacity)
 	var _ interface{ Reset() } = new(kvdpb.StoreCapacity)
 	var _ interface{ String() string } = new(kvdpb.StoreCapacity)
+}
+
+// SubmittedPart
+func _[_ any]() {
+	type _ = kvdpb.SubmittedPart
+	var _ **kvdpb.KeySpan = &new(kvdpb.SubmittedPart).Span
+	var _ *[]*kvdpb.KeyEffect = &new(kvdpb.SubmittedPart).Effects
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.SubmittedPart)
+	var _ interface{ GetEffects() []*kvdpb.KeyEffect } = new(kvdpb.SubmittedPart)
+	var _ interface{ GetSpan() *kvdpb.KeySpan } = new(kvdpb.SubmittedPart)
+	var _ interface{ ProtoMessage() } = new(kvdpb.SubmittedPart)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.SubmittedPart)
+	var _ interface{ Reset() } = new(kvdpb.SubmittedPart)
+	var _ interface{ String() string } = new(kvdpb.SubmittedPart)
 }
 
 // Tenant

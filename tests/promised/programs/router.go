@@ -43,6 +43,8 @@ func _[_ any]() {
 	var _ *router.Replicas = &new(router.Config).Replicas
 	var _ *router.Placement = &new(router.Config).Placement
 	var _ *router.Mesh = &new(router.Config).Mesh
+	var _ *ownership.Sequencer = &new(router.Config).Sequencer
+	var _ *func() uint64 = &new(router.Config).SequencerMember
 	var _ *func(uint64) bool = &new(router.Config).Connected
 	var _ *func(uint64) (grpc.ClientConnInterface, error) = &new(router.Config).Ask
 	var _ **zap.Logger = &new(router.Config).Logger

@@ -59,7 +59,11 @@ func _[_ any]() {
 	var _ interface{ Cancel(*latch.Guard) bool } = new(latch.Manager)
 	var _ interface{ Close() } = new(latch.Manager)
 	var _ interface{ HasWriter(keyspace.Span) bool } = new(latch.Manager)
+	var _ interface {
+		Merge(*latch.Guard, *latch.Guard)
+	} = new(latch.Manager)
 	var _ interface{ Release(*latch.Guard) } = new(latch.Manager)
+	var _ interface{ SharesWaiters(*latch.Guard) bool } = new(latch.Manager)
 	var _ interface {
 		TryAdd(*latch.Guard, []latch.Latch) bool
 	} = new(latch.Manager)

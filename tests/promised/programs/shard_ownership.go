@@ -81,6 +81,11 @@ func _[_ any]() {
 	var _ func(time.Duration, version.Level) uint32 = ownership.LeaseMillis
 }
 
+// MaxOverlap
+func _[_ any]() {
+	const _ = ownership.MaxOverlap
+}
+
 // NewWaitOut
 func _[_ any]() {
 	var _ func(bool) *ownership.WaitOut = ownership.NewWaitOut
@@ -99,6 +104,19 @@ func _[_ any]() {
 // OutOfSequence
 func _[_ any]() {
 	const _ ownership.Rejection = ownership.OutOfSequence
+}
+
+// OverlappingSequencer
+func _[_ any]() {
+	type _ = ownership.OverlappingSequencer
+	var _ interface {
+		BeginAllocate(int, uint64) func(context.Context) (ownership.Grant, error)
+		OverlapRoundTrip() time.Duration
+	} = ownership.OverlappingSequencer(nil)
+	var _ ownership.OverlappingSequencer = interface {
+		BeginAllocate(int, uint64) func(context.Context) (ownership.Grant, error)
+		OverlapRoundTrip() time.Duration
+	}(nil)
 }
 
 // Rejection

@@ -80,6 +80,11 @@ func _[_ any]() {
 	const _ version.Level = version.Level8
 }
 
+// Level9
+func _[_ any]() {
+	const _ version.Level = version.Level9
+}
+
 // Newest
 func _[_ any]() {
 	const _ version.Level = version.Newest
