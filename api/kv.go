@@ -2,6 +2,7 @@ package api
 
 import (
 	"context"
+	"sync/atomic"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -32,6 +33,7 @@ type kvServer struct {
 	stats           *callStats
 	meters          *meters
 	busy            *busy.Sampler
+	routeQueries    *atomic.Int64
 	maxTxnOps       int
 	maxRequestBytes int
 	// caughtUp is Config.CaughtUp.

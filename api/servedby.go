@@ -14,9 +14,16 @@ import (
 	"github.com/kvd-io/kvd/router"
 )
 
+// KVRequests counts the KV requests of this member's clients, and those among them that asked for
+// the owner, as clients of package direct do every second.
+func (s *Server) KVRequests() (all, routeQueries int64) {
+	return int64(s.Work().Requests), s.routeQueries.Load()
+}
+
 // reportServedBy tells a client which member executed its request, and which key range that member
 // owns. The range is narrowed to the keys that the user may read.
 func (s *kvServer) reportServedBy(ctx context.Context, req proto.Message, res *router.Response) {
+	s.routeQueries.Add(1)
 	m := &kvdpb.ServedBy{GatewayMemberId: s.member}
 	defer func() { servedby.Answer(ctx, m) }()
 	if res.Shard == nil || res.Owner == 0 {

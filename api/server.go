@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -63,6 +64,8 @@ type Server struct {
 	grpc       *grpc.Server
 	shedders   // zero for a tenant, whose concurrency is always limited
 	web        *webCalls
+	// routeQueries counts the requests that asked which member served them.
+	routeQueries atomic.Int64
 	// inner holds the services that the Lock and Election servers call in process.
 	inner      *inner.Services
 	health     *health.Server
@@ -284,7 +287,7 @@ func (s *Server) register() {
 	both := registrars{outer, s.inner}
 	both.RegisterService(s.auditor.wrapKV(kvDesc()), &kvServer{
 		headers: h, router: outageRouter{s.cfg.Router, s.authorizer.outages}, gate: s.gate, admit: s.admit, writes: s.writes,
-		stats: &s.stats, meters: &s.meters, busy: &s.Busy, caughtUp: s.cfg.CaughtUp,
+		stats: &s.stats, meters: &s.meters, busy: &s.Busy, routeQueries: &s.routeQueries, caughtUp: s.cfg.CaughtUp,
 		turn: s.cfg.Tenancy.Turn, maxTxnOps: int(s.cfg.MaxTxnOps), maxRequestBytes: int(s.cfg.MaxRequestBytes),
 	})
 	if s.cfg.Auth != nil {

@@ -85,6 +85,14 @@ func (h *Host) Stats() Stats {
 	return s
 }
 
+// DiskDelay returns the total time in which a busy disk has delayed writes to the Raft log.
+func (h *Host) DiskDelay() time.Duration {
+	if logs := h.logs.Load(); logs != nil {
+		return logs.DiskDelay()
+	}
+	return 0
+}
+
 // Stands reports a possible stall. It describes the Raft log write or call of Apply that has been
 // running the longest, and returns its duration so far. The duration is 0 if none is running.
 func (h *Host) Stands() (what string, long time.Duration) {

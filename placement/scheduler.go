@@ -3,12 +3,15 @@ package placement
 import (
 	"context"
 	"fmt"
+	"maps"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
 
 	"github.com/kvd-io/kvd/internal/store/replication"
+	"github.com/kvd-io/kvd/placement/balance"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/placement/scheduling"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -54,8 +57,9 @@ type scheduler struct {
 	updates *updater
 	times   schedulerTimes
 	space   spaceCache
-	// lost is signaled when the connection to another member is lost.
+	// lost is signaled when the connection to another member is lost, or held has changed.
 	lost wake
+	held atomic.Pointer[balance.Held]
 }
 
 // run runs the scheduler after each change of the cluster state and after each lost connection. It
@@ -111,6 +115,9 @@ func (s *scheduler) schedule(now time.Time, asked bool) (giveUps, changes []*kvd
 	newPlan := func(fresh bool) *scheduling.Plan {
 		plan := scheduling.NewPlan(v, s.cfg.Alive, func(m uint64) bool { return gone.away(m, now, after) })
 		plan.MayReturn = s.cfg.MayReturn
+		if held := s.held.Load(); held != nil {
+			plan.Held = *held
+		}
 		if s.cfg.Space != nil {
 			plan.Space = func() *replication.Space {
 				space, left := s.space.get(s.local, v, fresh)
@@ -133,6 +140,13 @@ func (s *scheduler) schedule(now time.Time, asked bool) (giveUps, changes []*kvd
 		recheck = scheduleEvery
 	}
 	return giveUps, changes, recheck
+}
+
+// Hold sets the replicas that the scheduler does not move to even out the members' counts.
+func (n *Node) Hold(held balance.Held) {
+	if old := n.scheduler.held.Swap(&held); old != nil && !maps.Equal(*old, held) {
+		n.scheduler.lost.signal()
+	}
 }
 
 // ScheduleNow runs the scheduler immediately and describes the changes that it started. name

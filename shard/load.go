@@ -1,105 +1,21 @@
 package shard
 
 import (
-	"bytes"
 	"context"
-	"math/rand/v2"
-	"slices"
-	"sync"
 	"time"
 
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/shard/internal/keysample"
 )
-
-const (
-	// One in sampleEvery writes is sampled. That costs almost nothing, and gives enough samples to
-	// detect a load of 1,000 writes per second.
-	sampleEvery = 64
-	// sampleKeys is the number of most recent samples that are kept.
-	sampleKeys = 256
-	// balancedSamples is the minimum number of samples needed to choose a split key. balancedShare
-	// is the minimum fraction of the samples that must fall on each side of that key.
-	balancedSamples = 64
-	balancedShare   = 0.25
-)
-
-// samples holds the keys of a sample of the writes that the replica has served as the owner.
-type samples struct {
-	mu struct {
-		sync.Mutex
-		total int64
-		keys  [][]byte
-		next  int
-	}
-}
-
-// wrote counts a write, and samples one in sampleEvery.
-func (s *samples) wrote(key []byte) {
-	if rand.Uint32()%sampleEvery != 0 {
-		return
-	}
-	s.take(key)
-}
-
-func (s *samples) take(key []byte) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.mu.total++
-	if len(s.mu.keys) < sampleKeys {
-		s.mu.keys = append(s.mu.keys, bytes.Clone(key))
-		return
-	}
-	s.mu.keys[s.mu.next] = append(s.mu.keys[s.mu.next][:0], key...)
-	s.mu.next = (s.mu.next + 1) % sampleKeys
-}
-
-// writes estimates the number of writes so far.
-func (s *samples) writes() int64 {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.mu.total * sampleEvery
-}
-
-// balanced returns a key that divides the sampled writes of span about evenly. It returns nil if
-// there are too few samples, or if one key is so hot that no split would spread the load.
-func (s *samples) balanced(span keyspace.Span) []byte {
-	s.mu.Lock()
-	var keys [][]byte
-	for _, k := range s.mu.keys {
-		if span.Contains(k) {
-			keys = append(keys, bytes.Clone(k))
-		}
-	}
-	s.mu.Unlock()
-	if len(keys) < balancedSamples {
-		return nil
-	}
-	slices.SortFunc(keys, bytes.Compare)
-	var best []byte
-	distance := len(keys)
-	for i, k := range keys {
-		// Consider only the first occurrence of each key, so that exactly i samples are below k.
-		// Skip the span's start, which cannot be a split key.
-		if bytes.Equal(k, keys[max(i-1, 0)]) || bytes.Equal(k, span.Start) {
-			continue
-		}
-		few := min(i, len(keys)-i)
-		if d := abs(len(keys) - 2*i); float64(few) >= balancedShare*float64(len(keys)) && d < distance {
-			best, distance = k, d
-		}
-	}
-	return best
-}
-
-func abs(n int) int { return max(n, -n) }
 
 // Load is an owner's report of a shard's size and traffic.
 type Load struct {
 	// Bytes is the shard's size on disk. If that size exceeds the threshold for a split, Bytes
-	// excludes old versions of keys, because a split does not reduce them. Reads is the number of
-	// reads since this replica started. Writes is an estimate of the number of writes.
-	Bytes, Reads, Writes int64
+	// excludes old versions of keys, because a split does not reduce them. Reads and Writes count
+	// the requests since this replica started, and WrittenBytes is the size of the writes.
+	Bytes, Reads, Writes, WrittenBytes int64
 	// TotalBytes always includes old versions. Empty is true if the shard has no current keys.
 	TotalBytes int64
 	Empty      bool
@@ -123,8 +39,8 @@ func (r *Replica) LoadWithin(ctx context.Context, splitBytes, maxBytes int64) (L
 		return Load{}, ErrClosed
 	}
 	span := keyspace.Span{Start: d.Start, End: d.End}
-	l := Load{Reads: r.traffic.reads.Load(), Writes: r.samples.writes(), Balanced: r.samples.balanced(span.Intersect(keyspace.Users()))}
-	l.CrossShard = r.traffic.crossShard.Load()
+	l := Load{Reads: r.traffic.reads.Load(), Writes: r.traffic.writes.Load(), WrittenBytes: r.traffic.writtenBytes.Load(),
+		CrossShard: r.traffic.crossShard.Load(), Balanced: r.traffic.writeSample.Median(span.Intersect(keyspace.Users()))}
 	total, err := store.SpanBytes(span)
 	if err != nil {
 		return l, err
@@ -157,6 +73,27 @@ func (r *Replica) LoadWithin(ctx context.Context, splitBytes, maxBytes int64) (L
 	}
 	l.Middle, err = store.MiddleKey(ctx, span.Intersect(keyspace.Users()))
 	return l, err
+}
+
+// SampleRequests turns the sampling of request keys on or off. While it is on, it must be called
+// at regular intervals. It then returns the keys at which a split would divide the recent requests,
+// or the reason why there are none.
+func (r *Replica) SampleRequests(on bool) (boundaries []*kvdpb.LoadBoundary, obstacle string) {
+	s, d := r.traffic.sample.Load(), r.Descriptor()
+	if !on || d == nil {
+		r.traffic.sample.Store(nil)
+		return nil, ""
+	}
+	if s == nil {
+		s = new(keysample.Sample)
+		r.traffic.sample.Store(s)
+	}
+	s.Adapt(r.traffic.reads.Load() + r.traffic.writes.Load())
+	found, obstacle := s.Boundaries(keyspace.Span{Start: d.Start, End: d.End}.Intersect(keyspace.Users()))
+	for _, b := range found {
+		boundaries = append(boundaries, &kvdpb.LoadBoundary{Key: b.Key, Share: b.Share})
+	}
+	return boundaries, obstacle
 }
 
 const (

@@ -72,6 +72,7 @@ func (t *tenure) doRead(req *Request) {
 		req.Done(nil, err)
 		return
 	}
+	t.traffic.sample.Load().Add(r.spans, false)
 	if t.reads.Add(1) > int64(t.cfg.Limits.Reads) {
 		r.done(nil, rpctypes.ErrGRPCRequestTooManyRequests)
 		return

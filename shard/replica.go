@@ -38,7 +38,6 @@ type Replica struct {
 	offered atomic.Pointer[offeredPart]
 
 	counters counters
-	samples  samples
 	surveyed atomic.Pointer[survey]
 	traffic  traffic
 	slow     *slowest.List[SlowWrite]

@@ -5,7 +5,9 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/shard/internal/keysample"
 )
 
 // minRateInterval is the shortest interval over which rates are computed.
@@ -17,12 +19,22 @@ type traffic struct {
 	reads, writes atomic.Int64
 	crossShard    atomic.Int64
 	rates         atomic.Pointer[kvdpb.Traffic]
+	writtenBytes  atomic.Int64
+	// writeSample has the keys of some writes. sample includes reads, and exists only while the
+	// balancer looks for split keys.
+	writeSample keysample.Sample
+	sample      atomic.Pointer[keysample.Sample]
 
 	mu struct {
 		sync.Mutex
 		at            time.Time
 		reads, writes int64
 	}
+}
+
+func (t *traffic) sampleWrite(spans []keyspace.Span) {
+	t.writeSample.Add(spans, true)
+	t.sample.Load().Add(spans, true)
 }
 
 // Measure samples the request counters for Traffic.

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/kvd-io/kvd/mvcc"
+	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard/internal/txn"
 	"github.com/kvd-io/kvd/shard/ownership"
@@ -40,11 +41,11 @@ func newTxnTable(t *tenure) *txn.Table {
 // txnTenure implements txn.Tenure, which documents its methods.
 type txnTenure struct{ *tenure }
 
-func (t txnTenure) View() *shardstate.View { return t.view() }
-func (t txnTenure) Store() *mvcc.Store     { return t.store() }
-func (t txnTenure) AppliedRevision() int64 { return t.appliedRevision() }
-func (t txnTenure) NewReader() txn.Reader  { return &txnReader{latchedReader{t: t.tenure}} }
-func (t txnTenure) SampleWrite(key []byte) { t.r.samples.wrote(key) }
+func (t txnTenure) View() *shardstate.View         { return t.view() }
+func (t txnTenure) Store() *mvcc.Store             { return t.store() }
+func (t txnTenure) AppliedRevision() int64         { return t.appliedRevision() }
+func (t txnTenure) NewReader() txn.Reader          { return &txnReader{latchedReader{t: t.tenure}} }
+func (t txnTenure) SampleWrite(span keyspace.Span) { t.traffic.sampleWrite([]keyspace.Span{span}) }
 
 func (t txnTenure) HasQuorum() bool {
 	return t.cfg.crossShard == nil || t.cfg.crossShard.HasQuorum(t.cfg.Shard)

@@ -60,9 +60,8 @@ func (t *tenure) startWrite(req *Request, chainable bool) {
 	if w.ranged = heavy; heavy {
 		t.rangeWrites.Add(1)
 	}
-	if len(w.spans) > 0 {
-		t.r.samples.wrote(w.spans[0].Start)
-	}
+	t.traffic.sampleWrite(w.spans)
+	t.traffic.writtenBytes.Add(int64(w.out.Size))
 	t.traffic.writes.Add(1)
 	if req.Txn != nil && eval.NeedsBounds(req.Txn) {
 		t.readings.get(req.Ctx, func(g ownership.Grant, err error) {

@@ -16,6 +16,7 @@ import (
 	"github.com/lni/dragonboat/v4/raftio"
 	"go.uber.org/zap"
 
+	"github.com/kvd-io/kvd/internal/admission/pressure"
 	"github.com/kvd-io/kvd/internal/base/histogram"
 	"github.com/kvd-io/kvd/internal/base/process"
 	"github.com/kvd-io/kvd/internal/base/progress"
@@ -101,6 +102,7 @@ type Store struct {
 	busy  *busyNotifier
 	// writes is a histogram of the durations of synced Pebble commits.
 	writes *histogram.Histogram
+	delay  pressure.DiskDelay
 	// commits tracks the Pebble batch commits that are in progress, so that a stalled disk can be
 	// detected.
 	commits progress.Work
@@ -332,7 +334,7 @@ func (s *Store) commit(b *pebble.Batch) error { return s.commitSince(b, time.Now
 
 // commitSince is like commit, but measures the write's latency from the given start time.
 func (s *Store) commitSince(b *pebble.Batch, began time.Time) error {
-	defer s.writes.Since(began)
+	defer s.noteWrite(began)
 	s.commits.Begin()
 	defer s.commits.End()
 	if err := b.Commit(pebble.Sync); err != nil {

@@ -36,6 +36,20 @@ type Shard struct {
 	// Middle is the split key that halves the shard's size, and Balanced is the split key that
 	// halves its writes. Each is nil if there is no such key.
 	Middle, Balanced []byte
+	// WriteBytes is the size of the writes per second.
+	WriteBytes float64
+	// Unmeasured is true if the rates are unknown, because the shard or its owner is new.
+	Unmeasured bool
+	// Boundaries are the keys at which a split would divide the requests, in ascending order. If
+	// there are none, Obstacle may say why. See [Balancer.NeedsBoundaries].
+	Boundaries []Boundary
+	Obstacle   string
+}
+
+// Boundary is a possible split key. Share is the part of the shard's requests below it.
+type Boundary struct {
+	Key   []byte
+	Share float64
 }
 
 // Member is the observed state and load of one member.
@@ -47,6 +61,30 @@ type Member struct {
 	CPU float64
 	// Full is true if the member's disk has no space for a merge.
 	Full bool
+	// Connected is true if the member is running, even if it has not reported.
+	Connected bool
+	// CPUs is the number of CPUs that the member may use. MachineCPU and MachineCPUs are like CPU
+	// and CPUs, but for its whole machine. All are 0 if they are unknown.
+	CPUs, MachineCPU, MachineCPUs float64
+	// Disk is the part of the time in which the member's writes are delayed by a busy disk.
+	Disk float64
+	// Requests is the number of requests per second that clients send to this member.
+	// DirectClients is true if some of these clients follow the owners.
+	Requests      float64
+	DirectClients bool
+	// OtherTenants is the part of the process's load that other clusters cause. Yields is true if
+	// it is another cluster's turn to relieve the process.
+	OtherTenants float64
+	Yields       bool
+}
+
+// Moves knows the rules for placing replicas, such as zones and disk space.
+type Moves interface {
+	// CanMove reports whether a shard's replica may move between two members.
+	CanMove(shard, from, to uint64) bool
+	// Reserve is like CanMove, but also applies the limits on concurrent copies. If it returns
+	// true, the move counts toward them.
+	Reserve(shard, from, to uint64) bool
 }
 
 // Observation is a snapshot of the cluster's load.
@@ -58,6 +96,8 @@ type Observation struct {
 	// Shards is sorted by start key.
 	Shards   []Shard
 	Settings Settings
+	// Moves is nil if no replica may move.
+	Moves Moves
 }
 
 // Settings are the cluster settings that the balancer uses.
@@ -65,8 +105,7 @@ type Settings struct {
 	SplitBySize, SplitByLoad, BalanceOwners, OwnersFollow bool
 	SplitBytes                                            int64
 	SplitWrites                                           float64
-	// SpreadCPU is the CPU utilization, from 0 to 1, at which owners are moved off the sequencer's
-	// member.
+	// SpreadCPU is the CPU utilization, from 0 to 1, at which a member counts as overloaded.
 	SpreadCPU                  float64
 	SplitsPerMin, HandOverPMin int
 	// MergeSmall enables merging adjacent shards that have been nearly idle for MergeAfter and
@@ -77,8 +116,10 @@ type Settings struct {
 	MergesPerMin int
 	// MaxBytes is like SplitBytes, but includes history. 0 means no limit.
 	MaxBytes int64
-	// MergeEmpty enables undoing the balancer's own splits whose right half is empty and idle.
+	// MergeEmpty enables undoing the balancer's own splits once they have no use.
 	MergeEmpty bool
+	// SplitOverloaded enables splitting the busiest shard of an overloaded member.
+	SplitOverloaded bool
 }
 
 // Kind is the type of operation that a Decision starts.
@@ -91,16 +132,19 @@ const (
 	Forget Kind = "forget"
 	// Merge merges a shard's right neighbor, which holds the next higher keys, into the shard.
 	Merge Kind = "merge"
+	// Move moves a replica. It has been reserved in Observation.Moves.
+	Move Kind = "move"
 )
 
 // Decision is one operation that the caller should start.
 type Decision struct {
 	Kind  Kind
 	Shard uint64
-	// Key is the split key of a Split.
-	Key []byte
-	// Member is the new owner, if Kind is HandOver.
-	Member uint64
+	// Key is the split key of a Split. MoreKeys are further, higher split keys in ascending order.
+	Key      []byte
+	MoreKeys [][]byte
+	// Member is the new owner of a HandOver, or receives the replica of a Move from From.
+	Member, From uint64
 	// Right is the shard that is merged into Shard, if Kind is Merge.
 	Right uint64
 	// Why explains the decision to operators.
@@ -115,23 +159,9 @@ const (
 	// sizeSettlesAfter replaces cooldownPeriod for the split of a shard that is too large to move.
 	// A small disk can fill up within cooldownPeriod.
 	sizeSettlesAfter = 15 * time.Second
-	// overloadedFor is how long the sequencer's member must be short of CPU before shard ownerships
-	// are moved to other members. underusedFor is how long that member must be idle before the
-	// ownerships are moved back.
-	overloadedFor = 30 * time.Second
-	underusedFor  = 10 * time.Minute
-	// The sequencer's member counts as idle while its CPU utilization is below underusedBelow times
-	// the overload threshold Settings.SpreadCPU.
-	//
-	// Another member may take over shard ownerships from the sequencer's member only if its CPU
-	// utilization is lower by at least margin.
-	underusedBelow = 0.5
-	margin         = 0.25
 	// idleWeight is the load that an idle shard's timers put on the owner, expressed as an
 	// equivalent number of writes per second.
 	idleWeight = 10
-	// readWeight is the cost of a read for the owner, relative to a write.
-	readWeight = 0.5
 	// These constants control when the balancer spreads shard owners. It starts when a member's
 	// load has differed from the mean by more than 8% (unevenFrom) for 30 seconds (unevenFor). It
 	// stops when all loads are within 4% (evenFrom) of the mean.
@@ -146,7 +176,7 @@ const (
 	runsPerMinute = 12
 )
 
-// Balancer decides which shards to split, merge or transfer to another owner. Between calls of
+// Balancer decides which shards to split, merge, transfer or move. Between calls of
 // Decide, it remembers its recent decisions and how long conditions such as high load have lasted.
 type Balancer struct {
 	// seen holds the shards of the previous observation. It is nil before the first one.
@@ -157,10 +187,15 @@ type Balancer struct {
 	transfers []time.Duration
 	// cold holds the time at which each shard became nearly idle. merges holds the start times of
 	// the merges in the last minute.
-	cold            map[uint64]time.Duration
-	merges          []time.Duration
-	overloadedSince *time.Duration
-	underusedSince  *time.Duration
+	cold    map[uint64]time.Duration
+	merges  []time.Duration
+	members map[uint64]memberHistory
+	placed  map[uint64]*placedShard
+	// decided holds the shards that have a decision in the current pass.
+	decided map[uint64]bool
+	// bottlenecks and sample are results of the last pass.
+	bottlenecks []Bottleneck
+	sample      bool
 	// transactional holds the time at which each shard last had many cross-shard transactions.
 	transactional map[uint64]time.Duration
 	// uneven is the time at which the members' loads became unbalanced. spreads is true while
@@ -178,11 +213,11 @@ func New() *Balancer {
 func (b *Balancer) Decide(o Observation) []Decision {
 	b.remember(o)
 	var decisions []Decision
-	done := map[uint64]bool{}
-	for _, decide := range []func(Observation) []Decision{b.split, b.merge, b.owners} {
+	b.decided = map[uint64]bool{}
+	for _, decide := range []func(Observation) []Decision{b.split, b.merge, b.gather, b.relieve, b.owners} {
 		for _, d := range decide(o) {
-			if !done[d.Shard] && !done[d.Right] {
-				done[d.Shard], done[d.Right] = true, d.Right != 0
+			if !b.decided[d.Shard] && !b.decided[d.Right] {
+				b.decided[d.Shard], b.decided[d.Right] = true, d.Right != 0
 				b.cooldown[d.Shard] = o.Now
 				decisions = append(decisions, d)
 			}
@@ -194,6 +229,8 @@ func (b *Balancer) Decide(o Observation) []Decision {
 // remember updates the balancer's state from an observation. It records since when each shard or
 // member has been overloaded or idle, and drops the shards that no longer exist.
 func (b *Balancer) remember(o Observation) {
+	b.noteMembers(o)
+	b.notePlaced(o)
 	hot, cooldown := map[uint64]time.Duration{}, map[uint64]time.Duration{}
 	seen := map[uint64]bool{}
 	for _, s := range o.Shards {
@@ -221,10 +258,6 @@ func (b *Balancer) remember(o Observation) {
 	b.merges = slices.DeleteFunc(b.merges, old)
 	b.noteCold(o)
 	b.noteTransactions(o)
-
-	cpu := cpuOf(o, o.Sequencer)
-	trackSince(&b.overloadedSince, o.Now, cpu >= o.Settings.SpreadCPU)
-	trackSince(&b.underusedSince, o.Now, cpu >= 0 && cpu < o.Settings.SpreadCPU*underusedBelow)
 }
 
 // trackSince sets *since to the time at which a condition became true, or to nil while it is false.
@@ -239,15 +272,6 @@ func trackSince(since **time.Duration, now time.Duration, holds bool) {
 
 func hasLasted(since *time.Duration, now, long time.Duration) bool {
 	return since != nil && now-*since >= long
-}
-
-func cpuOf(o Observation, member uint64) float64 {
-	for _, m := range o.Members {
-		if m.ID == member && m.Alive {
-			return m.CPU
-		}
-	}
-	return -1
 }
 
 // eligible reports whether an operation may start on a shard: the shard has an owner, is not busy

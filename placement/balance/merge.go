@@ -58,12 +58,24 @@ func (b *Balancer) whyMerge(o Observation, left, right Shard) string {
 	case set.MaxBytes > 0 && left.TotalBytes+right.TotalBytes > set.MaxBytes:
 	case set.MergeSmall && b.coldLong(left, o) && b.coldLong(right, o) && left.Bytes+right.Bytes <= limit:
 		return fmt.Sprintf("both are idle and total %d bytes, within the limit of %d", left.Bytes+right.Bytes, limit)
-	case !set.MergeEmpty || !right.SplitAutomatically || right.Preferred != 0 && !right.Automatic:
+	case !set.MergeEmpty || !right.SplitAutomatically || pinned(right):
 	case right.Empty && right.TotalBytes <= set.MergeBytes && b.coldLong(right, o) && b.eligible(left):
 		// A merge copies only the right shard, so the left one may be large.
 		return "it was split off automatically, and is now empty"
+	case b.splitIsObsolete(left, right) && right.TotalBytes <= set.MergeBytes && left.Bytes+right.Bytes <= set.SplitBytes/2:
+		return "it was split off because of load, which no longer helps"
 	}
 	return ""
+}
+
+// splitIsObsolete reports whether overload has separated two shards, and has since ended or given
+// way to cross-shard transactions.
+func (b *Balancer) splitIsObsolete(left, right Shard) bool {
+	p := b.placed[right.ID]
+	if p == nil || !p.splitOff || !b.eligible(left) || !b.eligible(right) || left.Owner != right.Owner {
+		return false
+	}
+	return !p.spread && !b.placed[left.ID].isSpread() || b.isTransactional(left) && b.isTransactional(right)
 }
 
 // onFullMember reports whether a shard has a replica on a member whose disk is full.

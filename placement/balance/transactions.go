@@ -8,7 +8,7 @@ import "time"
 
 const (
 	// A shard counts as "transactional" when its rate of cross-shard transactions reaches both
-	// minCrossShardRate per second and minCrossShardShare of its write rate. It keeps that status
+	// minCrossShardRate per second and minCrossShardShare of its load. It keeps that status
 	// for the duration transactionalFor.
 	minCrossShardRate  = 1
 	minCrossShardShare = 0.02
@@ -19,7 +19,7 @@ const (
 func (b *Balancer) noteTransactions(o Observation) {
 	seen := map[uint64]time.Duration{}
 	for _, s := range o.Shards {
-		if s.CrossShard >= max(minCrossShardRate, minCrossShardShare*s.Writes) {
+		if s.CrossShard >= max(minCrossShardRate, minCrossShardShare*(s.Writes+readWeight*s.Reads)) {
 			seen[s.ID] = o.Now
 		} else if at, ok := b.transactional[s.ID]; ok && o.Now-at < transactionalFor {
 			seen[s.ID] = at
@@ -31,15 +31,4 @@ func (b *Balancer) noteTransactions(o Observation) {
 func (b *Balancer) isTransactional(s Shard) bool {
 	_, ok := b.transactional[s.ID]
 	return ok
-}
-
-// returnTransactional moves the ownership of shards with many cross-shard transactions back to the
-// sequencer's member, if the balancer had moved them away.
-func (b *Balancer) returnTransactional(o Observation, most int) (decisions []Decision) {
-	for _, s := range o.Shards {
-		if len(decisions) < most && b.isTransactional(s) && b.returnable(o, s) {
-			decisions = append(decisions, Decision{Kind: Forget, Shard: s.ID, Why: "cross-shard transactions use it"})
-		}
-	}
-	return decisions
 }

@@ -89,7 +89,7 @@ func (s *Plan) moveToBalance(d *kvdpb.Descriptor, canReceive func(*memberState) 
 	most := 0
 	for _, r := range d.Replicas {
 		giver := s.stateOf(r.Member)
-		if giver.replicas <= most {
+		if giver.replicas <= most || chosenOwner(d, r) || s.Held.Has(d.Shard, r.Member) {
 			continue
 		}
 		sameZone := s.inZone(d, giver.zone, r)

@@ -47,7 +47,7 @@ func (s *Plan) movableBySize() map[uint64][]*kvdpb.Descriptor {
 			continue
 		}
 		for _, r := range d.Replicas {
-			if r.Member != d.PreferredOwner || d.PreferredAutomatically {
+			if !chosenOwner(d, r) {
 				movable[r.Member] = append(movable[r.Member], d)
 			}
 		}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/kvd-io/kvd/internal/store/capacity"
 	"github.com/kvd-io/kvd/internal/store/replication"
+	"github.com/kvd-io/kvd/placement/balance"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
@@ -104,6 +105,8 @@ type Plan struct {
 	// Space returns a recent measurement of disk space. The plan calls it at most once, and only if
 	// a copy is possible or in progress. If Space is nil, everything fits.
 	Space func() *replication.Space
+	// Held lists the replicas that are not moved to even out the counts.
+	Held balance.Held
 
 	space    *replication.Space
 	capacity *capacity.Cluster

@@ -894,7 +894,9 @@ type LoadRequest struct {
 	// split_bytes is the shard size above which the report includes a split key.
 	SplitBytes int64 `protobuf:"varint,1,opt,name=split_bytes,json=splitBytes,proto3" json:"split_bytes,omitempty"`
 	// max_bytes is like split_bytes, but includes history. 0 means no limit.
-	MaxBytes      int64 `protobuf:"varint,2,opt,name=max_bytes,json=maxBytes,proto3" json:"max_bytes,omitempty"`
+	MaxBytes int64 `protobuf:"varint,2,opt,name=max_bytes,json=maxBytes,proto3" json:"max_bytes,omitempty"`
+	// sample asks owners to sample the keys of requests, and to report boundaries.
+	Sample        bool `protobuf:"varint,3,opt,name=sample,proto3" json:"sample,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -943,6 +945,13 @@ func (x *LoadRequest) GetMaxBytes() int64 {
 	return 0
 }
 
+func (x *LoadRequest) GetSample() bool {
+	if x != nil {
+		return x.Sample
+	}
+	return false
+}
+
 type LoadReport struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Shards []*ShardLoad           `protobuf:"bytes,1,rep,name=shards,proto3" json:"shards,omitempty"`
@@ -957,9 +966,16 @@ type LoadReport struct {
 	DiskBytes  int64 `protobuf:"varint,5,opt,name=disk_bytes,json=diskBytes,proto3" json:"disk_bytes,omitempty"`
 	QuotaBytes int64 `protobuf:"varint,6,opt,name=quota_bytes,json=quotaBytes,proto3" json:"quota_bytes,omitempty"`
 	// cpu_limit is cpus without rounding, such as 0.5 in a container. Older members send 0.
-	CpuLimit      float64 `protobuf:"fixed64,40,opt,name=cpu_limit,json=cpuLimit,proto3" json:"cpu_limit,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	CpuLimit float64 `protobuf:"fixed64,40,opt,name=cpu_limit,json=cpuLimit,proto3" json:"cpu_limit,omitempty"`
+	// host describes the member's process and machine. Older releases omit it. Unlike the CPU
+	// fields above, it is also set for a tenant.
+	Host *HostLoad `protobuf:"bytes,41,opt,name=host,proto3" json:"host,omitempty"`
+	// client_requests counts the KV requests that clients sent to this member, and route_queries
+	// those that asked for the owner.
+	ClientRequests int64 `protobuf:"varint,42,opt,name=client_requests,json=clientRequests,proto3" json:"client_requests,omitempty"`
+	RouteQueries   int64 `protobuf:"varint,43,opt,name=route_queries,json=routeQueries,proto3" json:"route_queries,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *LoadReport) Reset() {
@@ -1041,6 +1057,184 @@ func (x *LoadReport) GetCpuLimit() float64 {
 	return 0
 }
 
+func (x *LoadReport) GetHost() *HostLoad {
+	if x != nil {
+		return x.Host
+	}
+	return nil
+}
+
+func (x *LoadReport) GetClientRequests() int64 {
+	if x != nil {
+		return x.ClientRequests
+	}
+	return 0
+}
+
+func (x *LoadReport) GetRouteQueries() int64 {
+	if x != nil {
+		return x.RouteQueries
+	}
+	return 0
+}
+
+// HostLoad holds cumulative counters of a process and its machine. Unknown values are 0.
+type HostLoad struct {
+	state            protoimpl.MessageState `protogen:"open.v1"`
+	CpuMicros        int64                  `protobuf:"varint,1,opt,name=cpu_micros,json=cpuMicros,proto3" json:"cpu_micros,omitempty"`
+	CpuLimit         float64                `protobuf:"fixed64,2,opt,name=cpu_limit,json=cpuLimit,proto3" json:"cpu_limit,omitempty"`
+	MachineCpus      uint32                 `protobuf:"varint,3,opt,name=machine_cpus,json=machineCpus,proto3" json:"machine_cpus,omitempty"`
+	MachineBusyTicks int64                  `protobuf:"varint,4,opt,name=machine_busy_ticks,json=machineBusyTicks,proto3" json:"machine_busy_ticks,omitempty"`
+	MachineTicks     int64                  `protobuf:"varint,5,opt,name=machine_ticks,json=machineTicks,proto3" json:"machine_ticks,omitempty"`
+	// disk_delay_micros is the time in which a busy disk has delayed writes to the Raft log.
+	DiskDelayMicros int64 `protobuf:"varint,6,opt,name=disk_delay_micros,json=diskDelayMicros,proto3" json:"disk_delay_micros,omitempty"`
+	// other_tenants is the current part of the process's requests that belong to other clusters.
+	OtherTenants float64 `protobuf:"fixed64,7,opt,name=other_tenants,json=otherTenants,proto3" json:"other_tenants,omitempty"`
+	// yields means that it is another cluster's turn to move load off this process.
+	Yields        bool `protobuf:"varint,8,opt,name=yields,proto3" json:"yields,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HostLoad) Reset() {
+	*x = HostLoad{}
+	mi := &file_kvdpb_operations_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HostLoad) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HostLoad) ProtoMessage() {}
+
+func (x *HostLoad) ProtoReflect() protoreflect.Message {
+	mi := &file_kvdpb_operations_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HostLoad.ProtoReflect.Descriptor instead.
+func (*HostLoad) Descriptor() ([]byte, []int) {
+	return file_kvdpb_operations_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *HostLoad) GetCpuMicros() int64 {
+	if x != nil {
+		return x.CpuMicros
+	}
+	return 0
+}
+
+func (x *HostLoad) GetCpuLimit() float64 {
+	if x != nil {
+		return x.CpuLimit
+	}
+	return 0
+}
+
+func (x *HostLoad) GetMachineCpus() uint32 {
+	if x != nil {
+		return x.MachineCpus
+	}
+	return 0
+}
+
+func (x *HostLoad) GetMachineBusyTicks() int64 {
+	if x != nil {
+		return x.MachineBusyTicks
+	}
+	return 0
+}
+
+func (x *HostLoad) GetMachineTicks() int64 {
+	if x != nil {
+		return x.MachineTicks
+	}
+	return 0
+}
+
+func (x *HostLoad) GetDiskDelayMicros() int64 {
+	if x != nil {
+		return x.DiskDelayMicros
+	}
+	return 0
+}
+
+func (x *HostLoad) GetOtherTenants() float64 {
+	if x != nil {
+		return x.OtherTenants
+	}
+	return 0
+}
+
+func (x *HostLoad) GetYields() bool {
+	if x != nil {
+		return x.Yields
+	}
+	return false
+}
+
+// LoadBoundary is an encoded split key, and the part of a shard's requests below it.
+type LoadBoundary struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Key           []byte                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
+	Share         float64                `protobuf:"fixed64,2,opt,name=share,proto3" json:"share,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LoadBoundary) Reset() {
+	*x = LoadBoundary{}
+	mi := &file_kvdpb_operations_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LoadBoundary) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LoadBoundary) ProtoMessage() {}
+
+func (x *LoadBoundary) ProtoReflect() protoreflect.Message {
+	mi := &file_kvdpb_operations_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LoadBoundary.ProtoReflect.Descriptor instead.
+func (*LoadBoundary) Descriptor() ([]byte, []int) {
+	return file_kvdpb_operations_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *LoadBoundary) GetKey() []byte {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
+func (x *LoadBoundary) GetShare() float64 {
+	if x != nil {
+		return x.Share
+	}
+	return 0
+}
+
 // ShardLoad is the load of a shard that the reporting member owns.
 type ShardLoad struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1059,15 +1253,20 @@ type ShardLoad struct {
 	CrossShard int64 `protobuf:"varint,7,opt,name=cross_shard,json=crossShard,proto3" json:"cross_shard,omitempty"`
 	// total_bytes is the size including history. empty means that the shard has no current keys. Older
 	// releases set neither.
-	TotalBytes    int64 `protobuf:"varint,8,opt,name=total_bytes,json=totalBytes,proto3" json:"total_bytes,omitempty"`
-	Empty         bool  `protobuf:"varint,9,opt,name=empty,proto3" json:"empty,omitempty"`
+	TotalBytes int64 `protobuf:"varint,8,opt,name=total_bytes,json=totalBytes,proto3" json:"total_bytes,omitempty"`
+	Empty      bool  `protobuf:"varint,9,opt,name=empty,proto3" json:"empty,omitempty"`
+	// written_bytes is the cumulative size of the writes.
+	WrittenBytes int64 `protobuf:"varint,10,opt,name=written_bytes,json=writtenBytes,proto3" json:"written_bytes,omitempty"`
+	// boundaries answers LoadRequest.sample. If it is empty, obstacle may explain why to operators.
+	Boundaries    []*LoadBoundary `protobuf:"bytes,11,rep,name=boundaries,proto3" json:"boundaries,omitempty"`
+	Obstacle      string          `protobuf:"bytes,12,opt,name=obstacle,proto3" json:"obstacle,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ShardLoad) Reset() {
 	*x = ShardLoad{}
-	mi := &file_kvdpb_operations_proto_msgTypes[18]
+	mi := &file_kvdpb_operations_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1079,7 +1278,7 @@ func (x *ShardLoad) String() string {
 func (*ShardLoad) ProtoMessage() {}
 
 func (x *ShardLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_operations_proto_msgTypes[18]
+	mi := &file_kvdpb_operations_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1092,7 +1291,7 @@ func (x *ShardLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardLoad.ProtoReflect.Descriptor instead.
 func (*ShardLoad) Descriptor() ([]byte, []int) {
-	return file_kvdpb_operations_proto_rawDescGZIP(), []int{18}
+	return file_kvdpb_operations_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ShardLoad) GetShard() uint64 {
@@ -1158,6 +1357,27 @@ func (x *ShardLoad) GetEmpty() bool {
 	return false
 }
 
+func (x *ShardLoad) GetWrittenBytes() int64 {
+	if x != nil {
+		return x.WrittenBytes
+	}
+	return 0
+}
+
+func (x *ShardLoad) GetBoundaries() []*LoadBoundary {
+	if x != nil {
+		return x.Boundaries
+	}
+	return nil
+}
+
+func (x *ShardLoad) GetObstacle() string {
+	if x != nil {
+		return x.Obstacle
+	}
+	return ""
+}
+
 type MoveLeaderRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	MemberId      uint64                 `protobuf:"varint,1,opt,name=member_id,json=memberId,proto3" json:"member_id,omitempty"`
@@ -1167,7 +1387,7 @@ type MoveLeaderRequest struct {
 
 func (x *MoveLeaderRequest) Reset() {
 	*x = MoveLeaderRequest{}
-	mi := &file_kvdpb_operations_proto_msgTypes[19]
+	mi := &file_kvdpb_operations_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1179,7 +1399,7 @@ func (x *MoveLeaderRequest) String() string {
 func (*MoveLeaderRequest) ProtoMessage() {}
 
 func (x *MoveLeaderRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_operations_proto_msgTypes[19]
+	mi := &file_kvdpb_operations_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1192,7 +1412,7 @@ func (x *MoveLeaderRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveLeaderRequest.ProtoReflect.Descriptor instead.
 func (*MoveLeaderRequest) Descriptor() ([]byte, []int) {
-	return file_kvdpb_operations_proto_rawDescGZIP(), []int{19}
+	return file_kvdpb_operations_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *MoveLeaderRequest) GetMemberId() uint64 {
@@ -1210,7 +1430,7 @@ type MoveLeaderResponse struct {
 
 func (x *MoveLeaderResponse) Reset() {
 	*x = MoveLeaderResponse{}
-	mi := &file_kvdpb_operations_proto_msgTypes[20]
+	mi := &file_kvdpb_operations_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1222,7 +1442,7 @@ func (x *MoveLeaderResponse) String() string {
 func (*MoveLeaderResponse) ProtoMessage() {}
 
 func (x *MoveLeaderResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_operations_proto_msgTypes[20]
+	mi := &file_kvdpb_operations_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1235,7 +1455,7 @@ func (x *MoveLeaderResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveLeaderResponse.ProtoReflect.Descriptor instead.
 func (*MoveLeaderResponse) Descriptor() ([]byte, []int) {
-	return file_kvdpb_operations_proto_rawDescGZIP(), []int{20}
+	return file_kvdpb_operations_proto_rawDescGZIP(), []int{22}
 }
 
 type RebalanceRequest struct {
@@ -1246,7 +1466,7 @@ type RebalanceRequest struct {
 
 func (x *RebalanceRequest) Reset() {
 	*x = RebalanceRequest{}
-	mi := &file_kvdpb_operations_proto_msgTypes[21]
+	mi := &file_kvdpb_operations_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1258,7 +1478,7 @@ func (x *RebalanceRequest) String() string {
 func (*RebalanceRequest) ProtoMessage() {}
 
 func (x *RebalanceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_operations_proto_msgTypes[21]
+	mi := &file_kvdpb_operations_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1271,7 +1491,7 @@ func (x *RebalanceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RebalanceRequest.ProtoReflect.Descriptor instead.
 func (*RebalanceRequest) Descriptor() ([]byte, []int) {
-	return file_kvdpb_operations_proto_rawDescGZIP(), []int{21}
+	return file_kvdpb_operations_proto_rawDescGZIP(), []int{23}
 }
 
 type RebalanceResponse struct {
@@ -1283,7 +1503,7 @@ type RebalanceResponse struct {
 
 func (x *RebalanceResponse) Reset() {
 	*x = RebalanceResponse{}
-	mi := &file_kvdpb_operations_proto_msgTypes[22]
+	mi := &file_kvdpb_operations_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1295,7 +1515,7 @@ func (x *RebalanceResponse) String() string {
 func (*RebalanceResponse) ProtoMessage() {}
 
 func (x *RebalanceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_operations_proto_msgTypes[22]
+	mi := &file_kvdpb_operations_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1308,7 +1528,7 @@ func (x *RebalanceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RebalanceResponse.ProtoReflect.Descriptor instead.
 func (*RebalanceResponse) Descriptor() ([]byte, []int) {
-	return file_kvdpb_operations_proto_rawDescGZIP(), []int{22}
+	return file_kvdpb_operations_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *RebalanceResponse) GetDecisions() []string {
@@ -1375,11 +1595,12 @@ const file_kvdpb_operations_proto_rawDesc = "" +
 	"\aversion\x18\x03 \x01(\tR\aversion\x12!\n" +
 	"\fnewest_level\x18\x04 \x01(\rR\vnewestLevel\x12#\n" +
 	"\rstamped_level\x18\x05 \x01(\rR\fstampedLevel\x12\x1c\n" +
-	"\tconnected\x18\x06 \x01(\bR\tconnected\"K\n" +
+	"\tconnected\x18\x06 \x01(\bR\tconnected\"c\n" +
 	"\vLoadRequest\x12\x1f\n" +
 	"\vsplit_bytes\x18\x01 \x01(\x03R\n" +
 	"splitBytes\x12\x1b\n" +
-	"\tmax_bytes\x18\x02 \x01(\x03R\bmaxBytes\"\xe8\x01\n" +
+	"\tmax_bytes\x18\x02 \x01(\x03R\bmaxBytes\x12\x16\n" +
+	"\x06sample\x18\x03 \x01(\bR\x06sample\"\xdb\x02\n" +
 	"\n" +
 	"LoadReport\x12(\n" +
 	"\x06shards\x18\x01 \x03(\v2\x10.kvdpb.ShardLoadR\x06shards\x12\x1d\n" +
@@ -1391,7 +1612,23 @@ const file_kvdpb_operations_proto_rawDesc = "" +
 	"disk_bytes\x18\x05 \x01(\x03R\tdiskBytes\x12\x1f\n" +
 	"\vquota_bytes\x18\x06 \x01(\x03R\n" +
 	"quotaBytes\x12\x1b\n" +
-	"\tcpu_limit\x18( \x01(\x01R\bcpuLimit\"\xf1\x01\n" +
+	"\tcpu_limit\x18( \x01(\x01R\bcpuLimit\x12#\n" +
+	"\x04host\x18) \x01(\v2\x0f.kvdpb.HostLoadR\x04host\x12'\n" +
+	"\x0fclient_requests\x18* \x01(\x03R\x0eclientRequests\x12#\n" +
+	"\rroute_queries\x18+ \x01(\x03R\frouteQueries\"\xa5\x02\n" +
+	"\bHostLoad\x12\x1d\n" +
+	"\n" +
+	"cpu_micros\x18\x01 \x01(\x03R\tcpuMicros\x12\x1b\n" +
+	"\tcpu_limit\x18\x02 \x01(\x01R\bcpuLimit\x12!\n" +
+	"\fmachine_cpus\x18\x03 \x01(\rR\vmachineCpus\x12,\n" +
+	"\x12machine_busy_ticks\x18\x04 \x01(\x03R\x10machineBusyTicks\x12#\n" +
+	"\rmachine_ticks\x18\x05 \x01(\x03R\fmachineTicks\x12*\n" +
+	"\x11disk_delay_micros\x18\x06 \x01(\x03R\x0fdiskDelayMicros\x12#\n" +
+	"\rother_tenants\x18\a \x01(\x01R\fotherTenants\x12\x16\n" +
+	"\x06yields\x18\b \x01(\bR\x06yields\"6\n" +
+	"\fLoadBoundary\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\fR\x03key\x12\x14\n" +
+	"\x05share\x18\x02 \x01(\x01R\x05share\"\xe7\x02\n" +
 	"\tShardLoad\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\x04R\x05shard\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\x03R\x05bytes\x12\x16\n" +
@@ -1403,7 +1640,13 @@ const file_kvdpb_operations_proto_rawDesc = "" +
 	"crossShard\x12\x1f\n" +
 	"\vtotal_bytes\x18\b \x01(\x03R\n" +
 	"totalBytes\x12\x14\n" +
-	"\x05empty\x18\t \x01(\bR\x05empty\"0\n" +
+	"\x05empty\x18\t \x01(\bR\x05empty\x12#\n" +
+	"\rwritten_bytes\x18\n" +
+	" \x01(\x03R\fwrittenBytes\x123\n" +
+	"\n" +
+	"boundaries\x18\v \x03(\v2\x13.kvdpb.LoadBoundaryR\n" +
+	"boundaries\x12\x1a\n" +
+	"\bobstacle\x18\f \x01(\tR\bobstacle\"0\n" +
 	"\x11MoveLeaderRequest\x12\x1b\n" +
 	"\tmember_id\x18\x01 \x01(\x04R\bmemberId\"\x14\n" +
 	"\x12MoveLeaderResponse\"\x12\n" +
@@ -1428,7 +1671,7 @@ func file_kvdpb_operations_proto_rawDescGZIP() []byte {
 	return file_kvdpb_operations_proto_rawDescData
 }
 
-var file_kvdpb_operations_proto_msgTypes = make([]protoimpl.MessageInfo, 23)
+var file_kvdpb_operations_proto_msgTypes = make([]protoimpl.MessageInfo, 25)
 var file_kvdpb_operations_proto_goTypes = []any{
 	(*ShardTransferRequest)(nil),  // 0: kvdpb.ShardTransferRequest
 	(*ShardTransferResponse)(nil), // 1: kvdpb.ShardTransferResponse
@@ -1448,28 +1691,32 @@ var file_kvdpb_operations_proto_goTypes = []any{
 	(*MemberVersion)(nil),         // 15: kvdpb.MemberVersion
 	(*LoadRequest)(nil),           // 16: kvdpb.LoadRequest
 	(*LoadReport)(nil),            // 17: kvdpb.LoadReport
-	(*ShardLoad)(nil),             // 18: kvdpb.ShardLoad
-	(*MoveLeaderRequest)(nil),     // 19: kvdpb.MoveLeaderRequest
-	(*MoveLeaderResponse)(nil),    // 20: kvdpb.MoveLeaderResponse
-	(*RebalanceRequest)(nil),      // 21: kvdpb.RebalanceRequest
-	(*RebalanceResponse)(nil),     // 22: kvdpb.RebalanceResponse
+	(*HostLoad)(nil),              // 18: kvdpb.HostLoad
+	(*LoadBoundary)(nil),          // 19: kvdpb.LoadBoundary
+	(*ShardLoad)(nil),             // 20: kvdpb.ShardLoad
+	(*MoveLeaderRequest)(nil),     // 21: kvdpb.MoveLeaderRequest
+	(*MoveLeaderResponse)(nil),    // 22: kvdpb.MoveLeaderResponse
+	(*RebalanceRequest)(nil),      // 23: kvdpb.RebalanceRequest
+	(*RebalanceResponse)(nil),     // 24: kvdpb.RebalanceResponse
 }
 var file_kvdpb_operations_proto_depIdxs = []int32{
 	8,  // 0: kvdpb.SettingsResponse.settings:type_name -> kvdpb.Setting
 	8,  // 1: kvdpb.ChangeSettingResponse.setting:type_name -> kvdpb.Setting
 	15, // 2: kvdpb.VersionsResponse.members:type_name -> kvdpb.MemberVersion
-	18, // 3: kvdpb.LoadReport.shards:type_name -> kvdpb.ShardLoad
-	16, // 4: kvdpb.Loads.Report:input_type -> kvdpb.LoadRequest
-	21, // 5: kvdpb.Loads.Pass:input_type -> kvdpb.RebalanceRequest
-	19, // 6: kvdpb.Loads.MoveLeader:input_type -> kvdpb.MoveLeaderRequest
-	17, // 7: kvdpb.Loads.Report:output_type -> kvdpb.LoadReport
-	22, // 8: kvdpb.Loads.Pass:output_type -> kvdpb.RebalanceResponse
-	20, // 9: kvdpb.Loads.MoveLeader:output_type -> kvdpb.MoveLeaderResponse
-	7,  // [7:10] is the sub-list for method output_type
-	4,  // [4:7] is the sub-list for method input_type
-	4,  // [4:4] is the sub-list for extension type_name
-	4,  // [4:4] is the sub-list for extension extendee
-	0,  // [0:4] is the sub-list for field type_name
+	20, // 3: kvdpb.LoadReport.shards:type_name -> kvdpb.ShardLoad
+	18, // 4: kvdpb.LoadReport.host:type_name -> kvdpb.HostLoad
+	19, // 5: kvdpb.ShardLoad.boundaries:type_name -> kvdpb.LoadBoundary
+	16, // 6: kvdpb.Loads.Report:input_type -> kvdpb.LoadRequest
+	23, // 7: kvdpb.Loads.Pass:input_type -> kvdpb.RebalanceRequest
+	21, // 8: kvdpb.Loads.MoveLeader:input_type -> kvdpb.MoveLeaderRequest
+	17, // 9: kvdpb.Loads.Report:output_type -> kvdpb.LoadReport
+	24, // 10: kvdpb.Loads.Pass:output_type -> kvdpb.RebalanceResponse
+	22, // 11: kvdpb.Loads.MoveLeader:output_type -> kvdpb.MoveLeaderResponse
+	9,  // [9:12] is the sub-list for method output_type
+	6,  // [6:9] is the sub-list for method input_type
+	6,  // [6:6] is the sub-list for extension type_name
+	6,  // [6:6] is the sub-list for extension extendee
+	0,  // [0:6] is the sub-list for field type_name
 }
 
 func init() { file_kvdpb_operations_proto_init() }
@@ -1483,7 +1730,7 @@ func file_kvdpb_operations_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvdpb_operations_proto_rawDesc), len(file_kvdpb_operations_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   23,
+			NumMessages:   25,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

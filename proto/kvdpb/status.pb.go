@@ -322,8 +322,10 @@ type MemberReport struct {
 	Copies []*ReplicaCopy `protobuf:"bytes,61,rep,name=copies,proto3" json:"copies,omitempty"`
 	// unchecked_shards lists the owned shards whose corruption checks keep failing to finish.
 	UncheckedShards []uint64 `protobuf:"varint,70,rep,packed,name=unchecked_shards,json=uncheckedShards,proto3" json:"unchecked_shards,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// bottlenecks is set by the leader. See StatusResponse.
+	Bottlenecks   []string `protobuf:"bytes,80,rep,name=bottlenecks,proto3" json:"bottlenecks,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *MemberReport) Reset() {
@@ -492,6 +494,13 @@ func (x *MemberReport) GetCopies() []*ReplicaCopy {
 func (x *MemberReport) GetUncheckedShards() []uint64 {
 	if x != nil {
 		return x.UncheckedShards
+	}
+	return nil
+}
+
+func (x *MemberReport) GetBottlenecks() []string {
+	if x != nil {
+		return x.Bottlenecks
 	}
 	return nil
 }
@@ -1269,7 +1278,9 @@ type StatusResponse struct {
 	// incarnation tells the cluster from others with the same cluster ID. It is 0 below level 7.
 	Incarnation uint64 `protobuf:"fixed64,61,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
 	// capacity is missing for a tenant, and if too few members have reported their disks.
-	Capacity      *StoreCapacity `protobuf:"bytes,70,opt,name=capacity,proto3,oneof" json:"capacity,omitempty"`
+	Capacity *StoreCapacity `protobuf:"bytes,70,opt,name=capacity,proto3,oneof" json:"capacity,omitempty"`
+	// bottlenecks describes the overloaded members that the scheduler cannot relieve, and why.
+	Bottlenecks   []string `protobuf:"bytes,80,rep,name=bottlenecks,proto3" json:"bottlenecks,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1482,6 +1493,13 @@ func (x *StatusResponse) GetIncarnation() uint64 {
 func (x *StatusResponse) GetCapacity() *StoreCapacity {
 	if x != nil {
 		return x.Capacity
+	}
+	return nil
+}
+
+func (x *StatusResponse) GetBottlenecks() []string {
+	if x != nil {
+		return x.Bottlenecks
 	}
 	return nil
 }
@@ -2414,7 +2432,7 @@ const file_kvdpb_status_proto_rawDesc = "" +
 	"\x05reads\x18\x01 \x01(\x01R\x05reads\x12\x16\n" +
 	"\x06writes\x18\x02 \x01(\x01R\x06writes\")\n" +
 	"\rReportRequest\x12\x18\n" +
-	"\abusiest\x18\x01 \x01(\rR\abusiest\"\xef\x06\n" +
+	"\abusiest\x18\x01 \x01(\rR\abusiest\"\x91\a\n" +
 	"\fMemberReport\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x12%\n" +
 	"\x0euptime_seconds\x18\x02 \x01(\x03R\ruptimeSeconds\x12%\n" +
@@ -2439,7 +2457,8 @@ const file_kvdpb_status_proto_rawDesc = "" +
 	"\rhistory_bytes\x183 \x01(\x03H\x00R\fhistoryBytes\x88\x01\x01\x12%\n" +
 	"\x0ecopying_shards\x18< \x03(\x04R\rcopyingShards\x12*\n" +
 	"\x06copies\x18= \x03(\v2\x12.kvdpb.ReplicaCopyR\x06copies\x12)\n" +
-	"\x10unchecked_shards\x18F \x03(\x04R\x0funcheckedShardsB\x10\n" +
+	"\x10unchecked_shards\x18F \x03(\x04R\x0funcheckedShards\x12 \n" +
+	"\vbottlenecks\x18P \x03(\tR\vbottlenecksB\x10\n" +
 	"\x0e_history_bytes\"\xd3\x02\n" +
 	"\vReplicaCopy\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\x04R\x05shard\x12\x16\n" +
@@ -2501,7 +2520,7 @@ const file_kvdpb_status_proto_rawDesc = "" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12(\n" +
 	"\atraffic\x18\x02 \x01(\v2\x0e.kvdpb.TrafficR\atraffic\")\n" +
 	"\rStatusRequest\x12\x18\n" +
-	"\abusiest\x18\x01 \x01(\rR\abusiest\"\x90\t\n" +
+	"\abusiest\x18\x01 \x01(\rR\abusiest\"\xb2\t\n" +
 	"\x0eStatusResponse\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x04R\tclusterId\x12\x1b\n" +
@@ -2533,7 +2552,8 @@ const file_kvdpb_status_proto_rawDesc = "" +
 	"\x0ffault_tolerance\x182 \x01(\v2\x15.kvdpb.FaultToleranceH\x01R\x0efaultTolerance\x88\x01\x01\x120\n" +
 	"\bremovals\x18< \x03(\v2\x14.kvdpb.MemberRemovalR\bremovals\x12 \n" +
 	"\vincarnation\x18= \x01(\x06R\vincarnation\x125\n" +
-	"\bcapacity\x18F \x01(\v2\x14.kvdpb.StoreCapacityH\x02R\bcapacity\x88\x01\x01B\b\n" +
+	"\bcapacity\x18F \x01(\v2\x14.kvdpb.StoreCapacityH\x02R\bcapacity\x88\x01\x01\x12 \n" +
+	"\vbottlenecks\x18P \x03(\tR\vbottlenecksB\b\n" +
 	"\x06_zonesB\x12\n" +
 	"\x10_fault_toleranceB\v\n" +
 	"\t_capacity\"p\n" +

@@ -1,26 +1,22 @@
 package operations
 
 import (
-	"cmp"
 	"context"
 	"fmt"
+	"slices"
+	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
-	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvd-io/kvd/internal/admission/pressure"
-	"github.com/kvd-io/kvd/internal/base/process"
 	"github.com/kvd-io/kvd/internal/base/timeutil"
-	"github.com/kvd-io/kvd/internal/net/poll"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/placement/balance"
-	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/shard"
 )
 
 const (
@@ -41,6 +37,9 @@ type Balancer struct {
 	began time.Time
 	// recent are the last decisions, for kvctl status.
 	recent decisions
+	// clients and own serve this member's load reports.
+	clients atomic.Pointer[func() (all, routeQueries int64)]
+	own     ownRate
 
 	mu struct {
 		// The mutex is held for a whole pass, so that passes never overlap.
@@ -49,6 +48,8 @@ type Balancer struct {
 		// last holds each member's previous report, from which rates are computed.
 		last  map[uint64]timedReport
 		sizes memberSizes
+		// moves holds the replica moves of the current pass.
+		moves *replicaMoves
 	}
 }
 
@@ -89,6 +90,8 @@ func (b *Balancer) Run(ctx context.Context) {
 		// afresh if this member becomes the sequencer.
 		b.mu.Lock()
 		b.mu.core, b.mu.last = balance.New(), map[uint64]timedReport{}
+		b.o.placement.Hold(nil)
+		b.recent.setBottlenecks(nil)
 		b.mu.Unlock()
 		b.awaitServing(ctx)
 		tick.Reset(balanceEvery)
@@ -112,7 +115,11 @@ func (b *Balancer) pass(ctx context.Context) []string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	var told []string
-	for _, d := range b.mu.core.Decide(b.observe(ctx)) {
+	seen := b.observe(ctx)
+	decided := b.mu.core.Decide(seen)
+	b.o.placement.Hold(b.mu.core.Held(seen))
+	b.recent.setBottlenecks(b.mu.core.Bottlenecks())
+	for _, d := range decided {
 		words := b.words(d)
 		limited, cancel := context.WithTimeout(ctx, carryOutTimeout)
 		err := b.carryOut(limited, d)
@@ -133,7 +140,13 @@ func (b *Balancer) words(d balance.Decision) string {
 	name := b.o.Name
 	switch d.Kind {
 	case balance.Split:
-		return fmt.Sprintf("split shard %d at %s: %s", d.Shard, keyspace.Format(d.Key), d.Why)
+		keys := []string{keyspace.Format(d.Key)}
+		for _, key := range d.MoreKeys {
+			keys = append(keys, keyspace.Format(key))
+		}
+		return fmt.Sprintf("split shard %d at %s: %s", d.Shard, strings.Join(keys, " and "), d.Why)
+	case balance.Move:
+		return fmt.Sprintf("move a replica of shard %d from %s to %s: %s", d.Shard, name(d.From), name(d.Member), d.Why)
 	case balance.Merge:
 		return fmt.Sprintf("merge shard %d into shard %d: %s", d.Right, d.Shard, d.Why)
 	case balance.HandOver:
@@ -143,149 +156,19 @@ func (b *Balancer) words(d balance.Decision) string {
 }
 
 func (b *Balancer) carryOut(ctx context.Context, d balance.Decision) error {
-	if d.Kind == balance.Merge {
+	switch d.Kind {
+	case balance.Merge:
 		_, err := b.o.Merge(ctx, d.Shard, d.Right, false)
 		return err
-	}
-	if d.Kind == balance.Split {
-		key, ok := keyspace.UserKey(d.Key)
-		if !ok {
-			return fmt.Errorf("%s is not a user key", keyspace.Format(d.Key))
-		}
-		return b.o.splitAutomatically(ctx, key)
+	case balance.Split:
+		return b.o.splitAtAll(ctx, d.Shard, slices.Concat([][]byte{d.Key}, d.MoreKeys))
+	case balance.Move:
+		_, err := b.o.update(ctx, b.mu.moves.plan.Reserved(d.Shard))
+		return err
 	}
 	_, err := b.o.placement.Update(ctx, &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_PreferOwner{
 		PreferOwner: &kvdpb.PreferOwner{Shard: d.Shard, Member: d.Member, Automatic: true}}})
 	return err
-}
-
-// observe collects the load reports of all members. A member that does not respond counts as down.
-func (b *Balancer) observe(ctx context.Context) balance.Observation {
-	v := b.o.placement.View()
-	set := clusterstate.BalanceSettings(v.Settings)
-	if v.Settings == nil || v.Settings.SplitBytes == nil {
-		set.SplitBytes = grownSplitBytes(set.SplitBytes, v.Map.Live())
-		set.MaxBytes = b.mu.sizes.shardLimit(v.WantedReplicas())
-	}
-	set.MergeEmpty = set.MergeEmpty && v.Standby() == nil // a standby rejects merges
-	o := balance.Observation{Now: time.Since(b.began), Sequencer: b.o.cfg.Member, Settings: set}
-	now := b.ask(ctx, v.Members, &kvdpb.LoadRequest{SplitBytes: set.SplitBytes, MaxBytes: set.MaxBytes})
-	loads, owners, rates := map[uint64]*kvdpb.ShardLoad{}, map[uint64]uint64{}, map[uint64]requestRates{}
-	for _, m := range v.Members {
-		member := balance.Member{ID: m.Id, CPU: -1}
-		if r, ok := now[m.Id]; ok {
-			before := b.mu.last[m.Id]
-			member.Alive = !m.Learner
-			member.CPU = cpuShare(before, r)
-			for _, s := range r.report.Shards {
-				loads[s.Shard], owners[s.Shard], rates[s.Shard] = s, m.Id, ratesOf(before, r, s)
-			}
-		}
-		o.Members = append(o.Members, member)
-	}
-	b.mu.last, b.mu.sizes = now, b.mu.sizes.with(v.Members, now)
-	for _, d := range v.Map.Live() {
-		s := balance.Shard{ID: d.Shard, Owner: owners[d.Shard], Busy: clusterstate.Doing(v.Map, d) != "", Crowding: v.Crowding(d),
-			Preferred: d.PreferredOwner, Automatic: d.PreferredAutomatically, SplitAutomatically: d.SplitAutomatically,
-			Reads: rates[d.Shard].reads, Writes: rates[d.Shard].writes, CrossShard: rates[d.Shard].crossShard}
-		for _, r := range d.Replicas {
-			if r.LastingVoter() {
-				s.Voters = append(s.Voters, r.Member)
-			}
-		}
-		if l := loads[d.Shard]; l != nil {
-			s.Bytes, s.Middle, s.Balanced = l.Bytes, orNil(l.Middle), orNil(l.Balanced)
-			s.TotalBytes, s.Empty = l.TotalBytes, l.Empty
-		}
-		o.Shards = append(o.Shards, s)
-	}
-	markFull(&o, now)
-	return o
-}
-
-func orNil(key []byte) []byte {
-	if len(key) == 0 {
-		return nil
-	}
-	return key
-}
-
-// cpuShare returns the fraction of its CPUs that a member used between two reports, or a negative
-// value if that is unknown.
-func cpuShare(before, now timedReport) float64 {
-	past := now.at.Sub(before.at)
-	if !follows(before, now) || now.report.Cpus == 0 || now.report.CpuMicros == 0 {
-		return -1
-	}
-	used := time.Duration(now.report.CpuMicros-before.report.CpuMicros) * time.Microsecond
-	return pressure.CPUShare(used, past, cmp.Or(now.report.CpuLimit, float64(now.report.Cpus)))
-}
-
-// requestRates are requests per second.
-type requestRates struct{ reads, writes, crossShard float64 }
-
-// ratesOf returns a shard's request rates between two reports.
-func ratesOf(before, now timedReport, s *kvdpb.ShardLoad) requestRates {
-	if !follows(before, now) {
-		return requestRates{}
-	}
-	for _, old := range before.report.Shards {
-		if old.Shard == s.Shard && s.Writes >= old.Writes && s.Reads >= old.Reads {
-			past := now.at.Sub(before.at).Seconds()
-			return requestRates{reads: float64(s.Reads-old.Reads) / past, writes: float64(s.Writes-old.Writes) / past,
-				crossShard: float64(s.CrossShard-old.CrossShard) / past}
-		}
-	}
-	return requestRates{}
-}
-
-// follows reports whether rates can be computed from two load reports: they must come from the same
-// process and be at least a second apart.
-func follows(before, now timedReport) bool {
-	return before.report != nil && before.report.Incarnation == now.report.Incarnation && now.at.Sub(before.at) >= time.Second
-}
-
-// ask requests the members' reports concurrently.
-func (b *Balancer) ask(ctx context.Context, members []*kvdpb.Member, req *kvdpb.LoadRequest) map[uint64]timedReport {
-	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
-	defer cancel()
-	loads := poll.Members[kvdpb.LoadsClient]{Self: b.o.cfg.Member, Alive: b.o.cfg.Alive, Client: kvdpb.NewLoadsClient, Timeout: reportTimeout,
-		Conn: func(member uint64) (grpc.ClientConnInterface, error) { return b.o.conn(member) }}
-	got := map[uint64]timedReport{}
-	// After the timeout, use the responses that have arrived.
-	silent, _ := poll.All(ctx, members, func(member uint64) (timedReport, error) {
-		r, err := poll.Ask(ctx, loads, member, req, b.Report, kvdpb.LoadsClient.Report)
-		return timedReport{time.Now(), r}, err
-	}, func(m *kvdpb.Member, r timedReport) { got[m.Id] = r })
-	for _, m := range silent {
-		b.o.cfg.Logger.Debug("a member does not report its load", zap.String("member", fmt.Sprintf("%016x", m.MemberId)), zap.String("error", m.Why))
-	}
-	return got
-}
-
-// Report implements kvdpb.LoadsServer.
-func (b *Balancer) Report(ctx context.Context, req *kvdpb.LoadRequest) (*kvdpb.LoadReport, error) {
-	report := &kvdpb.LoadReport{Incarnation: b.o.cfg.Incarnation}
-	if !b.o.cfg.Tenant {
-		report.CpuMicros, report.Cpus = process.CPUTime().Microseconds(), uint32(pressure.WholeCPUs())
-		report.CpuLimit = pressure.CPUs()
-	}
-	b.o.cfg.Manager.Each(func(r *shard.Replica) bool {
-		if !r.Serving() {
-			return true
-		}
-		l, err := r.LoadWithin(ctx, req.SplitBytes, req.MaxBytes)
-		if err != nil {
-			b.o.cfg.Logger.Debug("cannot tell the load of a shard", zap.Uint64("shard", r.Shard()), zap.Error(err))
-			return ctx.Err() == nil
-		}
-		report.Shards = append(report.Shards, &kvdpb.ShardLoad{
-			Shard: r.Shard(), Bytes: l.Bytes, Reads: l.Reads, Writes: l.Writes, CrossShard: l.CrossShard, Middle: l.Middle, Balanced: l.Balanced,
-			TotalBytes: l.TotalBytes, Empty: l.Empty})
-		return true
-	})
-	b.o.reportSize(report)
-	return report, nil
 }
 
 // Pass implements kvdpb.LoadsServer.

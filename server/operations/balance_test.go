@@ -32,14 +32,14 @@ func TestRequestRatesAreComputedFromTwoLoadReports(t *testing.T) {
 		{"too close", report(0, 1, 1e6, 100), report(time.Second/2, 1, 5e6, 700), -1, 0},
 		{"a new replica restarts the count", report(0, 1, 1e6, 100), report(2*time.Second, 1, 5e6, 7), 0.5, 0},
 	} {
-		require.InDelta(t, c.cpu, cpuShare(c.before, c.now), 1e-9, c.name)
-		rates := ratesOf(c.before, c.now, c.now.report.Shards[0])
+		require.InDelta(t, c.cpu, utilization(c.before, c.now).CPU, 1e-9, c.name)
+		rates := ratesOf(c.before, c.now)[2]
 		require.InDelta(t, c.writes, rates.writes, 1e-9, c.name)
 		require.InDelta(t, 3*c.writes, rates.reads, 1e-9, c.name)
 	}
 	limited := report(2*time.Second, 1, 2e6, 0)
 	limited.report.CpuLimit = 0.5
-	require.InDelta(t, 1, cpuShare(report(0, 1, 1e6, 0), limited), 1e-9, "a container with half a CPU")
+	require.InDelta(t, 1, utilization(report(0, 1, 1e6, 0), limited).CPU, 1e-9, "a container with half a CPU")
 }
 
 func TestBalancerExecutesTransferAndMergeDecisions(t *testing.T) {

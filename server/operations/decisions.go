@@ -4,6 +4,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/kvd-io/kvd/placement/balance"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -14,6 +15,8 @@ const maxDecisions = 20
 type decisions struct {
 	mu    sync.Mutex
 	words []decision
+	// bottlenecks are those of the last pass.
+	bottlenecks []balance.Bottleneck
 }
 
 type decision struct {
@@ -43,4 +46,25 @@ func (o *Operations) Decisions() []*kvdpb.SchedulerDecision {
 		told = append(told, &kvdpb.SchedulerDecision{SecondsAgo: int64(time.Since(d.words[i].at).Seconds()), What: d.words[i].what})
 	}
 	return told
+}
+
+// maxBottlenecks is how many overloaded members are named. The busiest come first.
+const maxBottlenecks = 3
+
+func (d *decisions) setBottlenecks(all []balance.Bottleneck) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.bottlenecks = all[:min(len(all), maxBottlenecks)]
+}
+
+// Bottlenecks describes the overloaded members that the balancer cannot relieve. Only the
+// sequencer's member knows them.
+func (o *Operations) Bottlenecks() (lines []string) {
+	d := &o.balancer.recent
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for _, b := range d.bottlenecks {
+		lines = append(lines, o.Name(b.Member)+" "+b.What)
+	}
+	return lines
 }

@@ -13,7 +13,9 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvd-io/kvd/internal/store/replication"
 	"github.com/kvd-io/kvd/placement"
+	"github.com/kvd-io/kvd/placement/balance"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/placement/clustertest"
 	"github.com/kvd-io/kvd/placement/sequencer"
@@ -235,6 +237,10 @@ func (c *cluster) SequencerMember() uint64 { return 0 }
 func (c *cluster) MoveSequencer(context.Context, uint64) error { return rpctypes.ErrGRPCNotLeader }
 
 func (c *cluster) ScheduleNow(func(uint64) string) []string { return nil }
+
+func (c *cluster) Hold(balance.Held) {}
+
+func (c *cluster) Space(bool) *replication.Space { return nil }
 
 func (c *cluster) Shard(ctx context.Context, id uint64) (router.ShardInfo, error) {
 	st, err := c.ask(ctx, c.owner(id), id)

@@ -14,8 +14,10 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/kvd-io/kvd/internal/request/reqctx"
+	"github.com/kvd-io/kvd/internal/store/replication"
 	"github.com/kvd-io/kvd/multiraft/peer"
 	"github.com/kvd-io/kvd/placement"
+	"github.com/kvd-io/kvd/placement/balance"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/placement/sequencer"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -48,6 +50,8 @@ type placementNode interface {
 	SequencerMember() uint64
 	MoveSequencer(ctx context.Context, to uint64) error
 	ScheduleNow(name func(member uint64) string) []string
+	Hold(balance.Held)
+	Space(fresh bool) *replication.Space
 }
 
 // shardRouter is the part of *router.Router that Operations uses.
@@ -77,7 +81,12 @@ type Config struct {
 	// the member's quota, if it is positive.
 	FreeBytes  func() (bytes int64, known bool)
 	QuotaBytes int64
-	// Tenant is set for a tenant. Its balancer ignores CPU usage, because the process is shared.
+	// DiskDelay, which may be nil, returns the total time in which a busy disk has delayed writes.
+	DiskDelay func() time.Duration
+	// Share, which may be nil, takes this cluster's requests per second in this process. It returns
+	// the other clusters' part of all requests, and whether it is their turn to spread load.
+	Share func(rate float64) (others float64, yields bool)
+	// Tenant is set for a tenant, which shares its process with other clusters.
 	Tenant bool
 	Logger *zap.Logger
 }

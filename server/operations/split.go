@@ -3,6 +3,8 @@ package operations
 import (
 	"bytes"
 	"context"
+	"fmt"
+	"slices"
 
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/placement/clusterstate"
@@ -23,6 +25,24 @@ func (o *Operations) Split(ctx context.Context, key []byte) (left, right *kvdpb.
 		}
 	}
 	return o.router.Split(ctx, key)
+}
+
+// splitAtAll splits a shard automatically at encoded keys, which are in ascending order.
+func (o *Operations) splitAtAll(ctx context.Context, id uint64, keys [][]byte) error {
+	idle := func(d *kvdpb.Descriptor) (bool, error) { return clusterstate.Doing(o.placement.Map(), d) == "", nil }
+	for _, encoded := range slices.Backward(keys) {
+		key, ok := keyspace.UserKey(encoded)
+		if !ok {
+			return fmt.Errorf("%s is not a user key", keyspace.Format(encoded))
+		}
+		if err := o.await(ctx, idle, id); err != nil {
+			return err
+		}
+		if err := o.splitAutomatically(ctx, key); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // splitAutomatically splits a shard, and records that the balancer may merge the halves again. If

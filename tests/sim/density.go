@@ -79,11 +79,11 @@ func (l Load) hot(position uint64) float64 {
 	return (at(float64(position)/positions) - low) / (high - low)
 }
 
-// halve returns the position that splits the key range [low, high] into two halves of equal weight.
-// The function upTo gives the total weight below a position. halve returns false if the result is
-// one of the two bounds, which means that the range cannot be split.
-func halve(low, high uint64, upTo func(uint64) float64) (uint64, bool) {
-	want := (upTo(low) + upTo(high)) / 2
+// divide returns the position in the key range [low, high] that has the given share of the range's
+// weight below it. The function upTo gives the total weight below a position. divide returns false
+// if the result is one of the two bounds, which means that the range cannot be split.
+func divide(low, high uint64, share float64, upTo func(uint64) float64) (uint64, bool) {
+	want := upTo(low)*(1-share) + upTo(high)*share
 	from, to := low, high
 	for from+1 < to {
 		middle := from + (to-from)/2

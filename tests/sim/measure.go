@@ -61,6 +61,8 @@ type Sample struct {
 	// SequencerCPU is the CPU utilization of the sequencer's member, and MaxCPU is the highest of
 	// any member. Both range from 0 to 1.
 	SequencerCPU, MaxCPU float64
+	// Served is the part of the wanted writes that the cluster handles.
+	Served float64
 	// Strayed counts the shards that have a replica on the sequencer's member, but are owned by
 	// another member.
 	Strayed int
@@ -76,7 +78,7 @@ func (w *World) sample() {
 	v := w.currentView()
 	n := len(w.members)
 	replicas, owners, writes, work, bytes := make([]float64, n), make([]float64, n), make([]float64, n), make([]float64, n), make([]float64, n)
-	s := Sample{At: w.now, Shards: v.Map.Len(), UnderWay: len(w.changes), Counts: w.counts}
+	s := Sample{At: w.now, Shards: v.Map.Len(), UnderWay: len(w.changes), Counts: w.counts, Served: w.served}
 	target := 3
 	if v.Settings.Replicas != nil {
 		target = int(*v.Settings.Replicas)

@@ -1,11 +1,13 @@
 package sim
 
 import (
+	"maps"
 	"slices"
 	"time"
 
 	"github.com/kvd-io/kvd/placement/balance"
 	"github.com/kvd-io/kvd/placement/clusterstate"
+	"github.com/kvd-io/kvd/placement/scheduling"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -13,6 +15,8 @@ import (
 type split struct {
 	parent, child *simShard
 	ready         time.Duration
+	// rest holds the keys at which to split the parent next.
+	rest [][]byte
 }
 
 // voters appends the IDs of the members whose replicas vote and are not leaving.
@@ -99,26 +103,6 @@ func (w *World) advanceElections() {
 	})
 }
 
-// measure recomputes each shard's size and write rate, and each member's CPU utilization.
-func (w *World) measure() {
-	w.load = w.cfg.Load(w.now)
-	for _, s := range w.shards {
-		w.measureShard(s)
-	}
-	for i := range w.cpu {
-		w.cpu[i] = 0.02
-	}
-	for _, s := range w.shards {
-		for _, r := range w.descriptor(s).Replicas {
-			cost := w.cfg.WriteCPU * s.writes
-			if r.Member != s.owner {
-				cost /= 3
-			}
-			w.cpu[r.Member-1] += cost
-		}
-	}
-}
-
 func (w *World) measureShard(s *simShard) {
 	l := w.load
 	s.bytes = l.Bytes * (w.data.upTo(s.high) - w.data.upTo(s.low))
@@ -140,7 +124,7 @@ func (w *World) observe() balance.Observation {
 	v := w.currentView()
 	o := balance.Observation{Now: w.now, Sequencer: w.sequencer, Settings: clusterstate.BalanceSettings(v.Settings)}
 	for _, m := range v.Members {
-		o.Members = append(o.Members, balance.Member{ID: m.Id, Alive: w.alive(m.Id), CPU: min(w.cpu[m.Id-1], 1)})
+		o.Members = append(o.Members, w.observeMember(m.Id))
 	}
 	live := v.Map.Live()
 	o.Shards = make([]balance.Shard, 0, len(live))
@@ -153,14 +137,17 @@ func (w *World) observe() balance.Observation {
 			Preferred: d.PreferredOwner, Automatic: d.PreferredAutomatically, Bytes: int64(s.bytes), Crowding: v.Crowding(d),
 			Writes: max(s.writes*(1+w.cfg.Noise*w.rng.NormFloat64()), 0)}
 		if b.Bytes > o.Settings.SplitBytes {
-			if at, ok := halve(s.low, s.high, w.data.upTo); ok {
+			if at, ok := divide(s.low, s.high, 0.5, w.data.upTo); ok {
 				b.Middle = encodedKey(at)
 			}
 		}
 		if b.Writes > o.Settings.SplitWrites {
-			if at, ok := halve(s.low, s.high, w.writesUpTo); ok {
+			if at, ok := divide(s.low, s.high, 0.5, w.writesUpTo); ok {
 				b.Balanced = encodedKey(at)
 			}
+		}
+		if w.balancer.NeedsBoundaries() && s.writes > w.load.Writes*w.served/float64(len(w.members))/2 {
+			b.Boundaries = w.boundaries(s)
 		}
 		o.Shards = append(o.Shards, b)
 	}
@@ -172,12 +159,24 @@ func (w *World) rebalance() {
 	if !w.alive(w.sequencer) {
 		return
 	}
-	for _, d := range w.balancer.Decide(w.observe()) {
+	o := w.observe()
+	var moves *scheduling.Plan
+	if w.cfg.WriteCPU > 0 { // otherwise no member can be overloaded
+		moves = w.plan()
+		o.Moves = moves
+	}
+	decisions := w.balancer.Decide(o)
+	if held := w.balancer.Held(o); !maps.Equal(held, w.held) {
+		w.held, w.settledAt.version = held, 0
+	}
+	for _, d := range decisions {
 		s := w.shard(d.Shard)
 		w.counts.LastDecision = w.now
 		switch d.Kind {
 		case balance.Split:
-			w.beginSplit(s, d.Key)
+			w.beginSplit(s, append([][]byte{d.Key}, d.MoreKeys...))
+		case balance.Move:
+			w.begin(moves.Reserved(d.Shard))
 		case balance.HandOver, balance.Forget:
 			w.apply(&kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_PreferOwner{
 				PreferOwner: &kvdpb.PreferOwner{Shard: d.Shard, Member: d.Member, Automatic: true}}})
@@ -189,8 +188,9 @@ func (w *World) rebalance() {
 }
 
 // beginSplit proposes a shard split. Creating the child shard's initial data (its seed) on each
-// member takes seedTime.
-func (w *World) beginSplit(s *simShard, key []byte) {
+// member takes seedTime. The keys are used one after another, highest first.
+func (w *World) beginSplit(s *simShard, keys [][]byte) {
+	key, rest := keys[len(keys)-1], keys[:len(keys)-1]
 	res := w.apply(&kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_BeginSplit{
 		BeginSplit: &kvdpb.BeginSplit{Parent: s.id, Generation: w.descriptor(s).Generation, Key: key}}})
 	if res.Rejection != kvdpb.PlacementResult_NONE {
@@ -199,7 +199,7 @@ func (w *World) beginSplit(s *simShard, key []byte) {
 	at := position(key)
 	child := &simShard{id: res.Descriptor_.Shard, low: at, high: s.high}
 	w.shards = append(w.shards, child)
-	w.splits = append(w.splits, &split{parent: s, child: child, ready: w.now + seedTime})
+	w.splits = append(w.splits, &split{parent: s, child: child, ready: w.now + seedTime, rest: rest})
 	w.counts.Splits++
 	s.split++
 }
@@ -229,6 +229,10 @@ func (w *World) advanceSplits() {
 			sp.child.owner = sp.parent.owner
 			w.settleOwner(sp.child)
 		}
-		return now.Phase == kvdpb.Descriptor_LIVE && seeded >= len(now.Replicas)
+		done := now.Phase == kvdpb.Descriptor_LIVE && seeded >= len(now.Replicas)
+		if done && len(sp.rest) > 0 {
+			w.At(w.now, func(w *World) { w.beginSplit(sp.parent, sp.rest) })
+		}
+		return done
 	})
 }

@@ -33,15 +33,21 @@ func (w *World) schedule() {
 		// this input.
 		return
 	}
-	after := clusterstate.RepairAfter(v.Settings)
 	commands := clusterstate.GiveUps(v, func(m uint64) bool { return w.downFor(m, lostAfter) })
-	commands = append(commands, scheduling.Schedule(v, w.alive, func(m uint64) bool { return w.downFor(m, after) })...)
+	commands = append(commands, w.plan().Decide(true)...)
 	for _, cmd := range commands {
 		w.begin(cmd)
 	}
 	if len(commands) == 0 {
 		w.settledAt.version, w.settledAt.livenessVersion = v.Map.Version(), w.livenessVersion
 	}
+}
+
+func (w *World) plan() *scheduling.Plan {
+	after := clusterstate.RepairAfter(w.view.Settings)
+	plan := scheduling.NewPlan(w.view, w.alive, func(m uint64) bool { return w.downFor(m, after) })
+	plan.Held = w.held
+	return plan
 }
 
 // updateLiveness increments livenessVersion if a member's liveness has changed since the last call,

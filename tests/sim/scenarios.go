@@ -76,7 +76,7 @@ const (
 // Scenarios returns the report's scenarios, at full size or at a size that is small enough for
 // tests.
 func Scenarios(seed uint64, full bool) []Scenario {
-	return []Scenario{growing(seed, full), losing(seed, full), joining(seed, full), heated(seed, full), following(seed, full)}
+	return []Scenario{growing(seed, full), losing(seed, full), joining(seed, full), heated(seed, full), following(seed, full), overloaded(seed, full)}
 }
 
 func pick[T any](full bool, large, small T) T {

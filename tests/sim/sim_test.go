@@ -103,10 +103,10 @@ func TestSimulatedShardSizesAndWriteRatesSumToTotalLoad(t *testing.T) {
 	}
 	require.InDelta(t, 1000, bytes, 1e-6)
 	require.InDelta(t, 10, writes, 1e-9)
-	at, ok := halve(0, positions, w.writesUpTo)
+	at, ok := divide(0, positions, 0.5, w.writesUpTo)
 	require.True(t, ok)
 	require.InDelta(t, 0.5, w.writesUpTo(at), 1e-6)
-	_, ok = halve(5, 6, w.writesUpTo)
+	_, ok = divide(5, 6, 0.5, w.writesUpTo)
 	require.False(t, ok)
 	require.Equal(t, at, position(encodedKey(at)))
 }

@@ -50,9 +50,9 @@ type Config struct {
 	Bandwidth float64
 	// Noise is the relative standard deviation of measured write rates.
 	Noise float64
-	// WriteCPU is the fraction of the owner's CPU that one write per second uses. Each other
-	// replica uses a third as much.
+	// WriteCPU is the CPU time of a write on its owner, in seconds.
 	WriteCPU float64
+	Machines Machines
 	// Sample is how often the cluster is measured.
 	Sample time.Duration
 }
@@ -103,6 +103,7 @@ type World struct {
 	shards    []*simShard
 	sequencer uint64
 	balancer  *balance.Balancer
+	held      balance.Held
 	changes   []*change
 	splits    []*split
 	electing  []*simShard
@@ -124,7 +125,9 @@ type World struct {
 
 	counts  Counts
 	samples []Sample
-	cpu     []float64
+	// cpu and disk are the members' utilization, and served is the part of the load they handle.
+	cpu, disk []float64
+	served    float64
 }
 
 // Counts holds the number of operations started during the run.

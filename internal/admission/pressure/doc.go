@@ -14,6 +14,10 @@
 // Other systems, such as macOS, have only the first two signals. Waiting for the network is never
 // pressure.
 //
+// The scheduler compares members, so it needs degrees of utilization. It computes them from
+// cumulative counters: the process's CPU time, [ReadMachine] and [DiskDelay]. [Shares] tells it
+// which tenant causes the load.
+//
 // The package has no goroutine or timer: a caller takes a sample if the last one is too old. A
 // system that reports no CPU time has neither pressure nor a CPU quota, and nothing else is read
 // there. That keeps the simulator independent of the real machine.

@@ -63,6 +63,9 @@ type gauge struct {
 
 		last  sample
 		short bool
+
+		machine   Machine
+		machineAt time.Time
 	}
 }
 
@@ -149,15 +152,8 @@ func (s *sample) readStalls(root string, groups []string) bool {
 }
 
 func (s *sample) readTicks(root string) {
-	// The columns are: cpu user nice system idle iowait irq softirq steal. Later ones repeat these.
-	const idle, steal = 4, 8
-	for i, column := range strings.Fields(firstLine(root + "proc/stat")) {
-		if ticks, err := strconv.ParseInt(column, 10, 64); err == nil && i <= steal {
-			if s.allTicks += ticks; i != idle {
-				s.busyTicks += ticks
-			}
-		}
-	}
+	m := readMachine(root)
+	s.busyTicks, s.allTicks = m.Busy+m.Waiting, m.All
 }
 
 // heapShare returns the live heap as a share of the Go memory limit.

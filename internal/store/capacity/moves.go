@@ -75,6 +75,13 @@ func (c *Cluster) Allows(from, to uint64, item Item) bool {
 	return receiver <= ample
 }
 
+// Tolerates reports whether an item may move to spread load. The receiver must not become so much
+// fuller than the giver that data would move back.
+func (c *Cluster) Tolerates(from, to uint64, item Item) bool {
+	_, receiver := c.compare(from, to, item)
+	return receiver <= min(max(crowded, c.Pressure(from)+margin/2), ceiling)
+}
+
 // compare returns the giver's fullness before a move and the receiver's after it. It considers only
 // the accounts that the move changes noticeably.
 func (c *Cluster) compare(from, to uint64, item Item) (giver, receiver float64) {

@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"time"
 
 	"github.com/kvd-io/kvd/internal/store/alarmid"
 	"github.com/kvd-io/kvd/internal/store/crossshard"
@@ -84,7 +85,10 @@ func (c *Cluster) openShards() (err error) {
 		Member: self, Incarnation: c.Identity.Incarnation, Tenant: c.Tenant != nil,
 		Placement: c.Placement, Router: c.Router, Manager: c.Manager, Conn: c.Mesh.Conn,
 		Alive: c.Alive, AskReplica: c.replicaStatus, Room: capacity.check, Logger: c.Log,
-		FreeBytes: c.freeBytes, QuotaBytes: c.QuotaBytes,
+		FreeBytes: c.freeBytes, QuotaBytes: c.QuotaBytes, DiskDelay: c.Host.Raft.DiskDelay,
+		Share: func(rate float64) (float64, bool) {
+			return c.Host.Shares.Report(uint64(c.Groups.Cluster), rate, time.Now())
+		},
 	})
 	kvdpb.RegisterLoadsServer(c.Mesh.Registrar(), c.Operations.Balancer())
 	return nil

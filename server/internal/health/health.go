@@ -51,7 +51,7 @@ func Open(c *cluster.Cluster, s Sources) *Health {
 		Voters: func() (map[uint64]uint64, error) { return c.Groups.KnownVoters(placement.Shard) },
 		Conn:   c.Ask, Fitness: h.askFitness, Paused: c.Paused, PeerPaused: c.Fitness.Paused,
 	}, healthnode.Config{
-		Conn: c.Conn, Peers: c.Mesh.Peers, Decisions: c.Operations.Decisions,
+		Conn: c.Conn, Peers: c.Mesh.Peers, Decisions: c.Operations.Decisions, Bottlenecks: c.Operations.Bottlenecks,
 		Space: s.Storage.Guard, Dirs: c.Host.Disks.Dirs, Size: s.Storage.LiveBytes, HistoryShare: s.Storage.HistoryShare,
 		Busiest: s.Usage.Busiest, Work: s.Usage.Work, Archiver: s.Backup, Unchecked: s.Unchecked,
 	})

@@ -13,6 +13,7 @@ import (
 	"github.com/kvd-io/kvd/backup/datadir"
 	"github.com/kvd-io/kvd/internal/admission"
 	"github.com/kvd-io/kvd/internal/admission/memlimit"
+	"github.com/kvd-io/kvd/internal/admission/pressure"
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/multiraft/peer"
 	"github.com/kvd-io/kvd/mvcc"
@@ -50,6 +51,8 @@ type Host struct {
 	Responses *memlimit.Room
 	// Admission shares the CPUs between the tenants.
 	Admission *admission.Host
+	// Shares tells the balancers which cluster causes the load of this process.
+	Shares pressure.Shares
 	// Tracing creates the spans of gRPC calls. It is nil if tracing is off.
 	Tracing stats.Handler
 	// Snapshots limits how many tenants store a base snapshot for their continuous backup at the

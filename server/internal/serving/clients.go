@@ -35,6 +35,7 @@ func (c *Server) openAPI(r role) (err error) {
 	})
 	if err == nil {
 		c.OnClose(func() { c.API.Stop(0) })
+		c.Operations.Balancer().CountClients(c.API.KVRequests)
 	}
 	return err
 }

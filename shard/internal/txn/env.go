@@ -107,7 +107,7 @@ type Tenure interface {
 	Ambiguous(cause error) error
 
 	// SampleWrite and NoteSlow record a write for the statistics on hot keys and slow writes.
-	SampleWrite(key []byte)
+	SampleWrite(keyspace.Span)
 	NoteSlow(revision int64, began, queued, proposed, now time.Time)
 }
 

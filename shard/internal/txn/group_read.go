@@ -43,7 +43,7 @@ func (p *part) readGroup(txns []*kvdpb.GroupTxn, replies []*kvdpb.GroupTxnReply)
 		if reply.Status != kvdpb.GroupTxnReply_READY || txn.Evaluated {
 			continue
 		}
-		x.env.SampleWrite(txn.Keys[0].Start)
+		x.env.SampleWrite(spanOf(txn.Keys[0]))
 		reply.HeadsOnly = slices.ContainsFunc(txn.Keys, func(k *kvdpb.KeyAccess) bool { return k.Values || !spanOf(k).IsKey() })
 		var err error
 		switch {

@@ -153,7 +153,7 @@ func countShards(c *kvdpb.ShardCounts) string {
 	return strings.Join(parts, ", ")
 }
 
-// showScheduler writes the operations in progress and the recent automatic decisions.
+// showScheduler writes the operations in progress, the recent decisions and the bottlenecks.
 func showScheduler(w io.Writer, s *kvdpb.StatusResponse) {
 	var lines []string
 	for _, r := range s.Removals {
@@ -170,6 +170,11 @@ func showScheduler(w io.Writer, s *kvdpb.StatusResponse) {
 		lines = []string{"idle"}
 	}
 	showRow(w, "Doing", lines)
+	lines = nil
+	for _, b := range s.Bottlenecks {
+		lines = append(lines, output.OneLine(b))
+	}
+	showRow(w, "Bottleneck", lines)
 }
 
 // showRow writes a titled row of several lines, or nothing if there are no lines.

@@ -64,6 +64,8 @@ type Config struct {
 	// Decisions returns the decisions that the shard scheduler made while this member ran the
 	// sequencer.
 	Decisions func() []*kvdpb.SchedulerDecision
+	// Bottlenecks describes the overload that the scheduler cannot relieve. It may be nil.
+	Bottlenecks func() []string
 	// Busiest names the prefixes and clients with the most requests to this member.
 	Busiest func(n int) ([]*kvdpb.PrefixTraffic, []*kvdpb.ClientTraffic)
 	// Work returns totals for the client requests that this member has served.

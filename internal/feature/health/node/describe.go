@@ -80,7 +80,7 @@ func (c *Condition) describe(g *gathered, busiest int) *kvdpb.StatusResponse {
 		}
 	}
 	if leader := g.reports[out.LeaderMemberId]; leader != nil {
-		out.Decisions = leader.Decisions
+		out.Decisions, out.Bottlenecks = leader.Decisions, leader.Bottlenecks
 	}
 	out.BusiestShards = busiestShards(g.shards, busiest, n.of)
 	out.BusiestPrefixes, out.BusiestClients = busiestOf(g.reports, busiest)

@@ -23,6 +23,9 @@ func (c *Condition) Report(ctx context.Context, req *kvdpb.ReportRequest) (*kvdp
 		StoreBytes: c.storeBytes(), QuotaBytes: c.cfg.Space.Quota(),
 		Certificates: c.cfg.Certificates(), DamagedReplicas: uint32(c.cfg.Damaged()), Decisions: c.cfg.Decisions(),
 	}
+	if c.cfg.Bottlenecks != nil {
+		r.Bottlenecks = c.cfg.Bottlenecks()
+	}
 	if c.cfg.Archiver != nil {
 		r.Archiver = c.cfg.Archiver()
 	}

@@ -1,0 +1,98 @@
+package pressure
+
+import (
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+)
+
+// Machine holds the cumulative CPU times of the whole machine, in clock ticks. It is zero where
+// they are unknown.
+type Machine struct {
+	CPUs int
+	// Busy includes the time that a hypervisor gave to others. Waiting is idle time with pending
+	// disk requests.
+	Busy, Waiting, All int64
+}
+
+// ReadMachine returns the machine's CPU times. They are at most 100 ms old.
+func ReadMachine() Machine {
+	if system.cpuTime() == 0 {
+		return Machine{}
+	}
+	system.mu.Lock()
+	defer system.mu.Unlock()
+	if time.Since(system.mu.machineAt) >= sampleInterval {
+		system.mu.machine, system.mu.machineAt = readMachine(system.root), time.Now()
+	}
+	return system.mu.machine
+}
+
+func readMachine(root string) (m Machine) {
+	// The columns are: cpu user nice system idle iowait irq softirq steal. Later ones repeat these.
+	const idle, iowait, steal = 4, 5, 8
+	for _, line := range lines(root + "proc/stat") {
+		if !strings.HasPrefix(line, "cpu ") {
+			if strings.HasPrefix(line, "cpu") {
+				m.CPUs++
+			}
+			continue
+		}
+		for i, column := range strings.Fields(line) {
+			if ticks, err := strconv.ParseInt(column, 10, 64); err == nil && i <= steal {
+				if m.All += ticks; i == iowait {
+					m.Waiting += ticks
+				} else if i != idle {
+					m.Busy += ticks
+				}
+			}
+		}
+	}
+	return m
+}
+
+const (
+	// latencyWindow is the number of writes whose mean duration estimates a disk's latency.
+	latencyWindow = 8
+	// minLatency is a duration below which no write counts as delayed.
+	minLatency = time.Millisecond
+)
+
+// DiskDelay adds up the time in which a synced write takes longer than on the unloaded disk. With
+// group commits, a disk is syncing all the time long before it is saturated, so its busy time says
+// little. The zero value is ready to use.
+type DiskDelay struct {
+	mu sync.Mutex
+	// latency is the lowest mean of any window, or 0 before the first.
+	latency, windowSum time.Duration
+	windowWrites       int
+	total              time.Duration
+	countedUntil       time.Time
+}
+
+// Observe records a synced write. Time in which writes overlap counts once.
+func (d *DiskDelay) Observe(began time.Time, took time.Duration) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if delay := took - d.latency; d.latency > 0 && delay > 0 {
+		if ended := began.Add(took); ended.After(d.countedUntil) {
+			d.total += min(delay, ended.Sub(d.countedUntil))
+			d.countedUntil = ended
+		}
+	}
+	d.windowSum += took
+	if d.windowWrites++; d.windowWrites == latencyWindow {
+		if mean := max(d.windowSum/latencyWindow, minLatency); d.latency == 0 || mean < d.latency {
+			d.latency = mean
+		}
+		d.windowSum, d.windowWrites = 0, 0
+	}
+}
+
+// Total returns the delay so far.
+func (d *DiskDelay) Total() time.Duration {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.total
+}

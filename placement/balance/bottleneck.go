@@ -1,0 +1,43 @@
+package balance
+
+import "fmt"
+
+// Bottleneck describes an overloaded member that the balancer cannot relieve.
+type Bottleneck struct {
+	Member uint64
+	// What continues a sentence that begins with the member's name. It contains no key names.
+	What string
+}
+
+// Bottlenecks returns what the last call of Decide could not relieve.
+func (b *Balancer) Bottlenecks() []Bottleneck { return b.bottlenecks }
+
+// NeedsBoundaries reports whether the next observations should include Shard.Boundaries.
+func (b *Balancer) NeedsBoundaries() bool { return b.sample }
+
+func (p *relief) bottleneck(m *memberLoad) Bottleneck {
+	return Bottleneck{m.ID, fmt.Sprintf("is at %.0f%% of its %v capacity: %s", 100*p.utilization(m.Member), p.resource, p.obstacle(m))}
+}
+
+// obstacle explains why a member's load stays where it is.
+func (p *relief) obstacle(m *memberLoad) string {
+	s, set := m.shards[0], p.o.Settings
+	dominant := p.workOn(s, m.ID) > m.work/2
+	switch {
+	case p.crowdedByClients(m):
+		return "most requests arrive at this member; give clients the endpoints of all members"
+	case p.b.isTransactional(*s):
+		return fmt.Sprintf("cross-shard transactions use shard %d, and separate owners would slow them down", s.ID)
+	case dominant && s.Obstacle != "":
+		return fmt.Sprintf("splitting shard %d would not help, because %s", s.ID, s.Obstacle)
+	case len(p.members) == 1 || m.utilization < worthSpreading*p.mean.utilization:
+		return "no other member has much spare capacity"
+	case pinned(*s):
+		return fmt.Sprintf("shard %d has a preferred owner", s.ID)
+	case !set.BalanceOwners && p.resource != disk:
+		return "balance-owners is off"
+	case dominant && !set.SplitOverloaded:
+		return fmt.Sprintf("shard %d is not split, because split-by-load is off or the cluster is below level 9", s.ID)
+	}
+	return fmt.Sprintf("no other member can take over shard %d or a part of it now", s.ID)
+}

@@ -1,0 +1,102 @@
+package balance
+
+import (
+	"bytes"
+	"cmp"
+	"fmt"
+	"math"
+	"slices"
+)
+
+const (
+	// maxPieces limits how many shards one split for load creates.
+	maxPieces = 4
+	// maxPieceShare is the most of a shard's requests that one piece may keep.
+	maxPieceShare = 0.75
+	// ownerExcess is how far above the mean utilization the owner of a piece may be. Fewer, larger
+	// pieces are less even, but have larger batches.
+	ownerExcess = 0.2
+)
+
+// pieces returns into how many pieces a member's busiest shard must be split. It returns 1 if
+// moving whole shards may be enough.
+func (p *relief) pieces(m *memberLoad, goal float64) int {
+	s := m.shards[0]
+	if alone, _ := predict(m, &p.mean, m.work-p.workOn(s, m.ID)); alone <= goal {
+		return 1
+	}
+	n, unit := float64(len(p.members)), unitCost(m, &p.mean)/p.mean.capacity
+	pieces := 1.0
+	switch {
+	case p.resource == disk:
+		// Choose the count with the smallest part of the shard on the member with the most pieces.
+		most := func(k float64) float64 { return math.Ceil(k*float64(len(s.Voters))/n) / k }
+		for k := 2.0; k <= maxPieces; k++ {
+			if most(k) < most(pieces) {
+				pieces = k
+			}
+		}
+		return int(pieces)
+	case s.Owner == m.ID:
+		pieces = unit * p.ownerWork(s) / (ownerExcess*goal/evenEnough + unit*p.allOwnerWork/n)
+	}
+	if m.utilization < saturated {
+		pieces = min(pieces, 2)
+	}
+	return int(min(math.Round(pieces), maxPieces, n))
+}
+
+// split divides a member's busiest shard, if another member could take over a piece. It also
+// returns true if only the rate limit delays the split.
+func (p *relief) split(m *memberLoad, pieces int) bool {
+	s := m.shards[0]
+	// This limit keeps the number of busy shards near the number of members.
+	fairShare := (p.allOwnerWork + p.allReplicaWork) / float64(len(p.members))
+	if !p.o.Settings.SplitOverloaded || !p.available(s) || p.workOn(s, s.Owner) <= fairShare {
+		return false
+	}
+	keys := splitKeys(s.Boundaries, min(pieces, p.o.Settings.SplitsPerMin+1))
+	if len(keys) == 0 || !p.pieceCanLeave(m, s, float64(len(keys)+1)) {
+		return false
+	}
+	if len(p.b.splits)+len(keys) > p.o.Settings.SplitsPerMin {
+		return true
+	}
+	for range keys {
+		p.b.splits = append(p.b.splits, p.o.Now)
+	}
+	placed := p.b.place(p.o, s, s.Voters...)
+	placed.spread, placed.unseenPieces = true, len(keys)
+	p.decisions = append(p.decisions, Decision{Kind: Split, Shard: s.ID, Key: keys[0], MoreKeys: keys[1:],
+		Why: fmt.Sprintf("it has %.0f requests per second, and %v utilization is %.0f%% on one of its members but %.0f%% on average",
+			s.Reads+s.Writes, p.resource, 100*m.utilization, 100*p.mean.utilization)})
+	return true
+}
+
+func (p *relief) pieceCanLeave(m *memberLoad, s *Shard, pieces float64) bool {
+	if _, ok := p.bestOwner(step{kind: HandOver, shard: s, from: m, work: p.ownerWork(s) / pieces}); ok {
+		return true
+	}
+	if s.Owner == m.ID && p.resource != disk && !p.o.Settings.BalanceOwners {
+		return false
+	}
+	_, ok := p.bestPlace(step{kind: Move, shard: s, from: m, work: p.workOn(s, m.ID) / pieces}, m.ID)
+	return ok
+}
+
+// splitKeys returns the boundaries that come closest to dividing the requests into equal pieces, in
+// ascending order. It returns nil if one piece would keep most of them.
+func splitKeys(boundaries []Boundary, pieces int) (keys [][]byte) {
+	last, largest := Boundary{}, 0.0
+	for i := 1; i < pieces && len(boundaries) > 0; i++ {
+		want := float64(i) / float64(pieces)
+		best := slices.MinFunc(boundaries, func(x, y Boundary) int { return cmp.Compare(math.Abs(x.Share-want), math.Abs(y.Share-want)) })
+		if bytes.Compare(best.Key, last.Key) > 0 {
+			keys, largest, last = append(keys, best.Key), max(largest, best.Share-last.Share), best
+		}
+	}
+	if max(largest, 1-last.Share) > maxPieceShare {
+		return nil
+	}
+	return keys
+}

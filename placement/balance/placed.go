@@ -1,0 +1,126 @@
+package balance
+
+import (
+	"slices"
+	"time"
+)
+
+const (
+	// settleFor is the time from a change until a full measurement has begun and ended after it.
+	settleFor = 9 * time.Second
+	// noReturnFor is how long overload does not bring a role back to a member that gave it up.
+	noReturnFor = 10 * time.Minute
+)
+
+// placedShard is the history of a shard that was split or moved because of overload.
+type placedShard struct {
+	// spread is true until all members of the shard are calm.
+	spread bool
+	// splitOff is true if overload created the boundary at the shard's start.
+	splitOff bool
+	// onSequencer is true if the sequencer's member had a replica before the first change.
+	onSequencer bool
+	// changed is when the shard was last seen changing, and involved lists the members that this
+	// affects.
+	changed  time.Duration
+	involved []uint64
+	// left records when members gave up the ownership or a replica.
+	left map[departure]time.Duration
+	// unseenPieces is the number of shards that a split has yet to add to the right.
+	unseenPieces int
+}
+
+type departure struct {
+	member uint64
+	kind   Kind
+}
+
+// place records a decision that changes the load of the given members.
+func (b *Balancer) place(o Observation, s *Shard, involved ...uint64) *placedShard {
+	p := b.placed[s.ID]
+	if p == nil {
+		p = &placedShard{onSequencer: sequencerCanOwn(o, *s), left: map[departure]time.Duration{}}
+		b.placed[s.ID] = p
+	}
+	p.changed, p.involved = o.Now, slices.Clone(involved)
+	return p
+}
+
+// notePlaced updates the history of the placed shards. It must run before b.seen is replaced.
+func (b *Balancer) notePlaced(o Observation) {
+	placed := map[uint64]*placedShard{}
+	var parent *placedShard
+	for _, s := range o.Shards {
+		p := b.placed[s.ID]
+		if b.seen[s.ID] {
+			parent = p
+		} else if parent != nil {
+			p = &placedShard{spread: parent.spread, splitOff: parent.unseenPieces > 0, onSequencer: parent.onSequencer,
+				changed: o.Now, involved: slices.Clone(s.Voters), left: map[departure]time.Duration{}}
+			parent.unseenPieces = max(parent.unseenPieces-1, 0)
+		}
+		if p == nil {
+			continue
+		}
+		if s.Busy {
+			p.changed = o.Now
+		}
+		p.spread = p.spread && slices.ContainsFunc(s.Voters, func(m uint64) bool { return !b.calm(m, o.Now) })
+		placed[s.ID] = p
+	}
+	b.placed = placed
+}
+
+func (p *placedShard) isSpread() bool { return p != nil && p.spread }
+
+func (p *placedShard) settling(now time.Duration) bool { return p != nil && now-p.changed < settleFor }
+
+// recentlyLeft reports whether a member has recently given up the ownership or a replica.
+func (p *placedShard) recentlyLeft(member uint64, kind Kind, now time.Duration) bool {
+	if p == nil {
+		return false
+	}
+	at, ok := p.left[departure{member, kind}]
+	return ok && now-at < noReturnFor
+}
+
+// unsettled returns the members whose measured utilization may not match their shards.
+func (b *Balancer) unsettled(o Observation) map[uint64]bool {
+	members := map[uint64]bool{}
+	for _, s := range o.Shards {
+		var involved []uint64
+		if p := b.placed[s.ID]; p != nil && (s.Unmeasured || s.Owner == 0) {
+			involved = slices.Concat(p.involved, s.Voters)
+		} else if p.settling(o.Now) {
+			involved = p.involved
+		}
+		for _, m := range involved {
+			members[m] = true
+		}
+	}
+	return members
+}
+
+// Held lists the replicas that the balancer has placed by load, and that must not be moved merely
+// to even out the members' replica counts. It maps a shard to the member with such a replica, or to
+// 0 for all its replicas.
+type Held map[uint64]uint64
+
+// Has reports whether a shard's replica on a member is held.
+func (h Held) Has(shard, member uint64) bool {
+	m, ok := h[shard]
+	return ok && (m == 0 || m == member)
+}
+
+// Held returns the replicas that are held after the last call of Decide, which received o.
+func (b *Balancer) Held(o Observation) Held {
+	held := Held{}
+	for id, p := range b.placed {
+		if p.spread {
+			held[id] = 0
+		} else if p.onSequencer && o.Settings.OwnersFollow {
+			held[id] = o.Sequencer
+		}
+	}
+	return held
+}
