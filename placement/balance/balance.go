@@ -171,6 +171,8 @@ const (
 	// maxReceiverLoad limits ownership transfers. After a transfer, the new owner's load must be
 	// below this fraction of the load that the previous owner had before the transfer.
 	maxReceiverLoad = 0.98
+	// weightError is the error of a shard's weight for which a transfer must still help.
+	weightError = 0.25
 	// runsPerMinute is about how often the balancer runs per minute. It is used to divide the
 	// per-minute limit on ownership transfers among the runs.
 	runsPerMinute = 12
@@ -191,6 +193,7 @@ type Balancer struct {
 	merges  []time.Duration
 	members map[uint64]memberHistory
 	placed  map[uint64]*placedShard
+	weights map[uint64]float64
 	// decided holds the shards that have a decision in the current pass.
 	decided map[uint64]bool
 	// bottlenecks and sample are results of the last pass.
@@ -231,6 +234,7 @@ func (b *Balancer) Decide(o Observation) []Decision {
 func (b *Balancer) remember(o Observation) {
 	b.noteMembers(o)
 	b.notePlaced(o)
+	b.noteWeights(o)
 	hot, cooldown := map[uint64]time.Duration{}, map[uint64]time.Duration{}
 	seen := map[uint64]bool{}
 	for _, s := range o.Shards {

@@ -69,6 +69,9 @@ func (c *cluster) carryOut(d Decision) {
 			c.Shards = append(c.Shards[:i+1], c.Shards[i+2:]...)
 		case HandOver:
 			s.Owner, s.Preferred, s.Automatic = d.Member, d.Member, true
+		case Move:
+			s.Voters = slices.Clone(s.Voters)
+			s.Voters[slices.Index(s.Voters, d.From)] = d.Member
 		case Forget:
 			s.Owner, s.Preferred, s.Automatic = c.Sequencer, 0, false
 		}
@@ -306,8 +309,8 @@ func TestOverloadedMemberTransfersShardsUntilCPUIsBelowThreshold(t *testing.T) {
 		c.add(1, 10, 10)
 	}
 	c.Members[0].CPU, c.Members[1].CPU, c.Members[2].CPU = 0.9, 0.1, 0.1
-	relieved := c.run(b, time.Minute)
-	require.InDelta(t, 112, len(relieved), 3, "a ninth of its work brings it to 80 percent")
+	relieved := c.run(b, overloadedFor+time.Second)
+	require.InDelta(t, 225, len(relieved), 3, "owning all shards costs 80 points, and it must lose 18")
 }
 
 func TestOwnershipTransfersPerMinuteAreLimited(t *testing.T) {

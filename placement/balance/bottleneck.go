@@ -22,7 +22,7 @@ func (p *relief) bottleneck(m *memberLoad) Bottleneck {
 // obstacle explains why a member's load stays where it is.
 func (p *relief) obstacle(m *memberLoad) string {
 	s, set := m.shards[0], p.o.Settings
-	dominant := p.workOn(s, m.ID) > m.work/2
+	dominant := p.dominant(m)
 	switch {
 	case p.crowdedByClients(m):
 		return "most requests arrive at this member; give clients the endpoints of all members"

@@ -119,7 +119,8 @@ func unitCost(from, to *memberLoad) float64 {
 		return from.maxCost
 	}
 	slope := (from.utilization*from.capacity - to.utilization*to.capacity) / (from.work - to.work)
-	return min(max(slope, minShardShare*from.maxCost), from.maxCost)
+	// The weights are rough, so the difference may cost more than the average unit of work.
+	return min(max(slope, minShardShare*from.maxCost), from.maxCost*from.work/(from.work-to.work), 2*from.maxCost)
 }
 
 // predict returns the utilization of two members after work has moved between them.

@@ -83,7 +83,11 @@ func (p *relief) run(overloaded []uint64) {
 // lasts reports whether a member's overload has lasted long enough to act. Relieving one member
 // lets clients send more, so an overload right after a change continues the earlier one.
 func (p *relief) lasts(m *memberLoad) bool {
-	return hasLasted(p.b.members[m.ID].overloaded, p.o.Now, overloadedFor) || slices.ContainsFunc(m.shards, func(s *Shard) bool {
+	return hasLasted(p.b.members[m.ID].overloaded, p.o.Now, overloadedFor) || p.recentlyChanged(m)
+}
+
+func (p *relief) recentlyChanged(m *memberLoad) bool {
+	return slices.ContainsFunc(m.shards, func(s *Shard) bool {
 		placed := p.b.placed[s.ID]
 		return placed.isSpread() && p.o.Now-placed.changed < overloadedFor
 	})
@@ -104,10 +108,11 @@ func (p *relief) help(m *memberLoad) bool {
 		p.unloadPeers(m, goal)
 		return true
 	}
-	if slices.ContainsFunc(m.shards, func(s *Shard) bool { return p.b.placed[s.ID].settling(p.o.Now) }) {
+	if len(p.unsettled) > 0 || len(p.decisions) > 0 { // the changes in progress may make room
 		return true
 	}
-	return uneven && (p.prepareOwner(m) || p.split(m, 2))
+	// Copies and splits cause work of their own, which must not lead to further splits.
+	return uneven && (p.prepareOwner(m) || p.recentlyChanged(m) || p.split(m, 2))
 }
 
 // crowdedByClients reports whether a member is short of CPU while most clients connect to it. It
@@ -179,7 +184,11 @@ func (p *relief) accepts(s step) bool {
 			return false
 		}
 	}
-	_, receiver := predict(s.from, s.to, s.work)
+	work := s.work * (1 + weightError)
+	if s.kind == Move { // a needless copy costs more than a needless transfer
+		work *= 1 + weightError
+	}
+	_, receiver := predict(s.from, s.to, work)
 	return receiver <= s.from.utilization-margin
 }
 

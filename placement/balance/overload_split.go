@@ -10,19 +10,25 @@ import (
 
 const (
 	// maxPieces limits how many shards one split for load creates.
-	maxPieces = 4
+	maxPieces = 3
+	// dominantShare is the part of a member's work from which one shard counts as its cause.
+	dominantShare = 2.0 / 3
 	// maxPieceShare is the most of a shard's requests that one piece may keep.
 	maxPieceShare = 0.75
+	// A split was futile if one piece turns out to have more than futileShare of the work.
+	futileShare = 0.9
+	// maxSplitsPerMember limits the boundaries that exist because of overload.
+	maxSplitsPerMember = 4
 	// ownerExcess is how far above the mean utilization the owner of a piece may be. Fewer, larger
 	// pieces are less even, but have larger batches.
-	ownerExcess = 0.2
+	ownerExcess = 0.15
 )
 
 // pieces returns into how many pieces a member's busiest shard must be split. It returns 1 if
 // moving whole shards may be enough.
 func (p *relief) pieces(m *memberLoad, goal float64) int {
 	s := m.shards[0]
-	if alone, _ := predict(m, &p.mean, m.work-p.workOn(s, m.ID)); alone <= goal {
+	if alone, _ := predict(m, &p.mean, m.work-p.workOn(s, m.ID)); alone <= goal || !p.dominant(m) {
 		return 1
 	}
 	n, unit := float64(len(p.members)), unitCost(m, &p.mean)/p.mean.capacity
@@ -43,16 +49,20 @@ func (p *relief) pieces(m *memberLoad, goal float64) int {
 	if m.utilization < saturated {
 		pieces = min(pieces, 2)
 	}
-	return int(min(math.Round(pieces), maxPieces, n))
+	return int(min(math.Ceil(pieces/(1+weightError)), maxPieces, n))
+}
+
+// dominant reports whether a member's busiest shard causes most of its work.
+func (p *relief) dominant(m *memberLoad) bool {
+	return p.workOn(m.shards[0], m.ID) > dominantShare*m.work
 }
 
 // split divides a member's busiest shard, if another member could take over a piece. It also
 // returns true if only the rate limit delays the split.
 func (p *relief) split(m *memberLoad, pieces int) bool {
 	s := m.shards[0]
-	// This limit keeps the number of busy shards near the number of members.
-	fairShare := (p.allOwnerWork + p.allReplicaWork) / float64(len(p.members))
-	if !p.o.Settings.SplitOverloaded || !p.available(s) || p.workOn(s, s.Owner) <= fairShare {
+	share := p.workOn(s, s.Owner) / (p.allOwnerWork + p.allReplicaWork)
+	if !p.o.Settings.SplitOverloaded || !p.available(s) || !p.worthSplitting(s, share) {
 		return false
 	}
 	keys := splitKeys(s.Boundaries, min(pieces, p.o.Settings.SplitsPerMin+1))
@@ -66,11 +76,31 @@ func (p *relief) split(m *memberLoad, pieces int) bool {
 		p.b.splits = append(p.b.splits, p.o.Now)
 	}
 	placed := p.b.place(p.o, s, s.Voters...)
-	placed.spread, placed.unseenPieces = true, len(keys)
+	placed.spread, placed.unseenPieces, placed.lastSplit = true, len(keys), loadSplit{p.o.Now, share}
 	p.decisions = append(p.decisions, Decision{Kind: Split, Shard: s.ID, Key: keys[0], MoreKeys: keys[1:],
 		Why: fmt.Sprintf("it has %.0f requests per second, and %v utilization is %.0f%% on one of its members but %.0f%% on average",
 			s.Reads+s.Writes, p.resource, 100*m.utilization, 100*p.mean.utilization)})
 	return true
+}
+
+// worthSplitting keeps the number of busy shards near the number of members, and stops a moving hot
+// spot from causing splits without end. share is the shard's part of the cluster's work.
+func (p *relief) worthSplitting(s *Shard, share float64) bool {
+	if share <= 1/float64(len(p.members)) {
+		return false
+	}
+	if placed := p.b.placed[s.ID]; placed != nil {
+		if last := placed.lastSplit; last.share > 0 && share > futileShare*last.share && p.o.Now-last.at < noReturnFor {
+			return false
+		}
+	}
+	boundaries := 0
+	for _, placed := range p.b.placed {
+		if placed.splitOff {
+			boundaries++
+		}
+	}
+	return boundaries < maxSplitsPerMember*len(p.members)
 }
 
 func (p *relief) pieceCanLeave(m *memberLoad, s *Shard, pieces float64) bool {

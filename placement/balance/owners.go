@@ -32,6 +32,23 @@ func (b *Balancer) reserveTransfer(o Observation) bool {
 // weight is the load that a shard puts on its owner.
 func weight(s Shard) float64 { return s.Writes + readWeight*s.Reads + idleWeight }
 
+// noteWeights updates the moving averages of the shards' weights.
+func (b *Balancer) noteWeights(o Observation) {
+	weights := make(map[uint64]float64, len(o.Shards))
+	for _, s := range o.Shards {
+		old, known := b.weights[s.ID]
+		switch missing := s.Unmeasured || s.Owner == 0; {
+		case known && missing:
+			weights[s.ID] = old
+		case known:
+			weights[s.ID] = old + (weight(s)-old)/runsPerMinute
+		case !missing:
+			weights[s.ID] = weight(s)
+		}
+	}
+	b.weights = weights
+}
+
 // sequencerCanOwn reports whether the sequencer's member can own the shard.
 func sequencerCanOwn(o Observation, s Shard) bool { return slices.Contains(s.Voters, o.Sequencer) }
 
@@ -48,8 +65,10 @@ func (b *Balancer) movable(s Shard) bool {
 // spreading holds the member loads and the movable shards during one call of [Balancer.spread].
 type spreading struct {
 	shards []Shard
-	load   map[uint64]float64
-	mean   float64
+	// weights holds the shards' average weights, by ID.
+	weights map[uint64]float64
+	load    map[uint64]float64
+	mean    float64
 	// own lists the movable shards that each member owns, as indexes into shards.
 	own map[uint64][]int
 	// busy holds the members that are too close to overload to receive shards.
@@ -63,7 +82,7 @@ type spreading struct {
 // sequencer. survey then leaves out that member and does not list the shards that it could own.
 // [Balancer.relieve] and [Balancer.gather] place those shards instead, by CPU utilization.
 func (b *Balancer) survey(o Observation) spreading {
-	p := spreading{shards: o.Shards, load: map[uint64]float64{}, own: map[uint64][]int{}, busy: map[uint64]bool{}}
+	p := spreading{shards: o.Shards, weights: b.weights, load: map[uint64]float64{}, own: map[uint64][]int{}, busy: map[uint64]bool{}}
 	for _, m := range o.Members {
 		if m.Alive && !(o.Settings.OwnersFollow && m.ID == o.Sequencer) {
 			p.load[m.ID], p.busy[m.ID] = 0, m.CPU >= gatherBelow*o.Settings.SpreadCPU
@@ -73,8 +92,8 @@ func (b *Balancer) survey(o Observation) spreading {
 		if _, known := p.load[s.Owner]; !known {
 			continue
 		}
-		p.load[s.Owner] += weight(s)
-		p.mean += weight(s) / float64(len(p.load))
+		p.load[s.Owner] += p.weights[s.ID]
+		p.mean += p.weights[s.ID] / float64(len(p.load))
 		if b.movable(s) && !b.placed[s.ID].isSpread() && !(o.Settings.OwnersFollow && sequencerCanOwn(o, s)) {
 			p.own[s.Owner] = append(p.own[s.Owner], i)
 		}
@@ -144,13 +163,13 @@ func (p spreading) best() (Decision, bool) {
 		at, gain := -1, 0.0
 		for i, position := range p.own[from] {
 			s := p.shards[position]
-			w := weight(s)
+			w := p.weights[s.ID]
 			for _, m := range s.Voters {
 				to, alive := p.load[m]
 				// Skip transfers that gain too little. Either the current owner's load must be well
 				// above the mean, or the new owner's load must be well below it. The required
 				// distance is evenFrom, a fraction of the mean.
-				if !alive || p.busy[m] || m == from || to+w >= p.load[from]*maxReceiverLoad ||
+				if !alive || p.busy[m] || m == from || to+w*(1+weightError) >= p.load[from]*maxReceiverLoad ||
 					(p.load[from] <= p.mean*(1+evenFrom) && to >= p.mean*(1-evenFrom)) {
 					continue
 				}
@@ -164,7 +183,7 @@ func (p spreading) best() (Decision, bool) {
 		if at < 0 {
 			continue
 		}
-		w := weight(p.shards[p.own[from][at]])
+		w := p.weights[best.Shard]
 		p.load[from] -= w
 		p.load[best.Member] += w
 		p.own[from] = slices.Delete(p.own[from], at, at+1)

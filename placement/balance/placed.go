@@ -28,6 +28,13 @@ type placedShard struct {
 	left map[departure]time.Duration
 	// unseenPieces is the number of shards that a split has yet to add to the right.
 	unseenPieces int
+	lastSplit    loadSplit
+}
+
+// loadSplit records when a shard was split for load, and its part of the cluster's work before.
+type loadSplit struct {
+	at    time.Duration
+	share float64
 }
 
 type departure struct {
@@ -56,7 +63,7 @@ func (b *Balancer) notePlaced(o Observation) {
 			parent = p
 		} else if parent != nil {
 			p = &placedShard{spread: parent.spread, splitOff: parent.unseenPieces > 0, onSequencer: parent.onSequencer,
-				changed: o.Now, involved: slices.Clone(s.Voters), left: map[departure]time.Duration{}}
+				lastSplit: parent.lastSplit, changed: o.Now, involved: slices.Clone(s.Voters), left: map[departure]time.Duration{}}
 			parent.unseenPieces = max(parent.unseenPieces-1, 0)
 		}
 		if p == nil {
@@ -103,19 +110,23 @@ func (b *Balancer) unsettled(o Observation) map[uint64]bool {
 
 // Held lists the replicas that the balancer has placed by load, and that must not be moved merely
 // to even out the members' replica counts. It maps a shard to the member with such a replica, or to
-// 0 for all its replicas.
+// 0 for all its replicas. Shard 0 stands for all shards.
 type Held map[uint64]uint64
 
 // Has reports whether a shard's replica on a member is held.
 func (h Held) Has(shard, member uint64) bool {
 	m, ok := h[shard]
-	return ok && (m == 0 || m == member)
+	_, all := h[0]
+	return all || ok && (m == 0 || m == member)
 }
 
 // Held returns the replicas that are held after the last call of Decide, which received o.
 func (b *Balancer) Held(o Observation) Held {
 	held := Held{}
 	for id, p := range b.placed {
+		if p.unseenPieces > 0 && p.settling(o.Now) {
+			held[0] = 0 // the IDs of the pieces are not known yet
+		}
 		if p.spread {
 			held[id] = 0
 		} else if p.onSequencer && o.Settings.OwnersFollow {

@@ -46,7 +46,8 @@ func overloaded(seed uint64, full bool) Scenario {
 				atMost("most transfers of one shard", float64(r.Most.Handed), 8, "%.0f"),
 				atMost("most moves of one shard", float64(r.Most.Added), 8, "%.0f"),
 				atMost("shards that have not returned to the leader", float64(r.Last().Strayed), 0, "%.0f"),
-				settled(r, 20*time.Minute))
+				atMost("operations in the last 20 minutes", float64(r.Counts.operations()-r.at(r.Until-20*time.Minute).Counts.operations()),
+					float64(members)/20, "%.0f"))
 		},
 	}
 }

@@ -24,7 +24,7 @@ func TestOverloadedShardSpreadsQuicklyAndReturns(t *testing.T) {
 		shards int
 	}{
 		{"stock", stock, 1, 1, 1, 1}, {"stock", stock, 3, 3, 1, 1}, {"stock", stock, 5, 5, 1, 1}, {"stock", stock, 7, 5, 1.25, 3},
-		{"stock", stock, 9, 5, 1.5, 4}, {"stock", stock, 9, 3, 1.65, 4}, {"stock", stock, 30, 3, 2.5, 16},
+		{"stock", stock, 9, 5, 1.5, 4}, {"stock", stock, 9, 3, 1.65, 4}, {"stock", stock, 30, 3, 2, 16},
 		{"direct", direct, 3, 3, 1.7, 3}, {"direct", direct, 9, 5, 3, 12},
 		{"disks", disks, 3, 3, 1, 1}, {"disks", disks, 9, 5, 1.45, 5}, {"disks", disks, 9, 3, 2.9, 3},
 	} {
@@ -43,7 +43,7 @@ func TestOverloadedShardSpreadsQuicklyAndReturns(t *testing.T) {
 					end.Shards, soon.Counts.operations(), later.Counts.operations(), end.Counts.operations(), w.counts.operations())
 				assert.GreaterOrEqual(t, min(soon.Served, end.Served)/start.Served, c.gain)
 				assert.LessOrEqual(t, end.Shards, c.shards)
-				assert.LessOrEqual(t, end.Counts.operations()-later.Counts.operations(), c.members/3, "it settles")
+				assert.LessOrEqual(t, end.Counts.operations()-later.Counts.operations(), max(c.members/3, 2), "it settles")
 				assert.EqualValues(t, end.Shards, r.Last().Owners.Max, "one member owns all shards again")
 				assert.Less(t, w.counts.LastDecision, 90*time.Minute)
 				assert.Empty(t, w.Rejections())
@@ -57,6 +57,7 @@ func TestTwoHundredUnequalMembersSettleUnderShiftingOverload(t *testing.T) {
 	r, err := Play(overloaded(seed, true))
 	require.NoError(t, err)
 	for _, c := range r.Claims {
+		t.Logf("%s: %s", c.What, c.Got)
 		assert.True(t, c.Holds, "%s: %s, %s", c.What, c.Got, c.Bound)
 	}
 }

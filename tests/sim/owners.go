@@ -115,6 +115,9 @@ func (w *World) measureShard(s *simShard) {
 // writesUpTo returns the fraction of all writes that go to keys below the given position in the key
 // space.
 func (w *World) writesUpTo(position uint64) float64 {
+	if w.load.Share == 0 {
+		return w.heat.upTo(position)
+	}
 	return (1-w.load.Share)*w.heat.upTo(position) + w.load.Share*w.load.hot(position)
 }
 

@@ -74,6 +74,10 @@ func (rep *report) charts() []chart {
 			work()
 			add("decisions", "Begun since the beginning", "decisions", count("splits", func(c sim.Counts) int { return c.Splits }),
 				count("transfers", func(c sim.Counts) int { return c.Transfers }), count("moves", func(c sim.Counts) int { return c.Moves }))
+		case "overloaded":
+			add("served", "Writes that the cluster handles", "percent", timeSeries(r, "served", func(s sim.Sample) float64 { return 100 * s.Served }))
+			add("decisions", "Operations so far", "decisions", count("splits", func(c sim.Counts) int { return c.Splits }),
+				count("transfers", func(c sim.Counts) int { return c.Transfers }), count("moves", func(c sim.Counts) int { return c.Moves }))
 		case "following":
 			add("cpu", "CPU of the sequencer's member, and of the busiest", "percent",
 				timeSeries(r, "sequencer's", func(s sim.Sample) float64 { return 100 * s.SequencerCPU }),
