@@ -97,7 +97,13 @@ bench-conditions: build ## Benchmark with 2 ms round trips and syncs, with five 
 	  go run -buildvcs=false . -systems etcd,kvd -cells get,put,put-hot,put-zipf,txn-far2 -clients 1,100 -shards 1,8 -pairs 3 $$conditions $(ARGS); done
 
 .PHONY: bench-scale
-bench-scale: build ## Measure CPU per request with 3, 6 and 9 members, for stock clients and for package direct.
+bench-scale: LDFLAGS = -s -w -X $(MODULE)/version.Version=$(MEASURED) -X $(MODULE)/version.Commit=$(MEASURED)
+bench-scale: build ## Measure the throughput of 3 to 9 emulated machines next to etcd (3 hours; ARGS=-h shows how to run less). Needs root.
+	@[ "$$(uname)" = Linux ] || { echo 'bench-scale needs Linux, because it emulates machines with cgroups.' >&2; exit 1; }
+	cd tests/bench && go run -buildvcs=false . scale $(ARGS)
+
+.PHONY: bench-direct
+bench-direct: build ## Measure CPU per request with 3, 6 and 9 members, for stock clients and for package direct.
 	cd tests/bench && go run -buildvcs=false . -systems kvd -members 3,6,9 -shards-per-member 2 -spread -client stock,direct \
 	  -cells get,put -clients 1000 -pairs 3 $(ARGS)
 

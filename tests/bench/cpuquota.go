@@ -17,17 +17,11 @@ const minCores = float64(time.Millisecond) / float64(quotaPeriod)
 
 // limitCPU moves each process into its own cgroup, which may use the given number of cores.
 func (l *runGroup) limitCPU(pids []int, cores float64) error {
-	period := quotaPeriod.Microseconds()
-	quota := int64(cores * float64(period))
 	for _, pid := range pids {
 		group := filepath.Join(l.dir, fmt.Sprint(pid))
 		err := os.Mkdir(group, 0o755)
-		switch {
-		case err != nil:
-		case l.tree.unified:
-			err = setGroup(group, "cpu.max", fmt.Sprint(quota, period))
-		default:
-			err = errors.Join(setGroup(group, "cpu.cfs_period_us", fmt.Sprint(period)), setGroup(group, "cpu.cfs_quota_us", fmt.Sprint(quota)))
+		if err == nil {
+			err = l.tree.setCPUQuota(group, cores)
 		}
 		if err == nil {
 			err = setGroup(group, "cgroup.procs", fmt.Sprint(pid))
@@ -37,4 +31,13 @@ func (l *runGroup) limitCPU(pids []int, cores float64) error {
 		}
 	}
 	return nil
+}
+
+func (t groupTree) setCPUQuota(group string, cores float64) error {
+	period := quotaPeriod.Microseconds()
+	quota := int64(cores * float64(period))
+	if t.unified {
+		return setGroup(group, "cpu.max", fmt.Sprint(quota, period))
+	}
+	return errors.Join(setGroup(group, "cpu.cfs_period_us", fmt.Sprint(period)), setGroup(group, "cpu.cfs_quota_us", fmt.Sprint(quota)))
 }

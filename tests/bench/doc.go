@@ -57,6 +57,12 @@
 //     A step that does not fit on the disk is skipped. The cell fails if a request to kvd fails, an
 //     object or a watch event is missing, or a shard is not split.
 //
+// # Scale-out
+//
+// The subcommand "scale" has its own flags. It measures how throughput grows with the number of
+// members (scale.go), each on an emulated machine (scale_machines.go). docs/testing.md describes
+// the method.
+//
 // # Values
 //
 // By default, values repeat one byte, except that the put cells write random bytes. Where

@@ -23,7 +23,8 @@ type groupTree struct {
 }
 
 // findGroupTree finds the cgroup hierarchy that has a given controller. It prefers cgroup v2,
-// and falls back to v1, which may have the controller on machines that mount both.
+// and falls back to v1, which may have the controller on machines that mount both. An empty
+// controller finds cgroup v2, whichever controllers it has.
 func findGroupTree(root, controller string) (groupTree, error) {
 	groups, err := os.ReadFile(filepath.Join(root, "proc/self/cgroup"))
 	if err != nil {
@@ -66,7 +67,7 @@ func findGroupTree(root, controller string) (groupTree, error) {
 		dir := filepath.Join(root, left[4], below)
 		if !unified {
 			legacy = &groupTree{dir, false, "memory.limit_in_bytes", "memory.memsw.limit_in_bytes", "memory.oom_control"}
-		} else if hasController(controller, dir, "cgroup.controllers") {
+		} else if controller == "" || hasController(controller, dir, "cgroup.controllers") {
 			return groupTree{dir, true, "memory.max", "memory.swap.max", "memory.events"}, nil
 		}
 	}
@@ -105,11 +106,11 @@ func (t groupTree) removeLeftovers() {
 	}
 }
 
-// runGroup is the parent of the members' cgroups in the hierarchy of one controller.
+// runGroup is the parent of the members' cgroups in one hierarchy.
 type runGroup struct {
-	controller string
-	tree       groupTree
-	dir        string
+	controllers []string
+	tree        groupTree
+	dir         string
 	// moved is set if [runGroup.delegate] had to move processes out of the cgroup in which the
 	// benchmark was started.
 	moved bool
@@ -121,13 +122,19 @@ func newRunGroup(controller string) (*runGroup, error) {
 	if err != nil {
 		return nil, err
 	}
-	tree.removeLeftovers()
-	l := &runGroup{controller: controller, tree: tree, dir: filepath.Join(tree.own, groupPrefix+strconv.Itoa(os.Getpid()))}
+	return tree.newRunGroup(controller)
+}
+
+func (t groupTree) newRunGroup(controllers ...string) (*runGroup, error) {
+	t.removeLeftovers()
+	l := &runGroup{controllers: controllers, tree: t, dir: filepath.Join(t.own, groupPrefix+strconv.Itoa(os.Getpid()))}
 	if err := os.Mkdir(l.dir, 0o755); err != nil {
 		return nil, fmt.Errorf("making a control group, which takes root or a group that was delegated: %w", err)
 	}
-	if err := l.delegate(); err != nil {
-		return nil, errors.Join(err, l.close())
+	for _, controller := range controllers {
+		if err := l.delegate(controller); err != nil {
+			return nil, errors.Join(err, l.close())
+		}
 	}
 	return l, nil
 }
@@ -155,12 +162,12 @@ const besides = "besides"
 // enable a controller for its children only while it contains no processes. If necessary, delegate
 // therefore first moves the processes out of the benchmark's own cgroup. It does that only if
 // systemd has delegated that cgroup to the benchmark.
-func (l *runGroup) delegate() error {
+func (l *runGroup) delegate(controller string) error {
 	if !l.tree.unified {
 		return nil
 	}
-	if !hasController(l.controller, l.tree.own, "cgroup.subtree_control") {
-		err := setGroup(l.tree.own, "cgroup.subtree_control", "+"+l.controller)
+	if !hasController(controller, l.tree.own, "cgroup.subtree_control") {
+		err := setGroup(l.tree.own, "cgroup.subtree_control", "+"+controller)
 		if errors.Is(err, syscall.EBUSY) {
 			if !delegated(l.tree.own) {
 				return fmt.Errorf("control group %s has other processes: start the benchmark in one of its own, "+
@@ -174,24 +181,25 @@ func (l *runGroup) delegate() error {
 			if err := moveAll(l.tree.own, aside); err != nil {
 				return err
 			}
-			err = setGroup(l.tree.own, "cgroup.subtree_control", "+"+l.controller)
+			err = setGroup(l.tree.own, "cgroup.subtree_control", "+"+controller)
 		}
 		if err != nil {
-			return fmt.Errorf("having control groups limit %s: %w", l.controller, err)
+			return fmt.Errorf("having control groups limit %s: %w", controller, err)
 		}
 	}
-	if err := setGroup(l.dir, "cgroup.subtree_control", "+"+l.controller); err != nil {
-		return fmt.Errorf("having control groups limit %s: %w", l.controller, err)
+	if err := setGroup(l.dir, "cgroup.subtree_control", "+"+controller); err != nil {
+		return fmt.Errorf("having control groups limit %s: %w", controller, err)
 	}
 	return nil
 }
 
-// moveBack undoes [runGroup.delegate]. It disables the controller, and moves the
+// moveBack undoes [runGroup.delegate]. It disables the controllers, and moves the
 // processes back into their original cgroup.
 func (l *runGroup) moveBack() error {
+	disable := "-" + strings.Join(l.controllers, " -")
 	return errors.Join(
-		setGroup(l.dir, "cgroup.subtree_control", "-"+l.controller),
-		setGroup(l.tree.own, "cgroup.subtree_control", "-"+l.controller),
+		setGroup(l.dir, "cgroup.subtree_control", disable),
+		setGroup(l.tree.own, "cgroup.subtree_control", disable),
 		moveAll(filepath.Join(l.dir, besides), l.tree.own),
 	)
 }

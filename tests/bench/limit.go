@@ -17,8 +17,8 @@ import (
 )
 
 // These environment variables make the benchmark's binary act as a launcher that starts a member
-// inside a cgroup. groupEnv holds a path prefix, to which the member's name is appended to get the
-// cgroup's path. programEnv holds the path of the server binary.
+// inside a cgroup. groupEnv holds one line per hierarchy: a path prefix, to which the member's name
+// is appended to get the cgroup's path. programEnv holds the path of the server binary.
 const (
 	groupEnv   = "KVD_BENCH_GROUP"
 	programEnv = "KVD_BENCH_PROGRAM"
@@ -141,9 +141,11 @@ func enterGroup(args []string) error {
 	if i < 0 {
 		return errors.New("a member without a name")
 	}
-	group := os.Getenv(groupEnv) + strings.TrimPrefix(args[i], "--name=")
-	if err := setGroup(group, "cgroup.procs", "0"); err != nil {
-		return fmt.Errorf("moving into a control group: %w", err)
+	for prefix := range strings.SplitSeq(os.Getenv(groupEnv), "\n") {
+		group := prefix + strings.TrimPrefix(args[i], "--name=")
+		if err := setGroup(group, "cgroup.procs", "0"); err != nil {
+			return fmt.Errorf("moving into a control group: %w", err)
+		}
 	}
 	program := os.Getenv(programEnv)
 	env := slices.DeleteFunc(os.Environ(), func(e string) bool {

@@ -46,13 +46,25 @@ type groupResult struct {
 	Figures  figures  `json:"figures"`
 }
 
-// describeSetup identifies the binaries and the machine.
+// describeSetup is like readSetup, but requires a build of kvd that reports its commit.
 func describeSetup(ctx context.Context, o *options) (setup, error) {
+	s, err := readSetup(ctx, o)
+	if err == nil && !regexp.MustCompile(`^[0-9a-f]{7,}$`).MatchString(s.Commit) {
+		err = fmt.Errorf("%s does not report its commit; build it with make", o.kvd)
+	}
+	return s, err
+}
+
+// readSetup identifies the binaries and the machine.
+func readSetup(ctx context.Context, o *options) (setup, error) {
 	s := setup{CPU: cpuModel(), Cores: runtime.NumCPU(), Overrides: strings.Join(o.suite.overrides, " ")}
 	for _, v := range []struct {
 		into          *string
 		binary, label string
 	}{{&s.Commit, o.kvd, "Git SHA"}, {&s.Go, o.kvd, "Go Version"}, {&s.Etcd, o.etcd, "etcd Version"}} {
+		if v.binary == "" {
+			continue
+		}
 		out, err := exec.CommandContext(ctx, v.binary, "--version").Output()
 		if err != nil {
 			return s, fmt.Errorf("%s --version: %w", v.binary, err)
@@ -62,9 +74,6 @@ func describeSetup(ctx context.Context, o *options) (setup, error) {
 			return s, fmt.Errorf("%s --version does not report its %s", v.binary, v.label)
 		}
 		*v.into = string(match[1])
-	}
-	if !regexp.MustCompile(`^[0-9a-f]{7,}$`).MatchString(s.Commit) {
-		return s, fmt.Errorf("%s does not report its commit; build it with make", o.kvd)
 	}
 	binary, err := os.ReadFile(o.kvd)
 	if err != nil {
@@ -120,8 +129,11 @@ func (all *results) save(docs string) error {
 	if err != nil {
 		return err
 	}
-	path := filepath.Join(docs, resultsFile)
-	if err := os.WriteFile(path+".new", append(indentedFigure.ReplaceAll(text, []byte("{$1 $2}")), '\n'), 0o644); err != nil {
+	return replaceResults(filepath.Join(docs, resultsFile), indentedFigure.ReplaceAll(text, []byte("{$1 $2}")))
+}
+
+func replaceResults(path string, text []byte) error {
+	if err := os.WriteFile(path+".new", append(text, '\n'), 0o644); err != nil {
 		return fmt.Errorf("saving the results: %w", err)
 	}
 	return os.Rename(path+".new", path)
