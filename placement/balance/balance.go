@@ -120,6 +120,8 @@ type Settings struct {
 	MergeEmpty bool
 	// SplitOverloaded enables splitting the busiest shard of an overloaded member.
 	SplitOverloaded bool
+	// UndoBytes is the most data, including history, that is copied to undo such a split.
+	UndoBytes int64
 }
 
 // Kind is the type of operation that a Decision starts.

@@ -1,19 +1,31 @@
-// Package balance decides the cluster's automatic shard operations other than repair: which shards
-// to split by size or load, which small, idle neighbors to merge, and which ownerships to transfer.
-// It is pure and uses no clock, goroutine, disk or socket. The caller supplies observations and
-// carries out the returned decisions.
+// Package balance decides the cluster's automatic shard operations that depend on size and load:
+// splits, merges, transfers of ownership, and replica moves off overloaded members. It is pure and
+// uses no clock, goroutine, disk or socket. The caller supplies observations and carries out the
+// returned decisions. Package scheduling repairs replicas, and must approve each move ([Moves]).
+//
+// # Overload
+//
+// Few shards with one owner are cheapest, so load is spread only if a member is short of CPU or
+// disk (resource.go) and is much busier than the average. The balancer estimates what each shard
+// costs (costs.go). It splits a shard that is too busy for one member (overload_split.go), and then
+// transfers and moves shards in rounds (overload.go). After each round, it waits for a new
+// measurement of the affected members (placed.go). When the overload is over, the shards return to
+// the sequencer's member (gather.go) and are merged again.
+//
+// All history is in memory. A new sequencer keeps the placement, and returns only the shards of
+// which its member has a replica.
 //
 // # Guarantees
 //
 //   - It makes no decision about a shard that has another operation in progress, and at most one
 //     decision per shard in each pass.
 //   - It starts no more operations per minute than the settings allow.
-//   - It does not flap. A shard that was just split or transferred is left alone for a while. Both
-//     high and low load must persist before they trigger an operation. A merged shard is far
-//     smaller than the split threshold, unless it only absorbed an empty shard. Ownership is
-//     transferred only if the receiver ends up less loaded than the giver was, by a margin.
+//   - It does not flap. Both high and low load must persist before they trigger an operation. Work
+//     moves only if the receiver ends up less loaded than the giver was, by a margin, and overload
+//     does not move it back for ten minutes. A merged shard is well below the split threshold,
+//     unless it only absorbed an empty shard.
 //   - It never splits within a key. A boundary is a key that the shard's owner finds, and a shard
-//     whose load comes from a single key is left alone.
+//     whose load comes from a single key is not split.
 //   - It does not separate the owners of shards that cross-shard transactions use.
 //   - It never takes ownership away from a preferred owner that a user requested.
 package balance

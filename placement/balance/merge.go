@@ -44,6 +44,9 @@ func (b *Balancer) merge(o Observation) (decisions []Decision) {
 		}
 		b.merges = append(b.merges, o.Now)
 		b.cooldown[right.ID] = o.Now
+		if b.placed[right.ID] != nil {
+			b.place(o, &left).mergingUntil, b.place(o, &right).mergingUntil = o.Now+holdForMerge, o.Now+holdForMerge
+		}
 		decisions = append(decisions, Decision{Kind: Merge, Shard: left.ID, Right: right.ID, Why: why})
 		i++
 	}
@@ -62,7 +65,7 @@ func (b *Balancer) whyMerge(o Observation, left, right Shard) string {
 	case right.Empty && right.TotalBytes <= set.MergeBytes && b.coldLong(right, o) && b.eligible(left):
 		// A merge copies only the right shard, so the left one may be large.
 		return "it was split off automatically, and is now empty"
-	case b.splitIsObsolete(left, right) && right.TotalBytes <= set.MergeBytes && left.Bytes+right.Bytes <= set.SplitBytes/2:
+	case b.splitIsObsolete(left, right) && right.TotalBytes <= set.UndoBytes && left.Bytes+right.Bytes <= set.SplitBytes-set.SplitBytes/mergeShare:
 		return "it was split off because of load, which no longer helps"
 	}
 	return ""

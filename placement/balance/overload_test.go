@@ -139,7 +139,7 @@ func TestHotKeyMovesToALargerMachine(t *testing.T) {
 
 func TestSmallPiecesAreMergedWhenTheOverloadHasEnded(t *testing.T) {
 	c, b := overloadedCluster(), New()
-	c.Settings.MergeEmpty, c.Settings.MergeBytes, c.Settings.MergesPerMin = true, 100, 2
+	c.Settings.MergeEmpty, c.Settings.UndoBytes, c.Settings.MergesPerMin = true, 100, 2
 	c.run(b, overloadedFor+time.Second)
 	c.Shards[1].SplitAutomatically = true
 	c.eachMember(func(m *Member) { m.CPU = 0.5 })
@@ -148,6 +148,8 @@ func TestSmallPiecesAreMergedWhenTheOverloadHasEnded(t *testing.T) {
 	require.Empty(t, c.run(b, calmFor))
 	c.run(b, time.Minute)
 	require.Len(t, c.Shards, 1)
+	require.True(t, b.Held(c.Observation).Has(100, 2))
+	c.run(b, holdForMerge)
 	require.False(t, b.Held(c.Observation).Has(100, 2))
 }
 

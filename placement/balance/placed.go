@@ -10,6 +10,8 @@ const (
 	settleFor = 9 * time.Second
 	// noReturnFor is how long overload does not bring a role back to a member that gave it up.
 	noReturnFor = 10 * time.Minute
+	// holdForMerge covers the time between two attempts to bring two shards to the same members.
+	holdForMerge = 2 * cooldownPeriod
 )
 
 // placedShard is the history of a shard that was split or moved because of overload.
@@ -29,6 +31,8 @@ type placedShard struct {
 	// unseenPieces is the number of shards that a split has yet to add to the right.
 	unseenPieces int
 	lastSplit    loadSplit
+	// mergingUntil is when the replicas are no longer held for a merge.
+	mergingUntil time.Duration
 }
 
 // loadSplit records when a shard was split for load, and its part of the cluster's work before.
@@ -127,7 +131,7 @@ func (b *Balancer) Held(o Observation) Held {
 		if p.unseenPieces > 0 && p.settling(o.Now) {
 			held[0] = 0 // the IDs of the pieces are not known yet
 		}
-		if p.spread {
+		if p.spread || o.Now < p.mergingUntil {
 			held[id] = 0
 		} else if p.onSequencer && o.Settings.OwnersFollow {
 			held[id] = o.Sequencer

@@ -394,6 +394,7 @@ func BalanceSettings(c *kvdpb.ClusterSettings) balance.Settings {
 		MergeAfter:   time.Duration(OrDefault(c.MergeAfterSeconds, defaultMergeAfter)) * time.Second,
 		MergesPerMin: int(OrDefault(c.MaxMergesPerMinute, defaultMaxMerges)),
 		MergeEmpty:   OrDefault(c.MergeSmall, true), SplitOverloaded: OrDefault(c.SplitByLoad, true),
+		UndoBytes: int64(OrDefault(c.MergeBytes, defaultSplitBytes/2)),
 	}
 }
 

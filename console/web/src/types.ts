@@ -123,6 +123,7 @@ export interface Status {
   removals?: { member_id: string, name?: string, replicas?: number, tenants?: number }[]
   operations?: { shard: string, what?: string }[]
   decisions?: Decision[]
+  bottlenecks?: string[]
   alarms?: { member?: string, type?: string, cause?: string }[]
   problems?: Problem[]
   warnings?: Problem[]

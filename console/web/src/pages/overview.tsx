@@ -222,9 +222,13 @@ function Doings({ status }: { status: Status }) {
   const operations = status.operations ?? []
   const decisions = status.decisions ?? []
   const removals = status.removals ?? []
-  if (removals.length + operations.length + decisions.length === 0) return <Empty>No operations are in progress, and none ran recently.</Empty>
+  const bottlenecks = status.bottlenecks ?? []
+  if (bottlenecks.length + removals.length + operations.length + decisions.length === 0) return <Empty>No operations are in progress, and none ran recently.</Empty>
   return (
     <ul class="doings">
+      {bottlenecks.map(one => (
+        <li key={one}><Badge tone="warn">bottleneck</Badge><span>{printable(one)}</span></li>
+      ))}
       {removals.map(one => (
         <li key={'r' + one.member_id}><Badge tone="warn">in progress</Badge><span>Removing {memberName(one.name, one.member_id)}, which still has {many(one.replicas ?? 0, 'shard replica')} and {many(one.tenants ?? 0, 'tenant')}</span></li>
       ))}
