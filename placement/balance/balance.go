@@ -198,9 +198,10 @@ type Balancer struct {
 	weights map[uint64]float64
 	// decided holds the shards that have a decision in the current pass.
 	decided map[uint64]bool
-	// bottlenecks and sample are results of the last pass.
+	// bottlenecks are those of the last pass.
 	bottlenecks []Bottleneck
-	sample      bool
+	// sample is the number of further observations that need boundaries.
+	sample int
 	// transactional holds the time at which each shard last had many cross-shard transactions.
 	transactional map[uint64]time.Duration
 	// uneven is the time at which the members' loads became unbalanced. spreads is true while

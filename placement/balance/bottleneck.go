@@ -13,7 +13,7 @@ type Bottleneck struct {
 func (b *Balancer) Bottlenecks() []Bottleneck { return b.bottlenecks }
 
 // NeedsBoundaries reports whether the next observations should include Shard.Boundaries.
-func (b *Balancer) NeedsBoundaries() bool { return b.sample }
+func (b *Balancer) NeedsBoundaries() bool { return b.sample > 0 }
 
 func (p *relief) bottleneck(m *memberLoad) Bottleneck {
 	return Bottleneck{m.ID, fmt.Sprintf("is at %.0f%% of its %v capacity: %s", 100*p.utilization(m.Member), p.resource, p.obstacle(m))}

@@ -51,7 +51,7 @@ func (b *Balancer) relieve(o Observation) (decisions []Decision) {
 			overloaded[r] = append(overloaded[r], m.ID)
 		}
 	}
-	b.bottlenecks, b.sample = nil, false
+	b.bottlenecks, b.sample = nil, max(b.sample-1, 0)
 	for r, members := range overloaded {
 		if len(members) > 0 {
 			p := relief{costs: newCosts(o, resource(r)), b: b, o: o, unsettled: b.unsettled(o)}
@@ -69,7 +69,7 @@ func (p *relief) run(overloaded []uint64) {
 		if !m.loadedByShards() || m.Yields {
 			continue
 		}
-		p.b.sample = true
+		p.b.sample = 2
 		if p.unsettled[id] || !p.lasts(m) {
 			continue
 		}

@@ -99,16 +99,19 @@ func TestOverloadWithAnotherCauseIsIgnored(t *testing.T) {
 	}
 }
 
-func TestBurstsRestartTheWaitButLateReportsDoNot(t *testing.T) {
+func TestPausesRestartTheWaitButOneDipOrLateReportDoesNot(t *testing.T) {
 	c, b := overloadedCluster(), New()
 	busy := c.Members[0]
 	for range 10 {
 		require.Empty(t, c.run(b, overloadedFor))
 		c.Members[0].CPU = 0.5
-		require.Empty(t, c.run(b, time.Second))
+		require.Empty(t, c.run(b, 10*time.Second))
 		c.Members[0] = busy
 	}
 	c.run(b, overloadedFor)
+	c.Members[0].CPU = 0.5
+	c.run(b, time.Second)
+	require.True(t, b.NeedsBoundaries())
 	c.Members[0] = Member{ID: 1, Connected: true, CPU: -1}
 	require.Empty(t, c.run(b, time.Second))
 	c.Members[0] = busy

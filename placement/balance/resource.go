@@ -19,8 +19,9 @@ const (
 )
 
 const (
-	// busyDisk is the value of Member.Disk from which the disk counts as overloaded.
-	busyDisk = 0.8
+	// busyDisk is the value of Member.Disk from which the disk counts as overloaded. Writers
+	// also wait for other replicas, so even a saturated disk does not delay them all the time.
+	busyDisk = 0.5
 	// overloadedFor is how long a member must be overloaded before load is moved off it.
 	overloadedFor = 30 * time.Second
 	// A member is calm once it has stayed below calmBelow times its overload thresholds for
@@ -78,7 +79,11 @@ func below(m Member, s Settings, fraction float64) bool {
 }
 
 // memberHistory records since when a member has been overloaded or lightly loaded.
-type memberHistory struct{ overloaded, light *time.Duration }
+type memberHistory struct {
+	overloaded, light *time.Duration
+	// wasShort is the previous measurement. A single lower one does not end an overload.
+	wasShort bool
+}
 
 func (b *Balancer) noteMembers(o Observation) {
 	members := make(map[uint64]memberHistory, len(o.Members))
@@ -87,7 +92,8 @@ func (b *Balancer) noteMembers(o Observation) {
 		// A running member may miss a report, particularly if it is overloaded.
 		if measured(m) || !m.Alive && !m.Connected {
 			_, short := shortage(m, o.Settings)
-			trackSince(&h.overloaded, o.Now, short)
+			trackSince(&h.overloaded, o.Now, short || h.wasShort)
+			h.wasShort = short
 			trackSince(&h.light, o.Now, measured(m) && below(m, o.Settings, calmBelow))
 		}
 		members[m.ID] = h

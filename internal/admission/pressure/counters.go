@@ -55,7 +55,9 @@ func readMachine(root string) (m Machine) {
 const (
 	// latencyWindow is the number of writes whose mean duration estimates a disk's latency.
 	latencyWindow = 8
-	// minLatency is a duration below which no write counts as delayed.
+	// usualJitter is the multiple of the latency up to which a write does not count as delayed.
+	usualJitter = 2
+	// minLatency is the lower limit of the estimate.
 	minLatency = time.Millisecond
 )
 
@@ -75,7 +77,7 @@ type DiskDelay struct {
 func (d *DiskDelay) Observe(began time.Time, took time.Duration) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if delay := took - d.latency; d.latency > 0 && delay > 0 {
+	if delay := took - usualJitter*d.latency; d.latency > 0 && delay > 0 {
 		if ended := began.Add(took); ended.After(d.countedUntil) {
 			d.total += min(delay, ended.Sub(d.countedUntil))
 			d.countedUntil = ended

@@ -27,7 +27,7 @@ func TestOnlyWritesThatAreSlowerThanUsualCountAsDelayed(t *testing.T) {
 		d.Observe(now, 50*ms) // another Raft worker
 		now = now.Add(50 * ms)
 	}
-	require.Equal(t, 20*45*ms, d.Total())
+	require.Equal(t, 20*40*ms, d.Total())
 }
 
 func TestBusyClustersTakeTurns(t *testing.T) {
