@@ -58,7 +58,7 @@ type cluster struct {
 func newCluster(t *testing.T, cfg Config, opts ...grpc.ServerOption) *cluster {
 	seed := testseed.New(t)
 	c := &cluster{t: t, workload: rand.New(rand.NewPCG(seed, 1)), faults: testseed.Shared(seed), work: map[uint64]chan int{}}
-	w := &world{t: t, shards: map[uint64]*simShard{}, rev: 1}
+	w := &world{t: t, shards: map[uint64]*simShard{}, rev: 1, sole: true}
 	c.mu.world = w
 	cfg.Stores, cfg.Resolver, cfg.Revisions = c, c, c
 	cfg.Map = func() RangeMap { return c }

@@ -23,9 +23,9 @@
 //   - A group delivers events to all watches whose ranges touch the same segments, up to the
 //     revision that all those segments have resolved. For a single segment, that is everything
 //     applied. For several segments, events are merged by revision. There is no global sorter.
-//   - Revisions are dense, and each belongs to one transaction. So if this member has replicas of
-//     all shards, the applied revisions alone prove that no older event can still arrive
-//     ([revisionTracker]).
+//   - Revisions are dense, and each belongs to one transaction. So if this member receives every
+//     revision from a replica or a feed, the revisions alone prove that no older event can still
+//     arrive ([revisionTracker]).
 //   - The events of a parallel commit are delivered as soon as the local replicas have applied all
 //     of its parts, before any store has them ([stagedParts]).
 //   - The remaining cases are resolved on demand by querying the shard's owner ([resolver]). The
@@ -42,6 +42,7 @@
 //   - Block a replica. Sink calls take only locks that are held briefly, and never wait for the
 //     disk, the network or a client.
 //   - Use an owner's response for a different span, or before its raft index is applied locally.
+//   - Count a revision as complete before all of its events have reached their segments.
 //   - Rely on a later write to wake a group. Code that discards or satisfies a group's request to
 //     an owner must wake the group.
 //   - Drop an event because a queue is full.

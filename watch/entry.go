@@ -13,6 +13,9 @@ import (
 // All fields except prev are immutable.
 type entry struct {
 	rev, sub int64
+	// revisionEvents is the number of events of this revision in the whole key space, or 0 if that
+	// is unknown. Unlike shard.Event.Sole, it stays meaningful after a split has separated them.
+	revisionEvents int64
 	// key is the encoded key.
 	key []byte
 	// event is the event as clients receive it, and event.Kv points to kv. kv holds the client's

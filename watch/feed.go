@@ -31,6 +31,9 @@ const (
 // errNoPeer means that the range map lists no other member for the keys.
 var errNoPeer = errors.New("watch: no other member is known to hold the keys")
 
+// errOwnerMoved ends a feed whose shard has a new preferred owner.
+var errOwnerMoved = errors.New("watch: the shard has a new preferred owner")
+
 // feeds manages the gRPC streams (feeds) through which this member receives the events of watched
 // key ranges that have no local replica. All watches of a segment share one feed. A broken feed
 // resumes at the revision that it had reached, possibly from another member.
@@ -122,6 +125,10 @@ func (f *feeds) run(ctx context.Context, s *segment) {
 		if ctx.Err() != nil {
 			return
 		}
+		if errors.Is(err, errOwnerMoved) {
+			attempt = -1 // start again with the best member
+			continue
+		}
 		if time.Since(began) > feedMaxDelay {
 			delay = feedMinDelay
 		}
@@ -152,6 +159,10 @@ func (h *Hub) holds(d *kvdpb.Descriptor) bool {
 // pick chooses another member with a replica of the segment's shard, and rotates through them with
 // each attempt. It prefers voting replicas that are not being removed or stopped: a replica that is
 // being removed may be gone, and a new one may be empty.
+//
+// The shard's preferred owner comes first, because an owner applies a write half a round trip before
+// its followers. Without a preference, owners share the sequencer's member, which should not also
+// serve all feeds.
 func (f *feeds) pick(s *segment, attempt int) (member uint64, err error) {
 	for _, d := range f.hub.cfg.Map().Overlapping(s.span) {
 		if d.Shard != s.source.shard {
@@ -163,6 +174,8 @@ func (f *feeds) pick(s *segment, attempt int) (member uint64, err error) {
 			case r.Member == f.hub.cfg.MemberID:
 			case r.NonVoting || r.Leaving || f.hub.cfg.Leaves(r.Member):
 				others = append(others, r.Member)
+			case r.Member == d.PreferredOwner:
+				members = slices.Insert(members, 0, r.Member)
 			default:
 				members = append(members, r.Member)
 			}
@@ -174,9 +187,20 @@ func (f *feeds) pick(s *segment, attempt int) (member uint64, err error) {
 	return 0, errNoPeer
 }
 
+// preferredOwner returns the member that should own the segment's shard, or 0 if there is none.
+func (f *feeds) preferredOwner(s *segment) uint64 {
+	for _, d := range f.hub.cfg.Map().Overlapping(s.span) {
+		if d.Shard == s.source.shard {
+			return d.PreferredOwner
+		}
+	}
+	return 0
+}
+
 // follow streams a segment's events from the given member, and adds them to the segment, until the
 // stream ends.
 func (f *feeds) follow(ctx context.Context, s *segment, member uint64) error {
+	owner := f.preferredOwner(s)
 	conn, err := f.hub.cfg.Peers.Conn(member)
 	if err != nil {
 		return err
@@ -200,6 +224,11 @@ func (f *feeds) follow(ctx context.Context, s *segment, member uint64) error {
 		if err := f.take(ctx, s, frame, first); err != nil {
 			return err
 		}
+		if now := f.preferredOwner(s); now != owner && now != member {
+			if best, err := f.pick(s, 0); err == nil && best == now {
+				return errOwnerMoved
+			}
+		}
 	}
 }
 
@@ -215,6 +244,10 @@ func (f *feeds) take(ctx context.Context, s *segment, frame *kvdpb.FollowFrame, 
 	defer src.mu.Unlock()
 	if err := ctx.Err(); err != nil {
 		return err // a newer feed may already supply the segment
+	}
+	if s.isFrozen() {
+		// The segment would drop the events, so their revisions must not count as complete.
+		return errMoved
 	}
 	if first {
 		// This is the first message of a new stream, so discard the state from the previous stream.
@@ -234,6 +267,7 @@ func (f *feeds) take(ctx context.Context, s *segment, frame *kvdpb.FollowFrame, 
 		return err
 	}
 	if len(entries) > 0 {
+		f.hub.revisions.noteEntries(entries)
 		s.wake()
 	}
 	s.credit(frame.Resolved)

@@ -84,6 +84,7 @@ func TestMemberWithoutReplicasServesWatches(t *testing.T) {
 func TestWatchOnRemoteShardsAdvancesWhileOneShardIsIdle(t *testing.T) {
 	c := newCluster(t, Config{})
 	defer c.close()
+	c.mu.world.sole = false // so that every event needs a query
 	c.addShard(1, "", "m")
 	c.addShard(2, "m", "")
 	v := "v"

@@ -13,7 +13,7 @@ import (
 // value must already have been read.
 func feedEvent(e *entry) *kvdpb.FeedEvent {
 	ev := &kvdpb.FeedEvent{
-		Revision: e.rev, Sub: e.sub, Key: e.key, Tombstone: e.isDelete(),
+		Revision: e.rev, Sub: e.sub, Key: e.key, Tombstone: e.isDelete(), RevisionEvents: e.revisionEvents,
 		Value: e.kv.Value, Create: e.kv.CreateRevision, Version: e.kv.Version, Lease: e.kv.Lease,
 	}
 	if with := e.prev.Load(); with != nil && with.PrevKv != nil {
@@ -47,6 +47,7 @@ func entriesFromFeed(events []*kvdpb.FeedEvent, span keyspace.Span) ([]*entry, e
 			prev = &mvccpb.KeyValue{Key: ev.Key, Value: p.Value, CreateRevision: p.Create, ModRevision: p.Mod, Version: p.Version, Lease: p.Lease}
 		}
 		e.setPrev(prev)
+		e.revisionEvents = ev.RevisionEvents
 		entries = append(entries, e)
 	}
 	return entries, nil

@@ -70,8 +70,9 @@ type group struct {
 		pending int64
 		// awaited is the most recent revision for which the group waited on the local replicas,
 		// instead of querying the shard owners (see [revisionTracker.await]).
-		awaited int64
-		waiters []waiter
+		awaited  int64
+		feedWait feedWait
+		waiters  []waiter
 		// blind is set if some watchers of this catch-up group came from a live group that could
 		// not read their previous values (prev_kv). The catch-up group must then deliver some
 		// history before it moves its watchers to the live group. Otherwise the live group would

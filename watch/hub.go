@@ -336,14 +336,24 @@ func (h *Hub) local(id uint64) *source {
 
 func spanOf(d *kvdpb.Descriptor) keyspace.Span { return keyspace.Span{Start: d.Start, End: d.End} }
 
-// entriesOf builds the entries for the events whose keys are in span.
+// entriesOf builds the entries for the events whose keys are in span. events must hold whole
+// revisions.
 func entriesOf(events []shard.Event, span keyspace.Span) []*entry {
 	out := make([]*entry, 0, len(events))
+	start, end := 0, 0 // the events of the current revision
 	for i := range events {
+		if i == end {
+			for start = i; end < len(events) && events[end].Revision == events[i].Revision; {
+				end++
+			}
+		}
 		if !span.Contains(events[i].KV.Key) {
 			continue
 		}
 		if e, ok := entryOf(&events[i]); ok {
+			if events[i].Sole {
+				e.revisionEvents = int64(end - start)
+			}
 			out = append(out, e)
 		}
 	}

@@ -135,28 +135,32 @@ func (g *group) lookLocked() (held []contents, resolved int64) {
 
 // wantMoreLocked is called when the group has delivered all events up to its resolved revision. A
 // later event or progress notification may be blocked by a segment that lags. In that case the
-// group either waits for the local replicas to apply the missing revision, or asks the shard owners
+// group either waits for a replica or feed to bring the missing revision, or asks the shard owners
 // for their resolved revision.
 func (g *group) wantMoreLocked(out *outcome) {
 	want := g.wantLocked()
 	if want == 0 {
 		return
 	}
+	missing := g.pos.Load() + 1
+	var state revisionState
 	if g.mu.topology.local {
-		missing := g.pos.Load() + 1
-		switch g.hub.revisions.await(missing, g.task, g.mu.awaited == missing) {
-		case coming:
-			g.mu.awaited = missing
+		state = g.hub.revisions.await(missing, g.task, g.mu.awaited == missing)
+	} else {
+		state = g.awaitFeedsLocked(missing, want)
+	}
+	switch state {
+	case coming:
+		g.mu.awaited = missing
+		return
+	case here:
+		// All events of the missing revision have arrived. If the group can now deliver that
+		// revision, run its task again. Otherwise query the shard owners below. Do not run the
+		// task again while the group is delaying a new watch's first events (out.want is set),
+		// because that would be a busy loop.
+		if _, resolved := g.lookLocked(); resolved >= missing && out.want == 0 {
+			g.task.wake()
 			return
-		case here:
-			// All events of the missing revision have arrived. If the group can now deliver that
-			// revision, run its task again. Otherwise query the shard owners below. Do not run the
-			// task again while the group is delaying a new watch's first events (out.want is set),
-			// because that would be a busy loop.
-			if _, resolved := g.lookLocked(); resolved >= missing && out.want == 0 {
-				g.task.wake()
-				return
-			}
 		}
 	}
 	resolved := int64(math.MaxInt64)

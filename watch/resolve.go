@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/kvd-io/kvd/internal/base/timeutil"
@@ -30,7 +31,9 @@ const (
 // round. An idle resolver sends nothing.
 type resolver struct {
 	hub *Hub
-	mu  struct {
+	// roundTime is the moving average of the duration of a round, in nanoseconds.
+	roundTime atomic.Int64
+	mu        struct {
 		sync.Mutex
 		wanted map[*segment]*want
 		// current is the batch of queries that is in progress and delays the next batch, or nil.
@@ -215,8 +218,12 @@ func (r *resolver) run(rd *round) {
 	if len(shards) > 0 {
 		r.hub.stats.rounds.Add(1)
 		ctx, cancel := context.WithTimeout(r.hub.ctx, timeutil.ScaleTimeout(roundTimeout, r.hub.cfg.Election))
+		began := time.Now()
 		r.hub.cfg.Resolver.Resolve(ctx, rev, shards, func(res shard.Resolved) { r.answer(rd, res) })
 		cancel()
+		if !r.hub.cfg.manual {
+			r.roundTime.Store((3*r.roundTime.Load() + int64(min(time.Since(began), maxFeedWait))) / 4)
+		}
 	}
 	r.finish(rd)
 }

@@ -22,13 +22,18 @@ import (
 // further event can have it. A restarted source may send events again, but the segments handle that
 // (segment.since).
 //
+// A feed may carry only some events of a single-shard revision, because the shard may have split
+// since. Each event therefore names the number of events in its revision, and the revision is
+// complete only if one message brought them all to a segment that has not ended.
+//
 // # Gaps
 //
 // A missing revision usually belongs to a write in flight, which the local replica will soon apply.
 // A group of watchers waits for that, because a query to the shard's owner would wait for the same
 // write. The wait is limited to gapTimeout, because a replica may lag, and some revisions are lost
 // when an owner or the sequencer fails. After a timeout, groups query the owners without waiting,
-// for the duration gapCooldown. If some keys have no local replica, groups never wait.
+// for the duration gapCooldown. If some keys have no local replica, [group.awaitFeedsLocked]
+// decides instead.
 type revisionTracker struct {
 	// timeout is how long a group of watchers waits for a missing revision to be applied locally,
 	// before it queries the shard owners. cooldown is the period after such a timeout in which
@@ -49,7 +54,9 @@ type revisionTracker struct {
 		slots *[trackedRevisions]int64
 		// waiting maps each missing revision to the groups that are waiting for it.
 		waiting map[int64]*gap
-		armed   bool
+		// timer calls expire at the time in the field due, which is zero if the timer is not running.
+		timer *time.Timer
+		due   time.Time
 		// cooldownUntil is set when a wait for a missing revision times out. Until that time,
 		// groups of watchers query the shard owners immediately instead of waiting.
 		cooldownUntil time.Time
@@ -57,8 +64,8 @@ type revisionTracker struct {
 }
 
 type gap struct {
-	since time.Time
-	tasks []*task
+	deadline time.Time
+	tasks    []*task
 }
 
 const (
@@ -85,9 +92,6 @@ func (l *revisionTracker) init(manual bool) {
 func (l *revisionTracker) note(events []shard.Event) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.mu.slots == nil {
-		l.mu.slots = new([trackedRevisions]int64)
-	}
 	last := int64(0)
 	for i := range events {
 		rev := events[i].Revision
@@ -95,20 +99,40 @@ func (l *revisionTracker) note(events []shard.Event) {
 			continue
 		}
 		last = rev
-		slot := rev
-		if !events[i].Sole && l.mu.slots[rev%trackedRevisions] != rev {
-			slot = -rev
+		l.noteLocked(rev, events[i].Sole)
+	}
+}
+
+// noteEntries is like note, for the events that a feed has appended to its segment.
+func (l *revisionTracker) noteEntries(entries []*entry) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for len(entries) > 0 {
+		e := entries[0]
+		n := len(upTo(entries, e.rev))
+		l.noteLocked(e.rev, int64(n) == e.revisionEvents)
+		entries = entries[n:]
+	}
+}
+
+func (l *revisionTracker) noteLocked(rev int64, complete bool) {
+	if l.mu.slots == nil {
+		l.mu.slots = new([trackedRevisions]int64)
+	}
+	// A feed that replays old revisions must not displace newer ones.
+	if slot := &l.mu.slots[rev%trackedRevisions]; *slot < rev && -*slot <= rev {
+		if *slot = -rev; complete {
+			*slot = rev
 		}
-		l.mu.slots[rev%trackedRevisions] = slot
-		if g := l.mu.waiting[rev]; g != nil {
-			delete(l.mu.waiting, rev)
-			g.wake()
-		}
+	}
+	if g := l.mu.waiting[rev]; g != nil {
+		delete(l.mu.waiting, rev)
+		g.wake()
 	}
 }
 
 func (l *revisionTracker) slotLocked(rev int64) int64 {
-	if l.mu.slots == nil {
+	if l.mu.slots == nil || rev < 0 {
 		return 0
 	}
 	return l.mu.slots[rev%trackedRevisions]
@@ -152,11 +176,8 @@ const (
 func (l *revisionTracker) await(rev int64, t *task, again bool) revisionState {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	switch slot := l.slotLocked(rev); {
-	case slot == rev:
-		return here
-	case slot >= rev, -slot >= rev, rev <= l.passed.Load():
-		return unknown
+	if state := l.stateLocked(rev); state != coming {
+		return state
 	}
 	g := l.mu.waiting[rev]
 	switch {
@@ -170,19 +191,65 @@ func (l *revisionTracker) await(rev int64, t *task, again bool) revisionState {
 		if now.Before(l.mu.cooldownUntil) {
 			return unknown
 		}
-		g = &gap{since: now}
+		g = &gap{deadline: now.Add(l.timeout)}
 		l.mu.waiting[rev] = g
-		l.armLocked(l.timeout)
+		l.armLocked(g.deadline)
 	}
 	g.tasks = append(g.tasks, t)
 	return coming
 }
 
-func (l *revisionTracker) armLocked(d time.Duration) {
-	if !l.mu.armed && !l.manual {
-		l.mu.armed = true
-		time.AfterFunc(d, func() { l.expire(time.Now()) })
+// awaitUntil is like await, for a member that may never receive revision rev. It lets t wait until
+// the deadline, and only if the denseRevisions revisions before rev are all complete.
+func (l *revisionTracker) awaitUntil(rev int64, t *task, deadline time.Time) revisionState {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if state := l.stateLocked(rev); state != coming {
+		return state
 	}
+	if !time.Now().Before(deadline) {
+		return unknown
+	}
+	g := l.mu.waiting[rev]
+	if g == nil {
+		for r := rev - 1; r >= rev-denseRevisions; r-- {
+			if l.slotLocked(r) != r {
+				return unknown
+			}
+		}
+		g = &gap{deadline: deadline}
+		l.mu.waiting[rev] = g
+	}
+	if deadline.Before(g.deadline) {
+		g.deadline = deadline
+	}
+	if !slices.Contains(g.tasks, t) {
+		g.tasks = append(g.tasks, t)
+	}
+	l.armLocked(g.deadline)
+	return coming
+}
+
+func (l *revisionTracker) stateLocked(rev int64) revisionState {
+	switch slot := l.slotLocked(rev); {
+	case slot == rev:
+		return here
+	case slot >= rev, -slot >= rev, rev <= l.passed.Load():
+		return unknown
+	}
+	return coming
+}
+
+// armLocked makes sure that expire runs at the deadline or earlier.
+func (l *revisionTracker) armLocked(deadline time.Time) {
+	if l.manual || !l.mu.due.IsZero() && !deadline.Before(l.mu.due) {
+		return
+	}
+	if l.mu.timer != nil {
+		l.mu.timer.Stop()
+	}
+	l.mu.due = deadline
+	l.mu.timer = time.AfterFunc(time.Until(deadline), func() { l.expire(time.Now()) })
 }
 
 // expire wakes the groups that have waited too long for a missing revision, so that they query the
@@ -190,18 +257,14 @@ func (l *revisionTracker) armLocked(d time.Duration) {
 func (l *revisionTracker) expire(now time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.mu.armed = false
-	next := l.timeout
+	l.mu.due = time.Time{}
 	for rev, g := range l.mu.waiting {
-		if left := l.timeout - now.Sub(g.since); left > 0 {
-			next = min(next, left)
+		if now.Before(g.deadline) {
+			l.armLocked(g.deadline)
 			continue
 		}
 		delete(l.mu.waiting, rev)
 		l.mu.cooldownUntil = now.Add(l.cooldown)
 		g.wake()
-	}
-	if len(l.mu.waiting) > 0 {
-		l.armLocked(next)
 	}
 }

@@ -338,9 +338,13 @@ type FeedEvent struct {
 	Version   int64  `protobuf:"varint,7,opt,name=version,proto3" json:"version,omitempty"`
 	Lease     int64  `protobuf:"varint,8,opt,name=lease,proto3" json:"lease,omitempty"`
 	// prev is the key's previous version. It is unset if there was none or it has been compacted.
-	Prev          *FeedValue `protobuf:"bytes,9,opt,name=prev,proto3" json:"prev,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Prev *FeedValue `protobuf:"bytes,9,opt,name=prev,proto3" json:"prev,omitempty"`
+	// revision_events is the number of events that the revision has in the whole key space. It is 0
+	// if the sender does not know the number, as for a cross-shard transaction. Older releases always
+	// send 0.
+	RevisionEvents int64 `protobuf:"varint,10,opt,name=revision_events,json=revisionEvents,proto3" json:"revision_events,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *FeedEvent) Reset() {
@@ -434,6 +438,13 @@ func (x *FeedEvent) GetPrev() *FeedValue {
 		return x.Prev
 	}
 	return nil
+}
+
+func (x *FeedEvent) GetRevisionEvents() int64 {
+	if x != nil {
+		return x.RevisionEvents
+	}
+	return 0
 }
 
 // FeedValue is one version of a key.
@@ -541,7 +552,7 @@ const file_kvdpb_watch_proto_rawDesc = "" +
 	"\tFeedChunk\x12(\n" +
 	"\x06events\x18\x01 \x03(\v2\x10.kvdpb.FeedEventR\x06events\x12\x12\n" +
 	"\x04next\x18\x02 \x01(\x03R\x04next\x12)\n" +
-	"\x10compact_revision\x18\x03 \x01(\x03R\x0fcompactRevision\"\xed\x01\n" +
+	"\x10compact_revision\x18\x03 \x01(\x03R\x0fcompactRevision\"\x96\x02\n" +
 	"\tFeedEvent\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x03R\brevision\x12\x10\n" +
 	"\x03sub\x18\x02 \x01(\x03R\x03sub\x12\x10\n" +
@@ -551,7 +562,9 @@ const file_kvdpb_watch_proto_rawDesc = "" +
 	"\x06create\x18\x06 \x01(\x03R\x06create\x12\x18\n" +
 	"\aversion\x18\a \x01(\x03R\aversion\x12\x14\n" +
 	"\x05lease\x18\b \x01(\x03R\x05lease\x12$\n" +
-	"\x04prev\x18\t \x01(\v2\x10.kvdpb.FeedValueR\x04prev\"{\n" +
+	"\x04prev\x18\t \x01(\v2\x10.kvdpb.FeedValueR\x04prev\x12'\n" +
+	"\x0frevision_events\x18\n" +
+	" \x01(\x03R\x0erevisionEvents\"{\n" +
 	"\tFeedValue\x12\x14\n" +
 	"\x05value\x18\x01 \x01(\fR\x05value\x12\x16\n" +
 	"\x06create\x18\x02 \x01(\x03R\x06create\x12\x10\n" +

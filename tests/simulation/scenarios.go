@@ -57,6 +57,7 @@ var scenarios = []scenario{
 	{name: "write-chains", members: 3, shards: 1, together: true, story: checkChains},
 	{name: "cross-shard-chains", members: 3, shards: 2, together: true, story: checkCrossShardChains},
 	{name: "early-events", members: 3, shards: 2, together: true, story: checkEarlyEvents},
+	{name: "remote-watch", members: 5, shards: 2, together: true, story: watchWithoutReplicas},
 	{name: "outdated-gateway", members: 3, shards: 1, together: true, story: bypassAuthAtOutdatedGateway},
 	{name: "full-member-removed", members: 4, shards: 4, story: removeFullMember},
 	{name: "restored-volumes-3", members: 3, shards: 4, peerTLS: true, story: restoreVolumes},
