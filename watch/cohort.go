@@ -127,6 +127,9 @@ func (g *group) closeGapLocked(to int64, out *outcome) bool {
 			}
 		}
 		upto := min(to, g.nearestLocked()-1)
+		if exceeds(held, pos, upto-1, joinBytes) {
+			return false
+		}
 		entries, end := nextEntries(held, pos, upto, joinBytes)
 		if end < upto {
 			return false
@@ -140,6 +143,19 @@ func (g *group) closeGapLocked(to int64, out *outcome) bool {
 		out.reached = append(out.reached, g.advanceLocked(upto)...)
 	}
 	return true
+}
+
+// exceeds reports whether the keys and values of the revisions (pos, to] take more than maxBytes. A
+// catch-up group checks this in every step, so it must not merge the events.
+func exceeds(held []contents, pos, to int64, maxBytes int) bool {
+	for _, v := range held {
+		for _, e := range v.between(pos, to) {
+			if maxBytes -= e.size(); maxBytes < 0 {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 // readOn reads the next chunk of history for a catch-up group and delivers it. It reads without the

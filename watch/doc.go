@@ -36,6 +36,7 @@
 //     a client that did not read. Such a watch reads history in bounded chunks as part of a cohort
 //     (a catch-up group), and then joins its live group at an exact revision, under that group's
 //     lock. A cohort on several segments reads ahead in each of them ([historyReader]).
+//     History that many cohorts read is loaded into the ring buffer ([backfill]).
 //
 // # What it must never do
 //

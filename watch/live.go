@@ -189,10 +189,20 @@ func nextEntries(held []contents, pos, to int64, maxBytes int) (entries []*entry
 	lists := make([][]*entry, 0, len(held))
 	for _, v := range held {
 		if es := v.between(pos, to); len(es) > 0 {
+			// Limit each list first, or every chunk of a long backlog would sort all of it.
+			es, to = firstChunk(es, to, maxBytes)
 			lists = append(lists, es)
 		}
 	}
-	entries = merge(lists)
+	for i := range lists {
+		lists[i] = upTo(lists[i], to)
+	}
+	return firstChunk(merge(lists), to, maxBytes)
+}
+
+// firstChunk cuts a list of all entries up to revision to after the revision in which the keys and
+// values reach maxBytes. upto is the last revision that the result covers.
+func firstChunk(entries []*entry, to int64, maxBytes int) (chunk []*entry, upto int64) {
 	size := 0
 	for i, e := range entries {
 		if size += e.size(); size >= maxBytes {

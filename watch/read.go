@@ -72,6 +72,9 @@ func (h *Hub) readSegment(ctx context.Context, s *segment, span keyspace.Span, f
 		// range, so the whole range has been read.
 		next = to + 1
 	}
+	if !span.IsKey() { // the store finds one key's history without a scan
+		h.backfillAfterScan(ctx, s, v, sn, from, next)
+	}
 	return entries, next, nil
 }
 

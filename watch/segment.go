@@ -21,8 +21,9 @@ import (
 //  3. A frozen segment never changes. The segments of a newer topology take over its span, starting
 //     at its resolved revision.
 type segment struct {
-	span   keyspace.Span
-	source *source
+	span     keyspace.Span
+	source   *source
+	backfill backfill
 
 	mu struct {
 		sync.Mutex

@@ -97,7 +97,8 @@ var limits = []limit{
 	{"watch", "defaultWindowBytes joinBytes", "int", 512, 8 << 10},
 	{"watch", "chunkBytes maxLivePrevBytes", "int", 32, 2 << 10},
 	{"watch", "sharedPrevBytes", "int", 1, 64},
-	{"watch", "denseRevisions", "int64", 1, 8},
+	{"watch", "backfillScans", "int64", 1, 2},
+	{"watch", "denseRevisions firstBackfillStep", "int64", 1, 8},
 	{"watch", "cohortSlack", "int64", 1, 64},
 	{"watch", "liveRounds mergeEvents keepItems", "int", 1, 8},
 }
