@@ -27,8 +27,8 @@ const (
 type backfill struct {
 	// mu is held during a step, and is only acquired with TryLock.
 	mu sync.Mutex
-	// floor is the segment's floor after the last step. If the floor has risen since, the ring buffer
-	// is dropping events, and the counting starts again.
+	// floor is the segment's floor after the last step. If the floor has risen since, the ring
+	// buffer is dropping events, and the counting starts again.
 	floor int64
 	// scanned counts the revisions that were read from disk. They lie in [oldest, newest].
 	scanned, oldest, newest int64
@@ -36,8 +36,8 @@ type backfill struct {
 	step int64
 }
 
-// backfillAfterScan records that the revisions [from, next) of a segment were read from the snapshot
-// sn, and loads one step if that history is in demand. v must be older than sn.
+// backfillAfterScan records that the revisions [from, next) of a segment were read from the
+// snapshot sn, and loads one step if that history is in demand. v must be older than sn.
 func (h *Hub) backfillAfterScan(ctx context.Context, s *segment, v contents, sn Snapshot, from, next int64) {
 	b := &s.backfill
 	if v.have < v.floor || !b.mu.TryLock() {

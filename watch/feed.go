@@ -160,9 +160,9 @@ func (h *Hub) holds(d *kvdpb.Descriptor) bool {
 // each attempt. It prefers voting replicas that are not being removed or stopped: a replica that is
 // being removed may be gone, and a new one may be empty.
 //
-// The shard's preferred owner comes first, because an owner applies a write half a round trip before
-// its followers. Without a preference, owners share the sequencer's member, which should not also
-// serve all feeds.
+// The shard's preferred owner comes first, because an owner applies a write half a round trip
+// before its followers. Without a preference, owners share the sequencer's member, which should not
+// also serve all feeds.
 func (f *feeds) pick(s *segment, attempt int) (member uint64, err error) {
 	for _, d := range f.hub.cfg.Map().Overlapping(s.span) {
 		if d.Shard != s.source.shard {

@@ -23,7 +23,8 @@ func (w *fedWorld) Overlapping(keyspace.Span) (all []*kvdpb.Descriptor) {
 	return all
 }
 
-// runFed runs a test in virtual time, after the watch has received enough revisions to wait for gaps.
+// runFed runs a test in virtual time, after the watch has received enough revisions to wait for
+// gaps.
 func runFed(t *testing.T, test func(t *testing.T, w *fedWorld)) {
 	synctest.Test(t, func(t *testing.T) {
 		w := &fedWorld{}
@@ -86,7 +87,8 @@ func TestFeedsResolveEachOtherWithoutQueries(t *testing.T) {
 }
 
 func TestPartOfRevisionFromFeedNeedsQuery(t *testing.T) {
-	// 0 comes from a cross-shard transaction or an older release, and 2 from a shard that has split.
+	// 0 comes from a cross-shard transaction or an older release, and 2 from a shard that has
+	// split.
 	for _, revisionEvents := range []int64{0, 2, -1} {
 		runFed(t, func(_ *testing.T, w *fedWorld) {
 			w.feed("a", w.rev+1, revisionEvents)

@@ -54,7 +54,8 @@ type revisionTracker struct {
 		slots *[trackedRevisions]int64
 		// waiting maps each missing revision to the groups that are waiting for it.
 		waiting map[int64]*gap
-		// timer calls expire at the time in the field due, which is zero if the timer is not running.
+		// timer calls expire at the time in the field due, which is zero if the timer is not
+		// running.
 		timer *time.Timer
 		due   time.Time
 		// cooldownUntil is set when a wait for a missing revision times out. Until that time,

@@ -75,8 +75,8 @@ func watchWithoutReplicas(s *spread) {
 	s.expectRevision(w, revision, 2)
 }
 
-// expectRevision fails the scenario unless the watch's next response has exactly the given number of
-// events, and ends at the revision.
+// expectRevision fails the scenario unless the watch's next response has exactly the given number
+// of events, and ends at the revision.
 func (s *spread) expectRevision(w clientv3.WatchChan, revision int64, events int) {
 	select {
 	case resp := <-w:
