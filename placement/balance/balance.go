@@ -196,14 +196,15 @@ type Balancer struct {
 	members map[uint64]memberHistory
 	placed  map[uint64]*placedShard
 	weights map[uint64]float64
-	// decided holds the shards that have a decision in the current pass.
-	decided map[uint64]bool
+	// decided holds the decisions of the current pass, by shard.
+	decided map[uint64]Kind
 	// bottlenecks are those of the last pass.
 	bottlenecks []Bottleneck
 	// sample is the number of further observations that need boundaries.
 	sample int
 	// transactional holds the time at which each shard last had many cross-shard transactions.
-	transactional map[uint64]time.Duration
+	// transactionsSince holds the time at which they began.
+	transactional, transactionsSince map[uint64]time.Duration
 	// uneven is the time at which the members' loads became unbalanced. spreads is true while
 	// ownerships are being transferred to balance them.
 	uneven  *time.Duration
@@ -219,11 +220,13 @@ func New() *Balancer {
 func (b *Balancer) Decide(o Observation) []Decision {
 	b.remember(o)
 	var decisions []Decision
-	b.decided = map[uint64]bool{}
+	b.decided = map[uint64]Kind{}
 	for _, decide := range []func(Observation) []Decision{b.split, b.merge, b.gather, b.relieve, b.owners} {
 		for _, d := range decide(o) {
-			if !b.decided[d.Shard] && !b.decided[d.Right] {
-				b.decided[d.Shard], b.decided[d.Right] = true, d.Right != 0
+			if b.decided[d.Shard] == "" && b.decided[d.Right] == "" {
+				if b.decided[d.Shard] = d.Kind; d.Right != 0 {
+					b.decided[d.Right] = d.Kind
+				}
 				b.cooldown[d.Shard] = o.Now
 				decisions = append(decisions, d)
 			}

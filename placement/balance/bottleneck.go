@@ -27,7 +27,7 @@ func (p *relief) obstacle(m *memberLoad) string {
 	case p.crowdedByClients(m):
 		return "most requests arrive at this member; give clients the endpoints of all members"
 	case p.b.isTransactional(*s):
-		return fmt.Sprintf("cross-shard transactions use shard %d, and separate owners would slow them down", s.ID)
+		return fmt.Sprintf("cross-shard transactions have recently used shard %d, and separate owners would slow them down", s.ID)
 	case dominant && s.Obstacle != "":
 		return fmt.Sprintf("splitting shard %d would not help, because %s", s.ID, s.Obstacle)
 	case len(p.members) == 1 || m.utilization < worthSpreading*p.mean.utilization:
@@ -39,5 +39,5 @@ func (p *relief) obstacle(m *memberLoad) string {
 	case dominant && !set.SplitOverloaded:
 		return fmt.Sprintf("shard %d is not split, because split-by-load is off or the cluster is below level 9", s.ID)
 	}
-	return fmt.Sprintf("no other member can take over shard %d or a part of it now", s.ID)
+	return fmt.Sprintf("the scheduler has found no allowed move of shard %d that helps; check balance-replicas, zones and disk space", s.ID)
 }

@@ -29,7 +29,7 @@ func writeWork(s *Shard) float64 { return s.Writes + s.WriteBytes/bytesPerWrite 
 // replicaWork is what a shard demands of a resource on each member with a replica.
 func (r resource) replicaWork(s *Shard) float64 {
 	if r == disk {
-		return writeWork(s)
+		return s.WriteBytes / bytesPerWrite // writes share their syncs, so only their size counts
 	}
 	return replicaWeight * writeWork(s)
 }
@@ -92,7 +92,7 @@ func newCosts(o Observation, r resource) *costs {
 	}
 	n, used := float64(len(c.members)), 0.0
 	for _, m := range c.members {
-		m.maxCost = min(r.ownUse(m.Member)/max(m.work, 1), maxUnitCost)
+		m.maxCost = r.use(m.Member) * (1 - m.OtherTenants) / max(m.work, 1)
 		c.requests += m.Requests
 		c.mean.capacity += m.capacity / n
 		c.mean.work += m.work / n
@@ -135,5 +135,9 @@ func shift(from, to *memberLoad, work float64) {
 	from.work, to.work = from.work-work, to.work+work
 }
 
-// loadedByShards reports whether this cluster's shards can explain much of a member's utilization.
-func (m *memberLoad) loadedByShards() bool { return m.maxCost*m.work >= minRelief*m.capacity }
+// loadedByShards reports whether the shards of this cluster, and of its neighbors in the process,
+// can explain much of a member's utilization.
+func (m *memberLoad) loadedByShards() bool {
+	explained := min(m.maxCost, maxUnitCost) * m.work
+	return len(m.shards) > 0 && explained > minRelief*m.capacity*(1-m.OtherTenants)
+}

@@ -18,9 +18,10 @@ func (b *Balancer) gather(o Observation) (decisions []Decision) {
 		if !b.returnable(o, s) {
 			continue
 		}
+		placed := b.placed[s.ID]
 		why := "cross-shard transactions use it"
 		if !b.isTransactional(*s) {
-			if !b.calm(o.Sequencer, o.Now) || !b.eligible(*s) {
+			if !b.calm(o.Sequencer, o.Now) || !b.eligible(*s) || placed != nil && placed.stayAway.active(o.Now) {
 				continue
 			}
 			if room == nil {
@@ -31,7 +32,9 @@ func (b *Balancer) gather(o Observation) (decisions []Decision) {
 			}
 		}
 		if d, ok := b.bringBack(o, s); ok {
-			d.Why = why
+			if d.Why = why; placed != nil {
+				placed.returned = o.Now
+			}
 			decisions = append(decisions, d)
 		}
 	}
@@ -42,13 +45,13 @@ func (b *Balancer) gather(o Observation) (decisions []Decision) {
 // the sequencer's member, and may undo that now.
 func (b *Balancer) returnable(o Observation, s *Shard) bool {
 	placed := b.placed[s.ID]
-	if s.Busy || s.Owner == 0 || s.Unmeasured || pinned(*s) || b.decided[s.ID] || placed.settling(o.Now) {
+	if s.Busy || s.Owner == 0 || s.Unmeasured || pinned(*s) || b.decided[s.ID] != "" || placed.settling(o.Now) {
 		return false
 	}
 	if sequencerCanOwn(o, *s) {
 		return s.Preferred != 0
 	}
-	return placed != nil && placed.onSequencer
+	return placed != nil && placed.taken
 }
 
 // bringBack returns the next step that makes the sequencer's member the owner of a shard.
@@ -69,7 +72,7 @@ func (b *Balancer) moveBack(o Observation, s *Shard, from uint64) (Decision, boo
 	if o.Moves == nil || !o.Moves.Reserve(s.ID, from, o.Sequencer) {
 		return Decision{}, false
 	}
-	b.place(o, s, from, o.Sequencer)
+	b.place(o, s, from, o.Sequencer).taken = false
 	return Decision{Kind: Move, Shard: s.ID, From: from, Member: o.Sequencer}, true
 }
 

@@ -65,7 +65,7 @@ func (b *Balancer) whyMerge(o Observation, left, right Shard) string {
 	case right.Empty && right.TotalBytes <= set.MergeBytes && b.coldLong(right, o) && b.eligible(left):
 		// A merge copies only the right shard, so the left one may be large.
 		return "it was split off automatically, and is now empty"
-	case b.splitIsObsolete(left, right) && right.TotalBytes <= set.UndoBytes && left.Bytes+right.Bytes <= set.SplitBytes-set.SplitBytes/mergeShare:
+	case b.splitIsObsolete(o, left, right) && right.TotalBytes <= set.UndoBytes && left.Bytes+right.Bytes <= set.SplitBytes-set.SplitBytes/mergeShare:
 		return "it was split off because of load, which no longer helps"
 	}
 	return ""
@@ -73,12 +73,13 @@ func (b *Balancer) whyMerge(o Observation, left, right Shard) string {
 
 // splitIsObsolete reports whether overload has separated two shards, and has since ended or given
 // way to cross-shard transactions.
-func (b *Balancer) splitIsObsolete(left, right Shard) bool {
+func (b *Balancer) splitIsObsolete(o Observation, left, right Shard) bool {
 	p := b.placed[right.ID]
 	if p == nil || !p.splitOff || !b.eligible(left) || !b.eligible(right) || left.Owner != right.Owner {
 		return false
 	}
-	return !p.spread && !b.placed[left.ID].isSpread() || b.isTransactional(left) && b.isTransactional(right)
+	ended := !p.spread && !b.placed[left.ID].isSpread() && calmFor+o.Now-p.spreadAt >= o.Settings.MergeAfter
+	return ended || b.isTransactional(left) && b.isTransactional(right)
 }
 
 // onFullMember reports whether a shard has a replica on a member whose disk is full.

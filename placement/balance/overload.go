@@ -51,22 +51,29 @@ func (b *Balancer) relieve(o Observation) (decisions []Decision) {
 			overloaded[r] = append(overloaded[r], m.ID)
 		}
 	}
+	earlier := b.bottlenecks
 	b.bottlenecks, b.sample = nil, max(b.sample-1, 0)
 	for r, members := range overloaded {
 		if len(members) > 0 {
 			p := relief{costs: newCosts(o, resource(r)), b: b, o: o, unsettled: b.unsettled(o)}
-			p.run(members)
+			p.run(members, earlier)
 			decisions = append(decisions, p.decisions...)
 		}
 	}
 	return decisions
 }
 
-func (p *relief) run(overloaded []uint64) {
+func (p *relief) run(overloaded []uint64, earlier []Bottleneck) {
 	slices.SortStableFunc(overloaded, func(x, y uint64) int { return cmp.Compare(p.byID[y].utilization, p.byID[x].utilization) })
 	for _, id := range overloaded {
 		m := p.byID[id]
-		if !m.loadedByShards() || m.Yields {
+		if !m.loadedByShards() {
+			continue
+		}
+		if m.Yields {
+			if i := slices.IndexFunc(earlier, func(b Bottleneck) bool { return b.Member == id }); i >= 0 {
+				p.b.bottlenecks = append(p.b.bottlenecks, earlier[i])
+			}
 			continue
 		}
 		p.b.sample = 2
@@ -158,7 +165,7 @@ func (p *relief) unload(m *memberLoad, goal float64, chosen func(*Shard) bool) (
 func (p *relief) unloadPeers(m *memberLoad, goal float64) {
 	p.sortMembers()
 	for _, peer := range slices.Backward(slices.Clone(p.members)) {
-		if peer != m && peer.utilization > goal && !p.unsettled[peer.ID] && peer.loadedByShards() {
+		if peer != m && peer.utilization > goal && !p.unsettled[peer.ID] && !peer.Yields && peer.loadedByShards() {
 			p.sortShards(peer)
 			p.unload(peer, goal, func(s *Shard) bool { return p.b.placed[s.ID].isSpread() && slices.Contains(s.Voters, m.ID) })
 		}
@@ -171,7 +178,7 @@ func (p *relief) available(s *Shard) bool {
 	if !placed.isSpread() {
 		return p.b.movable(*s)
 	}
-	return !s.Busy && s.Owner != 0 && !placed.settling(p.o.Now) && !pinned(*s) && !p.b.isTransactional(*s) && !p.b.decided[s.ID]
+	return !s.Busy && s.Owner != 0 && !placed.settling(p.o.Now) && !pinned(*s) && !p.b.isTransactional(*s) && p.b.decided[s.ID] == ""
 }
 
 // accepts reports whether a step leaves the receiver clearly better off than the giver is now.
@@ -273,7 +280,7 @@ func (p *relief) takeBecause(s step, why string) bool {
 	}
 	p.decisions = append(p.decisions, Decision{Kind: s.kind, Shard: s.shard.ID, From: s.from.ID, Member: s.to.ID, Why: why})
 	placed := p.b.place(p.o, s.shard, s.from.ID, s.to.ID)
-	placed.spread, placed.left[departure{s.from.ID, s.kind}] = true, p.o.Now
+	placed.noteDeparture(p.o, departure{s.from.ID, s.kind})
 	shift(s.from, s.to, s.work)
 	return true
 }

@@ -61,7 +61,7 @@ func (p *relief) dominant(m *memberLoad) bool {
 // returns true if only the rate limit delays the split.
 func (p *relief) split(m *memberLoad, pieces int) bool {
 	s := m.shards[0]
-	share := p.workOn(s, s.Owner) / (p.allOwnerWork + p.allReplicaWork)
+	share := p.workOn(s, s.Owner) / max(p.allOwnerWork+p.allReplicaWork, 1)
 	if !p.o.Settings.SplitOverloaded || !p.available(s) || !p.worthSplitting(s, share) {
 		return false
 	}

@@ -65,7 +65,7 @@ func TestLoadThatCannotGainStaysAndIsExplained(t *testing.T) {
 	for want, change := range map[string]func(*cluster){
 		"shard 100 would not help, because one key": func(c *cluster) { c.Shards[0].Boundaries, c.Shards[0].Obstacle = nil, "one key" },
 		"endpoints of all members":                  func(c *cluster) { c.Members[0].Requests = 1e6 },
-		"cross-shard transactions use shard 100":    func(c *cluster) { c.Shards[0].CrossShard = 3000 },
+		"transactions have recently used shard 100": func(c *cluster) { c.Shards[0].CrossShard = 3000 },
 		"shard 100 has a preferred owner":           func(c *cluster) { c.Shards[0].Preferred = 1 },
 		"split-by-load is off":                      func(c *cluster) { c.Settings.SplitOverloaded = false },
 		"balance-owners is off":                     func(c *cluster) { c.Settings.BalanceOwners = false },
@@ -88,7 +88,7 @@ func TestLoadThatCannotGainStaysAndIsExplained(t *testing.T) {
 func TestOverloadWithAnotherCauseIsIgnored(t *testing.T) {
 	for name, change := range map[string]func(*cluster){
 		"few requests":          func(c *cluster) { c.Shards[0].Writes = 20 },
-		"other tenants":         func(c *cluster) { c.Members[0].OtherTenants = 0.95 },
+		"other tenants":         func(c *cluster) { c.Members[0].OtherTenants = 1 },
 		"another tenant's turn": func(c *cluster) { c.Members[0].Yields = true },
 		"another program":       func(c *cluster) { c.Members[0].CPU, c.Members[0].MachineCPU = 0.05, 1 },
 	} {

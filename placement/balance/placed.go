@@ -10,24 +10,49 @@ const (
 	settleFor = 9 * time.Second
 	// noReturnFor is how long overload does not bring a role back to a member that gave it up.
 	noReturnFor = 10 * time.Minute
+	// maxBackoff limits how far that time grows if the same step is needed again and again.
+	maxBackoff = 12 * time.Hour
+	// A return to the sequencer's member has failed if the shard leaves again within returnFailsIn.
+	returnFailsIn = 5 * time.Minute
 	// holdForMerge covers the time between two attempts to bring two shards to the same members.
 	holdForMerge = 2 * cooldownPeriod
 )
 
+// backoff forbids a step for a time that quadruples with each repetition. Estimates can be wrong,
+// so this is what finally ends a cycle. The zero value forbids nothing.
+type backoff struct{ until, delay time.Duration }
+
+func (b *backoff) extend(now time.Duration) {
+	if now-b.until > maxBackoff/2 {
+		b.delay = 0
+	}
+	b.delay = min(max(4*b.delay, noReturnFor), maxBackoff)
+	b.until = now + b.delay
+}
+
+func (b backoff) active(now time.Duration) bool { return now < b.until }
+
 // placedShard is the history of a shard that was split or moved because of overload.
 type placedShard struct {
-	// spread is true until all members of the shard are calm.
-	spread bool
+	// spread is true until all members of the shard are calm. spreadAt is when it last was.
+	spread   bool
+	spreadAt time.Duration
 	// splitOff is true if overload created the boundary at the shard's start.
 	splitOff bool
 	// onSequencer is true if the sequencer's member had a replica before the first change.
-	onSequencer bool
+	// taken is true from when the balancer moves that replica away until it starts the move back.
+	onSequencer, taken bool
+	// returned is when the shard last returned to the sequencer's member, or 0.
+	returned time.Duration
+	// stayAway delays the next return. stayTogether extends the time for which the shard counts as
+	// transactional.
+	stayAway, stayTogether backoff
 	// changed is when the shard was last seen changing, and involved lists the members that this
 	// affects.
 	changed  time.Duration
 	involved []uint64
-	// left records when members gave up the ownership or a replica.
-	left map[departure]time.Duration
+	// left keeps the ownership or a replica from returning to a member that gave it up.
+	left map[departure]backoff
 	// unseenPieces is the number of shards that a split has yet to add to the right.
 	unseenPieces int
 	lastSplit    loadSplit
@@ -50,11 +75,26 @@ type departure struct {
 func (b *Balancer) place(o Observation, s *Shard, involved ...uint64) *placedShard {
 	p := b.placed[s.ID]
 	if p == nil {
-		p = &placedShard{onSequencer: sequencerCanOwn(o, *s), left: map[departure]time.Duration{}}
+		p = &placedShard{onSequencer: sequencerCanOwn(o, *s), left: map[departure]backoff{}}
 		b.placed[s.ID] = p
 	}
 	p.changed, p.involved = o.Now, slices.Clone(involved)
 	return p
+}
+
+// noteDeparture records that a member gives up a role because of overload.
+func (p *placedShard) noteDeparture(o Observation, d departure) {
+	wait := p.left[d]
+	wait.extend(o.Now)
+	p.spread, p.left[d] = true, wait
+	if d.member != o.Sequencer {
+		return
+	}
+	p.taken = p.taken || d.kind == Move
+	if p.returned > 0 && o.Now-p.returned < returnFailsIn {
+		p.stayAway.extend(o.Now)
+	}
+	p.returned = 0
 }
 
 // notePlaced updates the history of the placed shards. It must run before b.seen is replaced.
@@ -65,9 +105,11 @@ func (b *Balancer) notePlaced(o Observation) {
 		p := b.placed[s.ID]
 		if b.seen[s.ID] {
 			parent = p
-		} else if parent != nil {
-			p = &placedShard{spread: parent.spread, splitOff: parent.unseenPieces > 0, onSequencer: parent.onSequencer,
-				lastSplit: parent.lastSplit, changed: o.Now, involved: slices.Clone(s.Voters), left: map[departure]time.Duration{}}
+		} else if parent.isSpread() {
+			piece := *parent
+			p = &piece
+			p.splitOff, p.unseenPieces, p.left = parent.unseenPieces > 0, 0, map[departure]backoff{}
+			p.changed, p.involved = o.Now, slices.Clone(s.Voters)
 			parent.unseenPieces = max(parent.unseenPieces-1, 0)
 		}
 		if p == nil {
@@ -75,6 +117,9 @@ func (b *Balancer) notePlaced(o Observation) {
 		}
 		if s.Busy {
 			p.changed = o.Now
+		}
+		if p.spread {
+			p.spreadAt = o.Now
 		}
 		p.spread = p.spread && slices.ContainsFunc(s.Voters, func(m uint64) bool { return !b.calm(m, o.Now) })
 		placed[s.ID] = p
@@ -88,11 +133,7 @@ func (p *placedShard) settling(now time.Duration) bool { return p != nil && now-
 
 // recentlyLeft reports whether a member has recently given up the ownership or a replica.
 func (p *placedShard) recentlyLeft(member uint64, kind Kind, now time.Duration) bool {
-	if p == nil {
-		return false
-	}
-	at, ok := p.left[departure{member, kind}]
-	return ok && now-at < noReturnFor
+	return p != nil && p.left[departure{member, kind}].active(now)
 }
 
 // unsettled returns the members whose measured utilization may not match their shards.
@@ -128,7 +169,7 @@ func (h Held) Has(shard, member uint64) bool {
 func (b *Balancer) Held(o Observation) Held {
 	held := Held{}
 	for id, p := range b.placed {
-		if p.unseenPieces > 0 && p.settling(o.Now) {
+		if p.spread && b.decided[id] == Split {
 			held[0] = 0 // the IDs of the pieces are not known yet
 		}
 		if p.spread || o.Now < p.mergingUntil {

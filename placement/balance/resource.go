@@ -42,12 +42,12 @@ func (r resource) capacity(m Member) float64 {
 	return cmp.Or([...]float64{m.CPUs, m.MachineCPUs, 1}[r], 1)
 }
 
-// ownUse returns how many CPUs or disks this cluster can be using on a member.
-func (r resource) ownUse(m Member) float64 {
+// use returns how many CPUs or disks a member's own process uses.
+func (r resource) use(m Member) float64 {
 	if r == machineCPU {
 		r = processCPU
 	}
-	return r.utilization(m) * r.capacity(m) * (1 - m.OtherTenants)
+	return r.utilization(m) * r.capacity(m)
 }
 
 func (r resource) threshold(s Settings) float64 {
@@ -74,7 +74,7 @@ func shortage(m Member, s Settings) (r resource, short bool) {
 // below reports whether a member's own use of CPU and disk is below a fraction of the thresholds,
 // and its machine is not overloaded by it.
 func below(m Member, s Settings, fraction float64) bool {
-	crowded := m.MachineCPU >= s.SpreadCPU && machineCPU.ownUse(m) >= minRelief*machineCPU.capacity(m)
+	crowded := m.MachineCPU >= s.SpreadCPU && machineCPU.use(m) >= minRelief*machineCPU.capacity(m)
 	return m.CPU < fraction*s.SpreadCPU && m.Disk < fraction*busyDisk && !crowded
 }
 

@@ -13,19 +13,35 @@ const (
 	minCrossShardRate  = 1
 	minCrossShardShare = 0.02
 	transactionalFor   = 10 * time.Minute
+	// sustainedFor is how long transactions must last before they undo a spreading of load.
+	sustainedFor = 15 * time.Second
 )
 
 // noteTransactions records which shards have recently had many cross-shard transactions.
 func (b *Balancer) noteTransactions(o Observation) {
-	seen := map[uint64]time.Duration{}
+	seen, since := map[uint64]time.Duration{}, map[uint64]time.Duration{}
 	for _, s := range o.Shards {
-		if s.CrossShard >= max(minCrossShardRate, minCrossShardShare*(s.Writes+readWeight*s.Reads)) {
-			seen[s.ID] = o.Now
-		} else if at, ok := b.transactional[s.ID]; ok && o.Now-at < transactionalFor {
+		placed := b.placed[s.ID]
+		if at, ok := b.transactional[s.ID]; ok && (o.Now-at < transactionalFor || placed != nil && placed.stayTogether.active(o.Now)) {
 			seen[s.ID] = at
 		}
+		if s.CrossShard < max(minCrossShardRate, minCrossShardShare*(s.Writes+readWeight*s.Reads)) {
+			continue
+		}
+		began, ok := b.transactionsSince[s.ID]
+		if !ok {
+			began = o.Now
+		}
+		since[s.ID] = began
+		if placed.isSpread() && !b.isTransactional(s) {
+			if o.Now-began < sustainedFor {
+				continue
+			}
+			placed.stayTogether.extend(o.Now)
+		}
+		seen[s.ID] = o.Now
 	}
-	b.transactional = seen
+	b.transactional, b.transactionsSince = seen, since
 }
 
 func (b *Balancer) isTransactional(s Shard) bool {

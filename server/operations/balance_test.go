@@ -73,3 +73,33 @@ func TestOperatorTakesOverAnAutomaticBoundary(t *testing.T) {
 	require.Error(t, err)
 	require.False(t, c.Map().ByID(3).SplitAutomatically)
 }
+
+func TestMemberUtilizationIsComputedFromHostCounters(t *testing.T) {
+	start := time.Now()
+	report := func(seconds int64) timedReport {
+		return timedReport{start.Add(time.Duration(seconds) * time.Second), &kvdpb.LoadReport{ClientRequests: 100 * seconds, RouteQueries: seconds,
+			Host: &kvdpb.HostLoad{CpuMicros: 1e6 * seconds, CpuLimit: 2, MachineCpus: 8, MachineBusyTicks: 200 * seconds,
+				MachineTicks: 800 * seconds, DiskDelayMicros: 750_000 * seconds, OtherTenants: 0.1, Yields: true}}}
+	}
+	require.Equal(t, balance.Member{CPU: 0.5, CPUs: 2, MachineCPU: 0.25, MachineCPUs: 8, Disk: 0.75, Requests: 100, DirectClients: true,
+		OtherTenants: 0.1, Yields: true}, utilization(report(10), report(14)))
+
+	members := []balance.Member{{CPU: 1, MachineCPU: 1, Disk: 1, Requests: 1}}
+	keepComparable(members, map[uint64]timedReport{1: report(1)})
+	require.Positive(t, members[0].Disk)
+	keepComparable(members, map[uint64]timedReport{1: report(1), 2: {start, &kvdpb.LoadReport{}}})
+	require.Equal(t, balance.Member{CPU: 1}, members[0], "an older release reports only its CPU")
+}
+
+func TestBalancerStartsAReservedMoveOnlyOnce(t *testing.T) {
+	c, o := newCluster(t, 4)
+	b, d := o.Balancer(), c.Map().ByID(2)
+	move := balance.Decision{Kind: balance.Move, Shard: 2, From: d.Replicas[1].Member, Member: 1}
+	for d.ReplicaOn(move.Member) != nil {
+		move.Member++
+	}
+	require.True(t, b.observe(t.Context()).Moves.Reserve(move.Shard, move.From, move.Member))
+	require.NoError(t, b.carryOut(t.Context(), move))
+	require.NotNil(t, c.Map().ByID(2).ReplicaOn(move.Member))
+	require.Error(t, b.carryOut(t.Context(), move), "the replicas have changed since the decision")
+}

@@ -73,7 +73,21 @@ func (b *Balancer) observe(ctx context.Context) balance.Observation {
 		o.Shards = append(o.Shards, s)
 	}
 	markFull(&o, now)
+	keepComparable(o.Members, now)
 	return o
+}
+
+// keepComparable drops the measurements that older releases do not report, if a member runs one.
+// That member would otherwise look idle.
+func keepComparable(members []balance.Member, reports map[uint64]timedReport) {
+	for _, r := range reports {
+		if r.report.Host == nil {
+			for i := range members {
+				members[i].MachineCPU, members[i].Disk, members[i].Requests = 0, 0, 0
+			}
+			return
+		}
+	}
 }
 
 func orNil(key []byte) []byte {

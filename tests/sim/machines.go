@@ -10,6 +10,9 @@ import (
 // idleCPU is the CPU utilization of an idle member.
 const idleCPU = 0.02
 
+// valueBytes is the size of a write if disks are simulated.
+const valueBytes = 16 << 10
+
 // Machines describes the members' hardware and what writes cost on it. The balancer knows none of
 // these values, except the number of CPUs.
 type Machines struct {

@@ -61,3 +61,22 @@ func TestTwoHundredUnequalMembersSettleUnderShiftingOverload(t *testing.T) {
 		assert.True(t, c.Holds, "%s: %s, %s", c.What, c.Got, c.Bound)
 	}
 }
+
+// With a low threshold, members are overloaded by their clients alone.
+func TestSpreadingLosesNoThroughputWithAnyThreshold(t *testing.T) {
+	t.Parallel()
+	for _, threshold := range []uint32{10, 50, 100} {
+		for _, members := range []int{5, 9, 15} {
+			for _, gateway := range []float64{2e-5, 5e-5, 2e-4} {
+				w, err := New(Config{Seed: seed, Members: 3, Shards: 1, Bandwidth: 200 * mib, Sample: 10 * time.Second, Noise: 0.1, WriteCPU: 1e-5,
+					Settings: &kvdpb.ClusterSettings{SpreadOwnersCpu: &threshold}, Machines: Machines{GatewayCPU: gateway, Throttle: true},
+					Load: func(time.Duration) Load { return Load{Bytes: 200 * mib, Writes: 1e7} }})
+				require.NoError(t, err)
+				require.NoError(t, w.Join(members-3))
+				w.Run(15 * time.Minute)
+				require.GreaterOrEqual(t, w.served, w.samples[0].Served)
+				require.Empty(t, w.Rejections())
+			}
+		}
+	}
+}

@@ -139,6 +139,9 @@ func (w *World) observe() balance.Observation {
 		b := balance.Shard{ID: d.Shard, Owner: s.owner, Voters: room[from:len(room):len(room)], Busy: clusterstate.Doing(v.Map, d) != "",
 			Preferred: d.PreferredOwner, Automatic: d.PreferredAutomatically, Bytes: int64(s.bytes), Crowding: v.Crowding(d),
 			Writes: max(s.writes*(1+w.cfg.Noise*w.rng.NormFloat64()), 0)}
+		if w.cfg.Machines.WriteDisk > 0 {
+			b.WriteBytes = b.Writes * valueBytes
+		}
 		if b.Bytes > o.Settings.SplitBytes {
 			if at, ok := divide(s.low, s.high, 0.5, w.data.upTo); ok {
 				b.Middle = encodedKey(at)

@@ -1,6 +1,7 @@
 package pressure
 
 import (
+	"cmp"
 	"strconv"
 	"strings"
 	"sync"
@@ -57,6 +58,8 @@ const (
 	latencyWindow = 8
 	// usualJitter is the multiple of the latency up to which a write does not count as delayed.
 	usualJitter = 2
+	// latencyPeriod is how often the estimate may rise, because a disk can become slower for good.
+	latencyPeriod = time.Hour
 	// minLatency is the lower limit of the estimate.
 	minLatency = time.Millisecond
 )
@@ -66,11 +69,14 @@ const (
 // little. The zero value is ready to use.
 type DiskDelay struct {
 	mu sync.Mutex
-	// latency is the lowest mean of any window, or 0 before the first.
-	latency, windowSum time.Duration
-	windowWrites       int
-	total              time.Duration
-	countedUntil       time.Time
+	// latency is the lowest mean of a window in this period and the last, and lowest that of this
+	// period. Each is 0 without a window.
+	latency, lowest time.Duration
+	periodStart     time.Time
+	windowSum       time.Duration
+	windowWrites    int
+	total           time.Duration
+	countedUntil    time.Time
 }
 
 // Observe records a synced write. Time in which writes overlap counts once.
@@ -85,9 +91,11 @@ func (d *DiskDelay) Observe(began time.Time, took time.Duration) {
 	}
 	d.windowSum += took
 	if d.windowWrites++; d.windowWrites == latencyWindow {
-		if mean := max(d.windowSum/latencyWindow, minLatency); d.latency == 0 || mean < d.latency {
-			d.latency = mean
+		if began.Sub(d.periodStart) >= latencyPeriod {
+			d.latency, d.lowest, d.periodStart = d.lowest, 0, began
 		}
+		mean := max(d.windowSum/latencyWindow, minLatency)
+		d.latency, d.lowest = min(cmp.Or(d.latency, mean), mean), min(cmp.Or(d.lowest, mean), mean)
 		d.windowSum, d.windowWrites = 0, 0
 	}
 }

@@ -28,6 +28,13 @@ func TestOnlyWritesThatAreSlowerThanUsualCountAsDelayed(t *testing.T) {
 		now = now.Add(50 * ms)
 	}
 	require.Equal(t, 20*40*ms, d.Total())
+
+	for end := now.Add(3 * latencyPeriod); now.Before(end); now = now.Add(time.Second) {
+		d.Observe(now, 50*ms)
+	}
+	before := d.Total()
+	d.Observe(now, 50*ms)
+	require.Equal(t, before, d.Total(), "this is the disk's usual latency now")
 }
 
 func TestBusyClustersTakeTurns(t *testing.T) {

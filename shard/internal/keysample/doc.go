@@ -5,5 +5,5 @@
 // keys, whose load would all go to one side. Few requests may cross it, because they would become
 // cross-shard requests.
 //
-// A sample holds at most 512 requests, with two keys of up to 256 bytes each.
+// A sample holds at most 512 requests, with two keys of up to 2 KiB each.
 package keysample

@@ -12,7 +12,7 @@ import (
 
 const (
 	capacity    = 512
-	maxKeyBytes = 256
+	maxKeyBytes = 2048
 	// defaultStride is the number of requests per sampled request, until Adapt is called.
 	defaultStride = 64
 	// perInterval is the number of requests to sample between two calls of Adapt.
