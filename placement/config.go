@@ -73,6 +73,9 @@ type Config struct {
 	LastWrite time.Time
 	// ReadMode selects how the sequencer verifies that it has not been replaced.
 	ReadMode ReadMode
+	// RenewalSlots is a semaphore that the nodes of one process can share. It limits how many of
+	// them keep the sequencer's lease valid between requests. Nil means no limit.
+	RenewalSlots chan struct{}
 	// Election is Raft's election timeout, which also sets the retry intervals. Zero means 1 s.
 	Election time.Duration
 	// Clock measures read leases. It defaults to sequencer.BootClock.

@@ -89,6 +89,9 @@ func (n *Node) TryCurrent() (ownership.Grant, bool) {
 	return g, ok
 }
 
+// LocalClock implements [ownership.LocalClock].
+func (n *Node) LocalClock() (ownership.Stamp, bool) { return n.sequencing.seq.UnconfirmedClock() }
+
 func (s *sequencing) ask(ctx context.Context, count int64, auth uint64) (ownership.Grant, error) {
 	if count <= sequencer.MaxAllocate && s.client.Waiting.Load() == 0 {
 		if g, ok, err := s.seq.Try(count, auth); ok {
@@ -147,11 +150,25 @@ func (s *sequencing) reply(to uint64, a sequencer.Answer) {
 func (s *sequencing) runRenewal() {
 	p := newRetryTimer(sequencer.Soon, sequencer.Later)
 	defer p.stop()
+	ahead := aheadRenewals{seq: s.seq, slots: s.cfg.RenewalSlots}
+	defer ahead.release()
+	// halfLease fires when half of the lease has passed. Requests trigger a renewal before that.
+	halfLease := time.NewTimer(time.Hour)
+	halfLease.Stop()
+	defer halfLease.Stop()
 	for {
 		select {
 		case <-s.ctx.Done():
 			return
 		case <-s.renew:
+			ahead.release()
+		case <-halfLease.C:
+			if !ahead.due() {
+				continue
+			}
+		}
+		if s.cfg.ReadMode == ReadLease {
+			halfLease.Reset(s.View().Ownership.ReadLease() / 2)
 		}
 		for {
 			r, ok := s.seq.RenewBegin()
@@ -240,5 +257,6 @@ func (s *sequencing) runWindow() {
 
 var (
 	_ ownership.Sequencer            = (*Node)(nil)
+	_ ownership.LocalClock           = (*Node)(nil)
 	_ ownership.OverlappingSequencer = (*Node)(nil)
 )

@@ -55,6 +55,7 @@ func (q *readings) get(ctx context.Context, done func(ownership.Grant, error)) {
 		done(g, nil)
 		return
 	}
+	q.t.readLease.renewWithSequencer()
 	q.mu.Lock()
 	if len(q.mu.waiting) >= q.t.cfg.Limits.Reads {
 		q.mu.Unlock()

@@ -285,6 +285,15 @@ func (s *Sequencer) Newest() (revision int64, ok bool) {
 	return s.mu.next - 1, s.mu.phase == Serving
 }
 
+// UnconfirmedClock returns the epoch and a clock reading without checking the lease (see
+// [ownership.LocalClock]). ok is false unless the sequencer is serving, because "not yet serving"
+// guarantees that the epoch has had no reading.
+func (s *Sequencer) UnconfirmedClock() (_ ownership.Stamp, ok bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return ownership.Stamp{SeqEpoch: s.mu.epoch, Reading: s.Clock()}, s.mu.phase == Serving
+}
+
 // Inherited returns the last revision that earlier sequencers may have assigned.
 func (s *Sequencer) Inherited() int64 {
 	s.mu.Lock()

@@ -49,3 +49,15 @@ type OverlappingSequencer interface {
 	// call wait once. A later call gets larger revisions, even if this one has no result yet.
 	BeginAllocate(n int, auth uint64) (wait func(context.Context) (Grant, error))
 }
+
+// LocalClock is an optional interface of a [Sequencer]. It lets an owner renew its read lease while
+// the sequencer on the same member renews its own.
+//
+// Without it, the two renewals run one after the other.
+type LocalClock interface {
+	// LocalClock returns the sequencer's epoch and clock reading, if this process has begun to
+	// serve as the sequencer. The process may have been replaced since. A [Lease] may start at this
+	// reading, because any reading before the ReadIndex will do. The reading must never be used to
+	// decide that a lease covers a read.
+	LocalClock() (_ Stamp, ok bool)
+}

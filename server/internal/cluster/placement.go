@@ -93,6 +93,7 @@ func (c *Cluster) openNode(store *mvcc.Store, replica uint64) (err error) {
 	if c.Tenant == nil {
 		cfg.Space = func(ctx context.Context) *replication.Space { return c.hooks.space(ctx) }
 	} else {
+		cfg.RenewalSlots = c.Host.RenewalSlots
 		// A tenant removes its member on a host that has been down for long, but that host may
 		// return.
 		cfg.MayReturn = func(member uint64) bool {
