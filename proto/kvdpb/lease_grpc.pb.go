@@ -125,3 +125,111 @@ var Leases_ServiceDesc = grpc.ServiceDesc{
 	Streams:  []grpc.StreamDesc{},
 	Metadata: "kvdpb/lease.proto",
 }
+
+const (
+	KeepAlives_KeepAlive_FullMethodName = "/kvdpb.KeepAlives/KeepAlive"
+)
+
+// KeepAlivesClient is the client API for KeepAlives service.
+//
+// For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
+//
+// KeepAlives carries the keep-alives of Leases.Call on the request channel, which is cheaper than
+// gRPC. If a member lacks this service or is busy, the caller uses Leases.Call.
+type KeepAlivesClient interface {
+	KeepAlive(ctx context.Context, in *LeaseCall, opts ...grpc.CallOption) (*LeaseAnswer, error)
+}
+
+type keepAlivesClient struct {
+	cc grpc.ClientConnInterface
+}
+
+func NewKeepAlivesClient(cc grpc.ClientConnInterface) KeepAlivesClient {
+	return &keepAlivesClient{cc}
+}
+
+func (c *keepAlivesClient) KeepAlive(ctx context.Context, in *LeaseCall, opts ...grpc.CallOption) (*LeaseAnswer, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(LeaseAnswer)
+	err := c.cc.Invoke(ctx, KeepAlives_KeepAlive_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+// KeepAlivesServer is the server API for KeepAlives service.
+// All implementations must embed UnimplementedKeepAlivesServer
+// for forward compatibility.
+//
+// KeepAlives carries the keep-alives of Leases.Call on the request channel, which is cheaper than
+// gRPC. If a member lacks this service or is busy, the caller uses Leases.Call.
+type KeepAlivesServer interface {
+	KeepAlive(context.Context, *LeaseCall) (*LeaseAnswer, error)
+	mustEmbedUnimplementedKeepAlivesServer()
+}
+
+// UnimplementedKeepAlivesServer must be embedded to have
+// forward compatible implementations.
+//
+// NOTE: this should be embedded by value instead of pointer to avoid a nil
+// pointer dereference when methods are called.
+type UnimplementedKeepAlivesServer struct{}
+
+func (UnimplementedKeepAlivesServer) KeepAlive(context.Context, *LeaseCall) (*LeaseAnswer, error) {
+	return nil, status.Error(codes.Unimplemented, "method KeepAlive not implemented")
+}
+func (UnimplementedKeepAlivesServer) mustEmbedUnimplementedKeepAlivesServer() {}
+func (UnimplementedKeepAlivesServer) testEmbeddedByValue()                    {}
+
+// UnsafeKeepAlivesServer may be embedded to opt out of forward compatibility for this service.
+// Use of this interface is not recommended, as added methods to KeepAlivesServer will
+// result in compilation errors.
+type UnsafeKeepAlivesServer interface {
+	mustEmbedUnimplementedKeepAlivesServer()
+}
+
+func RegisterKeepAlivesServer(s grpc.ServiceRegistrar, srv KeepAlivesServer) {
+	// If the following call panics, it indicates UnimplementedKeepAlivesServer was
+	// embedded by pointer and is nil.  This will cause panics if an
+	// unimplemented method is ever invoked, so we test this at initialization
+	// time to prevent it from happening at runtime later due to I/O.
+	if t, ok := srv.(interface{ testEmbeddedByValue() }); ok {
+		t.testEmbeddedByValue()
+	}
+	s.RegisterService(&KeepAlives_ServiceDesc, srv)
+}
+
+func _KeepAlives_KeepAlive_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(LeaseCall)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(KeepAlivesServer).KeepAlive(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: KeepAlives_KeepAlive_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(KeepAlivesServer).KeepAlive(ctx, req.(*LeaseCall))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+// KeepAlives_ServiceDesc is the grpc.ServiceDesc for KeepAlives service.
+// It's only intended for direct use with grpc.RegisterService,
+// and not to be introspected or modified (even as a copy)
+var KeepAlives_ServiceDesc = grpc.ServiceDesc{
+	ServiceName: "kvdpb.KeepAlives",
+	HandlerType: (*KeepAlivesServer)(nil),
+	Methods: []grpc.MethodDesc{
+		{
+			MethodName: "KeepAlive",
+			Handler:    _KeepAlives_KeepAlive_Handler,
+		},
+	},
+	Streams:  []grpc.StreamDesc{},
+	Metadata: "kvdpb/lease.proto",
+}

@@ -1,6 +1,7 @@
 package peercall
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -28,6 +29,8 @@ const (
 type Endpoint struct {
 	send  func(to uint64, frame []byte) error
 	slots chan struct{}
+	// ownSlots replaces slots for some methods.
+	ownSlots map[string]chan struct{}
 	// services are the services that other members can call.
 	services []service
 	// notified maps methods to the handlers of their notifications.
@@ -62,7 +65,7 @@ type callReply struct {
 
 // New returns an Endpoint that sends its frames with send.
 func New(send func(to uint64, frame []byte) error) *Endpoint {
-	c := &Endpoint{send: send, slots: make(chan struct{}, maxCalls), notified: map[string]func(){}}
+	c := &Endpoint{send: send, slots: make(chan struct{}, maxCalls), ownSlots: map[string]chan struct{}{}, notified: map[string]func(){}}
 	// Call IDs start at a random number, so that a late reply to a call from before this member's
 	// restart matches no new call.
 	c.mu.last = rand.Uint64()
@@ -76,6 +79,10 @@ func New(send func(to uint64, frame []byte) error) *Endpoint {
 func (c *Endpoint) RegisterService(desc *grpc.ServiceDesc, impl any) {
 	c.services = append(c.services, service{desc, impl})
 }
+
+// Isolate gives a method its own limit of concurrent calls, so that it cannot crowd out the other
+// methods. Call it before frames arrive.
+func (c *Endpoint) Isolate(method string, limit int) { c.ownSlots[method] = make(chan struct{}, limit) }
 
 // Serves reports whether a service is registered.
 func (c *Endpoint) Serves(name string) bool {
@@ -222,8 +229,9 @@ func (c *Endpoint) Handle(from uint64, frame []byte) error {
 		handle()
 		return nil
 	}
+	slots := cmp.Or(c.ownSlots[method], c.slots)
 	select {
-	case c.slots <- struct{}{}:
+	case slots <- struct{}{}:
 	default:
 		c.reply(from, id, nil, status.Error(codes.ResourceExhausted, "too many concurrent calls from other members"))
 		return nil
@@ -233,7 +241,7 @@ func (c *Endpoint) Handle(from uint64, frame []byte) error {
 	}
 	go func() {
 		defer c.wg.Done()
-		defer func() { <-c.slots }()
+		defer func() { <-slots }()
 		response, err := c.dispatch(method, payload)
 		c.reply(from, id, response, err)
 	}()
