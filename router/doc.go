@@ -48,7 +48,7 @@
 //
 // Large or rare operations are gRPC calls on the peer port: the services Shards (key streams,
 // splits, replica state), Leases (client lease operations) and Histories (changes from a standby's
-// source).
+// source). Keep-alives are frequent, so they use the request channel (Config.Calls).
 //
 // # Large ranges
 //
@@ -58,6 +58,21 @@
 // gateway reads its own replica if it has one ([Replica].View checks these conditions in the same
 // snapshot that it reads). Otherwise a replica in its zone (near.go) or the owner streams the keys
 // over the bulk connection. Large responses therefore never load the request channel.
+//
+// # Gets on followers
+//
+// A follower with many gets in flight collects further gets into a batch (get_batch.go). The owner
+// confirms the batch like a large range, and the follower reads all keys from one snapshot:
+//
+//  1. A batch is closed before its confirmation is sent, so R is obtained after every get arrived.
+//  2. The confirmation names every key. The owner therefore checks that it serves them, and that
+//     their writes up to R, including those of cross-shard transactions, are applied by I.
+//  3. All gets of a batch have the same auth version, which the owner checks.
+//  4. The replica is not fenced, has applied I, is at generation G, and is read at exactly R.
+//
+// After any failure, the gets are forwarded one by one, which also yields their errors. A batch
+// waits neither for a write nor for the replica. Owners of older releases do wait for writes to its
+// keys. A shard with frequent writes gets no batches (see batchPause).
 //
 // # Reading history
 //

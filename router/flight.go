@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -31,6 +32,10 @@ type shardClient struct {
 	waits  *shardWaits
 	links  *link.Set
 	flight sync.Pool
+	tasks  *tasks
+	// batchers maps a shard's ID to its *getBatcher. followerGets counts the gets that they served.
+	batchers     sync.Map
+	followerGets atomic.Uint64
 }
 
 // errSplit means that the span of a request crosses a shard boundary.
@@ -195,7 +200,11 @@ func (sc *shardClient) try(ctx context.Context, f *flight, q *op, d *kvdpb.Descr
 	if err != nil {
 		return result{}, err
 	}
-	res, err = sc.send(ctx, f, q, d.Shard, local, member)
+	if local == nil && attempt == 0 && sc.batchable(ctx, q, d) {
+		res, err = sc.batcher(d.Shard).get(ctx, f, q, member)
+	} else {
+		res, err = sc.send(ctx, f, q, d.Shard, local, member)
+	}
 	if local != nil {
 		member = sc.cfg.Member
 	} else if err == nil {
@@ -205,7 +214,8 @@ func (sc *shardClient) try(ctx context.Context, f *flight, q *op, d *kvdpb.Descr
 	return res, err
 }
 
-// executor is a local replica, or this member's coordinator of cross-shard transactions.
+// executor is a local replica, a [getBatcher], or this member's coordinator of cross-shard
+// transactions.
 type executor interface{ Do(req *shard.Request) }
 
 // send passes a request to local, or to another member if local is nil.

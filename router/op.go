@@ -33,6 +33,8 @@ type op struct {
 	span keyspace.Span
 	// write is set if the request may have effects, and so must not be sent twice.
 	write bool
+	// get is set for a client's range of a single key.
+	get bool
 
 	confirm bool
 	readRev int64

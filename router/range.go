@@ -54,7 +54,7 @@ func (r *reader) doRange(ctx context.Context, req *pb.RangeRequest, raw []byte) 
 	}
 	if len(req.RangeEnd) == 0 {
 		f := r.shardClient.takeFlight()
-		q := op{kind: link.OpRange, rng: req, raw: raw}
+		q := op{kind: link.OpRange, rng: req, raw: raw, get: true}
 		q.span, f.buf = pointSpan(f.buf, req.Key)
 		res, err := r.shardClient.askOwnerIn(ctx, f, &q)
 		r.shardClient.putFlight(f)

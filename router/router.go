@@ -41,7 +41,7 @@ func New(cfg Config) (*Router, error) {
 	}
 	r := &Router{cfg: cfg, tasks: newTasks()}
 	r.links = link.NewSet(cfg.Mesh, r.tasks.run)
-	r.shardClient = &shardClient{cfg: &r.cfg, ctx: r.tasks.ctx, routes: newRoutes(cfg.Placement.Map), waits: newShardWaits(), links: r.links}
+	r.shardClient = &shardClient{cfg: &r.cfg, ctx: r.tasks.ctx, routes: newRoutes(cfg.Placement.Map), waits: newShardWaits(), links: r.links, tasks: r.tasks}
 	r.shardClient.flight.New = func() any { return newFlight() }
 	r.stale = &staleReader{cfg: &r.cfg, shardClient: r.shardClient, table: newResolvedTable()}
 	r.reads = &reader{cfg: &r.cfg, shardClient: r.shardClient, stale: r.stale, copies: &copies{cfg: &r.cfg}, near: &nearCopies{cfg: &r.cfg}}
@@ -127,6 +127,12 @@ func (r *Router) PeerAccepted(member uint64, ch peer.Channel) {
 // MapChanged must be called after the range map of Config.Placement changed.
 func (r *Router) MapChanged() {
 	r.shardClient.routes.forget()
+	m := r.cfg.Placement.Map()
+	for id := range r.shardClient.batchers.Range {
+		if m.ByID(id.(uint64)) == nil {
+			r.shardClient.batchers.Delete(id)
+		}
+	}
 	r.shardClient.waits.all()
 }
 

@@ -6,6 +6,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"github.com/kvd-io/kvd/internal/base/invariants"
 	"github.com/kvd-io/kvd/mvcc"
@@ -111,17 +113,29 @@ func (r *read) confirmed(g ownership.Grant, err error) {
 		return
 	}
 	r.grant = g
+	batch := r.req.Confirm && r.req.Txn != nil
 	switch r.t.latches.WaitWriters(&r.guard, r.spans, r) {
 	case latch.Closed:
 		r.done(nil, r.t.NotOwner())
+	case latch.Queued:
+		if batch && r.t.latches.Cancel(&r.guard) {
+			r.done(nil, errWriteInFlight)
+		}
 	case latch.Granted:
-		if r.heavy() || r.t.parts.UnappliedIn(r.spans...) != nil {
+		switch unapplied := r.t.parts.UnappliedIn(r.spans...) != nil; {
+		case batch && unapplied:
+			r.done(nil, errWriteInFlight)
+		case unapplied || r.heavy():
 			r.t.parts.AfterApplied(r.spans, r.look)
-		} else {
+		default:
 			r.look()
 		}
 	}
 }
+
+// errWriteInFlight rejects the confirmation of a batch of gets, so that a write to one key does not
+// delay the gets of the other keys. Clients never see it.
+var errWriteInFlight = status.Error(codes.Aborted, "kvd: a key of the batch is being written")
 
 // Latched implements latch.Waiter.
 func (r *read) Latched(_ *latch.Guard, ok bool) {

@@ -33,9 +33,10 @@ type Request struct {
 	// transaction is lost. It is nil if this member is the coordinator.
 	Session context.Context
 
-	// Confirm is used only with Range. It asks for no data, only for the reply's Revision,
-	// Generation and Applied. With those, the gateway member can serve the read from its own
-	// replica (see Replica.Copy).
+	// Confirm asks for no data, only for the reply's Revision, Generation and Applied. With those,
+	// the gateway member can serve the read from its own replica (see Replica.Copy). It is used
+	// with Range, or with a Txn that lists a batch of independent gets. A batch may be rejected if
+	// it would have to wait for a write.
 	Confirm bool
 
 	// ReadRev is the revision at which to read a Range that is part of a cross-shard read. The

@@ -21,6 +21,8 @@ var kvdScalars = []scalar{
 		counter, func(s *snapshot) float64 { return float64(s.replicas.stats.Claims) }},
 	{"kvd_shard_ownerships_ended_total", "Total number of shard ownerships that this member served and then lost or released.",
 		counter, func(s *snapshot) float64 { return float64(s.replicas.stats.Ended) }},
+	{"kvd_router_follower_gets_total", "Total number of linearizable gets that this member served from a follower replica.",
+		counter, func(s *snapshot) float64 { return float64(s.ranges.FollowerGets) }},
 	{"kvd_shard_lease_renewals_total", "Total number of leadership confirmations that this member requested to renew read leases.",
 		counter, func(s *snapshot) float64 { return float64(s.replicas.stats.LeaseRenewals) }},
 	{"kvd_shard_commands_rejected_total", "Total number of commands rejected during apply because the shard's owner had changed.",

@@ -1,0 +1,208 @@
+package router
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/kvd-io/kvd/internal/base/invariants"
+	"github.com/kvd-io/kvd/internal/request/tracing"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/router/internal/link"
+	"github.com/kvd-io/kvd/shard"
+	"github.com/kvd-io/kvd/shard/eval"
+)
+
+const (
+	// batchFrom is how many messages with a shard's gets must be in flight before further gets form
+	// a batch. The batch is sent at the next response, or after maxBatchDelay.
+	batchFrom     = 8
+	maxBatchDelay = 500 * time.Microsecond
+	// maxBatchGets and maxBatchKeyBytes limit a batch's gets and the size of each key.
+	maxBatchGets     = 128
+	maxBatchKeyBytes = 1 << 10
+	// batchPause is how many gets are forwarded after a write to the shard, and for each get that a
+	// batch failed to serve. So at most one in this many gets pays for a failed confirmation.
+	batchPause = 256
+)
+
+// errForward tells a get that its batch has not served it.
+var errForward = errors.New("the get must be forwarded to the owner")
+
+// getBatcher lets a follower serve the concurrent gets of one shard, with one confirmation from the
+// owner per batch. The package documentation has the rules.
+type getBatcher struct {
+	sc    *shardClient
+	shard uint64
+
+	mu struct {
+		sync.Mutex
+		// inFlight counts the forwarded gets and the confirmations that have no response yet.
+		inFlight int
+		// applied is the highest raft index that the owner has reported.
+		applied uint64
+		// pause is the number of gets to forward before the next batch.
+		pause int
+		// open is the batch that still accepts gets, or nil.
+		open *getBatch
+	}
+}
+
+type getBatch struct {
+	gets  []*shard.Request
+	timer *time.Timer
+}
+
+// batchable reports whether q reads one key at the current revision, in a shard of which this member
+// has a replica.
+func (sc *shardClient) batchable(ctx context.Context, q *op, d *kvdpb.Descriptor) bool {
+	return q.get && q.rng.Revision <= 0 && len(q.rng.Key) <= maxBatchKeyBytes && !tracing.Sampled(ctx) &&
+		slices.ContainsFunc(d.Replicas, func(r *kvdpb.Replica) bool { return r.Member == sc.cfg.Member })
+}
+
+func (sc *shardClient) batcher(shard uint64) *getBatcher {
+	b, ok := sc.batchers.Load(shard)
+	if !ok {
+		b, _ = sc.batchers.LoadOrStore(shard, &getBatcher{sc: sc, shard: shard})
+	}
+	return b.(*getBatcher)
+}
+
+// get makes one attempt at a get whose owner is another member.
+func (b *getBatcher) get(ctx context.Context, f *flight, q *op, owner uint64) (result, error) {
+	if !b.beginForward(false) {
+		if res, err := b.sc.tryLocal(ctx, f, q, b); !errors.Is(err, errForward) {
+			return res, err
+		}
+		b.beginForward(true)
+	}
+	res, err := b.sc.tryRemote(ctx, f, q, b.shard, owner)
+	b.responded(res.Applied)
+	return res, err
+}
+
+// beginForward counts a forwarded get. Unless always is set, it returns false instead if the get
+// should join a batch.
+func (b *getBatcher) beginForward(always bool) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if !always && b.mu.pause == 0 && b.mu.inFlight >= batchFrom {
+		return false
+	}
+	b.mu.inFlight++
+	b.mu.pause = max(b.mu.pause-1, 0)
+	return true
+}
+
+// responded records the end of a message to the owner. applied is zero if it has failed.
+func (b *getBatcher) responded(applied uint64) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.mu.inFlight--
+	if applied > b.mu.applied {
+		b.mu.applied, b.mu.pause = applied, max(b.mu.pause, batchPause)
+	}
+	b.sendLocked()
+}
+
+// Do implements executor. It adds a get to the open batch.
+func (b *getBatcher) Do(req *shard.Request) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.mu.open != nil && b.mu.open.gets[0].Auth != req.Auth {
+		b.sendLocked()
+	}
+	if b.mu.open == nil {
+		batch := &getBatch{}
+		batch.timer = time.AfterFunc(maxBatchDelay, func() {
+			b.mu.Lock()
+			defer b.mu.Unlock()
+			if b.mu.open == batch {
+				b.sendLocked()
+			}
+		})
+		b.mu.open = batch
+	}
+	b.mu.open.gets = append(b.mu.open.gets, req)
+	if len(b.mu.open.gets) >= maxBatchGets || b.mu.inFlight < batchFrom {
+		b.sendLocked()
+	}
+}
+
+// sendLocked closes the open batch, if there is one, and starts to serve it.
+func (b *getBatcher) sendLocked() {
+	batch := b.mu.open
+	if batch == nil {
+		return
+	}
+	batch.timer.Stop()
+	b.mu.open = nil
+	b.mu.inFlight++
+	b.sc.tasks.run(func(ctx context.Context) { b.serve(ctx, batch.gets) })
+}
+
+// serve completes every get of a closed batch.
+func (b *getBatcher) serve(ctx context.Context, gets []*shard.Request) {
+	owner, rep, here := b.sc.owner(b.shard)
+	if len(gets) == 1 || !here || owner.member == 0 || owner.member == b.sc.cfg.Member {
+		b.responded(0)
+	} else {
+		res, err := b.confirm(ctx, gets, owner.member)
+		if b.responded(res.Applied); err == nil {
+			gets = b.read(ctx, gets, rep, res.Result)
+		}
+		b.mu.Lock()
+		b.mu.pause += batchPause * len(gets)
+		b.mu.Unlock()
+	}
+	for _, get := range gets {
+		get.Done(nil, errForward)
+	}
+}
+
+// confirm asks the owner for the revision and the raft index that the gets must reflect.
+func (b *getBatcher) confirm(ctx context.Context, gets []*shard.Request, owner uint64) (result, error) {
+	txn := &pb.TxnRequest{Success: make([]*pb.RequestOp, 0, len(gets))}
+	for _, get := range gets {
+		txn.Success = append(txn.Success, &pb.RequestOp{Request: &pb.RequestOp_RequestRange{RequestRange: get.Range}})
+	}
+	f := b.sc.takeFlight()
+	defer b.sc.putFlight(f)
+	ctx = context.WithValue(ctx, forwardedAuth{}, gets[0].Auth)
+	res, err := b.sc.tryRemote(ctx, f, &op{kind: link.OpTxn, txn: txn, confirm: true}, b.shard, owner)
+	freeBody(res.Body)
+	return res, err
+}
+
+// read serves confirmed gets from the local replica, and returns the gets that it could not serve.
+func (b *getBatcher) read(ctx context.Context, gets []*shard.Request, rep Replica, confirmed link.Result) (rest []*shard.Request) {
+	if b.sc.cfg.Fenced(b.shard) {
+		return gets
+	}
+	// With a canceled context, a lagging replica fails instead of waiting.
+	noWait, cancel := context.WithCancel(ctx)
+	cancel()
+	view, err := rep.View(noWait, confirmed.Generation, confirmed.Applied, confirmed.Revision)
+	if err != nil {
+		return gets
+	}
+	defer view.Close()
+	for i, get := range gets {
+		m, err := eval.Range(ctx, view, get.Range, confirmed.Revision)
+		// Large values take the usual path, which has the memory limits.
+		if err != nil || len(m.Kvs) > 0 && len(m.Kvs[0].Value) > inlineReply {
+			return gets[i:]
+		}
+		if invariants.Enabled {
+			checkRangeAt(get.Range, m, confirmed.Revision)
+		}
+		m.Header.Revision = confirmed.Revision
+		b.sc.followerGets.Add(1)
+		get.Done(&shard.Reply{Range: m, Revision: confirmed.Revision}, nil)
+	}
+	return nil
+}
