@@ -3,6 +3,7 @@ package placement
 import (
 	"context"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -14,6 +15,7 @@ func TestLeaseStaysValidAfterWritesButNotAfterReads(t *testing.T) {
 	bubble(t, 3, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
 		validAfter := func(pause time.Duration) bool {
 			time.Sleep(pause)
+			synctest.Wait()
 			_, ok := c.node(1).TryCurrent()
 			return ok
 		}

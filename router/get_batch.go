@@ -57,8 +57,8 @@ type getBatch struct {
 	timer *time.Timer
 }
 
-// batchable reports whether q reads one key at the current revision, in a shard of which this member
-// has a replica.
+// batchable reports whether q reads one key at the current revision, in a shard of which this
+// member has a replica.
 func (sc *shardClient) batchable(ctx context.Context, q *op, d *kvdpb.Descriptor) bool {
 	return q.get && q.rng.Revision <= 0 && len(q.rng.Key) <= maxBatchKeyBytes && !tracing.Sampled(ctx) &&
 		slices.ContainsFunc(d.Replicas, func(r *kvdpb.Replica) bool { return r.Member == sc.cfg.Member })
