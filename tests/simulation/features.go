@@ -70,6 +70,7 @@ var features = []feature{
 	{name: "range-streams"},
 	{name: "hot-keys", burst: contendForHotKeys},
 	{name: "hot-ranges", burst: contendForHotRange},
+	{name: "get-bursts", burst: getConcurrently, check: countFollowerGets},
 	{name: "leased-txns", burst: putWithLease, check: checkLeasesExpire},
 	{name: "bulk-deletes", burst: deleteInBulk},
 	// With the quota feature, the simulation replaces one of its fault injections with a call of

@@ -146,6 +146,45 @@ func countRoundTrips(s *spread) {
 	}
 }
 
+// countUnderLightLoad checks that occasional gets and puts take no more round trips than in etcd,
+// and that the renewals end after the last put.
+func countUnderLightLoad(s *spread) {
+	s.awaitService(s.members)
+	owner := s.awaitSoleOwner()
+	s.setRoundTrip(roundTrip)
+	count := func(name string, op clientv3.Op) {
+		for hops, via := range []*member{owner, s.others(owner)[0]} {
+			for _, pause := range []time.Duration{500 * time.Millisecond, time.Second, 3 * time.Second, 8 * time.Second} {
+				time.Sleep(pause)
+				began := s.Now()
+				s.do(via, op)
+				if got, want := int((s.Now()-began)/roundTrip), 1+hops; got > want {
+					s.Fail("a %s through %s after %v takes %d round trips instead of %d", name, via.Name, pause, got, want)
+				}
+			}
+		}
+	}
+	put := clientv3.OpPut(firstShardKey, "v")
+	s.do(owner, put)
+	count("put", put)
+	// The serializable reads of the health checks above also cause renewals for a while.
+	time.Sleep(time.Minute)
+	activity := func() [2]float64 {
+		return [2]float64{s.metric(owner, "kvd_sequencer_renewals_total"), s.metric(owner, "kvd_raft_proposals_total")}
+	}
+	before := activity()
+	time.Sleep(10 * time.Second)
+	if after := activity(); after != before {
+		s.Fail("the renewals and proposals of an idle cluster rose from %v to %v", before, after)
+	}
+	count("get", clientv3.OpGet(firstShardKey))
+}
+
+func (s *spread) metric(m *member, name string) (value float64) {
+	s.must("reading a metric", func(ctx context.Context) (err error) { value, err = m.metric(ctx, name); return err })
+	return value
+}
+
 func (s *spread) timeFastest(o timedOperation, via *member) time.Duration {
 	fastest := time.Hour
 	for range roundTripTries {

@@ -68,6 +68,8 @@ var limits = []limit{
 	{"router", "maxParallel maxResolving", "int", 1, 4},
 	{"router", "chunkBytes versionsBytes", "int", 64, 1 << 10},
 	{"router", "copyThreshold", "int64", 1, 4},
+	{"router", "batchFrom batchPause", "int", 1, 2},
+	{"router", "maxBatchGets", "int", 2, 8},
 	{"router", "maxReply", "int64", 128, 4 << 10},
 	{"router", "maxTxnReply", "int64", 256, 8 << 10},
 	{"router", "inlineReply", "int", 32, 512},
