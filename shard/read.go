@@ -74,7 +74,11 @@ func (t *tenure) doRead(req *Request) {
 		req.Done(nil, err)
 		return
 	}
-	t.traffic.sample.Load().Add(r.spans, false)
+	sampled := r.spans
+	if req.Confirm { // the keys of a follower's batch are independent
+		sampled = sampled[:min(len(sampled), 1)]
+	}
+	t.traffic.sample.Load().Add(sampled, false)
 	if t.reads.Add(1) > int64(t.cfg.Limits.Reads) {
 		r.done(nil, rpctypes.ErrGRPCRequestTooManyRequests)
 		return

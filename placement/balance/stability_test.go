@@ -104,19 +104,18 @@ func TestLoadThatOverloadsEveryDiskStays(t *testing.T) {
 	require.Empty(t, c.log)
 }
 
-// The leader's disk is slower than all others, and the load is constant.
+// The leader's CPU is far slower than the others, and the load is constant.
 func TestReturnsToASlowLeaderBecomeRare(t *testing.T) {
 	c, b := overloadedCluster(), New()
-	c.Shards[0].WriteBytes, c.Shards[0].Boundaries = 1<<20, nil
+	c.Shards[0].Boundaries = nil
 	for c.Now < 6*time.Hour {
-		c.eachMember(func(m *Member) { m.CPU, m.Disk = 0.05, 0 })
-		c.Shards[0].Owner = c.Shards[0].Voters[0]
-		if sequencerCanOwn(c.Observation, c.Shards[0]) {
-			c.Shards[0].Owner, c.Members[0].Disk = 1, 0.7
+		c.eachMember(func(m *Member) { m.CPU, m.CPUs = 0.05, 4 })
+		if c.Members[0].CPUs = 1; c.Shards[0].Owner == 1 {
+			c.Members[0].CPU = 0.9
 		}
 		c.run(b, time.Second)
 	}
-	require.NotEmpty(t, c.log)
+	require.Greater(t, len(c.log), 2)
 	require.Less(t, len(c.log), 10, "%v", c.log)
 }
 
