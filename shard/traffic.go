@@ -59,3 +59,6 @@ func (t *traffic) measure(now time.Time) {
 // Traffic returns the requests per second that the replica served as the owner between the last two
 // calls of Measure, or nil before the second call. The caller must not modify the result.
 func (r *Replica) Traffic() *kvdpb.Traffic { return r.traffic.rates.Load() }
+
+// Reads returns the number of reads that the replica has served as the owner.
+func (r *Replica) Reads() int64 { return r.traffic.reads.Load() }

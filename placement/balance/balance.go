@@ -120,6 +120,8 @@ type Settings struct {
 	MergeEmpty bool
 	// SplitOverloaded enables splitting the busiest shard of an overloaded member.
 	SplitOverloaded bool
+	// MaxShards, if positive, is the number of shards up to which such splits are allowed.
+	MaxShards int
 	// UndoBytes is the most data, including history, that is copied to undo such a split.
 	UndoBytes int64
 }

@@ -36,6 +36,8 @@ func (p *relief) obstacle(m *memberLoad) string {
 		return fmt.Sprintf("shard %d has a preferred owner", s.ID)
 	case !set.BalanceOwners && p.resource != disk:
 		return "balance-owners is off"
+	case dominant && set.MaxShards > 0 && len(p.o.Shards) >= set.MaxShards:
+		return "the tenant has reached its limit --shards"
 	case dominant && !set.SplitOverloaded:
 		return fmt.Sprintf("shard %d is not split, because split-by-load is off or the cluster is below level 9", s.ID)
 	}

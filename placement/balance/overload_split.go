@@ -65,6 +65,9 @@ func (p *relief) split(m *memberLoad, pieces int) bool {
 	if !p.o.Settings.SplitOverloaded || !p.available(s) || !p.worthSplitting(s, share) {
 		return false
 	}
+	if most := p.o.Settings.MaxShards; most > 0 {
+		pieces = min(pieces, 1+most-len(p.o.Shards)-len(p.b.splits)) // recent splits may not show yet
+	}
 	keys := splitKeys(s.Boundaries, min(pieces, p.o.Settings.SplitsPerMin+1))
 	if len(keys) == 0 || !p.pieceCanLeave(m, s, float64(len(keys)+1)) {
 		return false

@@ -68,6 +68,7 @@ func TestLoadThatCannotGainStaysAndIsExplained(t *testing.T) {
 		"transactions have recently used shard 100": func(c *cluster) { c.Shards[0].CrossShard = 3000 },
 		"shard 100 has a preferred owner":           func(c *cluster) { c.Shards[0].Preferred = 1 },
 		"split-by-load is off":                      func(c *cluster) { c.Settings.SplitOverloaded = false },
+		"limit --shards":                            func(c *cluster) { c.Settings.MaxShards = 1 },
 		"balance-owners is off":                     func(c *cluster) { c.Settings.BalanceOwners = false },
 		"no other member has much spare capacity":   func(c *cluster) { c.eachMember(func(m *Member) { m.CPU = max(m.CPU, 0.75) }) },
 		"95% of its machine CPU capacity": func(c *cluster) { // all members run on one machine

@@ -40,6 +40,8 @@ type Balancer struct {
 	// clients and own serve this member's load reports.
 	clients atomic.Pointer[func() (all, routeQueries int64)]
 	own     ownRate
+	// reads serves Needed.
+	reads readMeter
 
 	mu struct {
 		// The mutex is held for a whole pass, so that passes never overlap.
@@ -68,6 +70,7 @@ func newBalancer(o *Operations) *Balancer {
 func (b *Balancer) Run(ctx context.Context) {
 	tick := time.NewTicker(balanceEvery)
 	defer tick.Stop()
+	defer b.recent.setBottlenecks(nil)
 	var idle idleBackoff
 	for {
 		select {

@@ -1,9 +1,13 @@
 package operations
 
 import (
+	"slices"
+	"sync"
 	"time"
 
 	"github.com/kvd-io/kvd/placement/clusterstate"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/shard"
 )
 
 // idleAfter is how long a cluster must be idle before the balancer polls the members less often.
@@ -32,4 +36,41 @@ func (l *idleBackoff) due(now time.Time, view *clusterstate.View, uses uint64) b
 	}
 	l.looked = now
 	return true
+}
+
+// busyReads is the number of reads per second below which package balance blames no overload on
+// them, even with half a CPU.
+const busyReads = 100
+
+// Needed reports whether the balancer must run although nothing is written: reads may overload this
+// member, or an owner has yet to return to it. A tenant otherwise stops its background loops.
+func (b *Balancer) Needed() bool {
+	if !b.o.placement.Serving() {
+		return false
+	}
+	var reads int64
+	b.o.cfg.Manager.Each(func(r *shard.Replica) bool {
+		reads += r.Reads()
+		return true
+	})
+	v := b.o.placement.View()
+	set := clusterstate.BalanceSettings(v.Settings)
+	return b.reads.busy(time.Now(), reads) ||
+		set.OwnersFollow && set.BalanceOwners && slices.ContainsFunc(v.Map.Live(), (*kvdpb.Descriptor).GetPreferredAutomatically)
+}
+
+// readMeter holds the last value of a cumulative count of reads.
+type readMeter struct {
+	sync.Mutex
+	at    time.Time
+	count int64
+}
+
+// busy reports whether there were many reads since the last call.
+func (m *readMeter) busy(now time.Time, count int64) bool {
+	m.Lock()
+	defer m.Unlock()
+	busy := float64(count-m.count) >= busyReads*max(now.Sub(m.at).Seconds(), 1)
+	m.at, m.count = now, count
+	return busy
 }

@@ -29,3 +29,12 @@ func TestIdleClusterIsPolledLessOften(t *testing.T) {
 	view = &clusterstate.View{}
 	require.Equal(t, 12, looks(time.Minute), "and so does a change of the cluster")
 }
+
+func TestOnlyManyReadsKeepTheBalancerRunning(t *testing.T) {
+	var m readMeter
+	now := time.Now()
+	require.False(t, m.busy(now, 5000), "these reads may be old")
+	require.False(t, m.busy(now.Add(2*time.Second), 5100))
+	require.True(t, m.busy(now.Add(4*time.Second), 6000))
+	require.False(t, m.busy(now.Add(4*time.Second), 6001))
+}

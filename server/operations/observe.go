@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"math"
 	"time"
 
 	"go.uber.org/zap"
@@ -29,6 +30,9 @@ func (b *Balancer) observe(ctx context.Context) balance.Observation {
 	set.MergeEmpty = set.MergeEmpty && v.Standby() == nil // a standby rejects merges
 	// Below level 9, a transaction whose shards have different owners is much slower.
 	set.SplitOverloaded = set.SplitOverloaded && v.Level() >= version.Level9
+	if b.o.cfg.MaxShards != nil {
+		set.MaxShards = int(min(b.o.cfg.MaxShards(), math.MaxInt32))
+	}
 	b.mu.moves = &replicaMoves{o: b.o, view: v}
 	o := balance.Observation{Now: time.Since(b.began), Sequencer: b.o.cfg.Member, Settings: set, Moves: b.mu.moves}
 	now := b.ask(ctx, v.Members, &kvdpb.LoadRequest{SplitBytes: set.SplitBytes, MaxBytes: set.MaxBytes, Sample: b.mu.core.NeedsBoundaries()})

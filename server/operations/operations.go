@@ -86,6 +86,8 @@ type Config struct {
 	// Share, which may be nil, takes this cluster's requests per second in this process. It returns
 	// the other clusters' part of all requests, and whether it is their turn to spread load.
 	Share func(rate float64) (others float64, yields bool)
+	// MaxShards, which may be nil, limits the splits for overload. 0 means no limit.
+	MaxShards func() uint64
 	// Tenant is set for a tenant, which shares its process with other clusters.
 	Tenant bool
 	Logger *zap.Logger

@@ -90,13 +90,21 @@ func (c *Cluster) openShards() (err error) {
 		Member: self, Incarnation: c.Identity.Incarnation, Tenant: c.Tenant != nil,
 		Placement: c.Placement, Router: c.Router, Manager: c.Manager, Conn: c.Mesh.Conn,
 		Alive: c.Alive, AskReplica: c.replicaStatus, Room: capacity.check, Logger: c.Log,
-		FreeBytes: c.freeBytes, QuotaBytes: c.QuotaBytes, DiskDelay: c.Host.Raft.DiskDelay,
+		FreeBytes: c.freeBytes, QuotaBytes: c.QuotaBytes, DiskDelay: c.Host.Raft.DiskDelay, MaxShards: c.maxShards,
 		Share: func(rate float64) (float64, bool) {
 			return c.Host.Shares.Report(uint64(c.Groups.Cluster), rate, time.Now())
 		},
 	})
 	kvdpb.RegisterLoadsServer(c.Mesh.Registrar(), c.Operations.Balancer())
 	return nil
+}
+
+// maxShards returns a tenant's limit on its shards, or 0.
+func (c *Cluster) maxShards() uint64 {
+	if c.Tenant == nil {
+		return 0
+	}
+	return c.Tenant().GetLimits().GetShards()
 }
 
 // placementView gives the shard manager and the router access to the cluster state, as this member

@@ -66,7 +66,7 @@ func (c *Server) TenantLoops() []func(context.Context) { return c.periodic }
 func (c *Server) TenantTick() (needsLoops bool) {
 	v := c.Placement.View()
 	c.SampleOperations(v)
-	return v.Map.Len() > 1 || len(v.Alarms) > 0 || c.backups.Enabled()
+	return c.Operations.Balancer().Needed() || v.Map.Len() > 1 || len(v.Alarms) > 0 || c.backups.Enabled()
 }
 
 // Report implements tenantnode.Seat.
