@@ -117,10 +117,7 @@ type Config struct {
 	Connected func(member uint64) bool
 	// Ask returns the gRPC connection for small internal requests to a member. If Ask is nil, the
 	// router uses Mesh.Conn.
-	Ask func(member uint64) (grpc.ClientConnInterface, error)
-	// Calls returns a connection that makes unary calls on the request channel to a member. If it
-	// is nil, keep-alives are forwarded over Mesh.Conn.
-	Calls  func(member uint64) grpc.ClientConnInterface
+	Ask    func(member uint64) (grpc.ClientConnInterface, error)
 	Logger *zap.Logger
 	// RequestTimeout limits every non-streaming request, regardless of its deadline. The default of
 	// 7 s matches etcd's 5 s plus two election timeouts of 1 s.

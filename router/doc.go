@@ -48,7 +48,8 @@
 //
 // Large or rare operations are gRPC calls on the peer port: the services Shards (key streams,
 // splits, replica state), Leases (client lease operations) and Histories (changes from a standby's
-// source). Keep-alives are frequent, so they use the request channel (Config.Calls).
+// source). Keep-alives would cost less CPU on the request channel, but large values can delay that
+// channel until leases expire.
 //
 // # Large ranges
 //

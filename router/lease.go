@@ -2,7 +2,6 @@ package router
 
 import (
 	"context"
-	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -27,11 +26,8 @@ func (r *Router) Lease(ctx context.Context, key []byte, call *kvdpb.LeaseCall) (
 		// The response may carry a revision even if the lease operation failed.
 		answer, err = callOwner(bounded, r.shardClient, d, attempt,
 			func(rep Replica) (*kvdpb.LeaseAnswer, error) { return rep.Lease(bounded, call) },
-			func(member uint64, conn *grpc.ClientConn) (*kvdpb.LeaseAnswer, error) {
+			func(conn *grpc.ClientConn) (*kvdpb.LeaseAnswer, error) {
 				call.Shard = d.Shard
-				if answer, handled, err := r.forwardKeepAlive(bounded, member, call); handled {
-					return answer, err
-				}
 				return r.forwardLease(bounded, kvdpb.NewLeasesClient(conn), call)
 			})
 		if err == nil {
@@ -52,17 +48,6 @@ func (r *Router) Lease(ctx context.Context, key []byte, call *kvdpb.LeaseCall) (
 	}
 }
 
-// forwardKeepAlive sends a keep-alive on the request channel. handled is false if the call must use
-// gRPC instead: it is another operation, or the owner is busy or runs an older release.
-func (r *Router) forwardKeepAlive(ctx context.Context, owner uint64, call *kvdpb.LeaseCall) (_ *kvdpb.LeaseAnswer, handled bool, _ error) {
-	if _, ok := call.Step.(*kvdpb.LeaseCall_KeepAlive); !ok || r.cfg.Calls == nil || !r.cfg.Connected(owner) {
-		return nil, false, nil
-	}
-	answer, err := kvdpb.NewKeepAlivesClient(r.cfg.Calls(owner)).KeepAlive(ctx, call)
-	code := status.Code(err)
-	return answer, code != codes.Unimplemented && code != codes.ResourceExhausted, err
-}
-
 // forwardLease sends a lease operation to the owner on another member. If the owner runs a release
 // that is too old to check the operation's auth version, this member checks the version instead.
 func (r *Router) forwardLease(ctx context.Context, owner kvdpb.LeasesClient, call *kvdpb.LeaseCall) (*kvdpb.LeaseAnswer, error) {
@@ -81,16 +66,7 @@ func (r *Router) forwardLease(ctx context.Context, owner kvdpb.LeasesClient, cal
 // leaseServer serves the lease operations that other members forward.
 type leaseServer struct {
 	kvdpb.UnimplementedLeasesServer
-	kvdpb.UnimplementedKeepAlivesServer
 	replicas Replicas
-	timeout  time.Duration
-}
-
-// KeepAlive implements kvdpb.KeepAlivesServer. Calls on the request channel carry no deadline.
-func (s *leaseServer) KeepAlive(ctx context.Context, call *kvdpb.LeaseCall) (*kvdpb.LeaseAnswer, error) {
-	ctx, cancel := context.WithTimeout(ctx, s.timeout)
-	defer cancel()
-	return s.Call(ctx, call)
 }
 
 // Call implements kvdpb.LeasesServer.

@@ -59,26 +59,3 @@ func TestGatewayChecksAuthForLeaseRequestIfShardOwnerIsTooOldToCheck(t *testing.
 	require.NoError(t, forward(owner, 0))
 	require.Equal(t, []*kvdpb.LeaseCall{call}, owner.calls)
 }
-
-// failingCalls is a connection on which every call ends with the same code.
-type failingCalls struct {
-	grpc.ClientConnInterface
-	code codes.Code
-}
-
-func (c failingCalls) Invoke(context.Context, string, any, any, ...grpc.CallOption) error {
-	return status.Error(c.code, "failed")
-}
-
-func TestKeepAliveFallsBackToGRPCIfOwnerIsOldOrBusy(t *testing.T) {
-	for code, want := range map[codes.Code]bool{codes.OK: true, codes.Unavailable: true, codes.Unimplemented: false, codes.ResourceExhausted: false} {
-		r := &Router{cfg: Config{
-			Connected: func(uint64) bool { return true },
-			Calls:     func(uint64) grpc.ClientConnInterface { return failingCalls{code: code} },
-		}}
-		_, handled, _ := r.forwardKeepAlive(t.Context(), 2, &kvdpb.LeaseCall{Step: &kvdpb.LeaseCall_KeepAlive{KeepAlive: 7}})
-		require.Equal(t, want, handled, code)
-		_, handled, _ = r.forwardKeepAlive(t.Context(), 2, &kvdpb.LeaseCall{Step: &kvdpb.LeaseCall_Revoke{Revoke: 7}})
-		require.False(t, handled)
-	}
-}

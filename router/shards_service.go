@@ -21,9 +21,7 @@ import (
 // Register registers the gRPC services that other members' routers call on the peer port.
 func (r *Router) Register(s grpc.ServiceRegistrar) {
 	kvdpb.RegisterShardsServer(s, r.reads.copies)
-	leases := &leaseServer{replicas: r.cfg.Replicas, timeout: r.cfg.RequestTimeout}
-	kvdpb.RegisterLeasesServer(s, leases)
-	kvdpb.RegisterKeepAlivesServer(s, leases)
+	kvdpb.RegisterLeasesServer(s, &leaseServer{replicas: r.cfg.Replicas})
 	histories := &standbyServer{replicas: r.cfg.Replicas}
 	kvdpb.RegisterHistoriesServer(s, histories)
 	kvdpb.RegisterLargeHistoriesServer(s, &largeStandbyServer{whole: histories})

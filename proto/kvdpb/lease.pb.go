@@ -1053,10 +1053,7 @@ const file_kvdpb_lease_proto_rawDesc = "" +
 	"\x06record\x18\x01 \x01(\v2\x12.kvdpb.LeaseRecordR\x06record\x12!\n" +
 	"\fremaining_ms\x18\x02 \x01(\x03R\vremainingMs26\n" +
 	"\x06Leases\x12,\n" +
-	"\x04Call\x12\x10.kvdpb.LeaseCall\x1a\x12.kvdpb.LeaseAnswer2?\n" +
-	"\n" +
-	"KeepAlives\x121\n" +
-	"\tKeepAlive\x12\x10.kvdpb.LeaseCall\x1a\x12.kvdpb.LeaseAnswerB#Z!github.com/kvd-io/kvd/proto/kvdpbb\x06proto3"
+	"\x04Call\x12\x10.kvdpb.LeaseCall\x1a\x12.kvdpb.LeaseAnswerB#Z!github.com/kvd-io/kvd/proto/kvdpbb\x06proto3"
 
 var (
 	file_kvdpb_lease_proto_rawDescOnce sync.Once
@@ -1098,11 +1095,9 @@ var file_kvdpb_lease_proto_depIdxs = []int32{
 	10, // 10: kvdpb.LeaseAnswer.leases:type_name -> kvdpb.LeaseInfo
 	0,  // 11: kvdpb.LeaseInfo.record:type_name -> kvdpb.LeaseRecord
 	3,  // 12: kvdpb.Leases.Call:input_type -> kvdpb.LeaseCall
-	3,  // 13: kvdpb.KeepAlives.KeepAlive:input_type -> kvdpb.LeaseCall
-	9,  // 14: kvdpb.Leases.Call:output_type -> kvdpb.LeaseAnswer
-	9,  // 15: kvdpb.KeepAlives.KeepAlive:output_type -> kvdpb.LeaseAnswer
-	14, // [14:16] is the sub-list for method output_type
-	12, // [12:14] is the sub-list for method input_type
+	9,  // 13: kvdpb.Leases.Call:output_type -> kvdpb.LeaseAnswer
+	13, // [13:14] is the sub-list for method output_type
+	12, // [12:13] is the sub-list for method input_type
 	12, // [12:12] is the sub-list for extension type_name
 	12, // [12:12] is the sub-list for extension extendee
 	0,  // [0:12] is the sub-list for field type_name
@@ -1134,7 +1129,7 @@ func file_kvdpb_lease_proto_init() {
 			NumEnums:      0,
 			NumMessages:   11,
 			NumExtensions: 0,
-			NumServices:   2,
+			NumServices:   1,
 		},
 		GoTypes:           file_kvdpb_lease_proto_goTypes,
 		DependencyIndexes: file_kvdpb_lease_proto_depIdxs,

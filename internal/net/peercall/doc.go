@@ -4,7 +4,7 @@
 // Members make such calls at startup and periodically, for example to update the cluster state or
 // to share rate limits. The request channel is already connected, whereas a new gRPC connection
 // costs several round trips. It also keeps these calls out of the HTTP/2 debug log. Streams and
-// bulk transfers use gRPC connections. Forwarded keep-alives use frames to save CPU time.
+// bulk transfers use gRPC connections.
 //
 // # Frames
 //

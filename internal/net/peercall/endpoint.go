@@ -1,7 +1,6 @@
 package peercall
 
 import (
-	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -29,8 +28,6 @@ const (
 type Endpoint struct {
 	send  func(to uint64, frame []byte) error
 	slots chan struct{}
-	// ownSlots replaces slots for some methods.
-	ownSlots map[string]chan struct{}
 	// services are the services that other members can call.
 	services []service
 	// notified maps methods to the handlers of their notifications.
@@ -65,7 +62,7 @@ type callReply struct {
 
 // New returns an Endpoint that sends its frames with send.
 func New(send func(to uint64, frame []byte) error) *Endpoint {
-	c := &Endpoint{send: send, slots: make(chan struct{}, maxCalls), ownSlots: map[string]chan struct{}{}, notified: map[string]func(){}}
+	c := &Endpoint{send: send, slots: make(chan struct{}, maxCalls), notified: map[string]func(){}}
 	// Call IDs start at a random number, so that a late reply to a call from before this member's
 	// restart matches no new call.
 	c.mu.last = rand.Uint64()
@@ -79,10 +76,6 @@ func New(send func(to uint64, frame []byte) error) *Endpoint {
 func (c *Endpoint) RegisterService(desc *grpc.ServiceDesc, impl any) {
 	c.services = append(c.services, service{desc, impl})
 }
-
-// Isolate gives a method its own limit of concurrent calls, so that it cannot crowd out the other
-// methods. Call it before frames arrive.
-func (c *Endpoint) Isolate(method string, limit int) { c.ownSlots[method] = make(chan struct{}, limit) }
 
 // Serves reports whether a service is registered.
 func (c *Endpoint) Serves(name string) bool {
@@ -229,9 +222,8 @@ func (c *Endpoint) Handle(from uint64, frame []byte) error {
 		handle()
 		return nil
 	}
-	slots := cmp.Or(c.ownSlots[method], c.slots)
 	select {
-	case slots <- struct{}{}:
+	case c.slots <- struct{}{}:
 	default:
 		c.reply(from, id, nil, status.Error(codes.ResourceExhausted, "too many concurrent calls from other members"))
 		return nil
@@ -241,7 +233,7 @@ func (c *Endpoint) Handle(from uint64, frame []byte) error {
 	}
 	go func() {
 		defer c.wg.Done()
-		defer func() { <-slots }()
+		defer func() { <-c.slots }()
 		response, err := c.dispatch(method, payload)
 		c.reply(from, id, response, err)
 	}()

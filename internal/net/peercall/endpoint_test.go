@@ -183,12 +183,3 @@ func TestNotificationRunsItsHandlerAndIsIgnoredWithoutOne(t *testing.T) {
 	require.NoError(t, err, "the reply to an unknown notification is not mistaken for that of a call")
 	require.EqualValues(t, 7, res.Header.Revision)
 }
-
-func TestIsolatedMethodHasItsOwnLimit(t *testing.T) {
-	one, two, _, _ := pair(t)
-	two.Isolate(pb.KV_Compact_FullMethodName, 1)
-	require.NoError(t, two.Handle(1, requestFrame(1, pb.KV_Compact_FullMethodName, nil)))
-	_, err := pb.NewKVClient(one.To(2)).Compact(t.Context(), &pb.CompactionRequest{})
-	require.Equal(t, codes.ResourceExhausted, status.Code(err))
-	require.Empty(t, two.slots)
-}

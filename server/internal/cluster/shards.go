@@ -21,10 +21,6 @@ import (
 	"github.com/kvd-io/kvd/watch"
 )
 
-// maxForwardedKeepAlives limits the keep-alives from the request channel that are served at a time.
-// Other members send the excess over gRPC.
-const maxForwardedKeepAlives = 1024
-
 // openShards creates the components that serve key requests.
 func (c *Cluster) openShards() (err error) {
 	dir := filepath.Join(c.Dir, manager.Dir)
@@ -37,7 +33,7 @@ func (c *Cluster) openShards() (err error) {
 	c.Router, err = router.New(router.Config{
 		Member: self, Replicas: routerReplicas{&c.replicas, c}, Placement: c.Placement,
 		Sequencer: c.Placement, SequencerMember: c.Placement.SequencerMember,
-		Mesh: c.Mesh, Ask: c.Ask, Calls: c.Calls.To, Connected: c.connected, Near: state.zoneReplicas, Fenced: c.Fenced,
+		Mesh: c.Mesh, Ask: c.Ask, Connected: c.connected, Near: state.zoneReplicas, Fenced: c.Fenced,
 		AuthOff: c.Auth.Off, NoRoom: capacity.localRefusal, Standby: state.standby, Level: c.Level,
 		Compacted: state.compactRevision, CompactedBefore: state.compactedBefore, Oldest: state.Compacted,
 		Forget: c.forget, Reclaim: c.Reclaim, Bulk: c.Admission.Owner(),
@@ -49,7 +45,6 @@ func (c *Cluster) openShards() (err error) {
 	defer c.OnClose(c.Router.Close) // the router closes before the components that it calls
 	c.Router.Register(c.Mesh.Registrar())
 	c.Router.Register(c.Calls)
-	c.Calls.Isolate(kvdpb.KeepAlives_KeepAlive_FullMethodName, maxForwardedKeepAlives)
 	c.Hub = watch.NewHub(watch.Config{
 		MemberID: self, Stores: &c.replicas, Resolver: c.Router, Revisions: c.Placement, Peers: c.Mesh,
 		Map: func() watch.RangeMap { return c.Placement.Map() }, Leaves: c.Placement.Leaves, Fenced: c.Fenced,
