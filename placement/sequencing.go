@@ -178,6 +178,7 @@ func (s *sequencing) runRenewal() {
 			err := s.readIndex()
 			if err != nil {
 				s.stats.RenewalFailures.Add(1)
+				ahead.release() // a tenant without quorum must not keep its slot
 				// Back off before reporting the failed renewal. Otherwise the next request to the
 				// sequencer would trigger another ReadIndex immediately.
 				select {

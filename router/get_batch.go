@@ -26,8 +26,9 @@ const (
 	maxBatchGets     = 128
 	maxBatchKeyBytes = 1 << 10
 	// batchPause is how many gets are forwarded after a write to the shard, and for each get that a
-	// batch failed to serve. So at most one in this many gets pays for a failed confirmation.
-	batchPause = 256
+	// batch failed to serve. Few gets therefore pay for a failed confirmation.
+	batchPause    = 256
+	maxBatchPause = batchPause * maxBatchGets
 )
 
 // errForward tells a get that its batch has not served it.
@@ -156,7 +157,7 @@ func (b *getBatcher) serve(ctx context.Context, gets []*shard.Request) {
 			gets = b.read(ctx, gets, rep, res.Result)
 		}
 		b.mu.Lock()
-		b.mu.pause += batchPause * len(gets)
+		b.mu.pause = min(b.mu.pause+batchPause*len(gets), maxBatchPause)
 		b.mu.Unlock()
 	}
 	for _, get := range gets {

@@ -109,3 +109,11 @@ func TestFailedBatchIsForwardedAndPausesBatches(t *testing.T) {
 		})
 	}
 }
+
+func TestPauseAfterFailedBatchesIsLimited(t *testing.T) {
+	runBatchWorld(t, func(t *testing.T, w *batchWorld) {
+		w.follower.staleCopies = true
+		w.burst(make([]uint64, 1000)...)
+		require.LessOrEqual(t, w.follower.router.shardClient.batcher(100).mu.pause, maxBatchPause)
+	})
+}

@@ -75,8 +75,9 @@ func (t *tenure) doRead(req *Request) {
 		return
 	}
 	sampled := r.spans
-	if req.Confirm { // the keys of a follower's batch are independent
-		sampled = sampled[:min(len(sampled), 1)]
+	if req.Confirm && len(sampled) > 1 { // a follower's batch of independent gets
+		t.traffic.batchedReads.Add(int64(len(sampled) - 1))
+		sampled = sampled[:1]
 	}
 	t.traffic.sample.Load().Add(sampled, false)
 	if t.reads.Add(1) > int64(t.cfg.Limits.Reads) {

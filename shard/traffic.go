@@ -20,6 +20,9 @@ type traffic struct {
 	crossShard    atomic.Int64
 	rates         atomic.Pointer[kvdpb.Traffic]
 	writtenBytes  atomic.Int64
+	// batchedReads counts the gets of followers' batches beyond the first. They are traffic, but
+	// cost the owner little.
+	batchedReads atomic.Int64
 	// writeSample has the keys of some writes. sample includes reads, and exists only while the
 	// balancer looks for split keys.
 	writeSample keysample.Sample
@@ -47,7 +50,7 @@ func (t *traffic) measure(now time.Time) {
 	if past < minRateInterval {
 		return
 	}
-	reads, writes := t.reads.Load(), t.writes.Load()
+	reads, writes := t.reads.Load()+t.batchedReads.Load(), t.writes.Load()
 	if !t.mu.at.IsZero() {
 		t.rates.Store(&kvdpb.Traffic{
 			Reads: float64(reads-t.mu.reads) / past.Seconds(), Writes: float64(writes-t.mu.writes) / past.Seconds(),
