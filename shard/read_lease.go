@@ -92,6 +92,12 @@ func (k *readLease) ensure(ctx context.Context, s ownership.Stamp, done func(err
 		return
 	}
 	k.mu.Lock()
+	// A renewal may have ended since the check above. Waiting would then cost another one.
+	if l := k.current.Load(); l != nil && l.Covers(s, k.t.view().Ownership.Epoch) {
+		k.mu.Unlock()
+		done(nil)
+		return
+	}
 	k.mu.waiting = append(k.mu.waiting, readLeaseWaiter{ctx: ctx, stamp: s, done: done})
 	k.mu.Unlock()
 	k.renew()
