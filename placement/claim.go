@@ -47,8 +47,10 @@ type termProposal struct {
 // proposing an ownership claim. It also gives up the role gracefully.
 type claimant struct {
 	*local
-	seq     *sequencer.Sequencer
-	leaving *leaving
+	seq *sequencer.Sequencer
+	// firstLease is that of [sequencing].
+	firstLease wake
+	leaving    *leaving
 	// checkOwnership wakes the loop that claims the sequencer role (runOwnership). checkYield wakes
 	// the loop that gives up the role if a majority of the members is shutting down (runYield).
 	checkOwnership, checkYield wake
@@ -229,6 +231,7 @@ func (c *claimant) serve(v *clusterstate.View) error {
 		return c.failed("serving", out)
 	}
 	c.seq.Proposed(v.Ownership.Epoch, begin)
+	c.firstLease.signal()
 	c.logServing(v)
 	return nil
 }

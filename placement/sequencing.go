@@ -23,6 +23,8 @@ type sequencing struct {
 	// These channels carry the sequencer's requests. It signals "renew" when its lease needs
 	// renewal, and "extend" when it needs to reserve more revisions.
 	renew, extend wake
+	// firstLease is signaled when an epoch gets its first lease, which needs no renewal.
+	firstLease wake
 	// renewed is signaled after each renewal of the sequencer's lease. It also serves as a signal
 	// of write activity, because assigning a revision always renews a lease that is a second old or
 	// older.
@@ -30,7 +32,7 @@ type sequencing struct {
 }
 
 func newSequencing(l *local) *sequencing {
-	s, cfg := &sequencing{local: l, renew: newWake(), extend: newWake(), renewed: newWake()}, &l.cfg
+	s, cfg := &sequencing{local: l, renew: newWake(), extend: newWake(), renewed: newWake(), firstLease: newWake()}, &l.cfg
 	s.seq = &sequencer.Sequencer{
 		Me:         sequencer.Identity{Member: cfg.Member, Replica: cfg.Replica, Incarnation: cfg.Incarnation},
 		Clock:      cfg.Clock,
@@ -156,20 +158,26 @@ func (s *sequencing) runRenewal() {
 	halfLease := time.NewTimer(time.Hour)
 	halfLease.Stop()
 	defer halfLease.Stop()
+	arm := func() {
+		if s.cfg.ReadMode == ReadLease {
+			halfLease.Reset(s.View().Ownership.ReadLease() / 2)
+		}
+	}
 	for {
 		select {
 		case <-s.ctx.Done():
 			return
 		case <-s.renew:
 			ahead.release()
+		case <-s.firstLease:
+			arm()
+			continue
 		case <-halfLease.C:
 			if !ahead.due() {
 				continue
 			}
 		}
-		if s.cfg.ReadMode == ReadLease {
-			halfLease.Reset(s.View().Ownership.ReadLease() / 2)
-		}
+		arm()
 		for {
 			r, ok := s.seq.RenewBegin()
 			if !ok {
