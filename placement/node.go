@@ -54,7 +54,8 @@ func NewNode(cfg Config) (*Node, error) {
 	l.view.Store(clusterstate.NewState().View(nil, 0))
 	n.machine = NewMachine(cfg.Open, n.applied)
 	n.machine.markDir = cfg.Stamp
-	n.claimant = &claimant{local: l, seq: n.sequencing.seq, leaving: n.leaving, checkOwnership: newWake(), checkYield: newWake(), firstLease: n.sequencing.firstLease}
+	n.claimant = &claimant{local: l, seq: n.sequencing.seq, leaving: n.leaving, checkOwnership: newWake(), checkYield: newWake(),
+		firstLease: n.sequencing.firstLease}
 	n.updates = &updater{local: l, removing: make(chan struct{}, 1)}
 	n.group = &groupKeeper{local: l, updates: n.updates, claimant: n.claimant, follow: newWake()}
 	n.scheduler = &scheduler{local: l, updates: n.updates, times: schedulerTimes{absences: absences{}}, lost: newWake()}
