@@ -119,7 +119,8 @@ func dailyGuides(t *testing.T, programs string) {
 		require.Contains(t, g.run("limit set"), "/team-a/")
 	})
 	follow(t, "balancing.md", sh, nil, func(t *testing.T, g *guide) {
-		require.Contains(t, g.run("cluster settings"), "1GiB")
+		require.Contains(t, g.run("split-bytes"), "1GiB")
+		require.Contains(t, g.run("split-by-load"), "balance-replicas")
 	})
 	follow(t, "disk-space.md", sh, nil, func(t *testing.T, g *guide) {
 		g.needs("jq")
