@@ -152,10 +152,10 @@ func (c *compactor) compactLongest() bool {
 	return c.snapshot(r, c.retained(longest))
 }
 
-// snapshot makes a replica take a snapshot, and reports success. It flushes the state machine
-// first, because no entry is applied while the snapshot syncs it.
+// snapshot makes a replica take a snapshot, and reports success. If the snapshot's sync will block
+// Apply, it flushes the state machine first, so that the sync is short.
 func (c *compactor) snapshot(r *replica, overhead uint64) bool {
-	if r.flush != nil {
+	if r.flush != nil && !r.machine.Load().defersSync() {
 		r.flush()
 	}
 	ctx, cancel := context.WithTimeout(r.ctx, compactTimeout)

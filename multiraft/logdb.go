@@ -38,12 +38,17 @@ type logDB struct {
 	h *Host
 }
 
-// SaveSnapshots implements raftio.ILogDB. It rejects the snapshot of a replica whose state machine
-// has failed with ErrBroken. Such a replica skips entries, but Dragonboat counts them as applied
-// and would remove them from the log.
+// SaveSnapshots implements raftio.ILogDB. It records a replica's own snapshot once the state
+// machine is durable (sync.go). It rejects the snapshot of a replica whose state machine has failed
+// with ErrBroken. Such a replica skips entries, but Dragonboat counts them as applied and would
+// remove them from the log.
 func (l *logDB) SaveSnapshots(updates []raftpb.Update) error {
 	for i := range updates {
-		if r := l.h.replica(updates[i].ShardID); r != nil && r.id == updates[i].ReplicaID && r.broken.Load() {
+		r := l.h.replica(updates[i].ShardID)
+		if r == nil || r.id != updates[i].ReplicaID {
+			return sm.ErrSnapshotStopped
+		}
+		if m := r.machine.Load(); m == nil || !m.syncBeforeRecord() {
 			return sm.ErrSnapshotStopped
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"sync"
 	"time"
 
 	sm "github.com/lni/dragonboat/v4/statemachine"
@@ -40,7 +41,8 @@ type StateMachine interface {
 	// Apply applies entries in index order. The slice is reused. A call that blocks delays every
 	// shard that shares the worker.
 	Apply(entries []Entry) error
-	// Sync makes all applied entries durable. It is called before each snapshot.
+	// Sync makes all applied entries durable. It is called before each snapshot, unless the state
+	// machine is a [BackgroundSyncer].
 	Sync() error
 	// PrepareSnapshot captures the current state, and must be fast. Its result is always passed to
 	// SaveSnapshot.
@@ -59,6 +61,8 @@ type machine struct {
 	sm      StateMachine
 	r       *replica
 	entries []Entry
+	// exclusive keeps Apply from overlapping a Sync that Dragonboat has not called.
+	exclusive sync.Mutex
 }
 
 var _ sm.IOnDiskStateMachine = (*machine)(nil)
@@ -103,6 +107,7 @@ func (m *machine) Open(stop <-chan struct{}) (uint64, error) {
 		<-stop
 		return 0, fmt.Errorf("%w: %w", sm.ErrOpenStopped, err)
 	}
+	m.r.machine.Store(m)
 	if f, ok := m.sm.(Flusher); ok {
 		m.r.flush = f.Flush
 	}
@@ -134,6 +139,8 @@ func (m *machine) Update(in []sm.Entry) ([]sm.Entry, error) {
 	if opened := m.r.inside.Load(); opened != nil {
 		opened.Applying()
 	}
+	m.exclusive.Lock()
+	defer m.exclusive.Unlock()
 	if m.r.broken.Load() {
 		return in, nil
 	}
@@ -167,20 +174,6 @@ var errLookup = errors.New("multiraft: state machines are not read through the l
 
 // Lookup is unused, because readers access the state machine directly.
 func (m *machine) Lookup(any) (any, error) { return nil, errLookup }
-
-func (m *machine) Sync() error {
-	if m.r.broken.Load() {
-		return nil // skipping the sync is safe, because logDB rejects the snapshot that follows
-	}
-	if err := m.sm.Sync(); errors.Is(err, ErrBroken) {
-		m.r.markBroken("sync", err)
-	} else if err != nil {
-		return m.fail("sync", err)
-	}
-	// Wait for free disk space, because Dragonboat writes a snapshot record next.
-	m.r.host.cfg.Room()
-	return nil
-}
 
 // capture is the state for one outgoing snapshot: the hold's checkpoint if it has one, and
 // otherwise the result of the state machine's PrepareSnapshot.

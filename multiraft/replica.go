@@ -88,6 +88,8 @@ type replica struct {
 	// flush is the state machine's Flush method, or nil if it has none. It is assigned before ready
 	// becomes true.
 	flush func()
+	// machine is set once the state machine is open.
+	machine atomic.Pointer[machine]
 	// applied is the index of the last command that was applied. snapshotAt is the index from which
 	// the entries until the next periodic snapshot are counted.
 	applied, snapshotAt atomic.Uint64

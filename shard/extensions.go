@@ -9,10 +9,11 @@ import (
 
 // Callers find these optional interfaces with type assertions; see package extension.
 var (
-	_ multiraft.Flusher    = (*Replica)(nil)
-	_ transfer.Copyable    = (*Replica)(nil)
-	_ orderedRaft          = (*hostGroup)(nil)
-	_ extension.LeaseShard = (*leaseRecords)(nil)
+	_ multiraft.Flusher          = (*Replica)(nil)
+	_ multiraft.BackgroundSyncer = (*Replica)(nil)
+	_ transfer.Copyable          = (*Replica)(nil)
+	_ orderedRaft                = (*hostGroup)(nil)
+	_ extension.LeaseShard       = (*leaseRecords)(nil)
 
 	// Every reader that evaluates writes needs eval.Attacher. Chains have no bulk deletes.
 	_ eval.Attacher    = (*latchedReader)(nil)

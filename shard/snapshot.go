@@ -19,6 +19,9 @@ func (r *Replica) Sync() error {
 	return nil
 }
 
+// SyncInBackground implements multiraft.BackgroundSyncer.
+func (r *Replica) SyncInBackground() error { return r.store.Load().Flush() }
+
 // Flush implements multiraft.Flusher. Before Open there is nothing to flush.
 func (r *Replica) Flush() {
 	store := r.store.Load()

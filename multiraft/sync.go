@@ -1,0 +1,77 @@
+package multiraft
+
+import (
+	"errors"
+
+	"github.com/lni/dragonboat/v4/raftpb"
+)
+
+// Durability of snapshots
+//
+// A replica's own snapshot has no data. It is a record in the log store, which allows the log to be
+// truncated. Invariant: the state machine is durable up to the snapshot before that record is
+// written.
+//
+// Dragonboat calls Sync for this purpose, and applies nothing until Sync returns. If the state
+// machine can sync while it applies entries, that call does nothing. logDB.SaveSnapshots then syncs
+// the state machine instead, outside Dragonboat's lock. After a crash in between, Dragonboat
+// deletes the snapshot's directory, because the snapshot has no record.
+
+// BackgroundSyncer is an optional interface of a StateMachine.
+//
+// Without it, each snapshot blocks Apply for the duration of a Sync.
+type BackgroundSyncer interface {
+	// SyncInBackground is like Sync, but may run concurrently with Apply. If it fails, the host
+	// calls Sync, and handles only that result.
+	SyncInBackground() error
+}
+
+// defersSync reports whether Dragonboat's call of Sync can be skipped. That is not so if the newest
+// snapshot came from another member, because Dragonboat discards its data after the call.
+func (m *machine) defersSync() bool {
+	if _, ok := m.sm.(BackgroundSyncer); !ok {
+		return false
+	}
+	newest, err := m.r.host.logs.Load().GetSnapshot(m.r.shard, m.r.id)
+	return err == nil && (newest.Dummy || raftpb.IsEmptySnapshot(newest))
+}
+
+func (m *machine) Sync() error {
+	if m.r.broken.Load() {
+		return nil // skipping the sync is safe, because logDB rejects the snapshot that follows
+	}
+	if !m.defersSync() {
+		if err := m.syncExclusively(); err != nil {
+			return err
+		}
+	}
+	// Wait for free disk space, because Dragonboat writes a snapshot's files next.
+	m.r.host.cfg.Room()
+	return nil
+}
+
+// syncBeforeRecord does the sync that Sync may have skipped. It reports whether the snapshot may be
+// recorded.
+func (m *machine) syncBeforeRecord() bool {
+	if s, ok := m.sm.(BackgroundSyncer); ok && !m.r.broken.Load() {
+		if s.SyncInBackground() != nil && m.syncExclusively() != nil {
+			return false
+		}
+	}
+	return !m.r.broken.Load()
+}
+
+// syncExclusively calls the state machine's Sync. It returns only errors that end the process.
+func (m *machine) syncExclusively() error {
+	m.exclusive.Lock()
+	defer m.exclusive.Unlock()
+	if m.r.broken.Load() {
+		return nil
+	}
+	if err := m.sm.Sync(); errors.Is(err, ErrBroken) {
+		m.r.markBroken("sync", err)
+	} else if err != nil {
+		return m.fail("sync", err)
+	}
+	return nil
+}
