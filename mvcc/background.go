@@ -62,7 +62,7 @@ func (k *background) run() {
 		for busy := true; busy; {
 			busy = false
 			for _, s := range k.engine.stores() {
-				if s.flushedRecently(round) {
+				if s.flushedRecently(round) && !k.engine.keepsSpares() {
 					s.freeSpareMemtable(time.Now())
 				}
 				more, ok := k.work(s)

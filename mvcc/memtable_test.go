@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/kvd-io/kvd/internal/disk/pebblemem"
 )
 
 func TestFlushedMemtableIsFreedUnlessWriteRateIsHigh(t *testing.T) {
@@ -44,4 +46,10 @@ func TestStoreWithLargeValuesGetsLargerMemtables(t *testing.T) {
 	require.Equal(t, largeValueMemtableBytes, size(large))
 	e.opts.MemtableBudget = 5 << 20
 	require.Equal(t, minMemtableBytes, size(large), "the budget is too small for a third store")
+}
+
+func TestSparesStayInTheGoHeapOnlyWithinTheMemtableBudget(t *testing.T) {
+	fill(t, openStore(t, newTestEngineOn(t, newMem()), "/store"), 64)
+	require.Equal(t, pebblemem.InHeap, (&Engine{opts: EngineOptions{MemtableBudget: 1 << 40}}).keepsSpares())
+	require.False(t, (&Engine{opts: EngineOptions{MemtableBudget: 1 << 10}}).keepsSpares())
 }

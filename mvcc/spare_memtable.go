@@ -11,6 +11,14 @@ import (
 //
 // Pebble keeps a database's last flushed memtable for reuse. These spares would be two thirds of
 // all memtable memory, so the background loop frees them.
+//
+// In the Go heap, freeing a spare saves no memory (see [pebblemem.FreeSpareMemtable]), and its
+// replacement creates garbage. There, spares are freed only if they would displace cached blocks.
+
+// keepsSpares reports whether spare memtables should be left for Pebble to reuse.
+func (e *Engine) keepsSpares() bool {
+	return pebblemem.InHeap && pebblemem.MemtableBytes() <= uint64(e.opts.MemtableBudget)
+}
 
 // spareLifetime is how long a flushed memtable is kept for reuse while large values arrive at a
 // high rate. Memtables then fill so quickly that the page faults of allocating a new one would cost

@@ -60,7 +60,7 @@ func (t *gcTuner) arm() {
 func (t *gcTuner) adjust() {
 	metrics.Read(t.sample)
 	live, store := t.sample[0].Value.Uint64(), uint64(0)
-	if storeInHeap {
+	if pebblemem.InHeap {
 		store = pebblemem.BufferBytes()
 	}
 	percent := percentWithStore(live, store, t.growth)

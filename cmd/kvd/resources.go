@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/kvd-io/kvd/internal/admission/pressure"
+	"github.com/kvd-io/kvd/internal/disk/pebblemem"
 	"github.com/kvd-io/kvd/server/config"
 )
 
@@ -31,7 +32,7 @@ func prepareProcess(environ []string, cfg *config.Config) error {
 	}
 	if total > 0 && lookup(environ, "GOMEMLIMIT") == "" {
 		outside := cfg.BlockCacheBytes + cfg.MemtableBytes
-		if storeInHeap {
+		if pebblemem.InHeap {
 			outside = 0
 		}
 		limit := memoryLimit(total, outside)

@@ -48,7 +48,7 @@ const (
 	deletedAfter = 10 * time.Second
 	// spareLifetime is how long a flushed memtable is kept for reuse. Reuse matters if memtables
 	// fill up in less than this time, because the page faults of newly allocated memtables would
-	// then cost noticeable CPU.
+	// then cost noticeable CPU. In the Go heap it is always kept, because freeing it saves nothing.
 	spareLifetime = 500 * time.Millisecond
 )
 
@@ -343,7 +343,7 @@ func (s *Store) commitSince(b *pebble.Batch, began time.Time) error {
 	if took, least := int64(time.Since(began)), s.quickest.Load(); took < least || least == 0 {
 		s.quickest.Store(took)
 	}
-	if flushed := s.flushed.Load(); flushed != nil && began.Sub(*flushed) >= spareLifetime {
+	if flushed := s.flushed.Load(); !pebblemem.InHeap && flushed != nil && began.Sub(*flushed) >= spareLifetime {
 		pebblemem.FreeSpareMemtable(s.db)
 	}
 	return nil

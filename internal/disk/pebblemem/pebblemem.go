@@ -40,6 +40,9 @@ func freeMemtable(db *pebble.DB, memtable unsafe.Pointer)
 // FreeSpareMemtable frees the last flushed memtable, which Pebble keeps for reuse. All pages of
 // that spare memtable are resident, whereas a new memtable takes memory only as it fills. The call
 // is cheap if there is no spare. The database must stay open during the call.
+//
+// If [InHeap] is set, this only returns the memtable's share of the block cache. The memory remains
+// reachable through Pebble's queue of memtables until the next memtable is created.
 func FreeSpareMemtable(db *pebble.DB) {
 	if spareOffset == 0 {
 		return

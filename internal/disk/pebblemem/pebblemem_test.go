@@ -64,10 +64,11 @@ func TestDatabaseWorksWithoutLogWriter(t *testing.T) {
 }
 
 func TestBufferBytesCountsMemtables(t *testing.T) {
-	before := BufferBytes()
+	before, memtablesBefore := BufferBytes(), MemtableBytes()
 	db := open(t, vfs.NewMem())
 	require.NoError(t, db.Set([]byte("key"), make([]byte, 1<<20), pebble.NoSync))
 	require.InDelta(t, 4<<20, BufferBytes()-before, 3<<20)
+	require.InDelta(t, 4<<20, MemtableBytes()-memtablesBefore, 3<<20)
 	require.NoError(t, db.Close())
 	require.Equal(t, before, BufferBytes())
 }

@@ -17,3 +17,9 @@ func BufferBytes() (sum uint64) {
 	}
 	return sum
 }
+
+// MemtableBytes returns the size of all memtables of the process, including the spare ones.
+func MemtableBytes() uint64 {
+	const memtables = 4 // Pebble's manual.MemTable
+	return bufferCounters()[memtables].inUse
+}
