@@ -158,6 +158,7 @@ func (c *compactor) snapshot(r *replica, overhead uint64) bool {
 	if r.flush != nil && !r.machine.Load().defersSync() {
 		r.flush()
 	}
+	c.h.cfg.Room() // the snapshot would wait for disk space while it blocks Apply
 	ctx, cancel := context.WithTimeout(r.ctx, compactTimeout)
 	defer cancel()
 	err := c.h.RequestSnapshot(ctx, r.shard, true, overhead)

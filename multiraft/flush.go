@@ -7,10 +7,10 @@ import (
 )
 
 // Flusher is a StateMachine that can make its state durable without blocking Apply. The host calls
-// Flush every few minutes. It also calls Flush shortly before Sync, so that Sync, which does block
-// Apply, has little left to write.
+// Flush every few minutes. It also calls Flush shortly before a Sync for a periodic snapshot, so
+// that Sync, which does block Apply, has little left to write.
 //
-// Without it, Sync does all the writing, and so blocks Apply for longer.
+// Without it, the state becomes durable only at snapshots, and each Sync takes longer.
 type Flusher interface {
 	// Flush makes the applied state durable. It may be called at any time after Open, even after
 	// Close. It returns no error, so if it fails, Sync must fail too.

@@ -52,7 +52,18 @@ func (l *logDB) SaveSnapshots(updates []raftpb.Update) error {
 			return sm.ErrSnapshotStopped
 		}
 	}
-	return l.written(l.Store.SaveSnapshots(updates))
+	if err := l.written(l.Store.SaveSnapshots(updates)); err != nil {
+		return err
+	}
+	// The store skips a snapshot if it is writing a newer one from another member. Dragonboat would
+	// panic if it still found the previous record.
+	for i := range updates {
+		u := &updates[i]
+		if stored, err := l.GetSnapshot(u.ShardID, u.ReplicaID); err != nil || stored.Index != u.Snapshot.Index {
+			return sm.ErrSnapshotStopped
+		}
+	}
+	return nil
 }
 
 // SaveRaftState implements raftio.ILogDB. Each of Dragonboat's step workers calls it in every

@@ -36,13 +36,14 @@ type Entry struct {
 type StateMachine interface {
 	// Open returns the index of the last applied entry. On a replica's first start, the index must
 	// be 0, even if the state machine already holds data. Later, it must never be below the index
-	// that was applied at the last Sync. Open may return ErrStopped when stop is closed.
+	// that was applied when the last successful Sync or SyncInBackground began. Open may return
+	// ErrStopped when stop is closed.
 	Open(stop <-chan struct{}) (applied uint64, err error)
 	// Apply applies entries in index order. The slice is reused. A call that blocks delays every
 	// shard that shares the worker.
 	Apply(entries []Entry) error
-	// Sync makes all applied entries durable. It is called before each snapshot, unless the state
-	// machine is a [BackgroundSyncer].
+	// Sync makes all applied entries durable. It is called after RecoverFromSnapshot, and before
+	// each snapshot that a [BackgroundSyncer] cannot sync instead.
 	Sync() error
 	// PrepareSnapshot captures the current state, and must be fast. Its result is always passed to
 	// SaveSnapshot.

@@ -277,8 +277,7 @@ func (h *Host) StopReplica(ctx context.Context, shard, replica uint64) error {
 	if err := h.awaitWorkers(ctx, r); err != nil {
 		return fmt.Errorf("multiraft: stopping replica %d of shard %d: %w", replica, shard, err)
 	}
-	// The request waits for a move between step workers, which a stalled disk can delay. It
-	// completes in the background if ctx ends first.
+	// The request takes no context, so it completes in the background if ctx ends first.
 	requested := make(chan error, 1)
 	go func() { requested <- r.stop() }()
 	var err error

@@ -15,6 +15,7 @@ import (
 type backgroundDisk struct {
 	*memory
 	background func() error
+	room       func()
 	syncErr    error
 	syncs      atomic.Int64
 }
@@ -28,7 +29,7 @@ func (m *backgroundDisk) Sync() error {
 
 // start runs the state machine as the only replica of shard 1, and applies one entry.
 func (m *backgroundDisk) start(t *testing.T) (*cluster, *replica) {
-	c := newTestCluster(t, 1, func(*Config) {})
+	c := newTestCluster(t, 1, func(cfg *Config) { cfg.Room = m.room })
 	n := c.nodes[0]
 	m.memory = &memory{disk: &disk{filepath.Join(n.dir, "background")}}
 	rc := ReplicaConfig{Shard: 1, Replica: n.id, Initial: map[uint64]uint64{n.id: n.id}, QuickFirstElection: true}
@@ -81,6 +82,40 @@ func TestSyncAfterAReceivedSnapshotIsNotDeferred(t *testing.T) {
 	require.NoError(t, r.host.logs.Load().SaveSnapshots(snapshotRecord(r)))
 	require.NoError(t, r.machine.Load().Sync())
 	require.EqualValues(t, 1, m.syncs.Load())
+}
+
+func TestSnapshotThatAReceivedOneHasOvertakenIsRejected(t *testing.T) {
+	c, r := (&backgroundDisk{background: func() error { return nil }}).start(t)
+	logs, own := &logDB{r.host.logs.Load(), r.host}, snapshotRecord(r)
+	c.propose(1, "second")
+	require.NoError(t, logs.Store.SaveSnapshots(snapshotRecord(r)))
+	require.ErrorIs(t, logs.SaveSnapshots(own), sm.ErrSnapshotStopped)
+}
+
+func TestSnapshotWaitsForDiskSpaceWithoutBlockingWrites(t *testing.T) {
+	var waiting atomic.Bool
+	space := make(chan struct{})
+	defer close(space)
+	c, r := (&backgroundDisk{background: func() error { return nil }, room: func() {
+		waiting.Store(true)
+		<-space
+	}}).start(t)
+	r.host.compactor.schedule(r)
+	eventually(t, "the snapshot waits", waiting.Load)
+	c.propose(1, "meanwhile")
+}
+
+// A failed sync leaves the same files as a crash during the sync: a snapshot without a record.
+func TestRestartReplaysTheLogAfterAnUnrecordedSnapshot(t *testing.T) {
+	c, r := (&backgroundDisk{background: func() error { return ErrBroken }, syncErr: ErrBroken}).start(t)
+	require.False(t, r.host.compactor.snapshot(r, 0))
+	n := c.nodes[0]
+	n.stop()
+	n.start()
+	n.run(ReplicaConfig{Shard: 1, Replica: n.id}) // this state machine is empty
+	c.propose(1, "second")
+	c.converged(1, []string{"first", "second"}, n)
+	require.NoError(t, n.host.RequestSnapshot(c.ctx(), 1, true, 0))
 }
 
 // snapshotRecord returns the record of a snapshot with data, at the replica's applied index.

@@ -13,7 +13,8 @@ import (
 // all memtable memory, so the background loop frees them.
 //
 // In the Go heap, freeing a spare saves no memory (see [pebblemem.FreeSpareMemtable]), and its
-// replacement creates garbage. There, spares are freed only if they would displace cached blocks.
+// replacement creates garbage. There, spares are kept while all memtables of the process, including
+// the Raft log's, fit in the memtable budget. Beyond that, they might displace cached blocks.
 
 // keepsSpares reports whether spare memtables should be left for Pebble to reuse.
 func (e *Engine) keepsSpares() bool {

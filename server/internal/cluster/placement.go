@@ -118,13 +118,19 @@ func (c *Cluster) openNode(store *mvcc.Store, replica uint64) (err error) {
 	return nil
 }
 
-// flushedMachine adds a Flush method to a state machine, so that it implements multiraft.Flusher.
+// flushedMachine lets the Raft host flush a state machine's store while it applies entries.
 type flushedMachine struct {
 	multiraft.StateMachine
 	store *mvcc.Store
 }
 
-var _ multiraft.Flusher = flushedMachine{}
+var (
+	_ multiraft.Flusher          = flushedMachine{}
+	_ multiraft.BackgroundSyncer = flushedMachine{}
+)
+
+// SyncInBackground flushes the store.
+func (m flushedMachine) SyncInBackground() error { return m.store.Flush() }
 
 // Flush flushes the store. It ignores the error, because a failed store reports the error again
 // when the next Raft entry is applied.
