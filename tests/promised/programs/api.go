@@ -372,6 +372,7 @@ func _[_ any]() {
 		HeatReport(*kvdpb.HeatReportRequest) *kvdpb.HeatReport
 	} = new(api.Server)
 	var _ = api.Server.HeatReport
+	var _ interface{ KVRequests() (int64, int64) } = new(api.Server)
 	var _ interface{ MemoryBytes() int64 } = new(api.Server)
 	var _ interface {
 		PaceReport(*kvdpb.PaceReportRequest) *kvdpb.PaceReport

@@ -175,6 +175,7 @@ func _[_ any]() {
 	var _ interface{ Campaign(uint64) error } = new(multiraft.Host)
 	var _ interface{ Close() } = new(multiraft.Host)
 	var _ = (*multiraft.Host).Copies
+	var _ interface{ DiskDelay() time.Duration } = new(multiraft.Host)
 	var _ interface{ EraseLogs(context.Context) error } = new(multiraft.Host)
 	var _ interface{ FlushLog() error } = new(multiraft.Host)
 	var _ interface{ HasReplica(uint64, uint64) bool } = new(multiraft.Host)

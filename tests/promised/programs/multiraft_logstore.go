@@ -140,6 +140,7 @@ func _[_ any]() {
 		CompactEntriesTo(uint64, uint64, uint64) (<-chan struct{}, error)
 	} = new(logstore.Store)
 	var _ interface{ DeniesVote(*raftpb.Message) bool } = new(logstore.Store)
+	var _ interface{ DiskDelay() time.Duration } = new(logstore.Store)
 	var _ interface{ Erase(context.Context) error } = new(logstore.Store)
 	var _ interface {
 		Extend([]logstore.Extension) error

@@ -101,6 +101,7 @@ func _[_ any]() {
 	var _ *func() version.Level = &new(placement.Config).Stamped
 	var _ *time.Time = &new(placement.Config).LastWrite
 	var _ *placement.ReadMode = &new(placement.Config).ReadMode
+	var _ *chan struct{} = &new(placement.Config).RenewalSlots
 	var _ *time.Duration = &new(placement.Config).Election
 	var _ *func() time.Duration = &new(placement.Config).Clock
 	var _ **zap.Logger = &new(placement.Config).Logger
@@ -415,12 +416,16 @@ func _[_ any]() {
 		HandOver(context.Context, uint64) error
 	} = new(placement.Node)
 	var _ interface{ HandleFrame(uint64, []byte) } = new(placement.Node)
+	var _ interface{ Hold(balance.Held) } = new(placement.Node)
 	var _ interface{ Learner() bool } = new(placement.Node)
 	var _ interface{ Leaves(uint64) bool } = new(placement.Node)
 	var _ interface {
 		Levels(context.Context) placement.Levels
 	} = new(placement.Node)
 	var _ interface{ ListedMembers() []*kvdpb.Member } = new(placement.Node)
+	var _ interface {
+		LocalClock() (ownership.Stamp, bool)
+	} = new(placement.Node)
 	var _ interface{ Machine() *placement.Machine } = new(placement.Node)
 	var _ interface{ Map() *clusterstate.Map } = new(placement.Node)
 	var _ = placement.Node.Map

@@ -12,9 +12,29 @@ import (
 // Balancer
 func _[_ any]() {
 	type _ = balance.Balancer
+	var _ interface{ Bottlenecks() []balance.Bottleneck } = new(balance.Balancer)
 	var _ interface {
 		Decide(balance.Observation) []balance.Decision
 	} = new(balance.Balancer)
+	var _ interface {
+		Held(balance.Observation) balance.Held
+	} = new(balance.Balancer)
+	var _ interface{ NeedsBoundaries() bool } = new(balance.Balancer)
+}
+
+// Bottleneck
+func _[_ any]() {
+	type _ = balance.Bottleneck
+	var _ *uint64 = &new(balance.Bottleneck).Member
+	var _ *string = &new(balance.Bottleneck).What
+	var _ = *new(balance.Bottleneck) == *new(balance.Bottleneck)
+}
+
+// Boundary
+func _[_ any]() {
+	type _ = balance.Boundary
+	var _ *[]byte = &new(balance.Boundary).Key
+	var _ *float64 = &new(balance.Boundary).Share
 }
 
 // Decision
@@ -23,7 +43,9 @@ func _[_ any]() {
 	var _ *balance.Kind = &new(balance.Decision).Kind
 	var _ *uint64 = &new(balance.Decision).Shard
 	var _ *[]byte = &new(balance.Decision).Key
+	var _ *[][]byte = &new(balance.Decision).MoreKeys
 	var _ *uint64 = &new(balance.Decision).Member
+	var _ *uint64 = &new(balance.Decision).From
 	var _ *uint64 = &new(balance.Decision).Right
 	var _ *string = &new(balance.Decision).Why
 }
@@ -36,6 +58,14 @@ func _[_ any]() {
 // HandOver
 func _[_ any]() {
 	const _ balance.Kind = balance.HandOver
+}
+
+// Held
+func _[_ any]() {
+	type _ = balance.Held
+	var _ = (*map[uint64]uint64)(new(balance.Held))
+	var _ interface{ Has(uint64, uint64) bool } = new(balance.Held)
+	var _ = balance.Held.Has
 }
 
 // Kind
@@ -51,12 +81,39 @@ func _[_ any]() {
 	var _ *bool = &new(balance.Member).Alive
 	var _ *float64 = &new(balance.Member).CPU
 	var _ *bool = &new(balance.Member).Full
+	var _ *bool = &new(balance.Member).Connected
+	var _ *float64 = &new(balance.Member).CPUs
+	var _ *float64 = &new(balance.Member).MachineCPU
+	var _ *float64 = &new(balance.Member).MachineCPUs
+	var _ *float64 = &new(balance.Member).Disk
+	var _ *float64 = &new(balance.Member).Requests
+	var _ *bool = &new(balance.Member).DirectClients
+	var _ *float64 = &new(balance.Member).OtherTenants
+	var _ *bool = &new(balance.Member).Yields
 	var _ = *new(balance.Member) == *new(balance.Member)
 }
 
 // Merge
 func _[_ any]() {
 	const _ balance.Kind = balance.Merge
+}
+
+// Move
+func _[_ any]() {
+	const _ balance.Kind = balance.Move
+}
+
+// Moves
+func _[_ any]() {
+	type _ = balance.Moves
+	var _ interface {
+		CanMove(uint64, uint64, uint64) bool
+		Reserve(uint64, uint64, uint64) bool
+	} = balance.Moves(nil)
+	var _ balance.Moves = interface {
+		CanMove(uint64, uint64, uint64) bool
+		Reserve(uint64, uint64, uint64) bool
+	}(nil)
 }
 
 // New
@@ -72,6 +129,7 @@ func _[_ any]() {
 	var _ *[]balance.Member = &new(balance.Observation).Members
 	var _ *[]balance.Shard = &new(balance.Observation).Shards
 	var _ *balance.Settings = &new(balance.Observation).Settings
+	var _ *balance.Moves = &new(balance.Observation).Moves
 }
 
 // Settings
@@ -92,6 +150,9 @@ func _[_ any]() {
 	var _ *int = &new(balance.Settings).MergesPerMin
 	var _ *int64 = &new(balance.Settings).MaxBytes
 	var _ *bool = &new(balance.Settings).MergeEmpty
+	var _ *bool = &new(balance.Settings).SplitOverloaded
+	var _ *int = &new(balance.Settings).MaxShards
+	var _ *int64 = &new(balance.Settings).UndoBytes
 	var _ = *new(balance.Settings) == *new(balance.Settings)
 }
 
@@ -114,6 +175,10 @@ func _[_ any]() {
 	var _ *float64 = &new(balance.Shard).CrossShard
 	var _ *[]byte = &new(balance.Shard).Middle
 	var _ *[]byte = &new(balance.Shard).Balanced
+	var _ *float64 = &new(balance.Shard).WriteBytes
+	var _ *bool = &new(balance.Shard).Unmeasured
+	var _ *[]balance.Boundary = &new(balance.Shard).Boundaries
+	var _ *string = &new(balance.Shard).Obstacle
 }
 
 // Split

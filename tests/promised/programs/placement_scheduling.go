@@ -5,6 +5,7 @@
 package programs
 
 import (
+	balance "github.com/kvd-io/kvd/placement/balance"
 	clusterstate "github.com/kvd-io/kvd/placement/clusterstate"
 	scheduling "github.com/kvd-io/kvd/placement/scheduling"
 	kvdpb "github.com/kvd-io/kvd/proto/kvdpb"
@@ -20,10 +21,20 @@ func _[_ any]() {
 	type _ = scheduling.Plan
 	var _ *func(uint64) bool = &new(scheduling.Plan).MayReturn
 	var _ = &new(scheduling.Plan).Space
+	var _ *balance.Held = &new(scheduling.Plan).Held
+	var _ interface {
+		CanMove(uint64, uint64, uint64) bool
+	} = new(scheduling.Plan)
 	var _ interface {
 		Decide(bool) []*kvdpb.PlacementCommand
 	} = new(scheduling.Plan)
 	var _ interface{ Even() bool } = new(scheduling.Plan)
+	var _ interface {
+		Reserve(uint64, uint64, uint64) bool
+	} = new(scheduling.Plan)
+	var _ interface {
+		Reserved(uint64) *kvdpb.PlacementCommand
+	} = new(scheduling.Plan)
 }
 
 // Schedule

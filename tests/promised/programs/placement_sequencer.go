@@ -293,6 +293,9 @@ func _[_ any]() {
 		Try(int64, uint64) (ownership.Grant, bool, error)
 	} = new(sequencer.Sequencer)
 	var _ interface {
+		UnconfirmedClock() (ownership.Stamp, bool)
+	} = new(sequencer.Sequencer)
+	var _ interface {
 		WaitOut(uint64) (time.Duration, sequencer.Phase)
 	} = new(sequencer.Sequencer)
 	var _ interface{ Watchful() bool } = new(sequencer.Sequencer)

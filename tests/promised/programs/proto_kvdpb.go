@@ -2054,12 +2054,14 @@ func _[_ any]() {
 	var _ *int64 = &new(kvdpb.FeedEvent).Version
 	var _ *int64 = &new(kvdpb.FeedEvent).Lease
 	var _ **kvdpb.FeedValue = &new(kvdpb.FeedEvent).Prev
+	var _ *int64 = &new(kvdpb.FeedEvent).RevisionEvents
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.FeedEvent)
 	var _ interface{ GetCreate() int64 } = new(kvdpb.FeedEvent)
 	var _ interface{ GetKey() []byte } = new(kvdpb.FeedEvent)
 	var _ interface{ GetLease() int64 } = new(kvdpb.FeedEvent)
 	var _ interface{ GetPrev() *kvdpb.FeedValue } = new(kvdpb.FeedEvent)
 	var _ interface{ GetRevision() int64 } = new(kvdpb.FeedEvent)
+	var _ interface{ GetRevisionEvents() int64 } = new(kvdpb.FeedEvent)
 	var _ interface{ GetSub() int64 } = new(kvdpb.FeedEvent)
 	var _ interface{ GetTombstone() bool } = new(kvdpb.FeedEvent)
 	var _ interface{ GetValue() []byte } = new(kvdpb.FeedEvent)
@@ -3511,6 +3513,32 @@ func _[_ any]() {
 	var _ interface{ String() string } = new(kvdpb.HostFacts)
 }
 
+// HostLoad
+func _[_ any]() {
+	type _ = kvdpb.HostLoad
+	var _ *int64 = &new(kvdpb.HostLoad).CpuMicros
+	var _ *float64 = &new(kvdpb.HostLoad).CpuLimit
+	var _ *uint32 = &new(kvdpb.HostLoad).MachineCpus
+	var _ *int64 = &new(kvdpb.HostLoad).MachineBusyTicks
+	var _ *int64 = &new(kvdpb.HostLoad).MachineTicks
+	var _ *int64 = &new(kvdpb.HostLoad).DiskDelayMicros
+	var _ *float64 = &new(kvdpb.HostLoad).OtherTenants
+	var _ *bool = &new(kvdpb.HostLoad).Yields
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.HostLoad)
+	var _ interface{ GetCpuLimit() float64 } = new(kvdpb.HostLoad)
+	var _ interface{ GetCpuMicros() int64 } = new(kvdpb.HostLoad)
+	var _ interface{ GetDiskDelayMicros() int64 } = new(kvdpb.HostLoad)
+	var _ interface{ GetMachineBusyTicks() int64 } = new(kvdpb.HostLoad)
+	var _ interface{ GetMachineCpus() uint32 } = new(kvdpb.HostLoad)
+	var _ interface{ GetMachineTicks() int64 } = new(kvdpb.HostLoad)
+	var _ interface{ GetOtherTenants() float64 } = new(kvdpb.HostLoad)
+	var _ interface{ GetYields() bool } = new(kvdpb.HostLoad)
+	var _ interface{ ProtoMessage() } = new(kvdpb.HostLoad)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.HostLoad)
+	var _ interface{ Reset() } = new(kvdpb.HostLoad)
+	var _ interface{ String() string } = new(kvdpb.HostLoad)
+}
+
 // InsightsClient
 func _[_ any]() {
 	type _ = kvdpb.InsightsClient
@@ -4421,6 +4449,20 @@ func _[_ any]() {
 	const _ = kvdpb.Limits_Share_FullMethodName
 }
 
+// LoadBoundary
+func _[_ any]() {
+	type _ = kvdpb.LoadBoundary
+	var _ *[]byte = &new(kvdpb.LoadBoundary).Key
+	var _ *float64 = &new(kvdpb.LoadBoundary).Share
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.LoadBoundary)
+	var _ interface{ GetKey() []byte } = new(kvdpb.LoadBoundary)
+	var _ interface{ GetShare() float64 } = new(kvdpb.LoadBoundary)
+	var _ interface{ ProtoMessage() } = new(kvdpb.LoadBoundary)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.LoadBoundary)
+	var _ interface{ Reset() } = new(kvdpb.LoadBoundary)
+	var _ interface{ String() string } = new(kvdpb.LoadBoundary)
+}
+
 // LoadReport
 func _[_ any]() {
 	type _ = kvdpb.LoadReport
@@ -4431,13 +4473,19 @@ func _[_ any]() {
 	var _ *int64 = &new(kvdpb.LoadReport).DiskBytes
 	var _ *int64 = &new(kvdpb.LoadReport).QuotaBytes
 	var _ *float64 = &new(kvdpb.LoadReport).CpuLimit
+	var _ **kvdpb.HostLoad = &new(kvdpb.LoadReport).Host
+	var _ *int64 = &new(kvdpb.LoadReport).ClientRequests
+	var _ *int64 = &new(kvdpb.LoadReport).RouteQueries
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.LoadReport)
+	var _ interface{ GetClientRequests() int64 } = new(kvdpb.LoadReport)
 	var _ interface{ GetCpuLimit() float64 } = new(kvdpb.LoadReport)
 	var _ interface{ GetCpuMicros() int64 } = new(kvdpb.LoadReport)
 	var _ interface{ GetCpus() uint32 } = new(kvdpb.LoadReport)
 	var _ interface{ GetDiskBytes() int64 } = new(kvdpb.LoadReport)
+	var _ interface{ GetHost() *kvdpb.HostLoad } = new(kvdpb.LoadReport)
 	var _ interface{ GetIncarnation() uint64 } = new(kvdpb.LoadReport)
 	var _ interface{ GetQuotaBytes() int64 } = new(kvdpb.LoadReport)
+	var _ interface{ GetRouteQueries() int64 } = new(kvdpb.LoadReport)
 	var _ interface{ GetShards() []*kvdpb.ShardLoad } = new(kvdpb.LoadReport)
 	var _ interface{ ProtoMessage() } = new(kvdpb.LoadReport)
 	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.LoadReport)
@@ -4450,8 +4498,10 @@ func _[_ any]() {
 	type _ = kvdpb.LoadRequest
 	var _ *int64 = &new(kvdpb.LoadRequest).SplitBytes
 	var _ *int64 = &new(kvdpb.LoadRequest).MaxBytes
+	var _ *bool = &new(kvdpb.LoadRequest).Sample
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.LoadRequest)
 	var _ interface{ GetMaxBytes() int64 } = new(kvdpb.LoadRequest)
+	var _ interface{ GetSample() bool } = new(kvdpb.LoadRequest)
 	var _ interface{ GetSplitBytes() int64 } = new(kvdpb.LoadRequest)
 	var _ interface{ ProtoMessage() } = new(kvdpb.LoadRequest)
 	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.LoadRequest)
@@ -4589,9 +4639,11 @@ func _[_ any]() {
 	var _ *[]uint64 = &new(kvdpb.MemberReport).CopyingShards
 	var _ *[]*kvdpb.ReplicaCopy = &new(kvdpb.MemberReport).Copies
 	var _ *[]uint64 = &new(kvdpb.MemberReport).UncheckedShards
+	var _ *[]string = &new(kvdpb.MemberReport).Bottlenecks
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.MemberReport)
 	var _ interface{ GetAbsences() []*kvdpb.Absence } = new(kvdpb.MemberReport)
 	var _ interface{ GetArchiver() *kvdpb.ArchiverReport } = new(kvdpb.MemberReport)
+	var _ interface{ GetBottlenecks() []string } = new(kvdpb.MemberReport)
 	var _ interface {
 		GetCertificates() []*kvdpb.CertificateLife
 	} = new(kvdpb.MemberReport)
@@ -8945,16 +8997,22 @@ func _[_ any]() {
 	var _ *int64 = &new(kvdpb.ShardLoad).CrossShard
 	var _ *int64 = &new(kvdpb.ShardLoad).TotalBytes
 	var _ *bool = &new(kvdpb.ShardLoad).Empty
+	var _ *int64 = &new(kvdpb.ShardLoad).WrittenBytes
+	var _ *[]*kvdpb.LoadBoundary = &new(kvdpb.ShardLoad).Boundaries
+	var _ *string = &new(kvdpb.ShardLoad).Obstacle
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.ShardLoad)
 	var _ interface{ GetBalanced() []byte } = new(kvdpb.ShardLoad)
+	var _ interface{ GetBoundaries() []*kvdpb.LoadBoundary } = new(kvdpb.ShardLoad)
 	var _ interface{ GetBytes() int64 } = new(kvdpb.ShardLoad)
 	var _ interface{ GetCrossShard() int64 } = new(kvdpb.ShardLoad)
 	var _ interface{ GetEmpty() bool } = new(kvdpb.ShardLoad)
 	var _ interface{ GetMiddle() []byte } = new(kvdpb.ShardLoad)
+	var _ interface{ GetObstacle() string } = new(kvdpb.ShardLoad)
 	var _ interface{ GetReads() int64 } = new(kvdpb.ShardLoad)
 	var _ interface{ GetShard() uint64 } = new(kvdpb.ShardLoad)
 	var _ interface{ GetTotalBytes() int64 } = new(kvdpb.ShardLoad)
 	var _ interface{ GetWrites() int64 } = new(kvdpb.ShardLoad)
+	var _ interface{ GetWrittenBytes() int64 } = new(kvdpb.ShardLoad)
 	var _ interface{ ProtoMessage() } = new(kvdpb.ShardLoad)
 	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.ShardLoad)
 	var _ interface{ Reset() } = new(kvdpb.ShardLoad)
@@ -10311,8 +10369,10 @@ func _[_ any]() {
 	var _ *[]*kvdpb.MemberRemoval = &new(kvdpb.StatusResponse).Removals
 	var _ *uint64 = &new(kvdpb.StatusResponse).Incarnation
 	var _ **kvdpb.StoreCapacity = &new(kvdpb.StatusResponse).Capacity
+	var _ *[]string = &new(kvdpb.StatusResponse).Bottlenecks
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.StatusResponse)
 	var _ interface{ GetAlarms() []*kvdpb.Alarm } = new(kvdpb.StatusResponse)
+	var _ interface{ GetBottlenecks() []string } = new(kvdpb.StatusResponse)
 	var _ interface{ GetBusiestClients() []*kvdpb.ClientTraffic } = new(kvdpb.StatusResponse)
 	var _ interface{ GetBusiestPrefixes() []*kvdpb.PrefixTraffic } = new(kvdpb.StatusResponse)
 	var _ interface{ GetBusiestShards() []*kvdpb.ShardTraffic } = new(kvdpb.StatusResponse)

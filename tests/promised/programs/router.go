@@ -186,6 +186,7 @@ func _[_ any]() {
 	var _ *uint64 = &new(router.RangeStats).Owned
 	var _ *uint64 = &new(router.RangeStats).Copied
 	var _ *uint64 = &new(router.RangeStats).Asked
+	var _ *uint64 = &new(router.RangeStats).FollowerGets
 	var _ = *new(router.RangeStats) == *new(router.RangeStats)
 }
 

@@ -65,6 +65,7 @@ func _[_ any]() {
 	var _ *func() []*kvdpb.CertificateLife = &new(condition.Config).Certificates
 	var _ *func() int = &new(condition.Config).Damaged
 	var _ *func() []*kvdpb.SchedulerDecision = &new(condition.Config).Decisions
+	var _ *func() []string = &new(condition.Config).Bottlenecks
 	var _ *func(int) ([]*kvdpb.PrefixTraffic, []*kvdpb.ClientTraffic) = &new(condition.Config).Busiest
 	var _ *func() *kvdpb.Work = &new(condition.Config).Work
 	var _ *func() []peer.Status = &new(condition.Config).Peers

@@ -15,6 +15,7 @@ import (
 	manager "github.com/kvd-io/kvd/shard/manager"
 	zap "go.uber.org/zap"
 	grpc "google.golang.org/grpc"
+	time "time"
 )
 
 // Balancer
@@ -22,8 +23,12 @@ func _[_ any]() {
 	type _ = operations.Balancer
 	var _ *kvdpb.UnimplementedLoadsServer = &new(operations.Balancer).UnimplementedLoadsServer
 	var _ interface {
+		CountClients(func() (all int64, routeQueries int64))
+	} = new(operations.Balancer)
+	var _ interface {
 		MoveLeader(context.Context, *kvdpb.MoveLeaderRequest) (*kvdpb.MoveLeaderResponse, error)
 	} = new(operations.Balancer)
+	var _ interface{ Needed() bool } = new(operations.Balancer)
 	var _ interface {
 		Pass(context.Context, *kvdpb.RebalanceRequest) (*kvdpb.RebalanceResponse, error)
 	} = new(operations.Balancer)
@@ -48,6 +53,9 @@ func _[_ any]() {
 	var _ *func(context.Context, []uint64) error = &new(operations.Config).Room
 	var _ *func() (int64, bool) = &new(operations.Config).FreeBytes
 	var _ *int64 = &new(operations.Config).QuotaBytes
+	var _ *func() time.Duration = &new(operations.Config).DiskDelay
+	var _ *func(float64) (float64, bool) = &new(operations.Config).Share
+	var _ *func() uint64 = &new(operations.Config).MaxShards
 	var _ *bool = &new(operations.Config).Tenant
 	var _ **zap.Logger = &new(operations.Config).Logger
 }
@@ -66,6 +74,7 @@ func _[_ any]() {
 func _[_ any]() {
 	type _ = operations.Operations
 	var _ interface{ Balancer() *operations.Balancer } = new(operations.Operations)
+	var _ interface{ Bottlenecks() []string } = new(operations.Operations)
 	var _ interface {
 		Cancel(context.Context, uint64) (string, error)
 	} = new(operations.Operations)

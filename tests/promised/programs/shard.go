@@ -269,6 +269,7 @@ func _[_ any]() {
 	var _ *int64 = &new(shard.Load).Bytes
 	var _ *int64 = &new(shard.Load).Reads
 	var _ *int64 = &new(shard.Load).Writes
+	var _ *int64 = &new(shard.Load).WrittenBytes
 	var _ *int64 = &new(shard.Load).TotalBytes
 	var _ *bool = &new(shard.Load).Empty
 	var _ *int64 = &new(shard.Load).CrossShard
@@ -561,6 +562,7 @@ func _[_ any]() {
 	} = new(shard.Replica)
 	var _ interface{ Prepare() error } = new(shard.Replica)
 	var _ interface{ PrepareSnapshot() (any, error) } = new(shard.Replica)
+	var _ interface{ Reads() int64 } = new(shard.Replica)
 	var _ interface {
 		RecoverFromSnapshot(io.Reader, <-chan struct{}) error
 	} = new(shard.Replica)
@@ -572,6 +574,9 @@ func _[_ any]() {
 	} = new(shard.Replica)
 	var _ interface {
 		Resolve(context.Context, int64) (shard.Resolved, error)
+	} = new(shard.Replica)
+	var _ interface {
+		SampleRequests(bool) ([]*kvdpb.LoadBoundary, string)
 	} = new(shard.Replica)
 	var _ interface {
 		SaveSnapshot(any, io.Writer, <-chan struct{}) error

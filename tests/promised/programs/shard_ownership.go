@@ -81,6 +81,17 @@ func _[_ any]() {
 	var _ func(time.Duration, version.Level) uint32 = ownership.LeaseMillis
 }
 
+// LocalClock
+func _[_ any]() {
+	type _ = ownership.LocalClock
+	var _ interface {
+		LocalClock() (ownership.Stamp, bool)
+	} = ownership.LocalClock(nil)
+	var _ ownership.LocalClock = interface {
+		LocalClock() (ownership.Stamp, bool)
+	}(nil)
+}
+
 // MaxOverlap
 func _[_ any]() {
 	const _ = ownership.MaxOverlap

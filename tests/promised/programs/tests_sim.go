@@ -33,6 +33,7 @@ func _[_ any]() {
 	var _ *float64 = &new(sim.Config).Bandwidth
 	var _ *float64 = &new(sim.Config).Noise
 	var _ *float64 = &new(sim.Config).WriteCPU
+	var _ *sim.Machines = &new(sim.Config).Machines
 	var _ *time.Duration = &new(sim.Config).Sample
 }
 
@@ -70,6 +71,17 @@ func _[_ any]() {
 	var _ *float64 = &new(sim.Load).Centre
 	var _ *float64 = &new(sim.Load).Width
 	var _ = *new(sim.Load) == *new(sim.Load)
+}
+
+// Machines
+func _[_ any]() {
+	type _ = sim.Machines
+	var _ *[]float64 = &new(sim.Machines).CPUs
+	var _ *[]float64 = &new(sim.Machines).Speed
+	var _ *float64 = &new(sim.Machines).FollowerShare
+	var _ *float64 = &new(sim.Machines).GatewayCPU
+	var _ *float64 = &new(sim.Machines).WriteDisk
+	var _ *bool = &new(sim.Machines).Throttle
 }
 
 // Mark
@@ -145,6 +157,7 @@ func _[_ any]() {
 	var _ *float64 = &new(sim.Sample).Largest
 	var _ *float64 = &new(sim.Sample).SequencerCPU
 	var _ *float64 = &new(sim.Sample).MaxCPU
+	var _ *float64 = &new(sim.Sample).Served
 	var _ *int = &new(sim.Sample).Strayed
 	var _ *sim.Counts = &new(sim.Sample).Counts
 	var _ = *new(sim.Sample) == *new(sim.Sample)
