@@ -15,7 +15,7 @@ func powerOffWhileShrinking(s *spread) {
 	stays, leaves := s.members[0], s.members[1]
 	var removal sync.WaitGroup
 	removal.Go(func() { s.remove(stays, leaves) })
-	stays.Await(whole.Sync, 1+s.rng.IntN(24), failoverTimeout)
+	stays.Await(whole.Sync, 1+s.rng.IntN(96), failoverTimeout)
 	s.Note("FAULT slow-disk-power-loss: %s", stays.Name)
 	stays.SyncDelay = time.Second
 	time.Sleep(between(s.rng, time.Millisecond, 50*time.Millisecond))
