@@ -153,9 +153,9 @@ func (b *Balancer) unsettled(o Observation) map[uint64]bool {
 	return members
 }
 
-// Held lists the replicas that the balancer has placed by load, and that must not be moved merely
-// to even out the members' replica counts. It maps a shard to the member with such a replica, or to
-// 0 for all its replicas. Shard 0 stands for all shards.
+// Held lists the replicas that must not be moved merely to even out the members' replica counts,
+// because of load or transactions. It maps a shard to the member with such a replica, or to 0 for
+// all its replicas. Shard 0 stands for all shards.
 type Held map[uint64]uint64
 
 // Has reports whether a shard's replica on a member is held.
@@ -168,6 +168,12 @@ func (h Held) Has(shard, member uint64) bool {
 // Held returns the replicas that are held after the last call of Decide, which received o.
 func (b *Balancer) Held(o Observation) Held {
 	held := Held{}
+	for _, s := range o.Shards {
+		// Without its replica there, the shard would get another owner than the other shards.
+		if b.isTransactional(s) && o.Settings.OwnersFollow && sequencerCanOwn(o, s) {
+			held[s.ID] = o.Sequencer
+		}
+	}
 	for id, p := range b.placed {
 		if p.spread && b.decided[id] == Split {
 			held[0] = 0 // the IDs of the pieces are not known yet

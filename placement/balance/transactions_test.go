@@ -36,3 +36,26 @@ func TestShardsWithCrossShardTransactionsKeepOwnersOnOneMember(t *testing.T) {
 	require.EqualValues(t, 3, c.Shards[5].Owner, "an operator's choice stays")
 	require.Empty(t, c.run(b, time.Hour))
 }
+
+func TestSequencerKeepsReplicasOfShardsWithCrossShardTransactions(t *testing.T) {
+	c, b := newCluster(3, defaults), New()
+	for range 2 {
+		c.add(1, 10, 400)
+	}
+	used, other := c.Shards[0].ID, c.Shards[1].ID
+	c.Shards[0].CrossShard = 100
+	c.run(b, time.Minute)
+	c.Shards[0].CrossShard = 0
+	c.run(b, time.Minute)
+	held := b.Held(c.Observation)
+	require.True(t, held.Has(used, c.Sequencer))
+	require.False(t, held.Has(used, 2), "the other replicas still move to new members")
+	require.False(t, held.Has(other, c.Sequencer))
+
+	spread := c.Observation
+	spread.Settings.OwnersFollow = false
+	require.Empty(t, b.Held(spread))
+
+	c.run(b, transactionalFor)
+	require.Empty(t, b.Held(c.Observation))
+}
