@@ -33,6 +33,8 @@ type shardClient struct {
 	links  *link.Set
 	flight sync.Pool
 	tasks  *tasks
+	// execute passes a request to an executor on this member.
+	execute func(executor, *shard.Request)
 	// batchers maps a shard's ID to its *getBatcher. followerGets counts the gets that they served.
 	batchers     sync.Map
 	followerGets atomic.Uint64
@@ -316,7 +318,7 @@ func (sc *shardClient) tryLocal(ctx context.Context, f *flight, q *op, rep execu
 	if q.write {
 		req.Writer = auth.Writer(ctx)
 	}
-	rep.Do(req)
+	sc.execute(rep, req)
 	select {
 	case <-c.Done:
 		return result{Result: c.Res}, c.Err

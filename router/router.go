@@ -52,6 +52,7 @@ func New(cfg Config) (*Router, error) {
 			Timeout: cfg.RequestTimeout, Election: cfg.Election,
 		})
 	}
+	r.shardClient.execute = r.txns.execute
 	r.server = peerServer{cfg: &r.cfg, tasks: r.tasks, txns: r.txns}
 	if cfg.ResolveInterval > 0 {
 		r.tasks.run(r.stale.refreshResolved)

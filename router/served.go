@@ -93,7 +93,7 @@ func (p *peerServer) request(l *link.Link, frame []byte) error {
 	}
 	s.req.Done = s.done
 	s.admit(rep, m, len(f.Body))
-	rep.Do(&s.req)
+	p.txns.execute(rep, &s.req)
 	return nil
 }
 

@@ -38,10 +38,14 @@ type groupWorld struct {
 	*world
 	// large makes the transaction unfit for evaluation in a group.
 	large bool
+	// resume, if set, delays all requests for revisions until it is closed.
+	resume chan struct{}
 
 	state sync.Mutex
 	// stageErrors are the results of the first Stage steps in shard 100.
 	stageErrors []error
+	// acquireStatus is what the Acquire step reports for each transaction.
+	acquireStatus kvdpb.GroupTxnReply_Status
 	// auths has the auth version of each group, and batch is the last part that was staged.
 	auths []uint64
 	batch command.Batch
@@ -55,7 +59,14 @@ type groupSequencer struct {
 
 func (groupSequencer) TryCurrent() (ownership.Grant, bool) { return ownership.Grant{}, false }
 
+func (s groupSequencer) Current(context.Context) (ownership.Grant, error) {
+	return ownership.Grant{First: int64(s.member)}, nil
+}
+
 func (s groupSequencer) Allocate(_ context.Context, _ int, auth uint64) (ownership.Grant, error) {
+	if s.w.resume != nil {
+		<-s.w.resume
+	}
 	s.w.state.Lock()
 	defer s.w.state.Unlock()
 	s.w.auths = append(s.w.auths, auth)
@@ -83,7 +94,9 @@ func (w *groupWorld) respond(d *kvdpb.Descriptor, m *kvdpb.PartRequest) (reply *
 	reply = &kvdpb.PartReply{FirstKey: d.Start, Values: []*kvdpb.PartValue{{}}}
 	switch {
 	case m.GetAcquire() != nil:
-		reply.Txns = []*kvdpb.GroupTxnReply{{}}
+		for range m.GetAcquire().Txns {
+			reply.Txns = append(reply.Txns, &kvdpb.GroupTxnReply{Status: w.acquireStatus})
+		}
 	case m.GetStage() != nil && d.Shard == 100 && len(w.stageErrors) > 0:
 		err, w.stageErrors = w.stageErrors[0], w.stageErrors[1:]
 	case m.GetStage() != nil:

@@ -100,6 +100,7 @@ type Coordinator struct {
 	// Consecutive IDs keep a store's records together, which makes writing them cheaper.
 	idPrefix [8]byte
 	lastID   atomic.Uint64
+	pending  pendingKeys
 
 	mu struct {
 		sync.Mutex
@@ -129,7 +130,7 @@ func New(cfg Config) *Coordinator {
 	_, _ = rand.Read(random[:])
 	c := &Coordinator{cfg: cfg, idPrefix: [8]byte(random[:8])}
 	c.lastID.Store(binary.BigEndian.Uint64(random[8:]))
-	c.mu.busy = map[uint64]time.Time{}
+	c.mu.busy, c.pending.counts = map[uint64]time.Time{}, map[uint64]int{}
 	return c
 }
 

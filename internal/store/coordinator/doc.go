@@ -60,6 +60,10 @@
 //   - A shard that fails or does not respond is left out, with its transactions. No group uses it
 //     again until it has answered a probe.
 //
+// Groups and single-shard writes of the same keys would take turns. So the owner's router submits
+// such writes too, if the coordinator is on its member (pending.go). Only cross-shard transactions
+// that can make progress attract them, so they return to their own path when those end or stall.
+//
 // A remote owner reads in advance whatever a transaction may need, if that is little. A local one
 // reads values and ranges on demand. A transaction that needs too much fails with [ErrLarge]. The
 // router latches and evaluates it alone, and submits its effects, which then join a group.

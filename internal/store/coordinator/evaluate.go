@@ -48,6 +48,7 @@ func (g *group) evaluate() {
 			g.c.fail(x, ErrRetry)
 		case status == kvdpb.GroupTxnReply_BLOCKED:
 			x.leaveSet()
+			g.c.untrack(x)
 			blocked = append(blocked, x)
 		case status == kvdpb.GroupTxnReply_UNREGISTERED:
 			x.leaveSet()

@@ -88,6 +88,8 @@ func withCluster(t *testing.T, test func(*testing.T, *cluster)) {
 		assert.Zero(t, f.c.mu.admitted)
 		assert.Zero(t, f.c.mu.admittedBytes)
 		assert.Empty(t, f.c.mu.busy)
+		assert.Empty(t, f.c.pending.counts)
+		assert.Zero(t, f.c.pending.total.Load())
 		assert.False(t, f.c.mu.latching || f.c.mu.ticking || f.c.mu.dispatching)
 		assert.Empty(t, f.held)
 	})

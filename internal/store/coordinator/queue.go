@@ -37,6 +37,10 @@ func (c *Coordinator) admit(x *txn) {
 	}
 	// One transaction with bulk deletes in many shards must leave room for others.
 	x.size, x.began = min(x.size, maxPartBytes), time.Now()
+	var written []uint64
+	if len(x.parts) > 1 {
+		written = appendWrittenKeys(make([]uint64, 0, len(x.parts)), x.req)
+	}
 	c.mu.Lock()
 	if c.mu.admitted >= maxAdmitted || c.mu.admittedBytes+x.size > maxAdmittedBytes {
 		c.mu.Unlock()
@@ -48,7 +52,12 @@ func (c *Coordinator) admit(x *txn) {
 	c.mu.admittedBytes += x.size
 	c.mu.arrivals++
 	x.arrival, c.mu.queue = c.mu.arrivals, append(c.mu.queue, x)
-	if busy, _ := c.busyLocked(x, x.began); busy {
+	busy, stalled := c.busyLocked(x, x.began)
+	if !stalled {
+		x.tracked = written
+		c.pending.add(written, 1)
+	}
+	if busy {
 		c.tickLaterLocked()
 	} else {
 		c.wakeLocked()
@@ -58,6 +67,7 @@ func (c *Coordinator) admit(x *txn) {
 // finish sends a transaction's response.
 func (c *Coordinator) finish(x *txn, response *pb.TxnResponse, revision int64, err error) {
 	x.leaveSet()
+	c.untrack(x)
 	if err != nil && x.discard != nil {
 		x.discard()
 	}
@@ -210,6 +220,9 @@ func (c *Coordinator) selectLocked(g *group, mayAdd func(shard uint64) bool) (dr
 			full = true
 		}
 		_, stalled := c.busyLocked(x, now)
+		if stalled {
+			c.untrack(x)
+		}
 		for i := 0; i < len(x.parts) && !stalled; i++ {
 			// In the group's own shards, x has to wait for the group however many others join.
 			if shard := x.parts[i].desc.Shard; g.byID[shard] == nil {

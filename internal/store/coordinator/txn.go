@@ -28,6 +28,8 @@ type txn struct {
 	set       *latchSet
 	// missingLeases lists the leases of req that do not exist.
 	missingLeases []int64
+	// tracked lists what the transaction has added to Coordinator.pending.
+	tracked []uint64
 
 	arrival uint64
 	began   time.Time

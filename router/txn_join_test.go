@@ -1,0 +1,72 @@
+package router
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"testing"
+	"testing/synctest"
+
+	"github.com/stretchr/testify/assert"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/version"
+)
+
+type withHeader interface{ GetHeader() *pb.ResponseHeader }
+
+func TestCompetingWriteJoinsTheNextGroup(t *testing.T) {
+	const replicaRevision = 1000
+	writes := map[string]func(context.Context, *Router, string) (withHeader, error){
+		"put": func(ctx context.Context, r *Router, key string) (withHeader, error) {
+			return r.Put(ctx, &pb.PutRequest{Key: []byte(key)})
+		},
+		"delete": func(ctx context.Context, r *Router, key string) (withHeader, error) {
+			return r.DeleteRange(ctx, &pb.DeleteRangeRequest{Key: []byte(key)})
+		},
+		"txn": func(ctx context.Context, r *Router, key string) (withHeader, error) {
+			return r.Txn(ctx, &pb.TxnRequest{Success: []*pb.RequestOp{op1(key)}})
+		},
+	}
+	for _, c := range []struct {
+		level   version.Level
+		gateway uint64
+		key     string
+		status  kvdpb.GroupTxnReply_Status
+		joins   bool
+	}{
+		{level: version.Level9, gateway: byOwner, key: "a", joins: true},
+		{level: version.Level9, gateway: 3, key: "a", joins: true},
+		{level: version.Level9, gateway: 3, key: "b"},
+		{level: version.Level9, gateway: 3, key: "a", status: kvdpb.GroupTxnReply_LOST},
+		{level: version.Level8, gateway: 3, key: "a"},
+	} {
+		for name, write := range writes {
+			t.Run(fmt.Sprintf("%s %+v", name, c), func(t *testing.T) {
+				withGroups(t, c.level, func(t *testing.T, w *groupWorld) {
+					w.resume, w.rev = make(chan struct{}), replicaRevision
+					var wg sync.WaitGroup
+					defer wg.Wait()
+					wg.Go(func() {
+						_, err := w.member(3).router.Txn(t.Context(), &pb.TxnRequest{Success: []*pb.RequestOp{op1("z"), op1("a")}})
+						assert.NoError(t, err)
+					})
+					synctest.Wait()
+					w.acquireStatus = c.status
+					wg.Go(func() {
+						resp, err := write(t.Context(), w.member(c.gateway).router, c.key)
+						assert.NoError(t, err)
+						if revision := resp.GetHeader().GetRevision(); c.joins {
+							assert.EqualValues(t, byOwner, revision)
+						} else {
+							assert.GreaterOrEqual(t, revision, int64(replicaRevision))
+						}
+					})
+					synctest.Wait()
+					close(w.resume)
+				})
+			})
+		}
+	}
+}
