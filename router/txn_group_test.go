@@ -44,8 +44,6 @@ type groupWorld struct {
 	state sync.Mutex
 	// stageErrors are the results of the first Stage steps in shard 100.
 	stageErrors []error
-	// acquireStatus is what the Acquire step reports for each transaction.
-	acquireStatus kvdpb.GroupTxnReply_Status
 	// auths has the auth version of each group, and batch is the last part that was staged.
 	auths []uint64
 	batch command.Batch
@@ -58,10 +56,6 @@ type groupSequencer struct {
 }
 
 func (groupSequencer) TryCurrent() (ownership.Grant, bool) { return ownership.Grant{}, false }
-
-func (s groupSequencer) Current(context.Context) (ownership.Grant, error) {
-	return ownership.Grant{First: int64(s.member)}, nil
-}
 
 func (s groupSequencer) Allocate(_ context.Context, _ int, auth uint64) (ownership.Grant, error) {
 	if s.w.resume != nil {
@@ -95,7 +89,7 @@ func (w *groupWorld) respond(d *kvdpb.Descriptor, m *kvdpb.PartRequest) (reply *
 	switch {
 	case m.GetAcquire() != nil:
 		for range m.GetAcquire().Txns {
-			reply.Txns = append(reply.Txns, &kvdpb.GroupTxnReply{Status: w.acquireStatus})
+			reply.Txns = append(reply.Txns, &kvdpb.GroupTxnReply{})
 		}
 	case m.GetStage() != nil && d.Shard == 100 && len(w.stageErrors) > 0:
 		err, w.stageErrors = w.stageErrors[0], w.stageErrors[1:]

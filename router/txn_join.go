@@ -7,15 +7,16 @@ import (
 
 	"github.com/kvd-io/kvd/internal/store/coordinator"
 	"github.com/kvd-io/kvd/shard"
+	"github.com/kvd-io/kvd/shard/eval"
 )
 
 // execute passes a request to its executor. However, a single-shard write joins a commit group if
 // it competes for a key with this member's cross-shard transactions.
 func (x *transactions) execute(to executor, req *shard.Request) {
-	if rep, ok := to.(Replica); ok && x.coordinator != nil {
+	if x.coordinator != nil && to != executor(x) {
 		if txn := x.competing(req); txn != nil && x.groupsAll() {
-			if owner, _ := rep.Owner(); owner == x.shardClient.cfg.Member {
-				x.join(rep, req, txn)
+			if owner, _ := x.soleOwner(eval.Spans(txn)); owner == x.shardClient.cfg.Member {
+				x.join(to, req, txn)
 				return
 			}
 		}
@@ -38,7 +39,7 @@ func (x *transactions) competing(req *shard.Request) *pb.TxnRequest {
 
 // join commits txn, which is equivalent to req, in a group. If no group can take it, it has not
 // been written, and the replica executes req as usual.
-func (x *transactions) join(rep Replica, req *shard.Request, txn *pb.TxnRequest) {
+func (x *transactions) join(rep executor, req *shard.Request, txn *pb.TxnRequest) {
 	done := func(resp *pb.TxnResponse, revision int64, err error) {
 		switch {
 		case err == nil:
@@ -51,7 +52,7 @@ func (x *transactions) join(rep Replica, req *shard.Request, txn *pb.TxnRequest)
 			req.Done(nil, err)
 		}
 	}
-	x.coordinator.Submit(coordinator.Request{Ctx: req.Ctx, Auth: req.Auth, Writer: req.Writer, Done: done}, txn)
+	x.coordinator.Join(coordinator.Request{Ctx: req.Ctx, Auth: req.Auth, Writer: req.Writer, Done: done}, txn)
 }
 
 // replyFromTxn converts the response to a transaction that competing has returned for req.

@@ -10,7 +10,6 @@ import (
 	"github.com/stretchr/testify/assert"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/version"
 )
 
@@ -33,14 +32,14 @@ func TestCompetingWriteJoinsTheNextGroup(t *testing.T) {
 		level   version.Level
 		gateway uint64
 		key     string
-		status  kvdpb.GroupTxnReply_Status
+		txns    int
 		joins   bool
 	}{
-		{level: version.Level9, gateway: byOwner, key: "a", joins: true},
-		{level: version.Level9, gateway: 3, key: "a", joins: true},
-		{level: version.Level9, gateway: 3, key: "b"},
-		{level: version.Level9, gateway: 3, key: "a", status: kvdpb.GroupTxnReply_LOST},
-		{level: version.Level8, gateway: 3, key: "a"},
+		{level: version.Level9, gateway: byOwner, key: "a", txns: 2, joins: true},
+		{level: version.Level9, gateway: 3, key: "a", txns: 2, joins: true},
+		{level: version.Level9, gateway: 3, key: "b", txns: 2},
+		{level: version.Level9, gateway: 3, key: "a", txns: 1},
+		{level: version.Level8, gateway: 3, key: "a", txns: 2},
 	} {
 		for name, write := range writes {
 			t.Run(fmt.Sprintf("%s %+v", name, c), func(t *testing.T) {
@@ -48,17 +47,18 @@ func TestCompetingWriteJoinsTheNextGroup(t *testing.T) {
 					w.resume, w.rev = make(chan struct{}), replicaRevision
 					var wg sync.WaitGroup
 					defer wg.Wait()
-					wg.Go(func() {
-						_, err := w.member(3).router.Txn(t.Context(), &pb.TxnRequest{Success: []*pb.RequestOp{op1("z"), op1("a")}})
-						assert.NoError(t, err)
-					})
-					synctest.Wait()
-					w.acquireStatus = c.status
+					for range c.txns {
+						wg.Go(func() {
+							_, err := w.member(3).router.Txn(t.Context(), &pb.TxnRequest{Success: []*pb.RequestOp{op1("z"), op1("a")}})
+							assert.NoError(t, err)
+						})
+						synctest.Wait()
+					}
 					wg.Go(func() {
 						resp, err := write(t.Context(), w.member(c.gateway).router, c.key)
 						assert.NoError(t, err)
 						if revision := resp.GetHeader().GetRevision(); c.joins {
-							assert.EqualValues(t, byOwner, revision)
+							assert.EqualValues(t, byOwner+1, revision)
 						} else {
 							assert.GreaterOrEqual(t, revision, int64(replicaRevision))
 						}

@@ -32,7 +32,7 @@ func newTxnTable(t *tenure) *txn.Table {
 		Go: t.cfg.Workers.Go, Goroutines: &t.goroutines, ClusterLevel: t.cfg.Level, PlanBulkDelete: planBulkDelete,
 		Election: t.cfg.Election, LatchTimeout: t.cfg.waits.latch, MaxEffectBytes: maxEffectBytes, Log: t.log,
 		Counters: txn.Counters{
-			Writes: &t.traffic.writes, CrossShard: &t.traffic.crossShard,
+			Writes: &t.traffic.writes, CrossShard: &t.traffic.crossShard, WrittenBytes: &t.traffic.writtenBytes,
 			Expired: &t.counters.expired, Recovered: &t.counters.recovered,
 		},
 	}, t.r.fsm.Span)

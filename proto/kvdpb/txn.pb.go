@@ -1535,7 +1535,9 @@ type PartStage struct {
 	Participants []*KeySpan    `protobuf:"bytes,2,rep,name=participants,proto3" json:"participants,omitempty"`
 	Writes       *StagedWrites `protobuf:"bytes,3,opt,name=writes,proto3" json:"writes,omitempty"`
 	// transactions is the number of the group's transactions that use this shard.
-	Transactions  uint32 `protobuf:"varint,4,opt,name=transactions,proto3" json:"transactions,omitempty"`
+	Transactions uint32 `protobuf:"varint,4,opt,name=transactions,proto3" json:"transactions,omitempty"`
+	// joined is how many of those are single-shard writes. It serves only for statistics.
+	Joined        uint32 `protobuf:"varint,5,opt,name=joined,proto3" json:"joined,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1594,6 +1596,13 @@ func (x *PartStage) GetWrites() *StagedWrites {
 func (x *PartStage) GetTransactions() uint32 {
 	if x != nil {
 		return x.Transactions
+	}
+	return 0
+}
+
+func (x *PartStage) GetJoined() uint32 {
+	if x != nil {
+		return x.Joined
 	}
 	return 0
 }
@@ -2697,12 +2706,13 @@ const file_kvdpb_txn_proto_rawDesc = "" +
 	"\x04FULL\x10\x01\x12\v\n" +
 	"\aBLOCKED\x10\x02\x12\x10\n" +
 	"\fUNREGISTERED\x10\x03\x12\b\n" +
-	"\x04LOST\x10\x04\"\xa8\x01\n" +
+	"\x04LOST\x10\x04\"\xc0\x01\n" +
 	"\tPartStage\x12\x16\n" +
 	"\x06anchor\x18\x01 \x01(\fR\x06anchor\x122\n" +
 	"\fparticipants\x18\x02 \x03(\v2\x0e.kvdpb.KeySpanR\fparticipants\x12+\n" +
 	"\x06writes\x18\x03 \x01(\v2\x13.kvdpb.StagedWritesR\x06writes\x12\"\n" +
-	"\ftransactions\x18\x04 \x01(\rR\ftransactions\"#\n" +
+	"\ftransactions\x18\x04 \x01(\rR\ftransactions\x12\x16\n" +
+	"\x06joined\x18\x05 \x01(\rR\x06joined\"#\n" +
 	"\tPartProbe\x12\x16\n" +
 	"\x06leases\x18\x01 \x03(\x03R\x06leases\"8\n" +
 	"\n" +

@@ -120,7 +120,7 @@ func (g *group) stage(ctx context.Context, outcomes chan<- outcome) {
 	}
 	g.remoteFirst(func(p *participant) {
 		m := &kvdpb.PartRequest{Txn: g.id, Epoch: p.reply.Epoch, Step: &kvdpb.PartRequest_Stage{Stage: &kvdpb.PartStage{
-			Anchor: p.reply.FirstKey, Participants: participants, Transactions: uint32(p.used),
+			Anchor: p.reply.FirstKey, Participants: participants, Transactions: uint32(p.used), Joined: uint32(p.joined),
 			Writes: &kvdpb.StagedWrites{
 				FirstRevision: g.revisions.First, LastRevision: g.lastRevision(), Batch: p.encode(g.revisions),
 				Generations: generations, Epochs: epochs, DeliverWithDecision: g.deliverWithDecision,

@@ -60,9 +60,9 @@
 //   - A shard that fails or does not respond is left out, with its transactions. No group uses it
 //     again until it has answered a probe.
 //
-// Groups and single-shard writes of the same keys would take turns. So the owner's router submits
-// such writes too, if the coordinator is on its member (pending.go). Only cross-shard transactions
-// that can make progress attract them, so they return to their own path when those end or stall.
+// Groups and single-shard writes of the same keys would take turns. So such a write joins the next
+// group, if the coordinator is on its owner's member (join.go). It never adds a shard to a group,
+// and thus never exposes its shard to the failure of another one.
 //
 // A remote owner reads in advance whatever a transaction may need, if that is little. A local one
 // reads values and ranges on demand. A transaction that needs too much fails with [ErrLarge]. The

@@ -23,6 +23,11 @@ func (g *group) evaluate() {
 		switch err := x.Ctx.Err(); {
 		case err != nil:
 			g.c.fail(x, err)
+		case x.joins:
+			if failed == nil && status == kvdpb.GroupTxnReply_READY && g.evaluateJoined(x, reached) {
+				return false
+			}
+			g.c.fail(x, ErrRetry)
 		case failed != nil:
 			if err := g.refused(x, failed); err != nil {
 				g.c.fail(x, err)
@@ -48,7 +53,6 @@ func (g *group) evaluate() {
 			g.c.fail(x, ErrRetry)
 		case status == kvdpb.GroupTxnReply_BLOCKED:
 			x.leaveSet()
-			g.c.untrack(x)
 			blocked = append(blocked, x)
 		case status == kvdpb.GroupTxnReply_UNREGISTERED:
 			x.leaveSet()

@@ -62,6 +62,8 @@ type participant struct {
 	used        int
 	writes      []command.Txn
 	effectBytes int
+	// joined counts the single-shard writes among the evaluated transactions.
+	joined int
 }
 
 // response is the result of a step.
@@ -129,8 +131,8 @@ func (g *group) run() {
 	var err error
 	if g.revisions.Count == 0 {
 		err = g.confirm()
-	} else {
-		err = g.commit()
+	} else if err = g.commit(); err == nil {
+		g.c.acknowledge(g.lastRevision())
 	}
 	g.free()
 	for _, x := range g.txns {

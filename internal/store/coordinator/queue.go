@@ -37,37 +37,44 @@ func (c *Coordinator) admit(x *txn) {
 	}
 	// One transaction with bulk deletes in many shards must leave room for others.
 	x.size, x.began = min(x.size, maxPartBytes), time.Now()
-	var written []uint64
-	if len(x.parts) > 1 {
-		written = appendWrittenKeys(make([]uint64, 0, len(x.parts)), x.req)
+	if !x.joins {
+		x.tracked = appendWrittenKeys(make([]uint64, 0, len(x.parts)), x.req)
 	}
 	c.mu.Lock()
-	if c.mu.admitted >= maxAdmitted || c.mu.admittedBytes+x.size > maxAdmittedBytes {
+	if err := c.checkRoomLocked(x); err != nil {
 		c.mu.Unlock()
-		x.Done(nil, 0, rpctypes.ErrGRPCRequestTooManyRequests)
+		x.Done(nil, 0, err)
 		return
 	}
 	defer c.mu.Unlock()
+	c.pending.add(x.tracked, 1)
 	c.mu.admitted++
 	c.mu.admittedBytes += x.size
 	c.mu.arrivals++
 	x.arrival, c.mu.queue = c.mu.arrivals, append(c.mu.queue, x)
-	busy, stalled := c.busyLocked(x, x.began)
-	if !stalled {
-		x.tracked = written
-		c.pending.add(written, 1)
-	}
-	if busy {
+	if busy, _ := c.busyLocked(x, x.began); busy {
 		c.tickLaterLocked()
 	} else {
 		c.wakeLocked()
 	}
 }
 
+// checkRoomLocked returns an error if x must not enter the queue.
+func (c *Coordinator) checkRoomLocked(x *txn) error {
+	full := c.mu.admitted >= maxAdmitted || c.mu.admittedBytes+x.size > maxAdmittedBytes
+	switch {
+	case x.joins && (full || !c.mayWaitLocked(x, x.began)):
+		return ErrRetry
+	case full:
+		return rpctypes.ErrGRPCRequestTooManyRequests
+	}
+	return nil
+}
+
 // finish sends a transaction's response.
 func (c *Coordinator) finish(x *txn, response *pb.TxnResponse, revision int64, err error) {
 	x.leaveSet()
-	c.untrack(x)
+	c.pending.add(x.tracked, -1)
 	if err != nil && x.discard != nil {
 		x.discard()
 	}
@@ -213,6 +220,9 @@ func (c *Coordinator) selectLocked(g *group, mayAdd func(shard uint64) bool) (dr
 			dropped = append(dropped, x)
 			return true
 		}
+		if x.joins {
+			return false
+		}
 		if !slices.ContainsFunc(x.parts, unavailable) {
 			if g.tryAdd(x) {
 				return true
@@ -220,9 +230,6 @@ func (c *Coordinator) selectLocked(g *group, mayAdd func(shard uint64) bool) (dr
 			full = true
 		}
 		_, stalled := c.busyLocked(x, now)
-		if stalled {
-			c.untrack(x)
-		}
 		for i := 0; i < len(x.parts) && !stalled; i++ {
 			// In the group's own shards, x has to wait for the group however many others join.
 			if shard := x.parts[i].desc.Shard; g.byID[shard] == nil {
@@ -231,6 +238,7 @@ func (c *Coordinator) selectLocked(g *group, mayAdd func(shard uint64) bool) (dr
 		}
 		return false
 	})
+	dropped = append(dropped, c.selectJoinedLocked(g, now)...)
 	for _, p := range g.shards {
 		c.mu.busy[p.id] = now.Add(c.stallTimeout())
 	}

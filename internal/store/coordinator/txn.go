@@ -30,6 +30,8 @@ type txn struct {
 	missingLeases []int64
 	// tracked lists what the transaction has added to Coordinator.pending.
 	tracked []uint64
+	// joins marks a single-shard write (see Coordinator.Join).
+	joins bool
 
 	arrival uint64
 	began   time.Time

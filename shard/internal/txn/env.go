@@ -81,8 +81,8 @@ func (e *Env) scaled(d time.Duration) time.Duration { return timeutil.ScaleTimeo
 
 // Counters are the replica's statistics to which transactions contribute.
 type Counters struct {
-	Writes, CrossShard *atomic.Int64
-	Expired, Recovered *atomic.Uint64
+	Writes, CrossShard, WrittenBytes *atomic.Int64
+	Expired, Recovered               *atomic.Uint64
 }
 
 // Tenure is one period of ownership.

@@ -56,7 +56,8 @@ func (p *part) stage(s *kvdpb.PartStage) {
 		p.checkLatched()
 	}
 	x.env.Counters.Writes.Add(int64(s.Transactions))
-	x.env.Counters.CrossShard.Add(int64(s.Transactions))
+	x.env.Counters.CrossShard.Add(int64(s.Transactions - min(s.Joined, s.Transactions)))
+	x.env.Counters.WrittenBytes.Add(int64(len(s.GetWrites().GetBatch())))
 	x.env.Pipeline.Stage(pipeline.Step{Prepare: p.prepared, Hold: &p.hold, Done: p.staged})
 }
 

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
@@ -64,14 +65,8 @@ func appendWrittenKeys(hashes []uint64, req *pb.TxnRequest) []uint64 {
 	return hashes
 }
 
-// untrack stops a transaction from attracting other writes.
-func (c *Coordinator) untrack(x *txn) {
-	c.pending.add(x.tracked, -1)
-	x.tracked = nil
-}
-
 // WritesKey reports whether an unfinished cross-shard transaction may write a client's key. Other
-// writes of that key should be submitted too. They would have to wait for the transaction anyway,
+// writes of that key should use Join. They would have to wait for the transaction anyway,
 // and the next group would then have to wait for them.
 func (c *Coordinator) WritesKey(key []byte) bool {
 	return c.pending.total.Load() > 0 && c.pending.hasAny(maphash.Bytes(keySeed, key))
@@ -81,4 +76,46 @@ func (c *Coordinator) WritesKey(key []byte) bool {
 func (c *Coordinator) WritesKeyOf(req *pb.TxnRequest) bool {
 	var hashes [maxTrackedKeys]uint64
 	return c.pending.total.Load() > 0 && c.pending.hasAny(appendWrittenKeys(hashes[:0], req)...)
+}
+
+// Join is like Submit, for a single-shard write. The write waits only while a group is using its
+// shard, and joins only a group that stages a part there anyway. Otherwise it fails with ErrRetry,
+// and the caller should pass it to the shard.
+func (c *Coordinator) Join(r Request, req *pb.TxnRequest) {
+	c.admit(&txn{Request: r, req: req, joins: true})
+}
+
+// mayWaitLocked reports whether a single-shard write may wait for the next group.
+func (c *Coordinator) mayWaitLocked(x *txn, now time.Time) bool {
+	busy, stalled := c.busyLocked(x, now)
+	return busy && !stalled && len(x.parts) == 1
+}
+
+// selectJoinedLocked moves the single-shard writes of g's shards from the queue to the end of g. It
+// returns those that can neither join nor wait.
+func (c *Coordinator) selectJoinedLocked(g *group, now time.Time) (dropped []*txn) {
+	c.mu.queue = slices.DeleteFunc(c.mu.queue, func(x *txn) bool {
+		if !x.joins {
+			return false
+		}
+		inGroup := len(x.parts) == 1 && g.byID[x.parts[0].desc.Shard] != nil
+		if !inGroup && c.mayWaitLocked(x, now) {
+			return false
+		}
+		if !inGroup || !g.tryAdd(x) {
+			dropped = append(dropped, x)
+		}
+		return true
+	})
+	return dropped
+}
+
+// evaluateJoined evaluates a single-shard write, and reports whether it stays in the group.
+func (g *group) evaluateJoined(x *txn, reached int64) bool {
+	p := x.parts[0].shard
+	if p.used == 0 || g.revisions.Count == 0 || g.tryEvaluate(x, reached) != nil {
+		return false
+	}
+	p.joined++
+	return true
 }
