@@ -142,6 +142,10 @@ type Config struct {
 	// Near returns the other members in this member's zone whose replicas of a shard may serve
 	// reads in place of the owner. It may be nil.
 	Near func(d *kvdpb.Descriptor) []uint64
+	// Members returns the cluster's members, and CPUShare the part of its CPUs that this process
+	// has used recently. Both serve to relieve owners of gets, and may be nil.
+	Members  func() []*kvdpb.Member
+	CPUShare func() float64
 	// NoRoom returns the reason why this member lacks the capacity for another shard, or "" if it
 	// has enough. It may be nil.
 	NoRoom func() string
@@ -169,6 +173,12 @@ type Config struct {
 }
 
 func (c *Config) fill() error {
+	if c.Members == nil {
+		c.Members = func() []*kvdpb.Member { return nil }
+	}
+	if c.CPUShare == nil {
+		c.CPUShare = func() float64 { return 0 }
+	}
 	if c.Ask == nil {
 		c.Ask = func(member uint64) (grpc.ClientConnInterface, error) { return c.Mesh.Conn(member) }
 	}

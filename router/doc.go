@@ -75,6 +75,11 @@
 // waits neither for a write nor for the replica. Owners of older releases do wait for writes to its
 // keys. A shard with frequent writes gets no batches (see batchPause).
 //
+// Busy members ask the owner how much CPU it uses (get_relief.go). While it is short of CPU,
+// followers batch all their gets, and members without a replica send theirs to a follower. Such a
+// get joins the follower's open batch with its own auth version, so the same rules cover it. After
+// any failure its gateway asks the owner, so a get is never passed on twice.
+//
 // # Reading history
 //
 // [Router.ReadPast] reads a range as of a revision, in key order and in pages of bounded size. Code

@@ -79,6 +79,14 @@ func newFlight() *flight {
 	return f
 }
 
+// startTimer starts the request timeout, unless it is running.
+func (f *flight) startTimer(timeout time.Duration) {
+	if !f.ticking {
+		f.ticking = true
+		f.timer.Reset(timeout)
+	}
+}
+
 func (sc *shardClient) takeFlight() *flight {
 	f := sc.flight.Get().(*flight)
 	f.began, f.redirects = time.Now(), 0
@@ -202,8 +210,8 @@ func (sc *shardClient) try(ctx context.Context, f *flight, q *op, d *kvdpb.Descr
 	if err != nil {
 		return result{}, err
 	}
-	if local == nil && attempt == 0 && sc.batchable(ctx, q, d) {
-		res, err = sc.batcher(d.Shard).get(ctx, f, q, member)
+	if local == nil && attempt == 0 && q.get && fitsBatch(q.rng) && !tracing.Sampled(ctx) {
+		res, err = sc.batcher(d.Shard).get(ctx, f, q, d, member)
 	} else {
 		res, err = sc.send(ctx, f, q, d.Shard, local, member)
 	}
@@ -334,6 +342,7 @@ func (sc *shardClient) tryLocal(ctx context.Context, f *flight, q *op, rep execu
 
 func (sc *shardClient) tryRemote(ctx context.Context, f *flight, q *op, shardID, member uint64) (result, error) {
 	frame := link.RequestFrame{Op: q.kind, Confirm: q.confirm, Shard: shardID, ReadRev: q.readRev, Stamp: q.stamp, Auth: sc.auth(ctx), Body: q.body()}
+	frame.ToFollower = q.toFollower
 	if q.write && sc.level() >= version.Level3 {
 		frame.Writer = auth.Writer(ctx)
 	}
@@ -419,10 +428,7 @@ func (sc *shardClient) remaining(ctx context.Context, f *flight) time.Duration {
 // await waits until the current attempt (f.call) has completed, and then returns nil. It returns an
 // error if ctx ends, the request times out or the router closes first.
 func (sc *shardClient) await(ctx context.Context, f *flight) error {
-	if !f.ticking {
-		f.ticking = true
-		f.timer.Reset(sc.cfg.RequestTimeout)
-	}
+	f.startTimer(sc.cfg.RequestTimeout)
 	select {
 	case <-f.call.Done:
 		return nil

@@ -3,14 +3,12 @@ package router
 import (
 	"context"
 	"errors"
-	"slices"
 	"sync"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/kvd-io/kvd/internal/base/invariants"
-	"github.com/kvd-io/kvd/internal/request/tracing"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/router/internal/link"
 	"github.com/kvd-io/kvd/shard"
@@ -22,6 +20,9 @@ const (
 	// a batch. The batch is sent at the next response, or after maxBatchDelay.
 	batchFrom     = 8
 	maxBatchDelay = 500 * time.Microsecond
+	// While the owner is short of CPU, a batch waits for any message in flight, up to
+	// maxReliefDelay. It would otherwise wait in the owner's queue.
+	maxReliefDelay = 10 * time.Millisecond
 	// maxBatchGets and maxBatchKeyBytes limit a batch's gets and the size of each key.
 	maxBatchGets     = 128
 	maxBatchKeyBytes = 1 << 10
@@ -47,7 +48,8 @@ type getBatcher struct {
 		// applied is the highest raft index that the owner has reported.
 		applied uint64
 		// pause is the number of gets to forward before the next batch.
-		pause int
+		pause  int
+		relief relief
 		// open is the batch that still accepts gets, or nil.
 		open *getBatch
 	}
@@ -56,13 +58,13 @@ type getBatcher struct {
 type getBatch struct {
 	gets  []*shard.Request
 	timer *time.Timer
+	// relieves is set if even a single get must not go to the owner.
+	relieves bool
 }
 
-// batchable reports whether q reads one key at the current revision, in a shard of which this
-// member has a replica.
-func (sc *shardClient) batchable(ctx context.Context, q *op, d *kvdpb.Descriptor) bool {
-	return q.get && q.rng.Revision <= 0 && len(q.rng.Key) <= maxBatchKeyBytes && !tracing.Sampled(ctx) &&
-		slices.ContainsFunc(d.Replicas, func(r *kvdpb.Replica) bool { return r.Member == sc.cfg.Member })
+// fitsBatch reports whether a request reads one short key at the current revision.
+func fitsBatch(r *pb.RangeRequest) bool {
+	return len(r.RangeEnd) == 0 && r.Revision <= 0 && len(r.Key) <= maxBatchKeyBytes
 }
 
 func (sc *shardClient) batcher(shard uint64) *getBatcher {
@@ -74,29 +76,42 @@ func (sc *shardClient) batcher(shard uint64) *getBatcher {
 }
 
 // get makes one attempt at a get whose owner is another member.
-func (b *getBatcher) get(ctx context.Context, f *flight, q *op, owner uint64) (result, error) {
-	if !b.beginForward(false) {
-		if res, err := b.sc.tryLocal(ctx, f, q, b); !errors.Is(err, errForward) {
-			return res, err
-		}
-		b.beginForward(true)
+func (b *getBatcher) get(ctx context.Context, f *flight, q *op, d *kvdpb.Descriptor, owner uint64) (result, error) {
+	res, err := result{}, errForward
+	switch follower, crowded := b.route(d, owner); {
+	case follower == b.sc.cfg.Member:
+		res, err = b.sc.tryLocal(ctx, f, q, relievingBatcher{b})
+	case follower != 0:
+		res, err = b.askFollower(ctx, f, q, follower)
+	case crowded && d.ReplicaOn(b.sc.cfg.Member) != nil:
+		res, err = b.sc.tryLocal(ctx, f, q, b)
 	}
-	res, err := b.sc.tryRemote(ctx, f, q, b.shard, owner)
+	if !errors.Is(err, errForward) {
+		return res, err
+	}
+	b.beginForward()
+	res, err = b.sc.tryRemote(ctx, f, q, b.shard, owner)
 	b.responded(res.Applied)
 	return res, err
 }
 
-// beginForward counts a forwarded get. Unless always is set, it returns false instead if the get
-// should join a batch.
-func (b *getBatcher) beginForward(always bool) bool {
+// route returns the follower that relieves the owner, if any. crowded reports whether enough gets
+// are in flight to form a batch.
+func (b *getBatcher) route(d *kvdpb.Descriptor, owner uint64) (follower uint64, crowded bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if !always && b.mu.pause == 0 && b.mu.inFlight >= batchFrom {
-		return false
+	if b.mu.pause > 0 {
+		return 0, false
 	}
+	return b.followerLocked(d, owner), b.mu.inFlight >= batchFrom
+}
+
+// beginForward counts a get that goes to the owner.
+func (b *getBatcher) beginForward() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
 	b.mu.inFlight++
 	b.mu.pause = max(b.mu.pause-1, 0)
-	return true
 }
 
 // responded records the end of a message to the owner. applied is zero if it has failed.
@@ -104,14 +119,26 @@ func (b *getBatcher) responded(applied uint64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.mu.inFlight--
-	if applied > b.mu.applied {
-		b.mu.applied, b.mu.pause = applied, max(b.mu.pause, batchPause)
-	}
+	b.noteAppliedLocked(applied)
 	b.sendLocked()
 }
 
-// Do implements executor. It adds a get to the open batch.
-func (b *getBatcher) Do(req *shard.Request) {
+// noteAppliedLocked pauses the batches if the shard has been written.
+func (b *getBatcher) noteAppliedLocked(applied uint64) {
+	if applied > b.mu.applied {
+		b.mu.applied, b.mu.pause = applied, max(b.mu.pause, batchPause)
+	}
+}
+
+// Do implements executor.
+func (b *getBatcher) Do(req *shard.Request) { b.add(req, false) }
+
+// add adds a get to the open batch. relieves says whether the owner is short of CPU.
+func (b *getBatcher) add(req *shard.Request, relieves bool) {
+	window, delay := batchFrom, maxBatchDelay
+	if relieves {
+		window, delay = 1, maxReliefDelay
+	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.mu.open != nil && b.mu.open.gets[0].Auth != req.Auth {
@@ -119,7 +146,7 @@ func (b *getBatcher) Do(req *shard.Request) {
 	}
 	if b.mu.open == nil {
 		batch := &getBatch{}
-		batch.timer = time.AfterFunc(maxBatchDelay, func() {
+		batch.timer = time.AfterFunc(delay, func() {
 			b.mu.Lock()
 			defer b.mu.Unlock()
 			if b.mu.open == batch {
@@ -129,7 +156,8 @@ func (b *getBatcher) Do(req *shard.Request) {
 		b.mu.open = batch
 	}
 	b.mu.open.gets = append(b.mu.open.gets, req)
-	if len(b.mu.open.gets) >= maxBatchGets || b.mu.inFlight < batchFrom {
+	b.mu.open.relieves = b.mu.open.relieves || relieves
+	if len(b.mu.open.gets) >= maxBatchGets || b.mu.inFlight < window {
 		b.sendLocked()
 	}
 }
@@ -143,13 +171,13 @@ func (b *getBatcher) sendLocked() {
 	batch.timer.Stop()
 	b.mu.open = nil
 	b.mu.inFlight++
-	b.sc.tasks.run(func(ctx context.Context) { b.serve(ctx, batch.gets) })
+	b.sc.tasks.run(func(ctx context.Context) { b.serve(ctx, batch.gets, batch.relieves) })
 }
 
 // serve completes every get of a closed batch.
-func (b *getBatcher) serve(ctx context.Context, gets []*shard.Request) {
+func (b *getBatcher) serve(ctx context.Context, gets []*shard.Request, relieves bool) {
 	owner, rep, here := b.sc.owner(b.shard)
-	if len(gets) == 1 || !here || owner.member == 0 || owner.member == b.sc.cfg.Member {
+	if len(gets) == 1 && !relieves || !here || owner.member == 0 || owner.member == b.sc.cfg.Member {
 		b.responded(0)
 	} else {
 		res, err := b.confirm(ctx, gets, owner.member)
@@ -203,7 +231,7 @@ func (b *getBatcher) read(ctx context.Context, gets []*shard.Request, rep Replic
 		}
 		m.Header.Revision = confirmed.Revision
 		b.sc.followerGets.Add(1)
-		get.Done(&shard.Reply{Range: m, Revision: confirmed.Revision}, nil)
+		get.Done(&shard.Reply{Range: m, Revision: confirmed.Revision, Applied: confirmed.Applied}, nil)
 	}
 	return nil
 }

@@ -43,7 +43,7 @@ func runBatchWorld(t *testing.T, run func(*testing.T, *batchWorld)) {
 	})
 }
 
-func (w *batchWorld) write(size int) {
+func (w *world) write(size int) {
 	_, err := w.member(1).router.Put(w.t.Context(), &pb.PutRequest{Key: []byte("k"), Value: make([]byte, size)})
 	require.NoError(w.t, err)
 }

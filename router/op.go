@@ -35,6 +35,8 @@ type op struct {
 	write bool
 	// get is set for a client's range of a single key.
 	get bool
+	// toFollower is set if a follower on another member should serve the get.
+	toFollower bool
 
 	confirm bool
 	readRev int64

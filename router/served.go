@@ -74,7 +74,7 @@ func (p *peerServer) request(l *link.Link, frame []byte) error {
 		return err
 	}
 	s.ctx.SetTimeout(f.Timeout)
-	rep, ok := s.executor(f.Shard)
+	rep, ok := s.executor(f.Shard, f.ToFollower)
 	if !ok {
 		s.answer(nil, link.ErrNoReplica)
 		return nil
@@ -97,9 +97,12 @@ func (p *peerServer) request(l *link.Link, frame []byte) error {
 	return nil
 }
 
-// executor returns the replica or the coordinator that the request is meant for.
-func (s *served) executor(shard uint64) (_ executor, ok bool) {
+// executor returns the replica, batcher or coordinator that the request is meant for.
+func (s *served) executor(shard uint64, toFollower bool) (_ executor, ok bool) {
 	x := s.server.txns
+	if toFollower {
+		return x.shardClient.followerExecutor(shard, &s.req)
+	}
 	if s.kind == link.OpCrossTxn || s.req.Part.GetSubmit() != nil || s.kind == link.OpTxn && x.takesAtFirstShard(s.req.Txn) {
 		return x, true
 	}

@@ -66,8 +66,10 @@ func (t *tenure) doRead(req *Request) {
 		r.one[0] = keyspace.UserSpan(req.Range.Key, req.Range.RangeEnd)
 		r.spans = r.one[:]
 	} else {
-		for _, touch := range eval.Spans(req.Txn) {
-			r.spans = append(r.spans, touch.Span)
+		touches := eval.Spans(req.Txn)
+		r.spans = make([]keyspace.Span, len(touches))
+		for i, touch := range touches {
+			r.spans[i] = touch.Span
 		}
 	}
 	if err := t.Serveable(r.spans); err != nil {

@@ -291,7 +291,10 @@ func (s *Sequencer) Newest() (revision int64, ok bool) {
 func (s *Sequencer) UnconfirmedClock() (_ ownership.Stamp, ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return ownership.Stamp{SeqEpoch: s.mu.epoch, Reading: s.Clock()}, s.mu.phase == Serving
+	if s.mu.phase != Serving {
+		return ownership.Stamp{}, false
+	}
+	return ownership.Stamp{SeqEpoch: s.mu.epoch, Reading: s.Clock()}, true
 }
 
 // Inherited returns the last revision that earlier sequencers may have assigned.

@@ -814,6 +814,96 @@ func (x *CancelSplitsResponse) GetKeys() [][]byte {
 	return nil
 }
 
+type GetsCapacityRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetsCapacityRequest) Reset() {
+	*x = GetsCapacityRequest{}
+	mi := &file_kvdpb_router_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetsCapacityRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetsCapacityRequest) ProtoMessage() {}
+
+func (x *GetsCapacityRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_kvdpb_router_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetsCapacityRequest.ProtoReflect.Descriptor instead.
+func (*GetsCapacityRequest) Descriptor() ([]byte, []int) {
+	return file_kvdpb_router_proto_rawDescGZIP(), []int{12}
+}
+
+type GetsCapacityResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// cpu_share is the part of its CPUs that the member's process has used recently, from 0 to 1.
+	CpuShare float64 `protobuf:"fixed64,1,opt,name=cpu_share,json=cpuShare,proto3" json:"cpu_share,omitempty"`
+	// serves_as_follower is set if the member accepts gets that are addressed to a follower.
+	ServesAsFollower bool `protobuf:"varint,2,opt,name=serves_as_follower,json=servesAsFollower,proto3" json:"serves_as_follower,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
+}
+
+func (x *GetsCapacityResponse) Reset() {
+	*x = GetsCapacityResponse{}
+	mi := &file_kvdpb_router_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetsCapacityResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetsCapacityResponse) ProtoMessage() {}
+
+func (x *GetsCapacityResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_kvdpb_router_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetsCapacityResponse.ProtoReflect.Descriptor instead.
+func (*GetsCapacityResponse) Descriptor() ([]byte, []int) {
+	return file_kvdpb_router_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *GetsCapacityResponse) GetCpuShare() float64 {
+	if x != nil {
+		return x.CpuShare
+	}
+	return 0
+}
+
+func (x *GetsCapacityResponse) GetServesAsFollower() bool {
+	if x != nil {
+		return x.ServesAsFollower
+	}
+	return false
+}
+
 var File_kvdpb_router_proto protoreflect.FileDescriptor
 
 const file_kvdpb_router_proto_rawDesc = "" +
@@ -882,7 +972,11 @@ const file_kvdpb_router_proto_rawDesc = "" +
 	"\x13CancelSplitsRequest\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\x04R\x05shard\"*\n" +
 	"\x14CancelSplitsResponse\x12\x12\n" +
-	"\x04keys\x18\x01 \x03(\fR\x04keys2\xa9\x03\n" +
+	"\x04keys\x18\x01 \x03(\fR\x04keys\"\x15\n" +
+	"\x13GetsCapacityRequest\"a\n" +
+	"\x14GetsCapacityResponse\x12\x1b\n" +
+	"\tcpu_share\x18\x01 \x01(\x01R\bcpuShare\x12,\n" +
+	"\x12serves_as_follower\x18\x02 \x01(\bR\x10servesAsFollower2\xa9\x03\n" +
 	"\x06Shards\x12.\n" +
 	"\x04Scan\x12\x12.kvdpb.ScanRequest\x1a\x10.kvdpb.ScanChunk0\x01\x12;\n" +
 	"\bDescribe\x12\x16.kvdpb.DescribeRequest\x1a\x17.kvdpb.DescribeResponse\x12/\n" +
@@ -890,7 +984,9 @@ const file_kvdpb_router_proto_rawDesc = "" +
 	"\x05Split\x12\x13.kvdpb.SplitRequest\x1a\x14.kvdpb.SplitResponse\x12G\n" +
 	"\fCancelSplits\x12\x1a.kvdpb.CancelSplitsRequest\x1a\x1b.kvdpb.CancelSplitsResponse\x12;\n" +
 	"\bChildren\x12\x16.kvdpb.ChildrenRequest\x1a\x17.kvdpb.ChildrenResponse\x12G\n" +
-	"\bVersions\x12\x1b.kvdpb.ShardVersionsRequest\x1a\x1e.kvdpb.HistoryVersionsResponseB#Z!github.com/kvd-io/kvd/proto/kvdpbb\x06proto3"
+	"\bVersions\x12\x1b.kvdpb.ShardVersionsRequest\x1a\x1e.kvdpb.HistoryVersionsResponse2K\n" +
+	"\x04Gets\x12C\n" +
+	"\bCapacity\x12\x1a.kvdpb.GetsCapacityRequest\x1a\x1b.kvdpb.GetsCapacityResponseB#Z!github.com/kvd-io/kvd/proto/kvdpbb\x06proto3"
 
 var (
 	file_kvdpb_router_proto_rawDescOnce sync.Once
@@ -904,7 +1000,7 @@ func file_kvdpb_router_proto_rawDescGZIP() []byte {
 	return file_kvdpb_router_proto_rawDescData
 }
 
-var file_kvdpb_router_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
+var file_kvdpb_router_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
 var file_kvdpb_router_proto_goTypes = []any{
 	(*ShardVersionsRequest)(nil),    // 0: kvdpb.ShardVersionsRequest
 	(*ScanRequest)(nil),             // 1: kvdpb.ScanRequest
@@ -918,35 +1014,39 @@ var file_kvdpb_router_proto_goTypes = []any{
 	(*SplitResponse)(nil),           // 9: kvdpb.SplitResponse
 	(*CancelSplitsRequest)(nil),     // 10: kvdpb.CancelSplitsRequest
 	(*CancelSplitsResponse)(nil),    // 11: kvdpb.CancelSplitsResponse
-	(*HistoryVersionsRequest)(nil),  // 12: kvdpb.HistoryVersionsRequest
-	(*Traffic)(nil),                 // 13: kvdpb.Traffic
-	(*Descriptor)(nil),              // 14: kvdpb.Descriptor
-	(*ChildrenRequest)(nil),         // 15: kvdpb.ChildrenRequest
-	(*ChildrenResponse)(nil),        // 16: kvdpb.ChildrenResponse
-	(*HistoryVersionsResponse)(nil), // 17: kvdpb.HistoryVersionsResponse
+	(*GetsCapacityRequest)(nil),     // 12: kvdpb.GetsCapacityRequest
+	(*GetsCapacityResponse)(nil),    // 13: kvdpb.GetsCapacityResponse
+	(*HistoryVersionsRequest)(nil),  // 14: kvdpb.HistoryVersionsRequest
+	(*Traffic)(nil),                 // 15: kvdpb.Traffic
+	(*Descriptor)(nil),              // 16: kvdpb.Descriptor
+	(*ChildrenRequest)(nil),         // 17: kvdpb.ChildrenRequest
+	(*ChildrenResponse)(nil),        // 18: kvdpb.ChildrenResponse
+	(*HistoryVersionsResponse)(nil), // 19: kvdpb.HistoryVersionsResponse
 }
 var file_kvdpb_router_proto_depIdxs = []int32{
-	12, // 0: kvdpb.ShardVersionsRequest.versions:type_name -> kvdpb.HistoryVersionsRequest
+	14, // 0: kvdpb.ShardVersionsRequest.versions:type_name -> kvdpb.HistoryVersionsRequest
 	7,  // 1: kvdpb.DescribeResponse.replicas:type_name -> kvdpb.ReplicaStatus
-	13, // 2: kvdpb.ReplicaStatus.traffic:type_name -> kvdpb.Traffic
-	14, // 3: kvdpb.SplitResponse.left:type_name -> kvdpb.Descriptor
-	14, // 4: kvdpb.SplitResponse.right:type_name -> kvdpb.Descriptor
+	15, // 2: kvdpb.ReplicaStatus.traffic:type_name -> kvdpb.Traffic
+	16, // 3: kvdpb.SplitResponse.left:type_name -> kvdpb.Descriptor
+	16, // 4: kvdpb.SplitResponse.right:type_name -> kvdpb.Descriptor
 	1,  // 5: kvdpb.Shards.Scan:input_type -> kvdpb.ScanRequest
 	5,  // 6: kvdpb.Shards.Describe:input_type -> kvdpb.DescribeRequest
 	2,  // 7: kvdpb.Shards.Hash:input_type -> kvdpb.HashRequest
 	8,  // 8: kvdpb.Shards.Split:input_type -> kvdpb.SplitRequest
 	10, // 9: kvdpb.Shards.CancelSplits:input_type -> kvdpb.CancelSplitsRequest
-	15, // 10: kvdpb.Shards.Children:input_type -> kvdpb.ChildrenRequest
+	17, // 10: kvdpb.Shards.Children:input_type -> kvdpb.ChildrenRequest
 	0,  // 11: kvdpb.Shards.Versions:input_type -> kvdpb.ShardVersionsRequest
-	4,  // 12: kvdpb.Shards.Scan:output_type -> kvdpb.ScanChunk
-	6,  // 13: kvdpb.Shards.Describe:output_type -> kvdpb.DescribeResponse
-	3,  // 14: kvdpb.Shards.Hash:output_type -> kvdpb.HashResponse
-	9,  // 15: kvdpb.Shards.Split:output_type -> kvdpb.SplitResponse
-	11, // 16: kvdpb.Shards.CancelSplits:output_type -> kvdpb.CancelSplitsResponse
-	16, // 17: kvdpb.Shards.Children:output_type -> kvdpb.ChildrenResponse
-	17, // 18: kvdpb.Shards.Versions:output_type -> kvdpb.HistoryVersionsResponse
-	12, // [12:19] is the sub-list for method output_type
-	5,  // [5:12] is the sub-list for method input_type
+	12, // 12: kvdpb.Gets.Capacity:input_type -> kvdpb.GetsCapacityRequest
+	4,  // 13: kvdpb.Shards.Scan:output_type -> kvdpb.ScanChunk
+	6,  // 14: kvdpb.Shards.Describe:output_type -> kvdpb.DescribeResponse
+	3,  // 15: kvdpb.Shards.Hash:output_type -> kvdpb.HashResponse
+	9,  // 16: kvdpb.Shards.Split:output_type -> kvdpb.SplitResponse
+	11, // 17: kvdpb.Shards.CancelSplits:output_type -> kvdpb.CancelSplitsResponse
+	18, // 18: kvdpb.Shards.Children:output_type -> kvdpb.ChildrenResponse
+	19, // 19: kvdpb.Shards.Versions:output_type -> kvdpb.HistoryVersionsResponse
+	13, // 20: kvdpb.Gets.Capacity:output_type -> kvdpb.GetsCapacityResponse
+	13, // [13:21] is the sub-list for method output_type
+	5,  // [5:13] is the sub-list for method input_type
 	5,  // [5:5] is the sub-list for extension type_name
 	5,  // [5:5] is the sub-list for extension extendee
 	0,  // [0:5] is the sub-list for field type_name
@@ -967,9 +1067,9 @@ func file_kvdpb_router_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvdpb_router_proto_rawDesc), len(file_kvdpb_router_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   12,
+			NumMessages:   14,
 			NumExtensions: 0,
-			NumServices:   1,
+			NumServices:   2,
 		},
 		GoTypes:           file_kvdpb_router_proto_goTypes,
 		DependencyIndexes: file_kvdpb_router_proto_depIdxs,

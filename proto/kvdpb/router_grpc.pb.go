@@ -383,3 +383,111 @@ var Shards_ServiceDesc = grpc.ServiceDesc{
 	},
 	Metadata: "kvdpb/router.proto",
 }
+
+const (
+	Gets_Capacity_FullMethodName = "/kvdpb.Gets/Capacity"
+)
+
+// GetsClient is the client API for Gets service.
+//
+// For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
+//
+// Gets lets other members relieve an owner of gets. Older releases do not implement it.
+type GetsClient interface {
+	// Capacity reports this member's use of CPU.
+	Capacity(ctx context.Context, in *GetsCapacityRequest, opts ...grpc.CallOption) (*GetsCapacityResponse, error)
+}
+
+type getsClient struct {
+	cc grpc.ClientConnInterface
+}
+
+func NewGetsClient(cc grpc.ClientConnInterface) GetsClient {
+	return &getsClient{cc}
+}
+
+func (c *getsClient) Capacity(ctx context.Context, in *GetsCapacityRequest, opts ...grpc.CallOption) (*GetsCapacityResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(GetsCapacityResponse)
+	err := c.cc.Invoke(ctx, Gets_Capacity_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+// GetsServer is the server API for Gets service.
+// All implementations must embed UnimplementedGetsServer
+// for forward compatibility.
+//
+// Gets lets other members relieve an owner of gets. Older releases do not implement it.
+type GetsServer interface {
+	// Capacity reports this member's use of CPU.
+	Capacity(context.Context, *GetsCapacityRequest) (*GetsCapacityResponse, error)
+	mustEmbedUnimplementedGetsServer()
+}
+
+// UnimplementedGetsServer must be embedded to have
+// forward compatible implementations.
+//
+// NOTE: this should be embedded by value instead of pointer to avoid a nil
+// pointer dereference when methods are called.
+type UnimplementedGetsServer struct{}
+
+func (UnimplementedGetsServer) Capacity(context.Context, *GetsCapacityRequest) (*GetsCapacityResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Capacity not implemented")
+}
+func (UnimplementedGetsServer) mustEmbedUnimplementedGetsServer() {}
+func (UnimplementedGetsServer) testEmbeddedByValue()              {}
+
+// UnsafeGetsServer may be embedded to opt out of forward compatibility for this service.
+// Use of this interface is not recommended, as added methods to GetsServer will
+// result in compilation errors.
+type UnsafeGetsServer interface {
+	mustEmbedUnimplementedGetsServer()
+}
+
+func RegisterGetsServer(s grpc.ServiceRegistrar, srv GetsServer) {
+	// If the following call panics, it indicates UnimplementedGetsServer was
+	// embedded by pointer and is nil.  This will cause panics if an
+	// unimplemented method is ever invoked, so we test this at initialization
+	// time to prevent it from happening at runtime later due to I/O.
+	if t, ok := srv.(interface{ testEmbeddedByValue() }); ok {
+		t.testEmbeddedByValue()
+	}
+	s.RegisterService(&Gets_ServiceDesc, srv)
+}
+
+func _Gets_Capacity_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(GetsCapacityRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(GetsServer).Capacity(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Gets_Capacity_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(GetsServer).Capacity(ctx, req.(*GetsCapacityRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+// Gets_ServiceDesc is the grpc.ServiceDesc for Gets service.
+// It's only intended for direct use with grpc.RegisterService,
+// and not to be introspected or modified (even as a copy)
+var Gets_ServiceDesc = grpc.ServiceDesc{
+	ServiceName: "kvdpb.Gets",
+	HandlerType: (*GetsServer)(nil),
+	Methods: []grpc.MethodDesc{
+		{
+			MethodName: "Capacity",
+			Handler:    _Gets_Capacity_Handler,
+		},
+	},
+	Streams:  []grpc.StreamDesc{},
+	Metadata: "kvdpb/router.proto",
+}

@@ -2,6 +2,7 @@ package eval
 
 import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"slices"
 
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
@@ -25,7 +26,7 @@ func Spans(req any) []Touch {
 	case *pb.DeleteRangeRequest:
 		return []Touch{{Span: keyspace.UserSpan(r.Key, r.RangeEnd), Write: true}}
 	case *pb.TxnRequest:
-		return appendTxn(nil, r)
+		return appendTxn(slices.Grow([]Touch(nil), len(r.Compare)+len(r.Success)+len(r.Failure)), r)
 	}
 	return nil
 }
@@ -38,7 +39,7 @@ func appendTxn(touches []Touch, r *pb.TxnRequest) []Touch {
 		for _, op := range ops {
 			switch o := op.Request.(type) {
 			case *pb.RequestOp_RequestRange:
-				touches = append(touches, Spans(o.RequestRange)...)
+				touches = append(touches, Touch{Span: keyspace.UserSpan(o.RequestRange.Key, o.RequestRange.RangeEnd)})
 			case *pb.RequestOp_RequestPut:
 				touches = append(touches, Spans(o.RequestPut)...)
 			case *pb.RequestOp_RequestDeleteRange:

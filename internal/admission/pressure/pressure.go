@@ -36,6 +36,10 @@ var system = gauge{root: "/", cpuTime: process.CPUTime, heapShare: heapShare}
 // describes the average over that pause.
 func Short() bool { return system.short() }
 
+// RecentCPUShare returns the share of its CPUs that the process has used. It describes the time
+// between two calls that were at least a second apart, and is 0 at first.
+func RecentCPUShare() float64 { return system.recentCPUShare() }
+
 // CPUs returns how many CPUs the process may use: GOMAXPROCS, or the cgroup's quota if that is
 // lower. Go itself rounds a quota up, to at least 2.
 func CPUs() float64 { return system.cpus() }
@@ -63,6 +67,9 @@ type gauge struct {
 
 		last  sample
 		short bool
+
+		lastCPU  sample
+		cpuShare float64
 
 		machine   Machine
 		machineAt time.Time
@@ -93,6 +100,16 @@ func (g *gauge) cpusLocked() float64 {
 		g.mu.quota, g.mu.limitsAt = groupCPUs(g.mu.groups), time.Now()
 	}
 	return min(g.mu.quota, float64(runtime.GOMAXPROCS(0)))
+}
+
+func (g *gauge) recentCPUShare() float64 {
+	now := sample{at: time.Now(), cpuTime: g.cpuTime()}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if last := g.mu.lastCPU; now.cpuTime > 0 && now.at.Sub(last.at) >= time.Second {
+		g.mu.lastCPU, g.mu.cpuShare = now, CPUShare(now.cpuTime-last.cpuTime, now.at.Sub(last.at), g.cpusLocked())
+	}
+	return g.mu.cpuShare
 }
 
 func (g *gauge) short() bool {

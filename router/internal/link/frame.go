@@ -51,6 +51,7 @@ const (
 	flagReadRev
 	flagTraced
 	flagAuth
+	flagToFollower
 )
 
 // RequestFrame is a client's request on its way to the owner.
@@ -63,6 +64,9 @@ type RequestFrame struct {
 	Op      OpKind
 	Confirm bool
 	Shard   uint64
+	// ToFollower marks a get for a follower. The receiver must have announced that it accepts it
+	// (kvdpb.GetsCapacityResponse).
+	ToFollower bool
 	// Timeout is the time that remains until the request times out at the gateway. 0 means no
 	// limit.
 	Timeout time.Duration
@@ -98,6 +102,9 @@ func AppendRequestFrame(b []byte, f *RequestFrame) []byte {
 	}
 	if f.Auth != 0 {
 		flags |= flagAuth
+	}
+	if f.ToFollower {
+		flags |= flagToFollower
 	}
 	b = append(b, byte(f.Op), flags)
 	b = binary.AppendUvarint(b, f.Shard)
@@ -159,7 +166,7 @@ func DecodeRequestFrame(b []byte) (f RequestFrame, err error) {
 	f.ID = r.fixed64()
 	f.Op = OpKind(r.byte())
 	flags := r.byte()
-	f.Confirm = flags&flagConfirm != 0
+	f.Confirm, f.ToFollower = flags&flagConfirm != 0, flags&flagToFollower != 0
 	f.Shard = r.uvarint()
 	ms := r.uvarint()
 	f.Timeout = time.Duration(min(ms, uint64(time.Hour/time.Millisecond))) * time.Millisecond
@@ -184,7 +191,7 @@ func DecodeRequestFrame(b []byte) (f RequestFrame, err error) {
 	if flags&flagAuth != 0 {
 		f.Auth = r.uvarint()
 	}
-	if f.Op < OpRange || f.Op > OpCrossTxn || flags&^(flagConfirm|flagReadRev|flagTraced|flagAuth) != 0 {
+	if f.Op < OpRange || f.Op > OpCrossTxn || flags&^(flagConfirm|flagReadRev|flagTraced|flagAuth|flagToFollower) != 0 {
 		r.bad = true
 	}
 	f.Body = r.b

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/kvd-io/kvd/internal/admission/pressure"
 	"github.com/kvd-io/kvd/internal/store/alarmid"
 	"github.com/kvd-io/kvd/internal/store/crossshard"
 	"github.com/kvd-io/kvd/internal/store/extension"
@@ -34,6 +35,7 @@ func (c *Cluster) openShards() (err error) {
 		Member: self, Replicas: routerReplicas{&c.replicas, c}, Placement: c.Placement,
 		Sequencer: c.Placement, SequencerMember: c.Placement.SequencerMember,
 		Mesh: c.Mesh, Ask: c.Ask, Connected: c.connected, Near: state.zoneReplicas, Fenced: c.Fenced,
+		Members: func() []*kvdpb.Member { return state.View().Members }, CPUShare: pressure.RecentCPUShare,
 		AuthOff: c.Auth.Off, NoRoom: capacity.localRefusal, Standby: state.standby, Level: c.Level,
 		Compacted: state.compactRevision, CompactedBefore: state.compactedBefore, Oldest: state.Compacted,
 		Forget: c.forget, Reclaim: c.Reclaim, Bulk: c.Admission.Owner(),

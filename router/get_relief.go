@@ -1,0 +1,150 @@
+package router
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/kvd-io/kvd/internal/base/monotime"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/router/internal/link"
+	"github.com/kvd-io/kvd/shard"
+)
+
+// This file takes gets off an owner that is short of CPU. See the package documentation.
+
+const (
+	// Relief starts when the owner uses reliefFrom of its CPUs, and ends below reliefUntil.
+	reliefFrom  = 0.8
+	reliefUntil = 0.5
+	// A member asks the owner after checkGets gets, and at most once per checkInterval. The answer
+	// is valid for reliefFor.
+	checkGets     = 256
+	checkInterval = 2 * time.Second
+	reliefFor     = 3 * checkInterval
+	// followerTimeout is how long a get waits for a follower before it goes to the owner.
+	followerTimeout = 500 * time.Millisecond
+)
+
+// relief is a getBatcher's knowledge of its owner's load. Times are those of package monotime.
+type relief struct {
+	// owner needs relief until the given time. follower is the member that serves the gets instead.
+	owner, follower uint64
+	until           int64
+	// gets counts the gets since the last check.
+	gets      int
+	nextCheck int64
+}
+
+// followerLocked returns the member that should serve a get in place of owner, or 0.
+func (b *getBatcher) followerLocked(d *kvdpb.Descriptor, owner uint64) uint64 {
+	r, now := &b.mu.relief, monotime.Now()
+	active := r.owner == owner && now < r.until
+	if r.gets++; r.gets >= checkGets && now >= r.nextCheck {
+		r.gets, r.nextCheck = 0, monotime.After(checkInterval)
+		b.sc.tasks.run(func(ctx context.Context) { b.checkOwner(ctx, d, owner, active) })
+	}
+	if !active {
+		return 0
+	}
+	return r.follower
+}
+
+// checkOwner starts, extends or ends the relief. If a member does not respond, the relief expires.
+func (b *getBatcher) checkOwner(ctx context.Context, d *kvdpb.Descriptor, owner uint64, active bool) {
+	ctx, cancel := context.WithTimeout(ctx, checkInterval)
+	defer cancel()
+	load, follower := b.sc.capacityOf(ctx, owner), b.sc.chooseFollower(d, owner)
+	if load == nil {
+		return
+	}
+	needed := follower != 0 && (load.CpuShare >= reliefFrom || active && load.CpuShare >= reliefUntil)
+	if needed && follower != b.sc.cfg.Member {
+		other := b.sc.capacityOf(ctx, follower)
+		needed = other.GetServesAsFollower() && (active || other.CpuShare < load.CpuShare)
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	r := &b.mu.relief
+	if r.until = 0; needed {
+		r.owner, r.follower, r.until = owner, follower, monotime.After(reliefFor)
+	}
+}
+
+// capacityOf returns nil if the member does not respond, or runs an older release.
+func (sc *shardClient) capacityOf(ctx context.Context, member uint64) *kvdpb.GetsCapacityResponse {
+	conn, err := sc.cfg.Ask(member)
+	if err != nil {
+		return nil
+	}
+	resp, _ := kvdpb.NewGetsClient(conn).Capacity(ctx, &kvdpb.GetsCapacityRequest{})
+	return resp
+}
+
+// chooseFollower returns this member if it has a replica of the shard. The other members divide the
+// followers evenly among themselves, so that each follower gets large batches from few connections.
+// The result is 0 if there is no follower.
+func (sc *shardClient) chooseFollower(d *kvdpb.Descriptor, owner uint64) uint64 {
+	if d.ReplicaOn(sc.cfg.Member) != nil {
+		return sc.cfg.Member
+	}
+	followers := sc.others(d, owner)
+	if len(followers) == 0 {
+		return 0
+	}
+	slices.Sort(followers)
+	rank := d.Shard
+	for _, m := range sc.cfg.Members() {
+		if m.Id < sc.cfg.Member && d.ReplicaOn(m.Id) == nil {
+			rank++
+		}
+	}
+	return followers[rank%uint64(len(followers))]
+}
+
+// askFollower sends a get to a follower on another member. It returns errForward after any failure.
+func (b *getBatcher) askFollower(ctx context.Context, f *flight, q *op, follower uint64) (result, error) {
+	limited, cancel := context.WithTimeout(ctx, timeutil.ScaleTimeout(followerTimeout, b.sc.cfg.Election))
+	defer cancel()
+	// A flight of its own keeps the request's timer from expiring unnoticed.
+	attempt := b.sc.takeFlight()
+	defer b.sc.putFlight(attempt)
+	f.startTimer(b.sc.cfg.RequestTimeout)
+	res, err := b.sc.tryRemote(limited, attempt, &op{kind: link.OpRange, rng: q.rng, raw: q.raw, toFollower: true}, b.shard, follower)
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if err != nil {
+		if !errors.Is(err, context.Canceled) {
+			b.mu.relief.until = 0
+		}
+		return result{}, errForward
+	}
+	b.noteAppliedLocked(res.Applied)
+	return res, nil
+}
+
+// relievingBatcher adds gets to a getBatcher's batches while the owner is short of CPU.
+type relievingBatcher struct{ *getBatcher }
+
+// Do implements executor.
+func (b relievingBatcher) Do(req *shard.Request) { b.add(req, true) }
+
+// followerExecutor returns the executor of a get that another member has addressed to a follower.
+func (sc *shardClient) followerExecutor(id uint64, req *shard.Request) (_ executor, ok bool) {
+	if _, here := sc.cfg.Replicas.Replica(id); !here || req.Range == nil || !fitsBatch(req.Range) {
+		return nil, false
+	}
+	return relievingBatcher{sc.batcher(id)}, true
+}
+
+// getsServer implements kvdpb.GetsServer.
+type getsServer struct {
+	kvdpb.UnimplementedGetsServer
+	cfg *Config
+}
+
+func (s *getsServer) Capacity(context.Context, *kvdpb.GetsCapacityRequest) (*kvdpb.GetsCapacityResponse, error) {
+	return &kvdpb.GetsCapacityResponse{CpuShare: s.cfg.CPUShare(), ServesAsFollower: true}, nil
+}

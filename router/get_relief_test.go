@@ -1,0 +1,137 @@
+package router
+
+import (
+	"context"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/shard"
+)
+
+// reliefWorld has one shard. Member 1 owns it, 2 and 3 follow, and 4 and 5 have no replica.
+type reliefWorld struct {
+	*world
+	// cpu is each member's utilization in percent. older is a member without the service Gets.
+	cpu    [6]atomic.Int64
+	older  atomic.Uint64
+	fenced atomic.Bool
+}
+
+const reliefAuth uint64 = 7
+
+func runReliefWorld(t *testing.T, run func(*testing.T, *reliefWorld)) {
+	synctest.Test(t, func(t *testing.T) {
+		w := &reliefWorld{}
+		w.world = newWorldWith(t, 5, func(c *Config) {
+			c.Fenced, c.AuthOff = func(uint64) bool { return w.fenced.Load() }, func() bool { return false }
+			c.CPUShare = func() float64 { return float64(w.cpu[c.Member].Load()) / 100 }
+			c.Members = func() []*kvdpb.Member { return []*kvdpb.Member{{Id: 5}, {Id: 4}, {Id: 3}, {Id: 2}, {Id: 1}} }
+			c.Ask = func(member uint64) (grpc.ClientConnInterface, error) {
+				if member == w.older.Load() {
+					return nil, status.Error(codes.Unimplemented, "unknown service")
+				}
+				return c.Mesh.Conn(member)
+			}
+		})
+		w.edit(100, func(s *fakeShard) {
+			s.desc.Replicas = s.desc.Replicas[:3]
+			w.member(4).without[100], w.member(5).without[100] = true, true
+			s.fail = func(_ uint64, req *shard.Request) error {
+				if req.Put == nil && req.Auth != reliefAuth {
+					t.Errorf("the owner got auth version %d", req.Auth)
+				}
+				return nil
+			}
+		})
+		w.write(1)
+		run(t, w)
+	})
+}
+
+// servedBy sends a get through a gateway, and returns the member that has read the key.
+func (w *reliefWorld) servedBy(gateway uint64) int {
+	counts := func() [2]uint64 {
+		return [2]uint64{w.member(2).router.Ranges().FollowerGets, w.member(3).router.Ranges().FollowerGets}
+	}
+	before := counts()
+	resp, err := w.member(gateway).router.Range(context.WithValue(w.t.Context(), forwardedAuth{}, reliefAuth), &pb.RangeRequest{Key: []byte("k")})
+	require.NoError(w.t, err)
+	require.Equal(w.t, w.rev, resp.Kvs[0].ModRevision)
+	require.Equal(w.t, w.rev, resp.Header.Revision)
+	synctest.Wait()
+	for i, n := range counts() {
+		if n > before[i] {
+			return 2 + i
+		}
+	}
+	return 1
+}
+
+// servedAt is like servedBy, after the gateway has seen the owner at the given utilization.
+func (w *reliefWorld) servedAt(percent int64, gateway uint64) int {
+	w.cpu[1].Store(percent)
+	time.Sleep(checkInterval)
+	for range 2 + batchPause + checkGets {
+		w.servedBy(gateway)
+	}
+	return w.servedBy(gateway)
+}
+
+func TestFollowersServeGetsWhileOwnerIsShortOfCPU(t *testing.T) {
+	runReliefWorld(t, func(t *testing.T, w *reliefWorld) {
+		require.Equal(t, 1, w.servedAt(70, 4))
+		require.Equal(t, 2, w.servedAt(90, 4))
+		require.Equal(t, 2, w.servedAt(70, 4), "the relief itself lowers the utilization")
+		require.Equal(t, 1, w.servedAt(40, 4))
+
+		require.Equal(t, 3, w.servedAt(90, 5), "each gateway has its own follower")
+		w.write(1)
+		require.Equal(t, 3, w.servedBy(5))
+		require.Equal(t, 1, w.servedBy(5), "a write pauses the relief")
+
+		require.Equal(t, 2, w.servedAt(90, 2))
+		time.Sleep(reliefFor)
+		require.Equal(t, 1, w.servedBy(2), "the relief expires")
+	})
+}
+
+func TestOlderOrBusierFollowerReceivesNoGets(t *testing.T) {
+	runReliefWorld(t, func(t *testing.T, w *reliefWorld) {
+		w.older.Store(2)
+		w.cpu[3].Store(95)
+		require.Equal(t, 1, w.servedAt(90, 4))
+		require.Equal(t, 1, w.servedAt(90, 5))
+	})
+}
+
+func TestOwnerServesGetsThatFollowerCannotServe(t *testing.T) {
+	for name, spoil := range map[string]func(*reliefWorld){
+		"stale replica":   func(w *reliefWorld) { w.member(2).staleCopies = true },
+		"fenced replica":  func(w *reliefWorld) { w.fenced.Store(true) },
+		"removed replica": func(w *reliefWorld) { w.member(2).without[100] = true },
+		"large value":     func(w *reliefWorld) { w.write(inlineReply + 1) },
+		"split":           func(w *reliefWorld) { w.split("a") },
+		"silent follower": func(w *reliefWorld) { w.member(2).loseFrames(func(uint64, []byte) bool { return true }) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			runReliefWorld(t, func(t *testing.T, w *reliefWorld) {
+				require.Equal(t, 2, w.servedAt(90, 4))
+				spoil(w)
+				began := time.Now()
+				for range 3 {
+					require.Equal(t, 1, w.servedBy(4))
+				}
+				require.LessOrEqual(t, time.Since(began), followerTimeout, "only the first get may wait")
+			})
+		})
+	}
+}
