@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/kvd-io/kvd/internal/base/backoff"
 	"github.com/kvd-io/kvd/internal/base/monotime"
 	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -19,6 +20,8 @@ const (
 	// Relief starts when the owner uses reliefFrom of its CPUs, and ends below reliefUntil.
 	reliefFrom  = 0.8
 	reliefUntil = 0.5
+	// It also ends if the follower's utilization exceeds the owner's by maxFollowerExcess.
+	maxFollowerExcess = reliefFrom - reliefUntil
 	// A member asks the owner after checkGets gets, and at most once per checkInterval. The answer
 	// is valid for reliefFor.
 	checkGets     = 256
@@ -26,6 +29,10 @@ const (
 	reliefFor     = 3 * checkInterval
 	// followerTimeout is how long a get waits for a follower before it goes to the owner.
 	followerTimeout = 500 * time.Millisecond
+	// A get that fails after stallFrom counts as a stall, even if its client has canceled it. Each
+	// further stall doubles the time until the next check, up to maxCheckInterval.
+	stallFrom        = 100 * time.Millisecond
+	maxCheckInterval = time.Minute
 )
 
 // relief is a getBatcher's knowledge of its owner's load. Times are those of package monotime.
@@ -36,6 +43,8 @@ type relief struct {
 	// gets counts the gets since the last check.
 	gets      int
 	nextCheck int64
+	// stalls counts the consecutive periods of relief that a stall has ended.
+	stalls int
 }
 
 // followerLocked returns the member that should serve a get in place of owner, or 0.
@@ -43,7 +52,9 @@ func (b *getBatcher) followerLocked(d *kvdpb.Descriptor, owner uint64) uint64 {
 	r, now := &b.mu.relief, monotime.Now()
 	active := r.owner == owner && now < r.until
 	if r.gets++; r.gets >= checkGets && now >= r.nextCheck {
-		r.gets, r.nextCheck = 0, monotime.After(checkInterval)
+		if r.gets, r.nextCheck = 0, monotime.After(checkInterval); active {
+			r.stalls = 0
+		}
 		b.sc.tasks.run(func(ctx context.Context) { b.checkOwner(ctx, d, owner, active) })
 	}
 	if !active {
@@ -63,7 +74,8 @@ func (b *getBatcher) checkOwner(ctx context.Context, d *kvdpb.Descriptor, owner 
 	needed := follower != 0 && (load.CpuShare >= reliefFrom || active && load.CpuShare >= reliefUntil)
 	if needed && follower != b.sc.cfg.Member {
 		other := b.sc.capacityOf(ctx, follower)
-		needed = other.GetServesAsFollower() && (active || other.CpuShare < load.CpuShare)
+		excess := other.GetCpuShare() - load.CpuShare
+		needed = other.GetServesAsFollower() && (excess < 0 || active && excess < maxFollowerExcess)
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -106,7 +118,8 @@ func (sc *shardClient) chooseFollower(d *kvdpb.Descriptor, owner uint64) uint64 
 
 // askFollower sends a get to a follower on another member. It returns errForward after any failure.
 func (b *getBatcher) askFollower(ctx context.Context, f *flight, q *op, follower uint64) (result, error) {
-	limited, cancel := context.WithTimeout(ctx, timeutil.ScaleTimeout(followerTimeout, b.sc.cfg.Election))
+	timeout := min(timeutil.ScaleTimeout(followerTimeout, b.sc.cfg.Election), b.sc.remaining(ctx, f)/2)
+	limited, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	// A flight of its own keeps the request's timer from expiring unnoticed.
 	attempt := b.sc.takeFlight()
@@ -116,13 +129,22 @@ func (b *getBatcher) askFollower(ctx context.Context, f *flight, q *op, follower
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if err != nil {
-		if !errors.Is(err, context.Canceled) {
-			b.mu.relief.until = 0
-		}
+		b.mu.relief.noteFailure(err, time.Since(attempt.began))
 		return result{}, errForward
 	}
 	b.noteAppliedLocked(res.Applied)
 	return res, nil
+}
+
+// noteFailure ends the relief after a follower has failed to serve a get.
+func (r *relief) noteFailure(err error, took time.Duration) {
+	switch {
+	case took >= stallFrom && r.until != 0:
+		r.until, r.nextCheck = 0, monotime.After(backoff.Delay(checkInterval, maxCheckInterval, r.stalls))
+		r.stalls++
+	case !errors.Is(err, context.Canceled):
+		r.until = 0
+	}
 }
 
 // relievingBatcher adds gets to a getBatcher's batches while the owner is short of CPU.

@@ -110,6 +110,9 @@ func TestOlderOrBusierFollowerReceivesNoGets(t *testing.T) {
 		w.cpu[3].Store(95)
 		require.Equal(t, 1, w.servedAt(90, 4))
 		require.Equal(t, 1, w.servedAt(90, 5))
+		require.Equal(t, 3, w.servedAt(100, 5))
+		require.Equal(t, 3, w.servedAt(90, 5))
+		require.Equal(t, 1, w.servedAt(55, 5))
 	})
 }
 
@@ -120,7 +123,7 @@ func TestOwnerServesGetsThatFollowerCannotServe(t *testing.T) {
 		"removed replica": func(w *reliefWorld) { w.member(2).without[100] = true },
 		"large value":     func(w *reliefWorld) { w.write(inlineReply + 1) },
 		"split":           func(w *reliefWorld) { w.split("a") },
-		"silent follower": func(w *reliefWorld) { w.member(2).loseFrames(func(uint64, []byte) bool { return true }) },
+		"silent follower": (*reliefWorld).silenceFollower,
 	} {
 		t.Run(name, func(t *testing.T) {
 			runReliefWorld(t, func(t *testing.T, w *reliefWorld) {
@@ -132,6 +135,43 @@ func TestOwnerServesGetsThatFollowerCannotServe(t *testing.T) {
 				}
 				require.LessOrEqual(t, time.Since(began), followerTimeout, "only the first get may wait")
 			})
+		})
+	}
+}
+
+// silenceFollower withholds the frames of member 2, which still responds to gRPC calls.
+func (w *reliefWorld) silenceFollower() {
+	w.member(2).keepFrames(func(uint64, []byte) bool { return true })
+}
+
+func TestStalledFollowerIsTriedLessAndLessOften(t *testing.T) {
+	runReliefWorld(t, func(t *testing.T, w *reliefWorld) {
+		require.Equal(t, 2, w.servedAt(90, 4))
+		w.silenceFollower()
+		const checks = 10
+		began := time.Now()
+		for range checks {
+			require.Equal(t, 1, w.servedAt(90, 4))
+		}
+		require.LessOrEqual(t, time.Since(began)-checks*checkInterval, checks/2*followerTimeout)
+	})
+}
+
+func TestShortDeadlineOrCancellationEndsReliefByStalledFollower(t *testing.T) {
+	for _, canceled := range []bool{false, true} {
+		runReliefWorld(t, func(t *testing.T, w *reliefWorld) {
+			require.Equal(t, 2, w.servedAt(90, 4))
+			w.silenceFollower()
+			ctx, cancel := context.WithTimeout(context.WithValue(t.Context(), forwardedAuth{}, reliefAuth), 3*stallFrom)
+			defer cancel()
+			if canceled {
+				time.AfterFunc(stallFrom, cancel)
+			}
+			_, err := w.member(4).router.Range(ctx, &pb.RangeRequest{Key: []byte("k")})
+			require.True(t, canceled || err == nil, "the owner had no time left: %v", err)
+			began := time.Now()
+			require.Equal(t, 1, w.servedBy(4))
+			require.Zero(t, time.Since(began))
 		})
 	}
 }
