@@ -20,6 +20,13 @@ func _[_ any]() {
 	const _ multiraft.OutcomeKind = multiraft.Applied
 }
 
+// BackgroundSyncer
+func _[_ any]() {
+	type _ = multiraft.BackgroundSyncer
+	var _ interface{ SyncInBackground() error } = multiraft.BackgroundSyncer(nil)
+	var _ multiraft.BackgroundSyncer = interface{ SyncInBackground() error }(nil)
+}
+
 // CheckLogs
 func _[_ any]() {
 	var _ func(multiraft.Config) (bool, error) = multiraft.CheckLogs

@@ -602,6 +602,7 @@ func _[_ any]() {
 		Surrender(context.Context, uint64) error
 	} = new(shard.Replica)
 	var _ interface{ Sync() error } = new(shard.Replica)
+	var _ interface{ SyncInBackground() error } = new(shard.Replica)
 	var _ interface{ Traffic() *kvdpb.Traffic } = new(shard.Replica)
 	var _ interface {
 		Unfreeze(context.Context, uint64) error
