@@ -9,15 +9,6 @@ import (
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
-// Acknowledged returns the last revision of the commit groups that this member has coordinated, or
-// 0. Clients can know that revision before any replica has applied it.
-func (r *Router) Acknowledged() int64 {
-	if r.txns.coordinator == nil {
-		return 0
-	}
-	return r.txns.coordinator.Acknowledged()
-}
-
 // current gets the current revision from the sequencer, retrying until the request timeout, and
 // checks the request's auth version against the response.
 func (sc *shardClient) current(ctx context.Context) (ownership.Grant, error) {

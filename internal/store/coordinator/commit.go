@@ -120,7 +120,7 @@ func (g *group) stage(ctx context.Context, outcomes chan<- outcome) {
 	}
 	g.remoteFirst(func(p *participant) {
 		m := &kvdpb.PartRequest{Txn: g.id, Epoch: p.reply.Epoch, Step: &kvdpb.PartRequest_Stage{Stage: &kvdpb.PartStage{
-			Anchor: p.reply.FirstKey, Participants: participants, Transactions: uint32(p.used), Joined: uint32(p.joined),
+			Anchor: p.reply.FirstKey, Participants: participants, Transactions: uint32(p.used), Joined: uint32(len(p.joined)),
 			Writes: &kvdpb.StagedWrites{
 				FirstRevision: g.revisions.First, LastRevision: g.lastRevision(), Batch: p.encode(g.revisions),
 				Generations: generations, Epochs: epochs, DeliverWithDecision: g.deliverWithDecision,
@@ -195,6 +195,9 @@ func (g *group) decide(revision int64) {
 	decision := &kvdpb.PartRequest{Txn: g.id, Step: &kvdpb.PartRequest_Decide{Decide: &kvdpb.PartDecide{Revision: revision, Lazy: revision != 0}}}
 	g.remoteFirst(func(p *participant) {
 		g.send(p.owner, decision, func(_ *kvdpb.PartReply, err error) {
+			if p.applied != nil {
+				p.applied <- err
+			}
 			if err != nil || revision == 0 || applied.Add(1) < int64(len(shards)) {
 				return
 			}

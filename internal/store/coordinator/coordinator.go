@@ -107,8 +107,6 @@ type Coordinator struct {
 		// admitted and admittedBytes count the transactions that have no response yet.
 		admitted, admittedBytes int
 		arrivals                uint64
-		// acknowledged is the last revision of the groups that have committed.
-		acknowledged int64
 		// queue holds the transactions that wait for a group, in arrival order.
 		queue []*txn
 		// blocked holds the transactions that wait for a latchSet. latching is set while one
@@ -143,20 +141,6 @@ func (c *Coordinator) Submit(r Request, req *pb.TxnRequest) { c.admit(&txn{Reque
 // key order. After an error, the caller must release the latches.
 func (c *Coordinator) SubmitEvaluated(r Request, id []byte, parts []Evaluated) {
 	c.admit(&txn{Request: r, latchedBy: id, evaluated: parts})
-}
-
-// Acknowledged returns the last revision that this coordinator has committed, or 0. The shards may
-// not have applied it yet.
-func (c *Coordinator) Acknowledged() int64 {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.mu.acknowledged
-}
-
-func (c *Coordinator) acknowledge(revision int64) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.mu.acknowledged = max(c.mu.acknowledged, revision)
 }
 
 // Drain waits until all transactions have their responses. A member that stops earlier may leave a

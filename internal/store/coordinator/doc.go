@@ -62,7 +62,8 @@
 //
 // Groups and single-shard writes of the same keys would take turns. So such a write joins the next
 // group, if the coordinator is on its owner's member (join.go). It shares the group's outcome, but
-// never adds a shard, so a failed group blocks no more shards than it would without it.
+// never adds a shard, so a failed group blocks no more shards than it would without it. Its client
+// gets the response once its shard has applied the decision.
 //
 // A remote owner reads in advance whatever a transaction may need, if that is little. A local one
 // reads values and ranges on demand. A transaction that needs too much fails with [ErrLarge]. The

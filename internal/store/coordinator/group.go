@@ -62,8 +62,10 @@ type participant struct {
 	used        int
 	writes      []command.Txn
 	effectBytes int
-	// joined counts the single-shard writes among the evaluated transactions.
-	joined int
+	// joined lists the single-shard writes among the evaluated transactions. If there are any,
+	// applied receives the result of the Decide step.
+	joined  []*txn
+	applied chan error
 }
 
 // response is the result of a step.
@@ -131,12 +133,19 @@ func (g *group) run() {
 	var err error
 	if g.revisions.Count == 0 {
 		err = g.confirm()
-	} else if err = g.commit(); err == nil {
-		g.c.acknowledge(g.lastRevision())
+	} else {
+		err = g.commit()
 	}
 	g.free()
 	for _, x := range g.txns {
-		g.respond(x, err)
+		if err != nil || !x.joins {
+			g.respond(x, err)
+		}
+	}
+	for _, p := range g.shards {
+		if err == nil && len(p.joined) > 0 {
+			go g.respondOnceApplied(p)
+		}
 	}
 }
 

@@ -1,6 +1,7 @@
 package coordinator
 
 import (
+	"context"
 	"hash/maphash"
 	"slices"
 	"sync"
@@ -116,6 +117,26 @@ func (g *group) evaluateJoined(x *txn, reached int64) bool {
 	if p.used == 0 || g.revisions.Count == 0 || g.tryEvaluate(x, reached) != nil {
 		return false
 	}
-	p.joined++
+	if p.joined = append(p.joined, x); p.applied == nil {
+		p.applied = make(chan error, 1)
+	}
 	return true
+}
+
+// respondOnceApplied responds to the single-shard writes that have committed in a shard. Like all
+// single-shard writes, they are acknowledged only after the shard has applied them.
+func (g *group) respondOnceApplied(p *participant) {
+	ctx, cancel := context.WithTimeout(g.c.cfg.Ctx, g.c.cfg.Timeout)
+	defer cancel()
+	outcome := ErrUnknown
+	select {
+	case err := <-p.applied:
+		if err == nil {
+			outcome = nil
+		}
+	case <-ctx.Done():
+	}
+	for _, x := range p.joined {
+		g.respond(x, outcome)
+	}
 }

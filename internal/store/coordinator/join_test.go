@@ -40,11 +40,25 @@ func TestSingleShardWriteJoinsTheNextGroupOfItsShard(t *testing.T) {
 		require.False(t, f.c.WritesKeyOf(puts("a2")), "writes that have joined must not attract further ones")
 
 		succeeds(t, f.submit(puts("a1", "b1")))
-		revision := succeeds(t, single).revision
-		require.Equal(t, revision, f.c.Acknowledged())
+		succeeds(t, single)
 		require.Equal(t, []int{1, 2}, f.groupSizes('a'))
 		require.EqualValues(t, 1, f.received('a', "stage")[1].GetStage().Joined)
 	})
+}
+
+func TestSingleShardWriteIsAcknowledgedOnlyAfterItIsApplied(t *testing.T) {
+	for _, lose := range []handler{hang, failWith(Refused)} {
+		withStagingGroup(t, func(t *testing.T, f *cluster) {
+			f.on('a', inTurn(f.execute, func(s step) (*kvdpb.PartReply, error) {
+				_, _ = f.execute(s)
+				return lose(s)
+			}), "decide")
+			unconfirmed, other := f.join(puts("a1")), f.join(puts("b1"))
+			succeeds(t, f.submit(puts("a1", "b1")))
+			require.Less(t, succeeds(t, other).took, 4*roundTrip)
+			require.ErrorIs(t, (<-unconfirmed).err, ErrUnknown)
+		})
+	}
 }
 
 func TestSingleShardWriteDoesNotDependOnOtherShards(t *testing.T) {

@@ -69,7 +69,6 @@ func Open(c *cluster.Cluster, s Sources) *Health {
 // data, they do not include the progress of other members.
 func (h *Health) Progress() api.Storage {
 	st := h.sources.Storage.Report()
-	st.Revision = max(st.Revision, h.c.Router.Acknowledged())
 	if lag, ok := errors.AsType[*replication.Lag](h.Safety.CaughtUp()); ok {
 		st.Revision, st.Lag = max(lag.Revision, 1), "kvd: the member is catching up: "+lag.Reason
 		if lag.Revision == 0 {
