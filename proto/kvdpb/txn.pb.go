@@ -1536,7 +1536,7 @@ type PartStage struct {
 	Writes       *StagedWrites `protobuf:"bytes,3,opt,name=writes,proto3" json:"writes,omitempty"`
 	// transactions is the number of the group's transactions that use this shard.
 	Transactions uint32 `protobuf:"varint,4,opt,name=transactions,proto3" json:"transactions,omitempty"`
-	// joined is how many of those are single-shard writes, whose clients wait for the decision.
+	// joined is how many of those are single-shard writes. It serves only for statistics.
 	Joined        uint32 `protobuf:"varint,5,opt,name=joined,proto3" json:"joined,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

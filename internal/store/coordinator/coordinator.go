@@ -101,6 +101,8 @@ type Coordinator struct {
 	idPrefix [8]byte
 	lastID   atomic.Uint64
 	pending  pendingKeys
+	// commitTime is the duration of the last successful commit.
+	commitTime atomic.Int64
 
 	mu struct {
 		sync.Mutex

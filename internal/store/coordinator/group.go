@@ -133,8 +133,8 @@ func (g *group) run() {
 	var err error
 	if g.revisions.Count == 0 {
 		err = g.confirm()
-	} else {
-		err = g.commit()
+	} else if err = g.commit(); err == nil {
+		g.c.commitTime.Store(int64(time.Since(g.evaluated)))
 	}
 	g.free()
 	for _, x := range g.txns {

@@ -80,27 +80,30 @@ func (c *Coordinator) WritesKeyOf(req *pb.TxnRequest) bool {
 }
 
 // Join is like Submit, for a single-shard write. The write waits only while a group is using its
-// shard, and joins only a group that stages a part there anyway. Otherwise it fails with ErrRetry,
-// and the caller should pass it to the shard.
+// shard or is about to, and joins only a group that stages a part there anyway. Otherwise it fails
+// with ErrRetry, and the caller should pass it to the shard.
 func (c *Coordinator) Join(r Request, req *pb.TxnRequest) {
 	c.admit(&txn{Request: r, req: req, joins: true})
 }
 
-// mayWaitLocked reports whether a single-shard write may wait for the next group.
-func (c *Coordinator) mayWaitLocked(x *txn, now time.Time) bool {
-	busy, stalled := c.busyLocked(x, now)
-	return busy && !stalled && len(x.parts) == 1
+// mayWaitLocked reports whether a single-shard write may wait for the next group. claimed has the
+// shards of transactions that wait for another shard. That usually takes less than one commit.
+func (c *Coordinator) mayWaitLocked(x *txn, claimed map[uint64]bool, now time.Time) bool {
+	if busy, stalled := c.busyLocked(x, now); busy {
+		return !stalled
+	}
+	return claimed[x.parts[0].desc.Shard] && now.Sub(x.began) < 2*time.Duration(c.commitTime.Load())
 }
 
 // selectJoinedLocked moves the single-shard writes of g's shards from the queue to the end of g. It
 // returns those that can neither join nor wait.
-func (c *Coordinator) selectJoinedLocked(g *group, now time.Time) (dropped []*txn) {
+func (c *Coordinator) selectJoinedLocked(g *group, claimed map[uint64]bool, now time.Time) (dropped []*txn) {
 	c.mu.queue = slices.DeleteFunc(c.mu.queue, func(x *txn) bool {
 		if !x.joins {
 			return false
 		}
 		inGroup := len(x.parts) == 1 && g.byID[x.parts[0].desc.Shard] != nil
-		if !inGroup && c.mayWaitLocked(x, now) {
+		if !inGroup && c.mayWaitLocked(x, claimed, now) {
 			return false
 		}
 		if !inGroup || !g.tryAdd(x) {

@@ -46,6 +46,18 @@ func TestSingleShardWriteJoinsTheNextGroupOfItsShard(t *testing.T) {
 	})
 }
 
+func TestSingleShardWriteWaitsForGroupThatIsAboutToUseItsShard(t *testing.T) {
+	withStagingGroup(t, func(t *testing.T, f *cluster) {
+		succeeds(t, f.submit(puts("a1", "b1")))
+		f.submit(puts("a1", "b1"))
+		sleep(3 * roundTrip / 2)
+		waiting := f.submit(puts("b1", "c1"))
+		succeeds(t, f.join(puts("c1")))
+		succeeds(t, waiting)
+		require.Equal(t, []int{2}, f.groupSizes('c'))
+	})
+}
+
 func TestSingleShardWriteIsAcknowledgedOnlyAfterItIsApplied(t *testing.T) {
 	for _, lose := range []handler{hang, failWith(Refused)} {
 		withStagingGroup(t, func(t *testing.T, f *cluster) {
@@ -87,7 +99,7 @@ func TestSingleShardWriteDoesNotDependOnOtherShards(t *testing.T) {
 				next(f)
 				r := <-single
 				require.ErrorIs(t, r.err, ErrRetry)
-				require.Less(t, r.took, 3*roundTrip)
+				require.LessOrEqual(t, r.took, tickInterval)
 			})
 		})
 	}

@@ -62,8 +62,8 @@ func (c *Coordinator) admit(x *txn) {
 // checkRoomLocked returns an error if x must not enter the queue.
 func (c *Coordinator) checkRoomLocked(x *txn) error {
 	full := c.mu.admitted >= maxAdmitted || c.mu.admittedBytes+x.size > maxAdmittedBytes
-	switch {
-	case x.joins && (full || !c.mayWaitLocked(x, x.began)):
+	switch _, stalled := c.busyLocked(x, x.began); {
+	case x.joins && (full || stalled):
 		return ErrRetry
 	case full:
 		return rpctypes.ErrGRPCRequestTooManyRequests
@@ -238,7 +238,7 @@ func (c *Coordinator) selectLocked(g *group, mayAdd func(shard uint64) bool) (dr
 		}
 		return false
 	})
-	dropped = append(dropped, c.selectJoinedLocked(g, now)...)
+	dropped = append(dropped, c.selectJoinedLocked(g, claimed, now)...)
 	for _, p := range g.shards {
 		c.mu.busy[p.id] = now.Add(c.stallTimeout())
 	}

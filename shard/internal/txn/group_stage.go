@@ -58,9 +58,6 @@ func (p *part) stage(s *kvdpb.PartStage) {
 	x.env.Counters.Writes.Add(int64(s.Transactions))
 	x.env.Counters.CrossShard.Add(int64(s.Transactions - min(s.Joined, s.Transactions)))
 	x.env.Counters.WrittenBytes.Add(int64(len(s.GetWrites().GetBatch())))
-	if s.Joined > 0 {
-		x.env.Pipeline.Hurry()
-	}
 	x.env.Pipeline.Stage(pipeline.Step{Prepare: p.prepared, Hold: &p.hold, Done: p.staged})
 }
 
