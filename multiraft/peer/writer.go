@@ -75,9 +75,16 @@ func (c *Config) pingEvery() time.Duration {
 	return min(max(c.Heartbeat, c.DeadAfter/6), maxPingInterval)
 }
 
+// untilPing returns the time until the next multiple of the ping interval. All connections ping at
+// these times, so they share one wakeup however many members there are.
+func (c *Config) untilPing(now time.Time) time.Duration {
+	every := c.pingEvery()
+	return now.Truncate(every).Add(every).Sub(now)
+}
+
 // write sends the pending frames and pings until the connection ends.
 func (o *outgoing) write(conn net.Conn, lost <-chan error) error {
-	ping := time.NewTicker(o.m.cfg.pingEvery())
+	ping := time.NewTimer(o.m.cfg.untilPing(time.Now()))
 	defer ping.Stop()
 	var buf []byte
 	buf = appendPing(buf, framePing, now())
@@ -90,6 +97,7 @@ func (o *outgoing) write(conn net.Conn, lost <-chan error) error {
 		case <-o.wake:
 		case <-ping.C:
 			pinging = true
+			ping.Reset(o.m.cfg.untilPing(time.Now()))
 		case err := <-lost:
 			return err
 		case <-o.m.ctx.Done():
