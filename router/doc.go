@@ -78,7 +78,8 @@
 // Busy members ask the owner how much CPU it uses (get_relief.go). While it is short of CPU,
 // followers batch all their gets, and members without a replica send theirs to a follower. Such a
 // get joins the follower's open batch with its own auth version, so the same rules cover it. After
-// any failure its gateway asks the owner, so a get is never passed on twice.
+// any failure its gateway asks the owner, so a get is never passed on twice. A confirmation then
+// names one range that contains all keys, so that its cost does not grow with the batch.
 //
 // # Reading history
 //

@@ -342,7 +342,7 @@ func (sc *shardClient) tryLocal(ctx context.Context, f *flight, q *op, rep execu
 
 func (sc *shardClient) tryRemote(ctx context.Context, f *flight, q *op, shardID, member uint64) (result, error) {
 	frame := link.RequestFrame{Op: q.kind, Confirm: q.confirm, Shard: shardID, ReadRev: q.readRev, Stamp: q.stamp, Auth: sc.auth(ctx), Body: q.body()}
-	frame.ToFollower = q.toFollower
+	frame.ToFollower, frame.Gets = q.toFollower, q.gets
 	if q.write && sc.level() >= version.Level3 {
 		frame.Writer = auth.Writer(ctx)
 	}

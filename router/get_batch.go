@@ -1,12 +1,16 @@
 package router
 
 import (
+	"bytes"
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"github.com/kvd-io/kvd/internal/base/invariants"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -195,16 +199,39 @@ func (b *getBatcher) serve(ctx context.Context, gets []*shard.Request, relieves 
 
 // confirm asks the owner for the revision and the raft index that the gets must reflect.
 func (b *getBatcher) confirm(ctx context.Context, gets []*shard.Request, owner uint64) (result, error) {
-	txn := &pb.TxnRequest{Success: make([]*pb.RequestOp, 0, len(gets))}
-	for _, get := range gets {
-		txn.Success = append(txn.Success, &pb.RequestOp{Request: &pb.RequestOp_RequestRange{RequestRange: get.Range}})
+	ctx = context.WithValue(ctx, forwardedAuth{}, gets[0].Auth)
+	if len(gets) > 2 && b.relieving(owner) {
+		// The owner samples the first key for its load statistics.
+		ops := []*pb.RequestOp{asRequestOp(gets[0].Range), asRequestOp(coveringRange(gets))}
+		if res, err := b.askConfirmation(ctx, owner, ops, uint8(len(gets))); status.Code(err) != codes.Aborted {
+			return res, err
+		}
+		// A key in the range is being written, but it may be none of the batch's keys.
 	}
+	ops := make([]*pb.RequestOp, len(gets))
+	for i, get := range gets {
+		ops[i] = asRequestOp(get.Range)
+	}
+	return b.askConfirmation(ctx, owner, ops, 0)
+}
+
+func (b *getBatcher) askConfirmation(ctx context.Context, owner uint64, ops []*pb.RequestOp, gets uint8) (result, error) {
+	txn := &pb.TxnRequest{Success: ops}
 	f := b.sc.takeFlight()
 	defer b.sc.putFlight(f)
-	ctx = context.WithValue(ctx, forwardedAuth{}, gets[0].Auth)
-	res, err := b.sc.tryRemote(ctx, f, &op{kind: link.OpTxn, txn: txn, confirm: true}, b.shard, owner)
+	res, err := b.sc.tryRemote(ctx, f, &op{kind: link.OpTxn, txn: txn, confirm: true, gets: gets}, b.shard, owner)
 	freeBody(res.Body)
 	return res, err
+}
+
+func asRequestOp(r *pb.RangeRequest) *pb.RequestOp {
+	return &pb.RequestOp{Request: &pb.RequestOp_RequestRange{RequestRange: r}}
+}
+
+// coveringRange returns the smallest range that contains the keys of all gets.
+func coveringRange(gets []*shard.Request) *pb.RangeRequest {
+	byKey := func(a, b *shard.Request) int { return bytes.Compare(a.Range.Key, b.Range.Key) }
+	return &pb.RangeRequest{Key: slices.MinFunc(gets, byKey).Range.Key, RangeEnd: append(slices.Clip(slices.MaxFunc(gets, byKey).Range.Key), 0)}
 }
 
 // read serves confirmed gets from the local replica, and returns the gets that it could not serve.

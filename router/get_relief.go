@@ -63,14 +63,22 @@ func (b *getBatcher) followerLocked(d *kvdpb.Descriptor, owner uint64) uint64 {
 	return r.follower
 }
 
+// relieving reports whether owner has recently reported that it is short of CPU.
+func (b *getBatcher) relieving(owner uint64) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.mu.relief.owner == owner && monotime.Now() < b.mu.relief.until
+}
+
 // checkOwner starts, extends or ends the relief. If a member does not respond, the relief expires.
 func (b *getBatcher) checkOwner(ctx context.Context, d *kvdpb.Descriptor, owner uint64, active bool) {
 	ctx, cancel := context.WithTimeout(ctx, checkInterval)
 	defer cancel()
-	load, follower := b.sc.capacityOf(ctx, owner), b.sc.chooseFollower(d, owner)
+	load := b.sc.capacityOf(ctx, owner)
 	if load == nil {
 		return
 	}
+	follower := b.sc.chooseFollower(d, owner)
 	needed := follower != 0 && (load.CpuShare >= reliefFrom || active && load.CpuShare >= reliefUntil)
 	if needed && follower != b.sc.cfg.Member {
 		other := b.sc.capacityOf(ctx, follower)
@@ -118,18 +126,15 @@ func (sc *shardClient) chooseFollower(d *kvdpb.Descriptor, owner uint64) uint64 
 
 // askFollower sends a get to a follower on another member. It returns errForward after any failure.
 func (b *getBatcher) askFollower(ctx context.Context, f *flight, q *op, follower uint64) (result, error) {
-	timeout := min(timeutil.ScaleTimeout(followerTimeout, b.sc.cfg.Election), b.sc.remaining(ctx, f)/2)
-	limited, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
-	// A flight of its own keeps the request's timer from expiring unnoticed.
-	attempt := b.sc.takeFlight()
-	defer b.sc.putFlight(attempt)
-	f.startTimer(b.sc.cfg.RequestTimeout)
-	res, err := b.sc.tryRemote(limited, attempt, &op{kind: link.OpRange, rng: q.rng, raw: q.raw, toFollower: true}, b.shard, follower)
+	// The attempt borrows the request's timer. After a failure, the timer gets the remaining time.
+	began := time.Now()
+	f.startTimer(min(timeutil.ScaleTimeout(followerTimeout, b.sc.cfg.Election), b.sc.remaining(ctx, f)/2))
+	res, err := b.sc.tryRemote(ctx, f, &op{kind: link.OpRange, rng: q.rng, raw: q.raw, toFollower: true}, b.shard, follower)
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if err != nil {
-		b.mu.relief.noteFailure(err, time.Since(attempt.began))
+		f.timer.Reset(b.sc.cfg.RequestTimeout - time.Since(f.began))
+		b.mu.relief.noteFailure(err, time.Since(began))
 		return result{}, errForward
 	}
 	b.noteAppliedLocked(res.Applied)

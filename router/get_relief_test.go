@@ -2,6 +2,7 @@ package router
 
 import (
 	"context"
+	"fmt"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -174,4 +175,53 @@ func TestShortDeadlineOrCancellationEndsReliefByStalledFollower(t *testing.T) {
 			require.Zero(t, time.Since(began))
 		})
 	}
+}
+
+func TestBusyOwnerConfirmsOneRangeUnlessAKeyInItIsBeingWritten(t *testing.T) {
+	for name, c := range map[string]struct {
+		percent int64
+		written bool
+		want    []string
+	}{
+		"idle":    {10, false, []string{"0 k- x- b- m-"}},
+		"busy":    {90, false, []string{"4 k- b-x\x00"}},
+		"written": {90, true, []string{"4 k- b-x\x00", "0 k- x- b- m-"}},
+	} {
+		runReliefWorld(t, func(t *testing.T, w *reliefWorld) {
+			w.servedAt(c.percent, 2)
+			var asked []string
+			w.edit(100, func(s *fakeShard) {
+				s.fail = func(_ uint64, req *shard.Request) error {
+					text := fmt.Sprint(req.Gets)
+					for _, op := range req.Txn.Success {
+						text += fmt.Sprintf(" %s-%s", op.GetRequestRange().Key, op.GetRequestRange().RangeEnd)
+					}
+					if asked = append(asked, text); c.written && req.Gets > 0 {
+						return status.Error(codes.Aborted, "a key is being written")
+					}
+					return nil
+				}
+			})
+			var gets []*shard.Request
+			for _, key := range []byte("kxbm") {
+				gets = append(gets, &shard.Request{Range: &pb.RangeRequest{Key: []byte{key}}})
+			}
+			res, err := w.member(2).router.shardClient.batcher(100).confirm(t.Context(), gets, 1)
+			require.NoError(t, err, name)
+			require.Equal(t, w.rev, res.Revision, name)
+			require.Equal(t, c.want, asked, name)
+		})
+	}
+}
+
+func TestGetTimesOutIfFollowerAndOwnerAreSilent(t *testing.T) {
+	runReliefWorld(t, func(t *testing.T, w *reliefWorld) {
+		require.Equal(t, 2, w.servedAt(90, 4))
+		w.silenceFollower()
+		w.member(1).keepFrames(func(uint64, []byte) bool { return true })
+		began, gateway := time.Now(), w.member(4).router
+		_, err := gateway.Range(context.WithValue(t.Context(), forwardedAuth{}, reliefAuth), &pb.RangeRequest{Key: []byte("k")})
+		require.Error(t, err)
+		require.Equal(t, gateway.shardClient.cfg.RequestTimeout, time.Since(began))
+	})
 }

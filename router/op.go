@@ -37,6 +37,8 @@ type op struct {
 	get bool
 	// toFollower is set if a follower on another member should serve the get.
 	toFollower bool
+	// gets is shard.Request.Gets.
+	gets uint8
 
 	confirm bool
 	readRev int64

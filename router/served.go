@@ -65,7 +65,7 @@ func (p *peerServer) request(l *link.Link, frame []byte) error {
 	}
 	s := &served{server: p, l: l, id: f.ID, kind: f.Op}
 	s.req.Confirm, s.req.ReadRev, s.req.ReadStamp, s.req.Auth = f.Confirm, f.ReadRev, f.Stamp, f.Auth
-	s.req.Writer = f.Writer
+	s.req.Writer, s.req.Gets = f.Writer, f.Gets
 	// Decode a copy of the body, because the decoded message aliases its input and the frame is
 	// valid only during this call.
 	m, err := s.decode(bytes.Clone(f.Body))

@@ -78,7 +78,7 @@ func (t *tenure) doRead(req *Request) {
 	}
 	sampled := r.spans
 	if req.Confirm && len(sampled) > 1 { // a follower's batch of independent gets
-		t.traffic.batchedReads.Add(int64(len(sampled) - 1))
+		t.traffic.batchedReads.Add(int64(max(len(sampled), int(req.Gets)) - 1))
 		sampled = sampled[:1]
 	}
 	t.traffic.sample.Load().Add(sampled, false)

@@ -38,6 +38,8 @@ type Request struct {
 	// with Range, or with a Txn that lists a batch of independent gets. A batch may be rejected if
 	// it would have to wait for a write.
 	Confirm bool
+	// Gets is the size of a batch whose Txn covers its keys with a range. Only statistics use it.
+	Gets uint8
 
 	// ReadRev is the revision at which to read a Range that is part of a cross-shard read. The
 	// router obtained it after the client's request arrived. If zero, the owner obtains one.

@@ -52,11 +52,12 @@ const (
 	flagTraced
 	flagAuth
 	flagToFollower
+	flagGets
 )
 
 // RequestFrame is a client's request on its way to the owner.
 //
-//	kind[1] id[8] op[1] flags[1] shard timeout_ms [read_rev stamp] [parent[25]] [auth] protobuf
+//	kind[1] id[8] op[1] flags[1] shard timeout_ms [read_rev stamp] [parent[25]] [auth] [gets[1]] protobuf
 //
 // Numbers without a size are varints.
 type RequestFrame struct {
@@ -67,6 +68,8 @@ type RequestFrame struct {
 	// ToFollower marks a get for a follower. The receiver must have announced that it accepts it
 	// (kvdpb.GetsCapacityResponse).
 	ToFollower bool
+	// Gets is shard.Request.Gets. It may be set only if the receiver serves kvdpb.Gets.
+	Gets uint8
 	// Timeout is the time that remains until the request times out at the gateway. 0 means no
 	// limit.
 	Timeout time.Duration
@@ -106,6 +109,9 @@ func AppendRequestFrame(b []byte, f *RequestFrame) []byte {
 	if f.ToFollower {
 		flags |= flagToFollower
 	}
+	if f.Gets != 0 {
+		flags |= flagGets
+	}
 	b = append(b, byte(f.Op), flags)
 	b = binary.AppendUvarint(b, f.Shard)
 	b = binary.AppendUvarint(b, uint64(max(f.Timeout, 0)/time.Millisecond))
@@ -122,6 +128,9 @@ func AppendRequestFrame(b []byte, f *RequestFrame) []byte {
 	}
 	if f.Auth != 0 {
 		b = binary.AppendUvarint(b, f.Auth)
+	}
+	if f.Gets != 0 {
+		b = append(b, f.Gets)
 	}
 	return append(b, f.Body...)
 }
@@ -191,7 +200,10 @@ func DecodeRequestFrame(b []byte) (f RequestFrame, err error) {
 	if flags&flagAuth != 0 {
 		f.Auth = r.uvarint()
 	}
-	if f.Op < OpRange || f.Op > OpCrossTxn || flags&^(flagConfirm|flagReadRev|flagTraced|flagAuth|flagToFollower) != 0 {
+	if flags&flagGets != 0 {
+		f.Gets = r.byte()
+	}
+	if f.Op < OpRange || f.Op > OpCrossTxn || flags&^(flagConfirm|flagReadRev|flagTraced|flagAuth|flagToFollower|flagGets) != 0 {
 		r.bad = true
 	}
 	f.Body = r.b
