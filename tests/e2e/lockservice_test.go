@@ -1,9 +1,11 @@
 package e2e
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -14,6 +16,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
@@ -43,7 +46,7 @@ func testLockService(t *testing.T, e *env, p string) {
 			return err
 		})
 	}
-	// A client that disconnects leaves no key behind.
+	// A client that disconnects while it waits leaves no key behind.
 	leaving, leave := context.WithCancel(ctx)
 	left := make(chan error, 1)
 	go func() {
@@ -51,6 +54,7 @@ func testLockService(t *testing.T, e *env, p string) {
 		left <- err
 	}()
 	waiters(2)
+	e.awaitLockWatch(t, 1, held.Key)
 	leave()
 	if err := <-left; status.Code(err) != codes.Canceled {
 		t.Errorf("a cancelled lock: %v", err)
@@ -83,6 +87,24 @@ func testLockService(t *testing.T, e *env, p string) {
 	}
 	_, err = through(0).Lock(ctx, &v3lockpb.LockRequest{Name: name, Lease: 123456789})
 	wantText(t, "lock with an unknown lease", err, "requested lease not found")
+}
+
+// awaitLockWatch waits until a Lock call on a member watches the holder's key. The call's own key
+// is visible earlier, while its transaction is still in progress. As in etcd, a call that is
+// canceled at that point leaves the key until its lease expires.
+func (e *env) awaitLockWatch(t *testing.T, member int, key []byte) {
+	t.Helper()
+	testcluster.Eventually(t, func(ctx context.Context) error {
+		if binaries.kvd {
+			resp, err := kvdpb.NewShardAdminClient(e.pinned[member].ActiveConnection()).Watches(ctx, &kvdpb.WatchesRequest{Limit: 1000})
+			if err != nil || slices.ContainsFunc(resp.Watches, func(w *kvdpb.WatchState) bool { return bytes.Equal(w.Key, key) }) {
+				return err
+			}
+		} else if testcluster.Metric(t, "etcd_debugging_mvcc_watcher_total", e.cluster.Members[member]) > 0 {
+			return nil
+		}
+		return fmt.Errorf("%q is not watched", key)
+	})
 }
 
 func wantText(t *testing.T, what string, err error, text string) {
