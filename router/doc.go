@@ -66,7 +66,7 @@
 // confirms the batch like a large range, and the follower reads all keys from one snapshot:
 //
 //  1. A batch is closed before its confirmation is sent, so R is obtained after every get arrived.
-//  2. The confirmation names every key. The owner therefore checks that it serves them, and that
+//  2. The confirmation covers every key. The owner therefore checks that it serves them, and that
 //     their writes up to R, including those of cross-shard transactions, are applied by I.
 //  3. All gets of a batch have the same auth version, which the owner checks.
 //  4. The replica is not fenced, has applied I, is at generation G, and is read at exactly R.
@@ -78,8 +78,11 @@
 // Busy members ask the owner how much CPU it uses (get_relief.go). While it is short of CPU,
 // followers batch all their gets, and members without a replica send theirs to a follower. Such a
 // get joins the follower's open batch with its own auth version, so the same rules cover it. After
-// any failure its gateway asks the owner, so a get is never passed on twice. A confirmation then
-// names one range that contains all keys, so that its cost does not grow with the batch.
+// any failure its gateway asks the owner, so a get is never passed on twice.
+//
+// A follower whose own check has found the owner short of CPU confirms a batch with one range that
+// contains all its keys, so that the owner's work does not grow with the batch. If a key in that
+// range is being written, a second confirmation lists the keys. The statistics count both.
 //
 // # Reading history
 //

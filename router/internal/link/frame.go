@@ -57,7 +57,8 @@ const (
 
 // RequestFrame is a client's request on its way to the owner.
 //
-//	kind[1] id[8] op[1] flags[1] shard timeout_ms [read_rev stamp] [parent[25]] [auth] [gets[1]] protobuf
+//	kind[1] id[8] op[1] flags[1] shard timeout_ms [read_rev stamp] [parent[25]] [auth]
+//	[gets[1]] protobuf
 //
 // Numbers without a size are varints.
 type RequestFrame struct {
