@@ -9,6 +9,7 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
 
+	"github.com/kvd-io/kvd/internal/store/eventlog"
 	"github.com/kvd-io/kvd/internal/store/replication"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/placement/sequencer"
@@ -78,6 +79,11 @@ type Config struct {
 	RenewalSlots chan struct{}
 	// Election is Raft's election timeout, which also sets the retry intervals. Zero means 1 s.
 	Election time.Duration
+	// Events, which may be nil, receives the scheduler's decisions.
+	Events *eventlog.Log
+	// Observer, which may be nil, is called when this member becomes the leader, and then with each
+	// change that subscribers are notified about. It must not block.
+	Observer func(old, now *clusterstate.View)
 	// Clock measures read leases. It defaults to sequencer.BootClock.
 	Clock  func() time.Duration
 	Logger *zap.Logger

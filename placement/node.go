@@ -102,6 +102,9 @@ func (n *Node) applied(v *clusterstate.View) {
 	if v.SameNews(old) {
 		return
 	}
+	if n.cfg.Observer != nil && old != nil && v.Ownership.IsOwner(n.cfg.Member, n.cfg.Replica, n.cfg.Incarnation) {
+		n.cfg.Observer(old, v)
+	}
 	n.claimant.checkOwnership.signal()
 	n.group.follow.signal()
 	n.notifier.announce()

@@ -99,7 +99,7 @@ func (s *scheduler) run() {
 // If the parameter "asked" is true, unbalanced replicas are moved without the usual delay. The
 // result "recheck" is the time after which a call may return more changes even though the cluster
 // state is unchanged, or 0.
-func (s *scheduler) schedule(now time.Time, asked bool) (giveUps, changes []*kvdpb.PlacementCommand, recheck time.Duration) {
+func (s *scheduler) schedule(now time.Time, asked bool) (giveUps, changes []replicaChange, recheck time.Duration) {
 	v := s.View()
 	s.times.Lock()
 	s.times.absences.observeMembers(v.Members, s.cfg.Alive, now)
@@ -132,9 +132,16 @@ func (s *scheduler) schedule(now time.Time, asked bool) (giveUps, changes []*kvd
 	s.times.Lock()
 	lasts := s.times.unevenTooLong(uneven, now)
 	s.times.Unlock()
-	giveUps = clusterstate.GiveUps(v, func(m uint64) bool { return gone.lost(m, now) })
-	if changes = plan.Decide(lasts || asked); len(changes) > 0 && recheck > 0 && !asked {
-		changes = newPlan(true).Decide(lasts) // the measurement may have been too old to act on
+	for _, cmd := range clusterstate.GiveUps(v, func(m uint64) bool { return gone.lost(m, now) }) {
+		giveUps = append(giveUps, replicaChange{cmd, "the member that receives the copy is down or was removed", v})
+	}
+	commands := plan.Decide(lasts || asked)
+	if len(commands) > 0 && recheck > 0 && !asked {
+		plan = newPlan(true) // the measurement may have been too old to act on
+		commands = plan.Decide(lasts)
+	}
+	for _, cmd := range commands {
+		changes = append(changes, replicaChange{cmd, plan.Reason(cmd), v})
 	}
 	if len(gone) > 0 || uneven && !lasts || len(v.Departing) > 0 {
 		recheck = scheduleEvery
@@ -169,10 +176,14 @@ func (n *Node) ScheduleNow(name func(member uint64) string) []string {
 }
 
 // carryOut proposes the commands in order until one fails, and returns those that succeeded.
-func (s *scheduler) carryOut(commands []*kvdpb.PlacementCommand) (begun []*kvdpb.PlacementCommand) {
-	for _, cmd := range commands {
+func (s *scheduler) carryOut(changes []replicaChange) (begun []*kvdpb.PlacementCommand) {
+	for _, change := range changes {
+		cmd := change.command
 		ctx, cancel := context.WithTimeout(s.ctx, 2*s.cfg.Election)
 		_, _, err := s.updates.update(ctx, cmd)
+		if err == nil || ctx.Err() != nil { // a proposal that has timed out may still commit
+			s.cfg.Events.Record(change.event(s.cfg.Events.Name, err))
+		}
 		cancel()
 		if err != nil {
 			// The decision was based on an outdated cluster state. The next state change makes the

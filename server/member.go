@@ -16,6 +16,7 @@ import (
 	"github.com/kvd-io/kvd/server/internal/serving"
 	"github.com/kvd-io/kvd/server/internal/tunnel"
 	"github.com/kvd-io/kvd/server/pods"
+	"github.com/kvd-io/kvd/version"
 )
 
 // Member is one running kvd process. It consists of the process-wide resources (the host), its
@@ -78,6 +79,7 @@ func (m *Member) open(ctx context.Context, cfg *config.Config, abort context.Can
 	if err := m.host.Listen(m.cluster.Receiver(), seats.Tunnels); err != nil {
 		return err
 	}
+	m.cluster.RecordLifecycle("is starting kvd " + version.Version)
 	m.server.Start()
 	watcher.Add(m.server)
 	m.cluster.Go(watcher.Run)
@@ -120,6 +122,7 @@ func (m *Member) becomeReady(ctx context.Context) error {
 		// copy serves in the meantime.
 		_ = m.server.AwaitReady(ctx)
 	}
+	c.RecordLifecycle("is ready")
 	if err := m.server.Serve(); err != nil {
 		return err
 	}
@@ -143,6 +146,7 @@ func (m *Member) Stopped() <-chan error { return m.host.Failed() }
 func (m *Member) Close() {
 	m.closeOnce.Do(func() {
 		m.host.Log.Info("stopping")
+		m.cluster.RecordLifecycle("is shutting down")
 		m.host.BeginShutdown()
 		logged := m.server.LogStopCost()
 		if len(m.cluster.Placement.View().Tenants()) > 0 {

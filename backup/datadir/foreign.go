@@ -21,6 +21,8 @@ const (
 	// SlowName is the name of the file that saves the slowest requests (package api/usage) across
 	// restarts. The file may be missing.
 	SlowName = "requests"
+	// EventsName is the name of the file that saves the event log. The file may be missing.
+	EventsName = "kvd-events.jsonl"
 	// TenantsName is the subdirectory that holds one directory for each tenant member on this host.
 	TenantsName = "tenants"
 	// etcdName is the subdirectory in which etcd keeps all its data.
@@ -34,7 +36,7 @@ var own = []string{"backup", "birth.pb", "placement", "raft", "runs.json", "shar
 // Owns reports whether a file or subdirectory with this name in a data directory belongs to kvd.
 func Owns(name string) bool {
 	switch name = strings.TrimSuffix(name, ".tmp"); name {
-	case lockName, stampName, restoringName, certificatesName, BallastName, HeatName, SlowName, TenantsName:
+	case lockName, stampName, restoringName, certificatesName, BallastName, HeatName, SlowName, EventsName, TenantsName:
 		return true
 	}
 	return slices.Contains(own, name)

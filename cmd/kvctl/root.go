@@ -11,6 +11,7 @@ import (
 	"github.com/kvd-io/kvd/internal/cli"
 	backupcli "github.com/kvd-io/kvd/internal/feature/backup/cli"
 	diagnosticscli "github.com/kvd-io/kvd/internal/feature/diagnostics/cli"
+	eventscli "github.com/kvd-io/kvd/internal/feature/events/cli"
 	healthcli "github.com/kvd-io/kvd/internal/feature/health/cli"
 	historycli "github.com/kvd-io/kvd/internal/feature/history/cli"
 	migratecli "github.com/kvd-io/kvd/internal/feature/migrate/cli"
@@ -68,6 +69,7 @@ func newRoot() *cobra.Command {
 		webconsolecli.NewCommand(global),
 		newCertCommand(global),
 		cli.NewContextCommand(),
+		eventscli.NewCommand(global),
 	)
 	root.AddCommand(diagnosticscli.NewCommands(global)...)
 	diagnosticscli.AddLeaseStatus(root, global)

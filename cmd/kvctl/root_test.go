@@ -27,7 +27,7 @@ func TestEveryEtcdctlCommandExists(t *testing.T) {
 		require.True(t, mounted[name], name)
 		delete(mounted, name)
 	}
-	require.Equal(t, map[string]bool{"backup": true, "cluster": true, "console": true, "heat": true, "history": true, "limit": true,
+	require.Equal(t, map[string]bool{"backup": true, "cluster": true, "console": true, "events": true, "heat": true, "history": true, "limit": true,
 		"migrate": true, "shard": true, "slow": true, "space": true, "status": true, "support-bundle": true,
 		"cert": true, "context": true, "tenant": true, "top": true, "tree": true, "undo": true}, mounted)
 }

@@ -41,6 +41,7 @@ var layers = [][]string{
 	{"version"},
 
 	// The helpers.
+	{"internal/store/eventlog"},
 	{"internal/disk", "internal/net", "internal/store"},
 	{"internal/admission/*"},
 	{"internal/admission/pressure"},

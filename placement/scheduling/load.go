@@ -28,7 +28,7 @@ func (s *Plan) Reserve(shard, from, to uint64) bool {
 		return false
 	}
 	d := s.view.Map.ByID(shard)
-	s.add(d, s.stateOf(to), d.ReplicaOn(from))
+	s.add(d, s.stateOf(to), d.ReplicaOn(from), "the members have uneven loads")
 	return true
 }
 

@@ -21,7 +21,7 @@ type mover func(d *kvdpb.Descriptor, canReceive func(*memberState) bool) (from *
 
 // moveAll calls find for each fully replicated shard that has no operation in progress, and plans
 // the replica move that find returns. It stops when the limit on concurrent changes is reached.
-func (s *Plan) moveAll(find mover) {
+func (s *Plan) moveAll(find mover, reason string) {
 	// Start at a different shard for each version of the shard map. Otherwise the same first shards
 	// would be moved again and again.
 	live := s.view.Map.Live()
@@ -35,7 +35,7 @@ func (s *Plan) moveAll(find mover) {
 			return st.alive && st.incoming < maxIncoming && d.ReplicaOn(st.id) == nil && s.leavesHeadroom(d, st)
 		}
 		if from, to := find(d, free); to != nil && clusterstate.Doing(s.view.Map, d) == "" {
-			s.add(d, to, from)
+			s.add(d, to, from, reason)
 		}
 	}
 }

@@ -28,7 +28,7 @@ func (s *Plan) relieve() {
 			givers = givers[1:]
 			continue
 		}
-		s.add(d, to, d.ReplicaOn(givers[0].id))
+		s.add(d, to, d.ReplicaOn(givers[0].id), "the old member is short of disk space")
 		for _, r := range d.Replicas {
 			movable[r.Member] = slices.DeleteFunc(movable[r.Member], func(other *kvdpb.Descriptor) bool { return other == d })
 		}

@@ -2,6 +2,7 @@ package scheduling
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 
 	"github.com/kvd-io/kvd/internal/store/replication"
@@ -64,7 +65,8 @@ func (s *Plan) repair() {
 		if p, ok := s.examine(d); ok && clusterstate.Doing(s.view.Map, d) == "" {
 			candidates = append(candidates, p)
 		} else if r := d.Changing(); r.GetJoining() && s.weakenedByDeadVoters(d) {
-			s.remove(d, r) // a shard has one change at a time, and the copy may take hours
+			// A shard has one change at a time, and the copy may take hours.
+			s.remove(d, r, "the copy delays the removal of a member that is down")
 		}
 	}
 	slices.SortFunc(candidates, func(a, b repairCandidate) int {
@@ -102,12 +104,12 @@ func (s *Plan) followMembership(p *repairCandidate) bool {
 	case len(s.commands) >= s.budget+maxWithoutCopy:
 	case dead:
 		if s.survives(p.Descriptor, p.departing) {
-			s.remove(p.Descriptor, p.departing)
+			s.remove(p.Descriptor, p.departing, "the member is being removed")
 		}
 	case p.promoted != nil && p.staying < s.target:
-		s.add(p.Descriptor, s.stateOf(p.promoted.Member), p.departing)
+		s.add(p.Descriptor, s.stateOf(p.promoted.Member), p.departing, "the learner was promoted")
 	default:
-		s.remove(p.Descriptor, cmp.Or(p.promoted, p.needless))
+		s.remove(p.Descriptor, cmp.Or(p.promoted, p.needless), "the shard has no use for this non-voting replica")
 	}
 	return true
 }
@@ -120,20 +122,28 @@ func (s *Plan) repairShard(p *repairCandidate) {
 	case p.staying < s.target && to != nil:
 		// Add a replica. If the shard still has a replica on a removed member (p.departing), the
 		// new replica replaces it. The old replica is dropped once the new replica is a voter.
-		s.add(p.Descriptor, to, p.departing)
+		reason := s.countReason(p)
+		if p.departing != nil {
+			reason = "the old member is being removed"
+		}
+		s.add(p.Descriptor, to, p.departing, reason)
 	case p.departing != nil:
 		if p.staying > 0 && (p.staying >= s.target || !s.hasReceiver(p.Descriptor)) {
-			s.remove(p.Descriptor, p.departing)
+			s.remove(p.Descriptor, p.departing, "the member is being removed")
 		}
 	case p.staying > s.target && s.target > 0:
-		s.remove(p.Descriptor, s.surplus(p.Descriptor))
+		s.remove(p.Descriptor, s.surplus(p.Descriptor), s.countReason(p))
 	case p.gone != nil && to != nil:
-		s.add(p.Descriptor, to, p.gone)
+		s.add(p.Descriptor, to, p.gone, fmt.Sprintf("the old member has been down for at least %v", clusterstate.RepairAfter(s.view.Settings)))
 	case p.staying == s.target || !s.hasReceiver(p.Descriptor):
 		if learner := s.pickLearner(p.Descriptor); learner != nil {
-			s.add(p.Descriptor, learner, nil)
+			s.add(p.Descriptor, learner, nil, "the learner needs it before its promotion")
 		}
 	}
+}
+
+func (s *Plan) countReason(p *repairCandidate) string {
+	return fmt.Sprintf("the shard's replica count is %d and should be %d", p.staying, s.target)
 }
 
 // survives reports whether the shard has the quorum to remove the replica r, whose member is down.

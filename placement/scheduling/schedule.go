@@ -58,10 +58,10 @@ func (s *Plan) Decide(balance bool) []*kvdpb.PlacementCommand {
 		return s.commands
 	}
 	if len(s.commands) == 0 && s.zoned && clusterstate.OrDefault(s.view.Settings.Repair, true) {
-		s.moveAll(s.moveAcrossZones)
+		s.moveAll(s.moveAcrossZones, "several of the shard's replicas share a zone")
 	}
 	if len(s.commands) == 0 && !s.sameCounts() && clusterstate.OrDefault(s.view.Settings.BalanceReplicas, true) {
-		s.moveAll(s.moveToBalance)
+		s.moveAll(s.moveToBalance, "the members have uneven numbers of replicas")
 	}
 	return s.commands
 }
@@ -125,7 +125,11 @@ type Plan struct {
 	repairing bool
 	budget    int
 	commands  []*kvdpb.PlacementCommand
+	reasons   map[*kvdpb.PlacementCommand]string
 }
+
+// Reason explains to operators why the plan adds or removes a replica.
+func (s *Plan) Reason(command *kvdpb.PlacementCommand) string { return s.reasons[command] }
 
 // NewPlan builds a Plan from a snapshot of the cluster state. alive(id) reports whether a member is
 // connected. gone(id) reports whether a member has been disconnected for so long that its replicas
@@ -133,7 +137,7 @@ type Plan struct {
 func NewPlan(v *clusterstate.View, alive, gone func(uint64) bool) *Plan {
 	s := &Plan{
 		view: v, target: v.WantedReplicas(), planned: v.PlannedReplicas(),
-		members: make(map[uint64]*memberState, len(v.Members)+len(v.Departing)),
+		members: make(map[uint64]*memberState, len(v.Members)+len(v.Departing)), reasons: map[*kvdpb.PlacementCommand]string{},
 	}
 	for _, m := range v.Departing {
 		s.members[m.Id] = &memberState{id: m.Id, alive: alive(m.Id)}
@@ -203,7 +207,7 @@ func (s *Plan) sortReceivers() {
 	})
 }
 
-func (s *Plan) add(d *kvdpb.Descriptor, to *memberState, replaces *kvdpb.Replica) {
+func (s *Plan) add(d *kvdpb.Descriptor, to *memberState, replaces *kvdpb.Replica, reason string) {
 	c := &kvdpb.AddReplica{Shard: d.Shard, Config: d.Config, Member: to.id}
 	if d.ReplicaOn(to.id) == nil {
 		to.replicas++
@@ -217,13 +221,18 @@ func (s *Plan) add(d *kvdpb.Descriptor, to *memberState, replaces *kvdpb.Replica
 		s.release(d, replaces)
 	}
 	s.sortReceivers()
-	s.commands = append(s.commands, &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_AddReplica{AddReplica: c}})
+	s.queue(&kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_AddReplica{AddReplica: c}}, reason)
 }
 
-func (s *Plan) remove(d *kvdpb.Descriptor, r *kvdpb.Replica) {
+func (s *Plan) remove(d *kvdpb.Descriptor, r *kvdpb.Replica, reason string) {
 	s.release(d, r)
 	s.sortReceivers()
-	s.commands = append(s.commands, clusterstate.Removal(d, r))
+	s.queue(clusterstate.Removal(d, r), reason)
+}
+
+func (s *Plan) queue(command *kvdpb.PlacementCommand, reason string) {
+	s.commands = append(s.commands, command)
+	s.reasons[command] = reason
 }
 
 // release records that a replica will leave its member.

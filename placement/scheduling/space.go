@@ -85,7 +85,7 @@ func (s *Plan) cancelStuck() {
 		sound := replication.Voters(d, func(id uint64) bool { return id != r.Member && s.stateOf(id).belongs && !s.stateOf(id).gone })
 		needed := sound < s.target || r.Learner && s.planned > s.target
 		if !needed || s.fitsElsewhere(d) {
-			s.remove(d, r)
+			s.remove(d, r, "the copy does not fit on the member's disk")
 		}
 	}
 }

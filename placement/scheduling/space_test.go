@@ -63,7 +63,11 @@ func (c *sizedCluster) decide() []*kvdpb.PlacementCommand {
 	}
 	plan := NewPlan(c.view(), func(id uint64) bool { return id != c.down }, noMembers)
 	plan.Space = func() *replication.Space { return space }
-	return plan.Decide(true)
+	commands := plan.Decide(true)
+	for _, command := range commands {
+		require.True(c.t, plan.Reason(command) != "" || command.GetLimitReplicas() != nil, "no reason for %v", command)
+	}
+	return commands
 }
 
 // settle runs the scheduler until it has nothing to do, and checks that it overfills no disk.

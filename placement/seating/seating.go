@@ -49,11 +49,15 @@ type Plan struct {
 	scales   bool
 	// unchecked is true until it is known that more than three replicas fit on the hosts' disks.
 	unchecked bool
+	reasons   map[uint32]string
 }
+
+// Reason explains to operators why Decide has changed a tenant's record.
+func (p *Plan) Reason(tenant uint32) string { return p.reasons[tenant] }
 
 // New returns a Plan that starts from the current placement of the tenants' members.
 func New(hosts []Host, tenants []*kvdpb.Tenant) *Plan {
-	p := &Plan{hosts: hosts, tenants: tenants, load: map[uint64]int{}}
+	p := &Plan{hosts: hosts, tenants: tenants, load: map[uint64]int{}, reasons: map[uint32]string{}}
 	for _, t := range tenants {
 		for _, seat := range clusterstate.Seats(t) {
 			if seat.State != kvdpb.Seat_LEAVING {
@@ -215,9 +219,9 @@ func (p *Plan) vacates(t *kvdpb.Tenant) bool {
 // repair marks a tenant's members on removed or lost hosts as leaving, and adds members if the
 // tenant has too few. It returns the updated record, or nil if nothing changes.
 func (p *Plan) repair(t *kvdpb.Tenant) (next *kvdpb.Tenant) {
-	change := func() *kvdpb.Tenant {
+	change := func(reason string) *kvdpb.Tenant {
 		if next == nil {
-			next = clusterstate.NextVersion(t)
+			next, p.reasons[t.Number] = clusterstate.NextVersion(t), reason
 		}
 		return next
 	}
@@ -226,7 +230,7 @@ func (p *Plan) repair(t *kvdpb.Tenant) (next *kvdpb.Tenant) {
 	for member, seat := range clusterstate.Seats(t) {
 		if learner, ok := p.learner(seat.Host); ok {
 			if seat.State != kvdpb.Seat_LEAVING && (learner.Lost || !p.ForLearners(t)) {
-				p.leave(change(), member)
+				p.leave(change("the learner is down, or the tenant does not need it"), member)
 			}
 			continue
 		}
@@ -249,10 +253,13 @@ func (p *Plan) repair(t *kvdpb.Tenant) (next *kvdpb.Tenant) {
 			replaceable = replaceable || p.vacates(t)
 			stays = seat.State == kvdpb.Seat_SEATED && (!replaceable || !p.runs(t))
 		}
-		if stays {
+		switch {
+		case stays:
 			staying = append(staying, h)
-		} else {
-			p.leave(change(), member)
+		case h.Lost:
+			p.leave(change("the host has been down for too long"), member)
+		default:
+			p.leave(change("the host is being removed"), member)
 		}
 	}
 	for low, high := p.bounds(t); len(staying) < low && seats <= high; seats++ {
@@ -260,12 +267,12 @@ func (p *Plan) repair(t *kvdpb.Tenant) (next *kvdpb.Tenant) {
 		if !ok {
 			break
 		}
-		p.join(change(), h)
+		p.join(change("the tenant has too few members"), h)
 		staying = append(staying, h)
 	}
 	for _, h := range p.learners {
 		if _, seat := clusterstate.SeatOn(t, h.ID); seat == nil && h.Alive && p.ForLearners(t) {
-			p.join(change(), h)
+			p.join(change("the learner needs the tenant before its promotion"), h)
 		}
 	}
 	return next
@@ -277,6 +284,7 @@ func (p *Plan) improve(t *kvdpb.Tenant, even bool) *kvdpb.Tenant {
 	hosts, members := p.settled(t)
 	if _, high := p.bounds(t); len(hosts) > high {
 		next := clusterstate.NextVersion(t)
+		p.reasons[t.Number] = "the tenant has too many members"
 		p.leave(next, members[p.surplus(hosts)])
 		return next
 	}
@@ -285,7 +293,10 @@ func (p *Plan) improve(t *kvdpb.Tenant, even bool) *kvdpb.Tenant {
 		if to, ok := p.best(t.Number, others, func(h Host) bool {
 			return h.Alive && p.worthMoving(t, from, h, others, even) && !slices.Contains(hosts, h)
 		}); ok {
-			return p.move(t, members[i], to)
+			if inZone(others, to) < inZone(others, from) {
+				return p.move(t, members[i], to, "several of the tenant's members share a zone")
+			}
+			return p.move(t, members[i], to, "the hosts have uneven numbers of tenants")
 		}
 	}
 	return nil
@@ -305,7 +316,8 @@ func (p *Plan) settled(t *kvdpb.Tenant) (hosts []Host, members []uint64) {
 }
 
 // move returns the next record of a tenant, in which a member moves to another host.
-func (p *Plan) move(t *kvdpb.Tenant, member uint64, to Host) *kvdpb.Tenant {
+func (p *Plan) move(t *kvdpb.Tenant, member uint64, to Host, reason string) *kvdpb.Tenant {
+	p.reasons[t.Number] = reason
 	next := clusterstate.NextVersion(t)
 	p.leave(next, member)
 	p.join(next, to)

@@ -88,7 +88,7 @@ func (p *Plan) relieveHost(from Host, tenants []*kvdpb.Tenant) (int, *kvdpb.Tena
 			return h.Alive && !slices.Contains(hosts, h) && inZone(others, h) <= inZone(others, from) &&
 				p.Capacity.Relieves(from.ID, h.ID, p.Capacity.Tenant(t.Number))
 		}); ok {
-			return i, p.move(t, member, to)
+			return i, p.move(t, member, to, "the old host is short of disk space")
 		}
 	}
 	return 0, nil

@@ -654,7 +654,10 @@ type Work struct {
 	CpuMicros int64  `protobuf:"varint,5,opt,name=cpu_micros,json=cpuMicros,proto3" json:"cpu_micros,omitempty"`
 	Cpus      uint32 `protobuf:"varint,6,opt,name=cpus,proto3" json:"cpus,omitempty"`
 	// memory_bytes is the current memory use of the process.
-	MemoryBytes   int64 `protobuf:"varint,7,opt,name=memory_bytes,json=memoryBytes,proto3" json:"memory_bytes,omitempty"`
+	MemoryBytes int64 `protobuf:"varint,7,opt,name=memory_bytes,json=memoryBytes,proto3" json:"memory_bytes,omitempty"`
+	// syncs counts the synced writes to the Raft log, and sync_micros is their total duration.
+	Syncs         uint64 `protobuf:"varint,8,opt,name=syncs,proto3" json:"syncs,omitempty"`
+	SyncMicros    int64  `protobuf:"varint,9,opt,name=sync_micros,json=syncMicros,proto3" json:"sync_micros,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -734,6 +737,20 @@ func (x *Work) GetCpus() uint32 {
 func (x *Work) GetMemoryBytes() int64 {
 	if x != nil {
 		return x.MemoryBytes
+	}
+	return 0
+}
+
+func (x *Work) GetSyncs() uint64 {
+	if x != nil {
+		return x.Syncs
+	}
+	return 0
+}
+
+func (x *Work) GetSyncMicros() int64 {
+	if x != nil {
+		return x.SyncMicros
 	}
 	return 0
 }
@@ -2474,7 +2491,7 @@ const file_kvdpb_status_proto_rawDesc = "" +
 	"\fidle_seconds\x18\t \x01(\x03R\vidleSeconds\x12\x18\n" +
 	"\astalled\x18\n" +
 	" \x01(\bR\astalled\x12\x18\n" +
-	"\awaiting\x18\v \x01(\tR\awaiting\"\xa1\x02\n" +
+	"\awaiting\x18\v \x01(\tR\awaiting\"\xd8\x02\n" +
 	"\x04Work\x12\x1b\n" +
 	"\tat_micros\x18\x01 \x01(\x03R\batMicros\x12\x1a\n" +
 	"\brequests\x18\x02 \x01(\x04R\brequests\x12\x16\n" +
@@ -2483,7 +2500,10 @@ const file_kvdpb_status_proto_rawDesc = "" +
 	"\n" +
 	"cpu_micros\x18\x05 \x01(\x03R\tcpuMicros\x12\x12\n" +
 	"\x04cpus\x18\x06 \x01(\rR\x04cpus\x12!\n" +
-	"\fmemory_bytes\x18\a \x01(\x03R\vmemoryBytes\x1a>\n" +
+	"\fmemory_bytes\x18\a \x01(\x03R\vmemoryBytes\x12\x14\n" +
+	"\x05syncs\x18\b \x01(\x04R\x05syncs\x12\x1f\n" +
+	"\vsync_micros\x18\t \x01(\x03R\n" +
+	"syncMicros\x1a>\n" +
 	"\bDuration\x12\x16\n" +
 	"\x06micros\x18\x01 \x01(\x03R\x06micros\x12\x1a\n" +
 	"\brequests\x18\x02 \x01(\x04R\brequests\"@\n" +

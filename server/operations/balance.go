@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvd-io/kvd/internal/base/timeutil"
+	"github.com/kvd-io/kvd/internal/store/eventlog"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/placement/balance"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -123,10 +124,11 @@ func (b *Balancer) pass(ctx context.Context) []string {
 	b.o.placement.Hold(b.mu.core.Held(seen))
 	b.recent.setBottlenecks(b.mu.core.Bottlenecks())
 	for _, d := range decided {
-		words := b.words(d)
+		words := b.words(d) + ": " + d.Why
 		limited, cancel := context.WithTimeout(ctx, carryOutTimeout)
 		err := b.carryOut(limited, d)
 		cancel()
+		b.o.cfg.Events.Record(b.event(d, err))
 		if err != nil {
 			words += fmt.Sprintf(", which failed: %v", err)
 			b.o.cfg.Logger.Warn("an automatic shard operation failed", zap.String("decision", words))
@@ -147,15 +149,25 @@ func (b *Balancer) words(d balance.Decision) string {
 		for _, key := range d.MoreKeys {
 			keys = append(keys, keyspace.Format(key))
 		}
-		return fmt.Sprintf("split shard %d at %s: %s", d.Shard, strings.Join(keys, " and "), d.Why)
+		return fmt.Sprintf("split shard %d at %s", d.Shard, strings.Join(keys, " and "))
 	case balance.Move:
-		return fmt.Sprintf("move a replica of shard %d from %s to %s: %s", d.Shard, name(d.From), name(d.Member), d.Why)
+		return fmt.Sprintf("move a replica of shard %d from %s to %s", d.Shard, name(d.From), name(d.Member))
 	case balance.Merge:
-		return fmt.Sprintf("merge shard %d into shard %d: %s", d.Right, d.Shard, d.Why)
+		return fmt.Sprintf("merge shard %d into shard %d", d.Right, d.Shard)
 	case balance.HandOver:
-		return fmt.Sprintf("transfer shard %d to %s: %s", d.Shard, name(d.Member), d.Why)
+		return fmt.Sprintf("transfer shard %d to %s", d.Shard, name(d.Member))
 	}
-	return fmt.Sprintf("let any member own shard %d: %s", d.Shard, d.Why)
+	return fmt.Sprintf("let any member own shard %d", d.Shard)
+}
+
+func (b *Balancer) event(d balance.Decision, err error) *kvdpb.ClusterEvent {
+	switch d.Kind {
+	case balance.Merge:
+		return eventlog.Decision(b.words(d), d.Why, err, d.Shard, d.Right)
+	case balance.Move, balance.HandOver:
+		return eventlog.Decision(b.words(d), d.Why, err, d.Shard)
+	}
+	return eventlog.Finished(b.words(d), d.Why, err, d.Shard)
 }
 
 func (b *Balancer) carryOut(ctx context.Context, d balance.Decision) error {

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/kvd-io/kvd/internal/request/reqctx"
+	"github.com/kvd-io/kvd/internal/store/eventlog"
 	"github.com/kvd-io/kvd/internal/store/replication"
 	"github.com/kvd-io/kvd/multiraft/peer"
 	"github.com/kvd-io/kvd/placement"
@@ -90,6 +91,8 @@ type Config struct {
 	MaxShards func() uint64
 	// Tenant is set for a tenant, which shares its process with other clusters.
 	Tenant bool
+	// Events, which may be nil, receives the balancer's decisions.
+	Events *eventlog.Log
 	Logger *zap.Logger
 }
 

@@ -7,6 +7,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/kvd-io/kvd/internal/base/timeutil"
+	"github.com/kvd-io/kvd/internal/store/eventlog"
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -103,6 +104,8 @@ type Config struct {
 	// default.
 	Election time.Duration
 	Logger   *zap.Logger
+	// Events, which may be nil, receives ownership transfers and repairs.
+	Events *eventlog.Log
 }
 
 // defaultSeeds is the default of [Config.Seeds]. It is above the number of concurrent splits seen

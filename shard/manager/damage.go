@@ -13,6 +13,7 @@ import (
 
 	"github.com/kvd-io/kvd/internal/base/backoff"
 	"github.com/kvd-io/kvd/internal/base/monotime"
+	"github.com/kvd-io/kvd/internal/store/eventlog"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -30,6 +31,7 @@ type repairer struct {
 	replicas  *replicaTable
 	runner    *runner
 	log       *zap.Logger
+	events    *eventlog.Log
 	disk      *disk
 	peers     peers
 	// alive, stopping and fencing are Config.Alive, Config.Leaves and Config.Fencing.
@@ -211,6 +213,9 @@ func (rp *repairer) replace(ctx context.Context, p replicaID, d *damage) {
 		return
 	}
 	rp.noteRepair(p.shard, time.Now())
+	e := eventlog.Decision(fmt.Sprintf("replace the replica of shard %d on %s", p.shard, rp.events.Name(rp.member)), "it is damaged", nil, p.shard)
+	e.Warning = true
+	rp.events.Record(e)
 	rp.log.Warn("a damaged replica is being replaced", zap.Uint64("shard", p.shard), zap.Uint64("replica", p.replica),
 		zap.String("dir", rp.disk.store(p.shard, p.replica)), zap.NamedError("damage", d.err))
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/kvd-io/kvd/internal/base/backoff"
 	"github.com/kvd-io/kvd/internal/base/timeutil"
+	"github.com/kvd-io/kvd/internal/store/eventlog"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard"
 )
@@ -187,12 +188,24 @@ func (m *Manager) handOver(id uint64, r *shard.Replica, to *kvdpb.Replica) {
 			}
 			f.again = time.Now().Add(f.delay.Next())
 		})
+		m.recordHandOver(id, to.Member, err)
 		if err != nil {
 			m.log.Warn("could not hand a shard over", zap.Uint64("shard", id), zap.Error(err))
 			return
 		}
 		m.log.Info("handed a shard over", zap.Uint64("shard", id), zap.Uint64("member", to.Member))
 	})
+}
+
+// recordHandOver records a transfer to the preferred owner. It omits the owners that follow a new
+// leader, whose events would displace all others.
+func (m *Manager) recordHandOver(id, to uint64, err error) {
+	if to == m.placement.described(id).GetPreferredOwner() {
+		name := m.cfg.Events.Name(to)
+		e := eventlog.Finished(fmt.Sprintf("hand shard %d over to %s", id, name), name+" is its preferred owner", err, id)
+		e.Kind, e.MemberId = kvdpb.ClusterEvent_SHARD, to
+		m.cfg.Events.Record(e)
+	}
 }
 
 // giveTo transfers a shard's ownership to another replica. It fails if that replica lags or its

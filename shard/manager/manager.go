@@ -94,7 +94,7 @@ func assemble(cfg Config, d *disk) *Manager {
 	}
 	m.merges = merger{placement: m.placement, replicas: &m.replicas, runner: m.runner, log: m.log, frozenTimeout: cfg.scaled(frozenTimeout)}
 	m.repairs = repairer{
-		member: cfg.Member, placement: m.placement, replicas: &m.replicas, runner: m.runner, log: m.log,
+		member: cfg.Member, placement: m.placement, replicas: &m.replicas, runner: m.runner, log: m.log, events: cfg.Events,
 		disk: d, peers: m.peers, alive: cfg.Alive, stopping: cfg.Leaves, fencing: cfg.Fencing, stepDownAfter: cfg.scaled(stepDownAfter),
 	}
 	return m

@@ -3,11 +3,13 @@ package manager
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"slices"
 	"time"
 
 	"go.uber.org/zap"
 
+	"github.com/kvd-io/kvd/internal/store/eventlog"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard"
 )
@@ -59,7 +61,10 @@ func (m *Manager) resign(r *shard.Replica, d *kvdpb.Descriptor) bool {
 			if m.peers.reportsDamage(ctx, d.Shard, to.Member) || m.peers.ask(ctx, r, to) != caughtUp {
 				continue
 			}
-			if err := r.Resign(ctx, to.Replica); err != nil {
+			err := r.Resign(ctx, to.Replica)
+			m.cfg.Events.Record(eventlog.Finished(fmt.Sprintf("transfer shard %d to %s", d.Shard, m.cfg.Events.Name(to.Member)),
+				m.cfg.Events.Name(m.cfg.Member)+" has a slow or full disk, or no direct link to the leader", err, d.Shard))
+			if err != nil {
 				m.log.Warn("could not give up a shard", zap.Uint64("shard", d.Shard), zap.Error(err))
 				continue
 			}

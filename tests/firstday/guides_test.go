@@ -111,6 +111,9 @@ func dailyGuides(t *testing.T, programs string) {
 	follow(t, "diagnostics.md", sh, nil, func(t *testing.T, g *guide) {
 		require.Contains(t, g.run("kvctl top"), "/registry/pods/")
 	})
+	follow(t, "events.md", sh, nil, func(t *testing.T, g *guide) {
+		require.Contains(t, g.run("kvctl events"), "became the leader")
+	})
 	follow(t, "configuration.md", sh, nil, func(t *testing.T, g *guide) {
 		require.NoError(t, os.WriteFile(filepath.Join(sh.dir, "kvd.yaml"), []byte("name: checked\n"), 0o600))
 		require.Contains(t, g.run("kvd check"), "checked.etcd")

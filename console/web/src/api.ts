@@ -127,7 +127,7 @@ function refusal(text: string, status: number): ApiError {
 function identify(headers: Headers, list: { header?: Header }): void {
   setTenantName(headers.get('Grpc-Metadata-Kvd-Tenant'))
   const name = byKvctl() ? decodeURIComponent(headers.get('Kvd-Console-Context') ?? '') : base.host + base.pathname.slice(0, -1)
-  setCluster(name, list.header?.cluster_id)
+  setCluster(name, list.header?.cluster_id, byKvctl())
 }
 
 /** call sends one request, such as call('kv/range', {…}). */

@@ -8,6 +8,7 @@ import { Badge, Field, Notice } from './parts.tsx'
 import { inTenant, recognise } from './tenancy.ts'
 import { Theme } from './theme.tsx'
 import { Backups } from './pages/backup.tsx'
+import { Events } from './pages/events.tsx'
 import { Heat } from './pages/heat.tsx'
 import { Keys } from './pages/keys.tsx'
 import { Members } from './pages/members.tsx'
@@ -24,6 +25,7 @@ interface Page { path: string, name: string, show: ComponentType<{ query: URLSea
 
 const allPages: Page[] = [
   { path: '', name: 'Overview', show: Overview },
+  { path: 'events', name: 'Events', show: Events },
   { path: 'members', name: 'Members', show: Members },
   { path: 'tenants', name: 'Tenants', show: Tenants },
   { path: 'shards', name: 'Shards', show: Shards },

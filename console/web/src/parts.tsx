@@ -5,8 +5,8 @@ import { alone, codes, ApiError, explain, forbidden } from './api.ts'
 import { clock, percent, rate, size } from './format.ts'
 import { printable } from './bytes.ts'
 import { type Polled } from './hooks.ts'
-import { clusterNames } from './identity.ts'
-import { Key, memberName, sum } from './names.tsx'
+import { clusterNames, contextName } from './identity.ts'
+import { Key, memberName, sum, word } from './names.tsx'
 import { forTenant, inTenant, tenantName } from './tenancy.ts'
 import type { Silent, Traffic } from './types.ts'
 
@@ -32,7 +32,8 @@ export function Search({ label, hint, value, change }: { label: string, hint: st
 
 /** Command shows a shell command with a copy button. */
 export function Command({ text: plain }: { text: string }) {
-  const text = forTenant(plain)
+  // Without --context, the command would act on whichever cluster is current in the operator's shell.
+  const text = forTenant(plain).replace(/^kvctl /, start => contextName() ? `kvctl --context=${word(contextName())} ` : start)
   const [copied, setCopied] = useState(false)
   const line = useRef<HTMLElement>(null)
   const copy = async () => {

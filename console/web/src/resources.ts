@@ -1,8 +1,8 @@
 // Samples the members' resource use. Members report only current values, so the browser keeps the series.
 import { load } from './load.ts'
-import type { MemberStatus } from './types.ts'
+import type { MemberStatus, Work } from './types.ts'
 
-export type Resource = 'cpu' | 'memory' | 'store'
+export type Resource = 'cpu' | 'memory' | 'store' | 'sync'
 
 /** Sample holds the values of each member that responded, by member ID. */
 export interface Sample { millis: number, members: Map<string, Record<Resource, number | undefined>> }
@@ -20,9 +20,16 @@ export function addSample(samples: readonly Sample[], millis: number, before: re
     if (!report) continue
     members.set(member.member_id, {
       cpu: load(before, [member])?.cpu, memory: report.work && Number(report.work.memory_bytes ?? 0), store: Number(report.store_bytes ?? 0),
+      sync: meanSync(before?.find(old => old.member_id === member.member_id)?.report?.work, report.work),
     })
   }
   return [...samples.filter(one => one.millis < millis && one.millis >= millis - windowMillis), { millis, members }]
+}
+
+/** meanSync returns the mean duration in microseconds of the syncs since the previous report, or else since the member started. */
+function meanSync(before: Work | undefined, now: Work | undefined): number | undefined {
+  const syncs = Number(now?.syncs ?? 0) - Number(before?.syncs ?? 0), micros = Number(now?.sync_micros ?? 0) - Number(before?.sync_micros ?? 0)
+  return syncs > 0 && micros >= 0 ? micros / syncs : undefined
 }
 
 /** duration returns the time from the first sample to the last, in milliseconds. */

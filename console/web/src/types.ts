@@ -55,6 +55,8 @@ export interface Work {
   failed?: string
   durations?: { micros?: string, requests?: string }[]
   cpu_micros?: string
+  syncs?: string
+  sync_micros?: string
   cpus?: number
   memory_bytes?: string
 }

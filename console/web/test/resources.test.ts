@@ -16,3 +16,9 @@ test('a line has gaps where the member was down or the page took no samples', ()
 test('samples are dropped after 30 minutes, and when the clock is set back', () => {
   assert.deepEqual(record([0], [5], [1805], [20]).map(one => one.millis), [5000, 20_000])
 })
+
+test('the sync time is the mean since the previous report, and is missing when idle or after a restart', () => {
+  const report = (syncs: number, micros: number) => [{ member_id: '1', report: { work: { syncs: String(syncs), sync_micros: String(micros) } } }]
+  const means = [report(14, 9000), report(10, 1000), report(2, 300)].map(now => addSample([], 0, report(10, 1000), now)[0]?.members.get('1')?.sync)
+  assert.deepEqual(means, [2000, undefined, undefined])
+})

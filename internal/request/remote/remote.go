@@ -54,3 +54,7 @@ func IsAdministrator(ctx context.Context) bool {
 	}
 	return ok
 }
+
+// Hidden is shown to a tenant's users in place of text that could reveal a host's file paths or
+// buckets.
+const Hidden = "(visible to host administrators only)"

@@ -4,8 +4,10 @@ import (
 	"time"
 
 	"github.com/kvd-io/kvd/auth"
+	"github.com/kvd-io/kvd/internal/feature/events"
 	"github.com/kvd-io/kvd/internal/net/peercall"
 	"github.com/kvd-io/kvd/internal/store/crossshard"
+	"github.com/kvd-io/kvd/internal/store/eventlog"
 	"github.com/kvd-io/kvd/lease"
 	"github.com/kvd-io/kvd/placement"
 	"github.com/kvd-io/kvd/placement/clusterstate"
@@ -48,7 +50,9 @@ type Cluster struct {
 
 	// The components, in the order of their construction.
 	Calls      *peercall.Endpoint
+	EventLog   *eventlog.Log
 	Placement  *placement.Node
+	Events     *events.Node
 	Membership *Membership
 	Auth       *auth.Service
 	Fitness    *fitness.Member

@@ -81,6 +81,7 @@ func (c *Cluster) openPlacement() error {
 func (c *Cluster) openNode(store *mvcc.Store, replica uint64) (err error) {
 	c.Calls = peercall.New(c.send)
 	c.shareProtection()
+	c.openEventLog()
 	cfg := placement.Config{
 		Member: c.Identity.Member, Replica: replica, Incarnation: c.Identity.Incarnation,
 		Raft: c.Groups.Placement(), ReadMode: placement.ReadLease, Election: c.Config.ElectionTimeout,
@@ -89,6 +90,7 @@ func (c *Cluster) openNode(store *mvcc.Store, replica uint64) (err error) {
 		Send: c.send, Alive: c.Alive, Accepts: c.hooks.acceptsSequencer, Removal: c.hooks.checkRemoval,
 		RaiseTo: c.Config.RaiseTo, Stamp: c.LevelMark.Raise, Stamped: c.LevelMark.Level,
 		LastWrite: c.Host.Disks.LastWrite.Take(c.Groups.Cluster), Logger: c.Log.Named("placement"),
+		Events: c.EventLog, Observer: c.recordChanges,
 	}
 	if c.Tenant == nil {
 		cfg.Space = func(ctx context.Context) *replication.Space { return c.hooks.space(ctx) }
@@ -113,6 +115,7 @@ func (c *Cluster) openNode(store *mvcc.Store, replica uint64) (err error) {
 	c.OnClose(c.Placement.Close)
 	c.Calls.RegisterService(&kvdpb.Placement_ServiceDesc, c.Placement.Service())
 	c.OnClose(c.Calls.Close)
+	c.connectEventLog()
 	c.Membership = newMembership(c)
 	kvdpb.RegisterMembershipServer(c.Mesh.Registrar(), joining.NewService(c.Placement.MembershipService(), c.Membership.AddMember, c.Log))
 	return nil

@@ -75,7 +75,7 @@ func (c *Cluster) openShards() (err error) {
 			c.Router.OwnerChanged(id)
 			c.Hub.OwnerChanged(id)
 		},
-		Election: c.Config.ElectionTimeout, Logger: c.Log.Named("shard"),
+		Election: c.Config.ElectionTimeout, Logger: c.Log.Named("shard"), Events: c.EventLog,
 	})
 	if err != nil {
 		return err
@@ -86,7 +86,7 @@ func (c *Cluster) openShards() (err error) {
 	c.Operations = operations.New(operations.Config{
 		Member: self, Incarnation: c.Identity.Incarnation, Tenant: c.Tenant != nil,
 		Placement: c.Placement, Router: c.Router, Manager: c.Manager, Conn: c.Mesh.Conn,
-		Alive: c.Alive, AskReplica: c.replicaStatus, Room: capacity.check, Logger: c.Log,
+		Alive: c.Alive, AskReplica: c.replicaStatus, Room: capacity.check, Logger: c.Log, Events: c.EventLog,
 		FreeBytes: c.freeBytes, QuotaBytes: c.QuotaBytes, DiskDelay: c.Host.Raft.DiskDelay, MaxShards: c.maxShards,
 		Share: func(rate float64) (float64, bool) {
 			return c.Host.Shares.Report(uint64(c.Groups.Cluster), rate, time.Now())

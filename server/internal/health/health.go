@@ -53,7 +53,7 @@ func Open(c *cluster.Cluster, s Sources) *Health {
 	}, healthnode.Config{
 		Conn: c.Conn, Peers: c.Mesh.Peers, Decisions: c.Operations.Decisions, Bottlenecks: c.Operations.Bottlenecks,
 		Space: s.Storage.Guard, Dirs: c.Host.Disks.Dirs, Size: s.Storage.LiveBytes, HistoryShare: s.Storage.HistoryShare,
-		Busiest: s.Usage.Busiest, Work: s.Usage.Work, Archiver: s.Backup, Unchecked: s.Unchecked,
+		Busiest: s.Usage.Busiest, Work: h.work, Archiver: s.Backup, Unchecked: s.Unchecked,
 	})
 	h.condition = h.Condition
 	h.Condition.Register(c.Mesh.Registrar())
@@ -63,6 +63,16 @@ func Open(c *cluster.Cluster, s Sources) *Health {
 	c.CheckPromotionWith(h.Safety.InSync)
 	c.MeasureSpaceWith(h.measureSpace)
 	return h
+}
+
+// work returns the member's counters. A tenant does not see those of its host's disk.
+func (h *Health) work() *kvdpb.Work {
+	w := h.sources.Usage.Work()
+	if h.c.Tenant == nil {
+		syncs := h.c.Host.Raft.LogLatency()
+		w.Syncs, w.SyncMicros = syncs.Count, syncs.Sum.Microseconds()
+	}
+	return w
 }
 
 // Progress returns the store statistics for etcd's Status and metrics. While this member lacks

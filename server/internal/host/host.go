@@ -76,6 +76,7 @@ type status struct {
 	stopping atomic.Bool
 	failed   chan error
 	failOnce sync.Once
+	failure  atomic.Pointer[error]
 	// abort cancels the startup.
 	abort context.CancelCauseFunc
 }
@@ -110,9 +111,18 @@ func (h *Host) Started() bool { return h.Disks.detach() }
 func (h *Host) Fail(err error) {
 	h.status.failOnce.Do(func() {
 		err = h.explain(cmp.Or(h.lostDirectory(), err))
+		h.status.failure.Store(&err)
 		h.status.failed <- err
 		h.status.abort(err)
 	})
+}
+
+// Failure returns the error that was passed to Fail, or nil.
+func (h *Host) Failure() error {
+	if err := h.status.failure.Load(); err != nil {
+		return *err
+	}
+	return nil
 }
 
 // Failed returns a channel that delivers the error that was passed to Fail.

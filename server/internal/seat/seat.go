@@ -162,6 +162,9 @@ func (s *seat) Join(ctx context.Context) error {
 		defer close(s.caughtUp)
 		s.Safety.BecomeReady(ctx)
 	})
+	if s.Identity.Fresh && s.Identity.Birth == nil { // the member joins an existing tenant
+		s.Go(s.Events.CatchUp)
+	}
 	s.OnClose(s.background.close)
 	return s.Follow(ctx)
 }

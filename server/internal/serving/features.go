@@ -17,6 +17,7 @@ func (c *Server) features(r role) []feature.Feature {
 	admit := &admission.Control{Auth: c.Auth, Limiter: c.limits.Limiter(), TenantLimit: r.tenancy.Limit, Guard: c.Space, Tenant: c.Admission}
 	return append(r.features,
 		c.Health.Feature(),
+		c.Events.Feature(),
 		c.storage.Feature(),
 		c.backups.Feature(),
 		shards.New(r.shards, c.Operations.Balancer().Run, c.measureTraffic),

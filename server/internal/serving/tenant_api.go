@@ -11,7 +11,6 @@ import (
 
 	"github.com/kvd-io/kvd/api"
 	"github.com/kvd-io/kvd/internal/admission/memlimit"
-	healthnode "github.com/kvd-io/kvd/internal/feature/health/node"
 	"github.com/kvd-io/kvd/internal/feature/shards"
 	"github.com/kvd-io/kvd/internal/request/remote"
 	"github.com/kvd-io/kvd/placement"
@@ -193,7 +192,7 @@ func (o seatOperations) Settings(ctx context.Context) ([]clusterstate.Setting, e
 	all, err := o.Operations.Settings(ctx)
 	for i, one := range all {
 		if one.Name == "backup-target" && one.Value != "" && !remote.IsAdministrator(ctx) {
-			all[i].Value = healthnode.Hidden
+			all[i].Value = remote.Hidden
 		}
 	}
 	return all, err

@@ -190,7 +190,7 @@ func (s *secured) loseQuorum(t *testing.T) {
 		require.Contains(t, s.must(t, user, "get", privateKeyName, "--consistency=s"), privateValue)
 		require.Contains(t, s.must(t, user, "snapshot", "save", filepath.Join(t.TempDir(), "host.db")), "+one-member-without-majority")
 	}
-	for _, line := range []string{"member list --consistency=s", "endpoint status", "shard list", "heat", "slow", "tenant list"} {
+	for _, line := range []string{"member list --consistency=s", "endpoint status", "shard list", "heat", "slow", "events", "tenant list"} {
 		s.must(t, strings.Fields(line)...)
 	}
 	s.must(t, "--tenant=a", "snapshot", "save", filepath.Join(t.TempDir(), "tenant.db"))
@@ -246,7 +246,7 @@ func (s *secured) bundle(t *testing.T, flags ...string) map[string]string {
 func (s *secured) checkBundle(t *testing.T, running int) {
 	files := s.bundle(t, "--cpu-profile-seconds=1")
 	summary := files["SUMMARY.txt"]
-	for _, name := range []string{"status.json", "status.txt", "versions.json", "members.json", "settings.json", "shards.json", "tenants.json"} {
+	for _, name := range []string{"status.json", "status.txt", "versions.json", "members.json", "settings.json", "shards.json", "tenants.json", "events.json"} {
 		require.NotEmpty(t, files[name], "%s: %s", name, summary)
 	}
 	perMember := map[string]int{}

@@ -7,6 +7,7 @@ import { bound, byName, memberName, nameIn } from '../names.tsx'
 import { Answered, Badge, Command, Empty, Heading, Meter, Ranking, type Ranked, type Tone } from '../parts.tsx'
 import { inTenant } from '../tenancy.ts'
 import { Copies } from './copies.tsx'
+import { RecentEvents } from './events.tsx'
 import { Pace } from './pace.tsx'
 import type { Disk, MemberStatus, Problem, Status } from '../types.ts'
 
@@ -79,6 +80,7 @@ function Condition({ status, work }: { status: Status, work: Load | undefined })
           </table>
         </div>
       </section>
+      <RecentEvents />
       <section class="panel">
         <h2>Automatic operations</h2>
         <Doings status={status} />

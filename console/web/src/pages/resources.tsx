@@ -1,6 +1,6 @@
-// Charts of each member's CPU, memory and store size.
+// Charts of each member's CPU, memory, store size and disk sync time.
 import { useEffect, useState } from 'preact/hooks'
-import { percent, size, span } from '../format.ts'
+import { brief, percent, size, span } from '../format.ts'
 import { memberName } from '../names.tsx'
 import { addSample, duration, line, peak, type Resource, type Sample } from '../resources.ts'
 import type { MemberStatus } from '../types.ts'
@@ -9,6 +9,7 @@ const charts: { resource: Resource, title: string, format: (value: number) => st
   { resource: 'cpu', title: 'CPU', format: percent, minTop: 0.1 },
   { resource: 'memory', title: 'Memory', format: size, minTop: 0 },
   { resource: 'store', title: 'Store size', format: size, minTop: 0 },
+  { resource: 'sync', title: 'Sync time', format: brief, minTop: 10_000 },
 ]
 
 /** Resources takes a sample whenever `at` changes. The charts of a column share one scale. */
@@ -23,7 +24,7 @@ export function Resources({ members, before, at }: { members: readonly MemberSta
       <table>
         <thead><tr><th>Member</th>{columns.map(({ title, format, top }) => <th key={title}>{title} (0 to {format(top)})</th>)}</tr></thead>
         <tbody>
-          {members.map(({ member_id: member, name }) => (
+          {members.map(({ member_id: member, name, report }) => (
             <tr key={member}>
               <td class="clip">{memberName(name, member)}</td>
               {columns.map(({ resource, title, format, top }) => {
@@ -34,7 +35,7 @@ export function Resources({ members, before, at }: { members: readonly MemberSta
                       <svg viewBox="0 0 100 100" preserveAspectRatio="none" role="img" aria-label={`${title} of ${memberName(name, member)}`}>
                         <path d={line(samples, member, resource, top)} />
                       </svg>
-                      <span>{latest === undefined ? '?' : format(latest)}</span>
+                      <span>{latest !== undefined ? format(latest) : resource === 'sync' && report?.work?.syncs ? 'no syncs' : '?'}</span>
                     </div>
                   </td>
                 )

@@ -37,7 +37,7 @@ func newBundleCommand(global *command.GlobalFlags) *cobra.Command {
 		Use:   "support-bundle [filename]",
 		Short: "Saves diagnostic data from all members to a zip file",
 		Long: `Saves diagnostic data to a zip file for a bug report: status, versions, members, settings, shards,
-tenants, rate limits and slow requests. For each reachable member, it adds the member's own view of
+tenants, events, rate limits and slow requests. For each reachable member, it adds its own view of
 the status, its flags and metrics, and with --enable-pprof its profiles. kvctl finds the other members
 at their advertised client URLs. The default file name is kvd-support-TIME.zip.
 

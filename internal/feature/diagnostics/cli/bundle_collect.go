@@ -21,6 +21,7 @@ import (
 	"github.com/kvd-io/kvd/internal/cli/reach"
 	healthcli "github.com/kvd-io/kvd/internal/feature/health/cli"
 	"github.com/kvd-io/kvd/internal/request/reqctx"
+	"github.com/kvd-io/kvd/internal/store/eventlog"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -189,6 +190,10 @@ func (b *bundle) collectCluster(ctx context.Context, s *bundleSource) {
 	wg.Go(func() { addResponse(ctx, b, "shards.json", admin.List, &kvdpb.ShardListRequest{}) })
 	wg.Go(func() { addResponse(ctx, b, "limits.json", admin.Limits, &kvdpb.LimitsRequest{}) })
 	wg.Go(func() { addResponse(ctx, b, "slow.json", admin.Requests, &kvdpb.RequestsRequest{Limit: bundleEntries}) })
+	events := kvdpb.NewEventAdminClient(s.client.ActiveConnection())
+	wg.Go(func() {
+		addResponse(ctx, b, "events.json", events.List, &kvdpb.EventListRequest{Limit: eventlog.MaxListed})
+	})
 	if s.status.Tenant == "" {
 		tenants := kvdpb.NewTenantAdminClient(s.client.ActiveConnection())
 		wg.Go(func() { addResponse(ctx, b, "tenants.json", tenants.List, &kvdpb.TenantListRequest{}) })

@@ -14,10 +14,6 @@ import (
 	"github.com/kvd-io/kvd/server/safety"
 )
 
-// Hidden is shown to a tenant's users in place of text that could reveal a host's file paths or
-// backup target.
-const Hidden = "(visible to host administrators only)"
-
 // hostStatus returns the host cluster's status, followed by the problems of its tenants.
 func (h *Health) hostStatus(ctx context.Context, req *kvdpb.StatusRequest) (*kvdpb.StatusResponse, error) {
 	var ofTenants, warnings []*kvdpb.Problem
@@ -100,13 +96,13 @@ func hideHostDetails(resp *kvdpb.StatusResponse) {
 	for _, m := range resp.Members {
 		for _, c := range m.Report.GetCopies() {
 			if c.Waiting != "" {
-				c.Waiting = Hidden
+				c.Waiting = remote.Hidden
 			}
 		}
 		for r := m.Report.GetArchiver(); r != nil; r = r.AlsoIncluded {
 			for _, text := range []*string{&r.Target, &r.Error, &r.Problem} {
 				if *text != "" {
-					*text = Hidden
+					*text = remote.Hidden
 				}
 			}
 		}

@@ -8,6 +8,7 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
 
+	"github.com/kvd-io/kvd/internal/store/eventlog"
 	"github.com/kvd-io/kvd/placement"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/server/config"
@@ -39,6 +40,8 @@ type Config struct {
 	// DeleteLogs deletes the Raft logs of a tenant whose member on this host has been closed.
 	DeleteLogs func(ctx context.Context, number uint32) error
 	Logger     *zap.Logger
+	// Events, which may be nil, receives the scheduler's decisions.
+	Events *eventlog.Log
 }
 
 // Place holds the parameters for starting a tenant member on this host.

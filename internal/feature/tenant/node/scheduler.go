@@ -3,11 +3,13 @@ package node
 import (
 	"context"
 	"slices"
+	"strings"
 	"time"
 
 	"go.uber.org/zap"
 
 	"github.com/kvd-io/kvd/internal/base/debounce"
+	"github.com/kvd-io/kvd/internal/store/eventlog"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
@@ -56,32 +58,49 @@ func (s *scheduler) run(ctx context.Context) {
 // there was anything to do. If a concurrent change makes its proposal stale, the next call decides
 // again.
 func (s *scheduler) step(ctx context.Context, v *clusterstate.View) bool {
-	purge := func(t *kvdpb.Tenant, message string) bool {
-		s.propose(ctx, drop(t), message, zap.String("tenant", t.Name), zap.Uint32("number", t.Number))
+	purge := func(t *kvdpb.Tenant, message, reason string) bool {
+		if s.propose(ctx, drop(t), message, zap.String("tenant", t.Name), zap.Uint32("number", t.Number)) {
+			s.cfg.Events.Record(eventlog.Finished("purge tenant "+t.Name, reason, nil))
+		}
 		return true
 	}
 	for _, t := range v.Tenants() {
 		if holdsRemovedHost(v, t) {
-			return purge(t, "canceled the restore of a tenant because one of its hosts was removed")
+			return purge(t, "canceled the restore of a tenant because one of its hosts was removed", "a host was removed during its restore")
 		}
 	}
 	if expired := s.expired(v.Tenants(), time.Now(), time.Now().Unix()); len(expired) > 0 {
 		clocks := s.survey.facts(ctx)
 		for _, t := range expired {
 			if majorityOfClocksPassed(clocks, len(v.Members), t.PurgeUnix) {
-				return purge(t, "purged a tenant at the end of its retention period")
+				return purge(t, "purged a tenant at the end of its retention period", "its retention period has ended")
 			}
 		}
 	}
 	even := clusterstate.OrDefault(v.Settings.BalanceReplicas, true)
-	next := s.cfg.planWithSpace(v, false).Decide(even)
-	if len(next) > 0 { // the measurement may have been too old to act on
-		next = s.cfg.planWithSpace(v, true).Decide(even)
+	if len(s.cfg.planWithSpace(v, false).Decide(even)) == 0 {
+		return false
 	}
-	if len(next) > 0 {
-		s.propose(ctx, put(next...), "moving tenant members", zap.Int("tenants", len(next)), zap.String("first", next[0].Name))
+	plan := s.cfg.planWithSpace(v, true) // the measurement may have been too old to act on
+	next := plan.Decide(even)
+	if len(next) > 0 && s.propose(ctx, put(next...), "moving tenant members", zap.Int("tenants", len(next)), zap.String("first", next[0].Name)) {
+		for _, t := range next {
+			s.recordMoves(v.Tenant(t.Number), t, plan.Reason(t.Number))
+		}
 	}
 	return len(next) > 0
+}
+
+func (s *scheduler) recordMoves(old, next *kvdpb.Tenant, reason string) {
+	var steps []string
+	for i, seat := range next.Seats {
+		if host := s.cfg.Events.Name(seat.Host); i >= len(old.Seats) {
+			steps = append(steps, "add tenant "+next.Name+" to "+host)
+		} else if seat.State != old.Seats[i].State {
+			steps = append(steps, "remove tenant "+next.Name+" from "+host)
+		}
+	}
+	s.cfg.Events.Record(eventlog.Decision(strings.Join(steps, ", and "), reason, nil))
 }
 
 // expired returns the tenants that have been past their purge time for purgeGrace without
@@ -118,12 +137,13 @@ func holdsRemovedHost(v *clusterstate.View, t *kvdpb.Tenant) bool {
 		slices.ContainsFunc(t.Seats, func(s *kvdpb.Seat) bool { return v.Member(s.Host) == nil })
 }
 
-func (s *scheduler) propose(ctx context.Context, c *kvdpb.ChangeTenants, done string, fields ...zap.Field) {
+func (s *scheduler) propose(ctx context.Context, c *kvdpb.ChangeTenants, done string, fields ...zap.Field) (accepted bool) {
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
 	if _, err := s.cfg.HostCluster.Update(ctx, clusterstate.Command(c)); err != nil {
 		s.cfg.Logger.Debug("failed to change tenant records", zap.Error(err))
-		return
+		return false
 	}
 	s.cfg.Logger.Info(done, fields...)
+	return true
 }

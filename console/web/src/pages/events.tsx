@@ -1,0 +1,87 @@
+// The Events page, and the overview's list of recent events.
+import { call, missing } from '../api.ts'
+import { printable } from '../bytes.ts'
+import { count, moment } from '../format.ts'
+import { href, usePoll } from '../hooks.ts'
+import { Answered, Badge, Empty, Heading, Missing } from '../parts.tsx'
+import { inTenant } from '../tenancy.ts'
+import type { Silent } from '../types.ts'
+
+interface ClusterEvent { id?: string, unix_micros?: string, kind?: string | number, warning?: boolean, message?: string, reason?: string, result?: string | number, error?: string }
+interface EventList { events?: ClusterEvent[], more?: boolean, silent?: Silent[] }
+interface Filter { kinds?: string[], only_warnings?: boolean }
+
+const tabs: { show?: string, name: string, filter: Filter }[] = [
+  { name: 'All', filter: {} },
+  { show: 'warnings', name: 'Warnings', filter: { only_warnings: true } },
+  { show: 'members', name: 'Leader and members', filter: { kinds: ['LEADER', 'MEMBER'] } },
+  { show: 'settings', name: 'Alarms and settings', filter: { kinds: ['ALARM', 'SETTING'] } },
+  { show: 'scheduler', name: 'Scheduler and shards', filter: { kinds: ['SCHEDULER', 'SHARD'] } },
+  { show: 'tenants', name: 'Tenants', filter: { kinds: ['TENANT'] } },
+]
+
+const pageSize = 200
+
+export function Events({ query }: { query: URLSearchParams }) {
+  const { show, filter } = tabs.find(tab => tab.show === query.get('show')) ?? {}
+  const until = query.get('until')?.match(/^\d{1,18}$/)?.[0]
+  const polled = usePoll(signal => call<EventList>('eventadmin/list', { ...filter, limit: pageSize, until_unix_micros: until }, signal), 5000, [show, until])
+  return (
+    <>
+      <Heading title="Events" polled={polled}>{until && <a href={href('events', { show })}>Newest events</a>}</Heading>
+      <nav class="tabs" aria-label="What to show">
+        {tabs.filter(tab => tab.show !== 'tenants' || !inTenant()).map(tab => (
+          <a key={tab.name} href={href('events', { show: tab.show })} aria-current={tab.show === show ? 'true' : undefined}>{tab.name}</a>
+        ))}
+      </nav>
+      <Answered polled={polled}>
+        {({ events = [], more, silent }) => (
+          <>
+            <Missing silent={silent} what="Events that only these members know" />
+            <section class="panel">
+              <List events={events} />
+              {more && <p><a href={href('events', { show, until: events.at(-1)?.unix_micros })}>Show {count(pageSize)} older events</a></p>}
+            </section>
+          </>
+        )}
+      </Answered>
+    </>
+  )
+}
+
+/** RecentEvents omits shard operations, which would soon displace a leader change. */
+export function RecentEvents() {
+  const polled = usePoll(signal => call<EventList>('eventadmin/list', { kinds: ['LEADER', 'MEMBER', 'ALARM', 'SETTING'], limit: 8 }, signal), 5000)
+  if (missing(polled.error) || !polled.data) return null
+  return (
+    <section class="panel">
+      <h2>Recent events</h2>
+      <List events={polled.data.events ?? []} />
+      <p><a href={href('events')}>Show all</a></p>
+    </section>
+  )
+}
+
+function label(value: string | number | undefined): string {
+  return String(value ?? 'other').toLowerCase().replaceAll('_', ' ')
+}
+
+function List({ events }: { events: readonly ClusterEvent[] }) {
+  if (events.length === 0) return <Empty>No events.</Empty>
+  return (
+    <ul class="events">
+      {events.map(one => (
+        <li key={one.id}>
+          <span class="faint">{moment(new Date(Number(one.unix_micros ?? 0) / 1000))}</span>
+          <span><Badge tone={one.warning ? 'warn' : 'plain'}>{label(one.kind)}{one.warning && ' !'}</Badge></span>
+          <div>
+            {printable(one.message ?? '')}
+            {one.reason && <span class="faint">: {printable(one.reason)}</span>}
+            {one.result && ` (${label(one.result)})`}
+            {one.error && <div class="wrong">{printable(one.error)}</div>}
+          </div>
+        </li>
+      ))}
+    </ul>
+  )
+}

@@ -1,0 +1,14 @@
+// Package events records what happens in a cluster, and lists it for operators. Package eventlog
+// stores the events.
+//
+// Only one member records each event, so that the combined logs contain it once:
+//
+//   - The leader records changes of the cluster state, and lost and returned members.
+//   - A scheduler or a shard's owner records its own decisions.
+//   - Each member records its own start, shutdown and loss of quorum.
+//
+// The member sends the event once to the members that it can reach. A member that may have missed
+// events copies them from others. Listing queries all members, so it does not depend on that.
+//
+// Each tenant has its own log, which names no other tenant.
+package events

@@ -1,0 +1,174 @@
+package events
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/kvd-io/kvd/internal/feature"
+	"github.com/kvd-io/kvd/internal/net/poll"
+	"github.com/kvd-io/kvd/internal/request/remote"
+	"github.com/kvd-io/kvd/internal/store/eventlog"
+	"github.com/kvd-io/kvd/placement/clusterstate"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+const (
+	defaultListed = 100
+	// peerTimeout limits a request to one member.
+	peerTimeout = 3 * time.Second
+	// maxShared keeps a message small, because it shares a connection with clients' requests.
+	maxShared = 64
+	// catchUpSources is the number of members from which CatchUp copies events.
+	catchUpSources = 2
+)
+
+// Config configures a Node.
+type Config struct {
+	Member uint64
+	Tenant bool
+	Log    *eventlog.Log
+	View   func() *clusterstate.View
+	// Leader returns the leader, or 0 if this member has no contact with one.
+	Leader func() uint64
+	Alive  func(member uint64) bool
+	// Conn returns a connection for large responses, and Calls one for small calls.
+	Conn  func(member uint64) (grpc.ClientConnInterface, error)
+	Calls func(member uint64) grpc.ClientConnInterface
+	// Election is Raft's election timeout.
+	Election time.Duration
+}
+
+// Node connects a member's event log to the other members and to clients.
+type Node struct {
+	kvdpb.UnimplementedEventLogsServer
+	cfg   Config
+	peers poll.Members[kvdpb.EventLogsClient]
+}
+
+// New returns a Node. The caller registers it as the peer service EventLogs.
+func New(cfg Config) *Node {
+	return &Node{cfg: cfg, peers: poll.Members[kvdpb.EventLogsClient]{
+		Self: cfg.Member, Alive: cfg.Alive, Conn: cfg.Conn, Client: kvdpb.NewEventLogsClient, Timeout: peerTimeout,
+	}}
+}
+
+// Feature returns the client API and the background work.
+func (n *Node) Feature() feature.Feature {
+	policy := feature.Policy{Cost: feature.Metered, Memory: feature.HoldsList, Waits: true, Availability: feature.WithoutQuorum}
+	f := feature.Feature{Methods: []feature.Method{feature.Unary(kvdpb.EventAdmin_List_FullMethodName, policy, n.list)}, OnQuorum: n.recordQuorum}
+	if !n.cfg.Tenant { // the host cluster records lost hosts once for all tenants
+		f.Periodic = []feature.Loop{n.watchMembers}
+	}
+	return f
+}
+
+func validate(req *kvdpb.EventListRequest) error {
+	if req.UntilUnixMicros != 0 && req.UntilUnixMicros < req.SinceUnixMicros {
+		return status.Error(codes.InvalidArgument, "kvd: the end of the time range is before its start")
+	}
+	for _, kind := range req.Kinds {
+		if _, known := kvdpb.ClusterEvent_Kind_name[int32(kind)]; !known {
+			return status.Errorf(codes.InvalidArgument, "kvd: unknown event kind %d", kind)
+		}
+	}
+	req.Kinds = slices.Compact(slices.Sorted(slices.Values(req.Kinds)))
+	req.ProtoReflect().SetUnknown(nil) // the request is forwarded to all members
+	return feature.Bound(&req.Limit, "events", defaultListed, eventlog.MaxListed)
+}
+
+func (n *Node) list(ctx context.Context, req *kvdpb.EventListRequest) (*kvdpb.EventListResponse, error) {
+	if err := validate(req); err != nil {
+		return nil, err
+	}
+	resp := n.cfg.Log.List(req)
+	silent, err := poll.All(ctx, n.others(), func(member uint64) (*kvdpb.EventListResponse, error) {
+		return poll.Ask(ctx, n.peers, member, req, n.Read, kvdpb.EventLogsClient.Read)
+	}, func(_ *kvdpb.Member, part *kvdpb.EventListResponse) {
+		more := resp.More || part.More
+		resp = eventlog.Select(append(resp.Events, part.Events...), req)
+		resp.More = resp.More || more
+	})
+	if err != nil {
+		return nil, err
+	}
+	resp.Silent = silent
+	for i, e := range resp.Events {
+		if e.Error != "" && n.cfg.Tenant && !remote.IsAdministrator(ctx) {
+			resp.Events[i] = proto.CloneOf(e)
+			resp.Events[i].Error = remote.Hidden
+		}
+	}
+	return resp, nil
+}
+
+// members returns all members, including those that are being removed.
+func (n *Node) members() []*kvdpb.Member {
+	v := n.cfg.View()
+	return slices.Concat(v.Members, v.Departing)
+}
+
+// others returns the other members that have ever started.
+func (n *Node) others() []*kvdpb.Member {
+	return slices.DeleteFunc(n.members(), func(m *kvdpb.Member) bool { return m.Id == n.cfg.Member || m.Name == "" })
+}
+
+// Read implements kvdpb.EventLogsServer.
+func (n *Node) Read(_ context.Context, req *kvdpb.EventListRequest) (*kvdpb.EventListResponse, error) {
+	if err := validate(req); err != nil {
+		return nil, err
+	}
+	return n.cfg.Log.List(req), nil
+}
+
+// Add implements kvdpb.EventLogsServer.
+func (n *Node) Add(_ context.Context, req *kvdpb.EventAddRequest) (*kvdpb.EventAddResponse, error) {
+	if len(req.Events) > eventlog.MaxListed {
+		return nil, status.Errorf(codes.InvalidArgument, "kvd: cannot add more than %d events at once", eventlog.MaxListed)
+	}
+	n.cfg.Log.Merge(req.Events)
+	return &kvdpb.EventAddResponse{}, nil
+}
+
+// Share sends events to the other members. It ignores those that are down or run an older release.
+func (n *Node) Share(events []*kvdpb.ClusterEvent) {
+	ctx, cancel := context.WithTimeout(context.Background(), peerTimeout)
+	defer cancel()
+	var wg sync.WaitGroup
+	for _, m := range n.cfg.View().Members {
+		if m.Id == n.cfg.Member || !n.cfg.Alive(m.Id) {
+			continue
+		}
+		wg.Go(func() {
+			for batch := range slices.Chunk(events, maxShared) {
+				if _, err := kvdpb.NewEventLogsClient(n.cfg.Calls(m.Id)).Add(ctx, &kvdpb.EventAddRequest{Events: batch}); err != nil {
+					return
+				}
+			}
+		})
+	}
+	wg.Wait()
+}
+
+// CatchUp copies the events that this member has missed, so that they outlive the members that
+// recorded them.
+func (n *Node) CatchUp(ctx context.Context) {
+	copied := 0
+	for _, m := range n.others() {
+		if copied < catchUpSources && n.copyFrom(ctx, m.Id) {
+			copied++
+		}
+	}
+}
+
+func (n *Node) copyFrom(ctx context.Context, member uint64) bool {
+	resp, err := poll.Ask(ctx, n.peers, member, &kvdpb.EventListRequest{Limit: eventlog.MaxListed}, n.Read, kvdpb.EventLogsClient.Read)
+	n.cfg.Log.Merge(resp.GetEvents())
+	return err == nil
+}

@@ -1,0 +1,84 @@
+package events
+
+import (
+	"errors"
+	"path/filepath"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"go.uber.org/zap"
+	"google.golang.org/grpc"
+
+	"github.com/kvd-io/kvd/internal/request/remote"
+	"github.com/kvd-io/kvd/internal/store/eventlog"
+	"github.com/kvd-io/kvd/placement/clusterstate"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+// testNode is the member m1. It cannot call the other member, m2.
+type testNode struct {
+	*Node
+	leader atomic.Uint64
+	down   atomic.Bool
+}
+
+func newTestNode(t *testing.T) *testNode {
+	view := &clusterstate.View{Members: []*kvdpb.Member{{Id: 1, Name: "m1"}, {Id: 2, Name: "m2"}}}
+	log := eventlog.Open(eventlog.Config{
+		Member: 1, Path: filepath.Join(t.TempDir(), "events"), Keep: 10, Logger: zap.NewNop(),
+		Name: func(id uint64) string { return view.Member(id).Name }, Share: func([]*kvdpb.ClusterEvent) {},
+	})
+	n := &testNode{}
+	n.Node = New(Config{
+		Member: 1, Log: log, View: func() *clusterstate.View { return view }, Leader: n.leader.Load, Election: time.Second,
+		Alive: func(uint64) bool { return !n.down.Load() },
+		Conn:  func(uint64) (grpc.ClientConnInterface, error) { return nil, errors.New("no connection") },
+	})
+	return n
+}
+
+func (n *testNode) listed(t *testing.T) []*kvdpb.ClusterEvent {
+	synctest.Wait()
+	resp, err := n.list(t.Context(), &kvdpb.EventListRequest{})
+	require.NoError(t, err)
+	return resp.Events
+}
+
+func TestLeaderRecordsEachLossAndReturnOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newTestNode(t)
+		go n.watchMembers(t.Context())
+		after := func(d time.Duration, leader uint64, down bool) []*kvdpb.ClusterEvent {
+			n.leader.Store(leader)
+			n.down.Store(down)
+			time.Sleep(d)
+			return n.listed(t)
+		}
+		require.Empty(t, after(time.Hour, 1, false), "an idle cluster has no events")
+		require.Empty(t, after(2*time.Second, 1, true))
+		require.Empty(t, after(time.Minute, 0, true), "a leader that is cut off blames no other member")
+		require.Len(t, after(time.Minute, 1, true), 1)
+		after(time.Minute, 0, true)
+		require.Len(t, after(time.Minute, 1, true), 1, "the next leader knows of the loss")
+		events := after(time.Minute, 1, false)
+		require.Len(t, events, 2)
+		require.Equal(t, "m2 is reachable again", events[0].Message)
+	})
+}
+
+func TestTenantUsersSeeNoPathsOfTheHosts(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newTestNode(t)
+		n.cfg.Log.Record(eventlog.Decision("split", "", errors.New("/var/lib/kvd")))
+		n.cfg.Tenant = true
+		require.Equal(t, remote.Hidden, n.listed(t)[0].Error)
+		n.cfg.Tenant = false
+		require.Equal(t, "/var/lib/kvd", n.listed(t)[0].Error)
+		for _, s := range clusterstate.Settings(&kvdpb.ClusterSettings{BackupTarget: new("file:///backups")}) {
+			require.NotContains(t, settingValue(s), "/backups")
+		}
+	})
+}

@@ -1,0 +1,59 @@
+package eventlog
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+// MaxListed is the highest limit of a request. Such a response fits into one gRPC message.
+const MaxListed = 2000
+
+func compare(a, b *kvdpb.ClusterEvent) int {
+	return cmp.Or(cmp.Compare(a.UnixMicros, b.UnixMicros), cmp.Compare(a.Id, b.Id))
+}
+
+// Select returns the newest distinct events that match a request. It overwrites the slice.
+func Select(events []*kvdpb.ClusterEvent, req *kvdpb.EventListRequest) *kvdpb.EventListResponse {
+	events = slices.DeleteFunc(events, func(e *kvdpb.ClusterEvent) bool { return !matches(e, req) })
+	slices.SortFunc(events, func(a, b *kvdpb.ClusterEvent) int { return compare(b, a) })
+	events = slices.CompactFunc(events, func(a, b *kvdpb.ClusterEvent) bool { return compare(a, b) == 0 })
+	n := min(len(events), int(req.Limit))
+	return &kvdpb.EventListResponse{Events: events[:n], More: n < len(events)}
+}
+
+func matches(e *kvdpb.ClusterEvent, req *kvdpb.EventListRequest) bool {
+	return e.UnixMicros >= req.SinceUnixMicros &&
+		(req.UntilUnixMicros == 0 || e.UnixMicros <= req.UntilUnixMicros) &&
+		(len(req.Kinds) == 0 || slices.Contains(req.Kinds, e.Kind)) &&
+		(req.Shard == 0 || slices.Contains(e.Shards, req.Shard)) &&
+		(e.Warning || !req.OnlyWarnings)
+}
+
+// Decision returns the event for an automatic operation that has started, or has ended with err.
+func Decision(what, reason string, err error, shards ...uint64) *kvdpb.ClusterEvent {
+	e := &kvdpb.ClusterEvent{Kind: kvdpb.ClusterEvent_SCHEDULER, Message: what, Reason: reason, Shards: shards, Result: kvdpb.ClusterEvent_STARTED}
+	if err != nil {
+		e.Result, e.Error, e.Warning = kvdpb.ClusterEvent_FAILED, status.Convert(err).Message(), true
+	}
+	code := status.Code(err)
+	if errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled) || code == codes.DeadlineExceeded || code == codes.Canceled {
+		e.Result = kvdpb.ClusterEvent_TIMED_OUT
+	}
+	return e
+}
+
+// Finished is like Decision, for an operation that is complete if err is nil.
+func Finished(what, reason string, err error, shards ...uint64) *kvdpb.ClusterEvent {
+	e := Decision(what, reason, err, shards...)
+	if err == nil {
+		e.Result = kvdpb.ClusterEvent_DONE
+	}
+	return e
+}

@@ -1,0 +1,170 @@
+package eventlog
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+const (
+	maxTextBytes = 512
+	maxShards    = 8
+	// repeatAfter is how long a failure that keeps recurring is not recorded again.
+	repeatAfter = time.Hour
+	// maxClockError is how far in the future an event may be before it is the first to be dropped.
+	maxClockError = time.Hour
+)
+
+// Config configures a Log.
+type Config struct {
+	Member uint64
+	Path   string
+	// Keep is the number of routine events that are kept, and also the number of other events.
+	Keep int
+	// Sync makes appended events survive a power loss.
+	Sync bool
+	// Name formats a member's ID.
+	Name func(member uint64) string
+	// Share sends the events that this member has recorded to the other members.
+	Share  func([]*kvdpb.ClusterEvent)
+	Logger *zap.Logger
+}
+
+// Log is a member's event log. Record and Name can be called on a nil Log.
+type Log struct {
+	cfg               Config
+	file              file
+	unsaved, unshared queue
+
+	mu sync.Mutex
+	// routine and major are sorted, oldest first.
+	routine, major []*kvdpb.ClusterEvent
+	// last is the time of the event that this process recorded last.
+	last int64
+}
+
+// Open loads the saved events.
+func Open(cfg Config) *Log {
+	l := &Log{cfg: cfg}
+	l.file = file{path: cfg.Path, sync: cfg.Sync, maxLines: 4 * cfg.Keep, all: l.all, log: cfg.Logger}
+	l.unsaved = queue{limit: 4 * cfg.Keep, drain: l.file.save}
+	l.unshared = queue{limit: cfg.Keep, drain: cfg.Share}
+	for _, e := range l.file.load() {
+		l.insert(e)
+	}
+	return l
+}
+
+// Close waits until the pending events are saved and sent. Later events stay in memory.
+func (l *Log) Close(ctx context.Context) error {
+	return cmp.Or(l.unsaved.close(ctx), l.unshared.close(ctx))
+}
+
+// Name formats a member's ID for the text of an event.
+func (l *Log) Name(member uint64) string {
+	if l == nil {
+		return fmt.Sprintf("%x", member)
+	}
+	return l.cfg.Name(member)
+}
+
+// Record adds a new event, and takes ownership of it.
+func (l *Log) Record(e *kvdpb.ClusterEvent) {
+	if l == nil {
+		return
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	now := time.Now().UnixMicro()
+	if now <= l.last && l.last-now < time.Second.Microseconds() {
+		now = l.last + 1 // keeps the order of events within one microsecond
+	}
+	l.last = now
+	e.Id, e.UnixMicros, e.RecordedBy = rand.Uint64(), now, l.cfg.Member
+	if !l.repeatsFailure(e) && l.insert(e) {
+		l.unsaved.push(e)
+		l.unshared.push(e)
+	}
+}
+
+// repeatsFailure reports whether the last attempt at the same operation is recent and also failed.
+func (l *Log) repeatsFailure(e *kvdpb.ClusterEvent) bool {
+	if e.Error == "" {
+		return false
+	}
+	message := truncate(e.Message)
+	for _, old := range slices.Backward(*l.classOf(e)) {
+		if old.Message == message {
+			return old.Error != "" && e.UnixMicros-old.UnixMicros < repeatAfter.Microseconds()
+		}
+	}
+	return false
+}
+
+// Merge adds the events of another member's log, and takes ownership of them.
+func (l *Log) Merge(events []*kvdpb.ClusterEvent) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, e := range events {
+		if l.insert(e) {
+			l.unsaved.push(e)
+		}
+	}
+}
+
+func (l *Log) classOf(e *kvdpb.ClusterEvent) *[]*kvdpb.ClusterEvent {
+	switch e.Kind {
+	case kvdpb.ClusterEvent_LEADER, kvdpb.ClusterEvent_MEMBER, kvdpb.ClusterEvent_ALARM, kvdpb.ClusterEvent_SETTING:
+		return &l.major
+	}
+	return &l.routine
+}
+
+// insert reports whether the log has gained the event.
+func (l *Log) insert(e *kvdpb.ClusterEvent) bool {
+	class := l.classOf(e)
+	at, known := slices.BinarySearchFunc(*class, e, compare)
+	if known {
+		return false
+	}
+	e.Message, e.Reason, e.Error = truncate(e.Message), truncate(e.Reason), truncate(e.Error)
+	e.Shards = slices.Clone(e.Shards[:min(len(e.Shards), maxShards)])
+	e.ProtoReflect().SetUnknown(nil)
+	if *class = slices.Insert(*class, at, e); len(*class) <= l.cfg.Keep {
+		return true
+	}
+	drop := 0
+	if last := len(*class) - 1; (*class)[last].UnixMicros > time.Now().Add(maxClockError).UnixMicro() {
+		drop = last
+	}
+	*class = slices.Delete(*class, drop, drop+1)
+	return drop != at
+}
+
+func truncate(text string) string {
+	if text = strings.ToValidUTF8(text, "?"); len(text) <= maxTextBytes {
+		return text
+	}
+	return strings.ToValidUTF8(text[:maxTextBytes-len("…")], "") + "…"
+}
+
+// all returns the events, oldest first.
+func (l *Log) all() []*kvdpb.ClusterEvent {
+	l.mu.Lock()
+	events := slices.Concat(l.routine, l.major)
+	l.mu.Unlock()
+	slices.SortFunc(events, compare)
+	return events
+}
+
+// List returns the newest events that match a request. The caller must not modify the events.
+func (l *Log) List(req *kvdpb.EventListRequest) *kvdpb.EventListResponse { return Select(l.all(), req) }

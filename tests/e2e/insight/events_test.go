@@ -1,0 +1,89 @@
+package insight
+
+import (
+	"context"
+	"fmt"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
+)
+
+// awaitEvents runs kvctl events through a member until its output matches all patterns.
+func (o *fixture) awaitEvents(t *testing.T, m *cluster.Member, flags string, patterns ...string) (out string) {
+	t.Helper()
+	testcluster.Eventually(t, func(ctx context.Context) error {
+		text, err := m.Kvctl(ctx, o.kvctl, strings.Fields("events --limit=2000 "+flags)...)
+		out = string(text)
+		for _, pattern := range patterns {
+			if err == nil && !regexp.MustCompile(pattern).MatchString(out) {
+				err = fmt.Errorf("no event matches %q in:\n%s", pattern, out)
+			}
+		}
+		return err
+	})
+	return out
+}
+
+func TestEventsSurviveLostQuorumAndRestart(t *testing.T) {
+	o := start(t, cluster.Options{Members: 3})
+	self, err := o.cli.Status(testcluster.Context(t), o.Endpoints()[0])
+	require.NoError(t, err)
+	for _, action := range []pb.AlarmRequest_AlarmAction{pb.AlarmRequest_ACTIVATE, pb.AlarmRequest_DEACTIVATE} {
+		_, err := pb.NewMaintenanceClient(o.cli.ActiveConnection()).Alarm(testcluster.Context(t),
+			&pb.AlarmRequest{Action: action, MemberID: self.Header.MemberId, Alarm: pb.AlarmType_NOSPACE})
+		require.NoError(t, err)
+	}
+	o.run(t, "shard", "split", "m")
+	o.run(t, "shard", "merge", "2", "3")
+	o.run(t, "cluster", "settings", "set", "history-seconds", "77")
+	history := []string{
+		"became the leader", "the alarm NOSPACE of m1 was raised: a client requested it", "the alarm NOSPACE of m1 was cleared",
+		`shard 2 was split, and shard 3 begins at "m"`, "shard 3 was merged into shard 2", "history-seconds changed from its default to 77",
+	}
+	m1, m2, m3 := o.Members[0], o.Members[1], o.Members[2]
+	o.awaitEvents(t, m3, "", history...)
+
+	require.NoError(t, m1.Stop(testcluster.Context(t)))
+	o.awaitEvents(t, m3, "--warnings", "m1 is unreachable")
+	require.NoError(t, m2.Kill())
+	history = append(history, "m3 has lost quorum: it has no leader, and cannot reach m1, m2")
+	o.awaitEvents(t, m3, "", append(history[1:], "m1 is not included")...)
+
+	require.NoError(t, m3.Stop(testcluster.Context(t)))
+	require.NoError(t, o.StartAll(testcluster.Context(t)))
+	out := o.awaitEvents(t, m1, "", append(history, "m1 is shutting down", "m1 is reachable again")...)
+	require.Equal(t, 1, strings.Count(out, "history-seconds"), "replaying the Raft log must not repeat an event:\n%s", out)
+	require.NotContains(t, o.run(t, "events", "--kind=shard,alarm", "--since=1h"), "history-seconds")
+	require.Contains(t, o.run(t, "events", "--until=1h"), "no events match")
+	require.Contains(t, o.run(t, "events", "--limit=1"), "Older events are not shown")
+}
+
+func TestEventsExplainDecisionsAndSeparateTenants(t *testing.T) {
+	o := start(t, cluster.Options{Members: 1})
+	first := o.Members[0]
+	o.run(t, "tenant", "create", "team-a")
+	o.run(t, "--tenant=team-a", "shard", "split", "private")
+	joined, err := o.Add(first)
+	require.NoError(t, err)
+	joined.SetArgs("--join=" + first.PeerURL)
+	require.NoError(t, joined.Start())
+	host := o.awaitEvents(t, first, "", "tenant team-a was created", "m2 was promoted",
+		`add a replica of shard 2 on m2: the .* \(started\)`, "the replica of shard 2 on m2 is complete",
+		`add tenant team-a to m2: the .* \(started\)`, "tenant team-a has a new member on m2")
+	require.NotContains(t, host, "private")
+	require.NotContains(t, o.awaitEvents(t, first, "--tenant=team-a", `begins at "private"`), "team-a was created")
+
+	testcluster.EnableAuth(t, o.cli, "root", testcluster.User{Name: "reader", Password: "reader", Role: "reader"})
+	_, err = kvdpb.NewEventAdminClient(o.connectAs(t, "reader").ActiveConnection()).List(testcluster.Context(t), &kvdpb.EventListRequest{})
+	require.Equal(t, codes.PermissionDenied, status.Code(err))
+	o.awaitEvents(t, first, "--user=root:root", "authentication was enabled")
+}
