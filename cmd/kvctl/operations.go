@@ -43,7 +43,11 @@ var operations = map[string]cli.Operation{
 	"defrag": {Phase: "Defragmenting", Outcome: "Members keep freeing space in the background, but may not have erased all discarded history. " +
 		"To wait for that, run defrag again with a longer --command-timeout."},
 	"endpoint hashkv": {Phase: "Hashing the keys", Outcome: cli.Unchanged, Etcdctl: true},
+	"events":          reads("Reading the events"),
 	"history":         reads("Reading the history"),
+
+	"limit remove": changes("Removing the limit", "limit list"),
+	"limit set":    changes("Setting the limit", "limit list"),
 
 	"member remove":       reads("Removing the member"),
 	"member safe-to-stop": reads("Checking the members"),

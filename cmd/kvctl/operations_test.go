@@ -32,8 +32,11 @@ func TestOperationsNameExistingCommands(t *testing.T) {
 type slowMerge struct{ clitest.StatusServer }
 
 func (*slowMerge) Merge(_ context.Context, req *kvdpb.ShardMergeRequest) (*kvdpb.ShardMergeResponse, error) {
-	if req.Id == 1 {
+	switch req.Id {
+	case 1:
 		return nil, rpctypes.ErrGRPCTimeout
+	case 3:
+		return nil, rpctypes.ErrGRPCTimeoutDueToLeaderFail
 	}
 	return nil, rpctypes.ErrGRPCPermissionDenied
 }
@@ -47,6 +50,8 @@ func TestOnlyATimeoutSaysThatWorkContinues(t *testing.T) {
 	require.Equal(t, "Error: etcdserver: request timed out\nIf the cluster has started the merge, it continues. Check with: kvctl shard list\n", errs)
 	_, errs, _ = kvctl(endpoint, "--dial-timeout=1m", "shard", "merge", "2")
 	require.Equal(t, "Error: etcdserver: permission denied\n", errs)
+	_, errs, _ = kvctl(endpoint, "--dial-timeout=1m", "shard", "merge", "3")
+	require.Contains(t, errs, "If the cluster has started the merge, it continues.")
 }
 
 func TestSuggestionsWarnAboutAnotherCurrentContext(t *testing.T) {

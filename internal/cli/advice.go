@@ -2,9 +2,11 @@ package cli
 
 import (
 	"io"
+	"slices"
 	"strings"
 	"sync"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	statuspb "google.golang.org/genproto/googleapis/rpc/status"
 	"google.golang.org/grpc/balancer"
@@ -48,17 +50,31 @@ func (a *advice) printImmediately(to io.Writer) {
 func (a *advice) record(err error) {
 	s := status.Convert(err)
 	for _, detail := range s.Details() {
-		m, ok := detail.(*errdetails.LocalizedMessage)
-		if !ok {
-			continue
+		if m, ok := detail.(*errdetails.LocalizedMessage); ok {
+			a.add(s.Message(), m.Message)
 		}
-		a.mu.Lock()
-		known := a.words[s.Message()] == m.Message
-		a.words[s.Message()] = m.Message
-		if a.prompt != nil && !known {
-			output.Note(a.prompt, m.Message)
-		}
-		a.mu.Unlock()
+	}
+}
+
+func (a *advice) add(errorText, words string) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.prompt != nil && a.words[errorText] != words {
+		output.Note(a.prompt, words)
+	}
+	a.words[errorText] = words
+}
+
+// etcdWrites lists the requests of etcdctl's commands that the cluster can finish after a timeout.
+var etcdWrites = []string{
+	pb.KV_Put_FullMethodName, pb.KV_DeleteRange_FullMethodName, pb.KV_Txn_FullMethodName, pb.Lease_LeaseRevoke_FullMethodName,
+	pb.Cluster_MemberAdd_FullMethodName, pb.Cluster_MemberUpdate_FullMethodName, pb.Cluster_MemberPromote_FullMethodName,
+	pb.Maintenance_MoveLeader_FullMethodName,
+}
+
+func (a *advice) recordTimeout(method string, err error) {
+	if IsTimeout(err) && slices.Contains(etcdWrites, method) {
+		a.add(status.Convert(err).Message(), "the request that timed out may have been applied, or may still be applied")
 	}
 }
 
@@ -100,6 +116,7 @@ func (p listeningPicker) Pick(info balancer.PickInfo) (balancer.PickResult, erro
 	picked, err := p.Picker.Pick(info)
 	done := picked.Done
 	picked.Done = func(end balancer.DoneInfo) {
+		serverAdvice.recordTimeout(info.FullMethodName, end.Err)
 		serverAdvice.record(detailedError(end))
 		if done != nil {
 			done(end)

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc/balancer"
@@ -46,4 +47,16 @@ func TestServerErrorExplanationIsPrintedOnce(t *testing.T) {
 	prompt.record(refusal.Err()) // a retried read gets the same advice again
 	prompt.explain(&shown, refusal.Err())
 	require.Equal(t, "Note: what to do\n", shown.String())
+}
+
+func TestOnlyATimedOutWriteSaysThatItMayBeApplied(t *testing.T) {
+	var shown bytes.Buffer
+	a := &advice{words: map[string]string{}}
+	a.printImmediately(&shown)
+	a.recordTimeout(pb.KV_Range_FullMethodName, rpctypes.ErrGRPCTimeout)
+	a.recordTimeout(pb.KV_DeleteRange_FullMethodName, rpctypes.ErrGRPCNoLeader)
+	a.recordTimeout(pb.KV_DeleteRange_FullMethodName, nil)
+	require.Empty(t, shown.String())
+	a.recordTimeout(pb.KV_DeleteRange_FullMethodName, rpctypes.ErrGRPCTimeout)
+	require.Contains(t, shown.String(), "may still be applied")
 }

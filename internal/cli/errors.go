@@ -14,8 +14,9 @@ import (
 
 // IsTimeout reports whether the client or the server stopped waiting for an operation.
 func IsTimeout(err error) bool {
-	return errors.Is(err, context.DeadlineExceeded) || status.Code(err) == codes.DeadlineExceeded ||
-		errors.Is(rpctypes.Error(err), rpctypes.ErrTimeout) || errors.As(err, new(timeoutError))
+	etcd := rpctypes.Error(err)
+	return errors.Is(err, context.DeadlineExceeded) || status.Code(err) == codes.DeadlineExceeded || errors.As(err, new(timeoutError)) ||
+		errors.Is(etcd, rpctypes.ErrTimeout) || errors.Is(etcd, rpctypes.ErrTimeoutDueToLeaderFail) || errors.Is(etcd, rpctypes.ErrTimeoutDueToConnectionLost)
 }
 
 // timeoutError marks a timeout whose gRPC status ExplainError has removed.
