@@ -196,6 +196,8 @@ test('without quorum, the overview shows what to do, and other pages link to it'
   await does('start/1')
   await does('start/2')
   await page.getByText('The cluster is healthy.').waitFor()
+  await page.reload()
+  await page.locator('.events').getByText('m1 has lost quorum').first().waitFor()
   await page.getByRole('link', { name: 'Events', exact: true }).click()
   await page.getByText('was split').first().waitFor()
   await picture(page, 'events')

@@ -334,7 +334,7 @@ test('authentication can be enabled, and a user with limited permissions sees on
   await fill('Grant permission', { Prefix: 'hostile/' }, 'Grant')
   await about.getByText('keys that begin with hostile/').waitFor()
   await fill('New user', { Name: 'eve', Password: 'few' })
-  await page.getByRole('link', { name: 'eve' }).click()
+  await page.getByRole('link', { name: 'eve', exact: true }).click()
   await fill('Grant role', { Role: 'reader' }, 'Grant')
   await about.getByLabel('Check what eve can do with a key').fill('hostile/x')
   await about.getByText('via reader').waitFor()

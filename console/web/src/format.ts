@@ -72,3 +72,8 @@ export function percent(share: number): string {
 
 /** spans maps the selectable time ranges, in seconds, to their labels. */
 export const spans = { 600: 'Last 10 minutes', 3600: 'Last hour', 21600: 'Last 6 hours', 86400: 'Last day', 604800: 'Last week', 1209600: 'Last 2 weeks' } as const
+
+/** shortVersion removes the commit time from the version of an untagged build, so that it fits into a table. */
+export function shortVersion(version: string): string {
+  return version.replace(/-\d{14}\+/, '+')
+}

@@ -28,6 +28,7 @@ export function unlike(members: readonly PaceMember[]): Unlike | undefined {
   if (all.length < 2) return undefined
   for (const what of ['failed', 'p99', 'requests'] as const) {
     const [first, second] = [...all].sort((a, b) => b[what] - a[what])
+    if (what === 'p99' && !second?.p99) continue // a member without requests has no latency to compare with
     if (first && second && first[what] >= 2 * second[what] + least[what]) return { member: first.member, what, has: first[what], most: second[what] }
   }
   return undefined

@@ -19,6 +19,7 @@ test('unlike finds the outlier among the members', () => {
   const failing = member('failing', 100, 4000, 3)
   assert.equal(unlike([fast, slow, failing])?.member, failing, 'errors matter more')
   assert.equal(unlike([slow]), undefined, 'it has nobody to differ from')
+  assert.equal(unlike([slow, member('unused', 0, 0)])?.what, 'requests', 'an unused member is not a fast one')
   assert.equal(unlike([fast, member('busy', 900, 4000)])?.what, 'requests')
   assert.equal(unlike([member('idle', 0.1, 300), member('a', 0.5, 900)]), undefined, 'next to nothing is not unlike nothing')
 })

@@ -49,14 +49,26 @@ export function Events({ query }: { query: URLSearchParams }) {
   )
 }
 
-/** RecentEvents omits shard operations, which would soon displace a leader change. */
+const recentCount = 5
+const dayMillis = 24 * 3600_000
+
+/** recent returns the newest events and the newest warnings of the last day, so that restarts do not hide the failure before them. */
+async function recent(signal: AbortSignal): Promise<ClusterEvent[]> {
+  // Shard operations would soon displace a leader change.
+  const request = { kinds: ['LEADER', 'MEMBER', 'ALARM', 'SETTING'], limit: recentCount }
+  const warnings = { ...request, only_warnings: true, since_unix_micros: String((Date.now() - dayMillis) * 1000) }
+  const lists = await Promise.all([request, warnings].map(one => call<EventList>('eventadmin/list', one, signal)))
+  const byID = new Map(lists.flatMap(list => list.events ?? []).map(one => [one.id, one]))
+  return [...byID.values()].sort((a, b) => Number(b.unix_micros) - Number(a.unix_micros))
+}
+
 export function RecentEvents() {
-  const polled = usePoll(signal => call<EventList>('eventadmin/list', { kinds: ['LEADER', 'MEMBER', 'ALARM', 'SETTING'], limit: 8 }, signal), 5000)
+  const polled = usePoll(recent, 5000)
   if (missing(polled.error) || !polled.data) return null
   return (
     <section class="panel">
-      <h2>Recent events</h2>
-      <List events={polled.data.events ?? []} />
+      <h2>Recent events and warnings</h2>
+      <List events={polled.data} />
       <p><a href={href('events')}>Show all</a></p>
     </section>
   )

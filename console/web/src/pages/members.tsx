@@ -1,7 +1,7 @@
 import { useRef, useState } from 'preact/hooks'
 import { call } from '../api.ts'
 import { printable } from '../bytes.ts'
-import { brief, count, id, many, percent, rate, size, span } from '../format.ts'
+import { brief, count, id, many, percent, rate, shortVersion, size, span } from '../format.ts'
 import { href, usePoll } from '../hooks.ts'
 import { load, type Load } from '../load.ts'
 import { byName, memberName, nameIn, word } from '../names.tsx'
@@ -74,7 +74,7 @@ function Row({ member, work, status, chosen }: { member: MemberStatus, work: Loa
     <tr class={chosen ? 'chosen' : ''}>
       <td><a href={href('members', { id: member.member_id })} aria-current={chosen || undefined}>{memberName(member.name, member.member_id)}</a></td>
       <td><MemberState member={member} leader={member.member_id === status.leader_member_id} /></td>
-      <td class="clip optional">{version(member)}</td>
+      <td class="clip optional" title={version(member)}>{shortVersion(version(member))}</td>
       <td class="number">{count(member.owned)}</td>
       <td class="number roomy">{count(member.replicas)}</td>
       <td class="number optional">{work ? rate(work.requests) : '?'}</td>

@@ -1,6 +1,6 @@
 import { call } from '../api.ts'
 import { fromBase64, printable, show } from '../bytes.ts'
-import { brief, count, many, rate, size, span } from '../format.ts'
+import { brief, count, many, rate, shortVersion, size, span } from '../format.ts'
 import { href, usePoll } from '../hooks.ts'
 import { load, type Load } from '../load.ts'
 import { bound, byName, memberName, nameIn } from '../names.tsx'
@@ -46,7 +46,7 @@ function Condition({ status, work }: { status: Status, work: Load | undefined })
         </article>
       ))}
       {tolerance?.advice && (
-        <article class="notice warn">
+        <article class={tolerance.command ? 'notice warn' : 'notice'}>
           <strong>etcd with as many members survives {many(tolerance.etcd_failures ?? 0, 'member failure')}</strong>
           <div class="more">
             <p>{sentence(printable(tolerance.advice), tolerance.command ? ':' : '.')}</p>
@@ -84,6 +84,7 @@ function Condition({ status, work }: { status: Status, work: Load | undefined })
       <section class="panel">
         <h2>Automatic operations</h2>
         <Doings status={status} />
+        <p><a href={href('events', { show: 'scheduler' })}>Show finished operations</a></p>
       </section>
       <div class="columns">
         <Busiest title="Busiest shards" rows={(status.busiest_shards ?? []).map(one => ({
@@ -183,7 +184,7 @@ function Row({ member, status }: { member: MemberStatus, status: Status }) {
     <tr>
       <td><a href={href('members', { id: member.member_id })}>{memberName(member.name, member.member_id)}</a></td>
       <td><MemberState member={member} leader={member.member_id === status.leader_member_id} /></td>
-      <td class="clip roomy">{version(member)}</td>
+      <td class="clip roomy" title={version(member)}>{shortVersion(version(member))}</td>
       <td class="number">{count(member.owned)}</td>
       <td class="number roomy">{count(member.replicas)}</td>
       <td class="number roomy">{member.report ? size(member.report.store_bytes) : '?'}</td>
@@ -225,7 +226,7 @@ function Doings({ status }: { status: Status }) {
   const decisions = status.decisions ?? []
   const removals = status.removals ?? []
   const bottlenecks = status.bottlenecks ?? []
-  if (bottlenecks.length + removals.length + operations.length + decisions.length === 0) return <Empty>No operations are in progress, and none ran recently.</Empty>
+  if (bottlenecks.length + removals.length + operations.length + decisions.length === 0) return <Empty>No operations are in progress.</Empty>
   return (
     <ul class="doings">
       {bottlenecks.map(one => (
