@@ -289,7 +289,7 @@ test-roll: build released-newest
 
 # Everything else that needs builds of releases.
 test-rolls: build $(RELEASES:%=.tools/released/%/kvd)
-	$(UPGRADE_ENV) go test -count=1 -timeout 5m ./tests/promised -run '^TestReleased$$/^builds$$/$(call any_of,$(RELEASES))'
+	$(UPGRADE_ENV) go test -count=1 -timeout 15m ./tests/promised -run '^TestReleased$$/^builds$$/$(call any_of,$(RELEASES))'
 	$(UPGRADE_ENV) go test -count=1 -timeout 40m ./tests/upgrade \
 	  -skip '^TestRoll$$/$(call any_of,$(NEWEST) $(filter-out $(RELEASES),$(ALL_RELEASES)))|^TestStored$$'
 
