@@ -38,7 +38,7 @@ const (
 
 // ErrRemoved reports that this member is no longer part of the cluster.
 var ErrRemoved = errors.New("the member has been permanently removed from the cluster; " +
-	"the data directory used by this member must be removed; to add the member again, then start it with --join")
+	"the data directory used by this member must be removed; after that, --join adds the member again")
 
 // removedWithoutData is ErrRemoved for a member whose data directory is already empty.
 type removedWithoutData struct{}

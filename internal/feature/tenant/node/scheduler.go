@@ -1,7 +1,9 @@
 package node
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"slices"
 	"strings"
 	"time"
@@ -59,8 +61,8 @@ func (s *scheduler) run(ctx context.Context) {
 // again.
 func (s *scheduler) step(ctx context.Context, v *clusterstate.View) bool {
 	purge := func(t *kvdpb.Tenant, message, reason string) bool {
-		if s.propose(ctx, drop(t), message, zap.String("tenant", t.Name), zap.Uint32("number", t.Number)) {
-			s.cfg.Events.Record(eventlog.Finished("purge tenant "+t.Name, reason, nil))
+		if err := s.propose(ctx, drop(t), message, zap.String("tenant", t.Name), zap.Uint32("number", t.Number)); mayCommit(err) {
+			s.cfg.Events.Record(eventlog.Finished("purge tenant "+t.Name, reason, err))
 		}
 		return true
 	}
@@ -83,15 +85,21 @@ func (s *scheduler) step(ctx context.Context, v *clusterstate.View) bool {
 	}
 	plan := s.cfg.planWithSpace(v, true) // the measurement may have been too old to act on
 	next := plan.Decide(even)
-	if len(next) > 0 && s.propose(ctx, put(next...), "moving tenant members", zap.Int("tenants", len(next)), zap.String("first", next[0].Name)) {
+	if len(next) == 0 {
+		return false
+	}
+	if err := s.propose(ctx, put(next...), "moving tenant members", zap.Int("tenants", len(next)), zap.String("first", next[0].Name)); mayCommit(err) {
 		for _, t := range next {
-			s.recordMoves(v.Tenant(t.Number), t, plan.Reason(t.Number))
+			s.cfg.Events.Record(eventlog.Decision(s.describeMoves(v.Tenant(t.Number), t), plan.Reason(t.Number), err))
 		}
 	}
-	return len(next) > 0
+	return true
 }
 
-func (s *scheduler) recordMoves(old, next *kvdpb.Tenant, reason string) {
+// mayCommit reports whether a proposal has succeeded or timed out.
+func mayCommit(err error) bool { return err == nil || errors.Is(err, context.DeadlineExceeded) }
+
+func (s *scheduler) describeMoves(old, next *kvdpb.Tenant) string {
 	var steps []string
 	for i, seat := range next.Seats {
 		if host := s.cfg.Events.Name(seat.Host); i >= len(old.Seats) {
@@ -100,7 +108,7 @@ func (s *scheduler) recordMoves(old, next *kvdpb.Tenant, reason string) {
 			steps = append(steps, "remove tenant "+next.Name+" from "+host)
 		}
 	}
-	s.cfg.Events.Record(eventlog.Decision(strings.Join(steps, ", and "), reason, nil))
+	return strings.Join(steps, ", and ")
 }
 
 // expired returns the tenants that have been past their purge time for purgeGrace without
@@ -137,13 +145,13 @@ func holdsRemovedHost(v *clusterstate.View, t *kvdpb.Tenant) bool {
 		slices.ContainsFunc(t.Seats, func(s *kvdpb.Seat) bool { return v.Member(s.Host) == nil })
 }
 
-func (s *scheduler) propose(ctx context.Context, c *kvdpb.ChangeTenants, done string, fields ...zap.Field) (accepted bool) {
+func (s *scheduler) propose(ctx context.Context, c *kvdpb.ChangeTenants, done string, fields ...zap.Field) error {
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
 	if _, err := s.cfg.HostCluster.Update(ctx, clusterstate.Command(c)); err != nil {
 		s.cfg.Logger.Debug("failed to change tenant records", zap.Error(err))
-		return false
+		return cmp.Or(ctx.Err(), err)
 	}
 	s.cfg.Logger.Info(done, fields...)
-	return true
+	return nil
 }
