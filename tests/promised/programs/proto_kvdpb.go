@@ -2539,6 +2539,54 @@ func _[_ any]() {
 	var _ interface{ String() string } = new(kvdpb.ForgetMember)
 }
 
+// GetsCapacityRequest
+func _[_ any]() {
+	type _ = kvdpb.GetsCapacityRequest
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.GetsCapacityRequest)
+	var _ interface{ ProtoMessage() } = new(kvdpb.GetsCapacityRequest)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.GetsCapacityRequest)
+	var _ interface{ Reset() } = new(kvdpb.GetsCapacityRequest)
+	var _ interface{ String() string } = new(kvdpb.GetsCapacityRequest)
+}
+
+// GetsCapacityResponse
+func _[_ any]() {
+	type _ = kvdpb.GetsCapacityResponse
+	var _ *float64 = &new(kvdpb.GetsCapacityResponse).CpuShare
+	var _ *bool = &new(kvdpb.GetsCapacityResponse).ServesAsFollower
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.GetsCapacityResponse)
+	var _ interface{ GetCpuShare() float64 } = new(kvdpb.GetsCapacityResponse)
+	var _ interface{ GetServesAsFollower() bool } = new(kvdpb.GetsCapacityResponse)
+	var _ interface{ ProtoMessage() } = new(kvdpb.GetsCapacityResponse)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.GetsCapacityResponse)
+	var _ interface{ Reset() } = new(kvdpb.GetsCapacityResponse)
+	var _ interface{ String() string } = new(kvdpb.GetsCapacityResponse)
+}
+
+// GetsClient
+func _[_ any]() {
+	type _ = kvdpb.GetsClient
+	var _ interface {
+		Capacity(context.Context, *kvdpb.GetsCapacityRequest, ...grpc.CallOption) (*kvdpb.GetsCapacityResponse, error)
+	} = kvdpb.GetsClient(nil)
+}
+
+// GetsServer
+func _[_ any]() {
+	type _ = kvdpb.GetsServer
+	var _ = kvdpb.GetsServer.Capacity
+}
+
+// Gets_Capacity_FullMethodName
+func _[_ any]() {
+	const _ = kvdpb.Gets_Capacity_FullMethodName
+}
+
+// Gets_ServiceDesc
+func _[_ any]() {
+	var _ *grpc.ServiceDesc = &kvdpb.Gets_ServiceDesc
+}
+
 // GroupTxn
 func _[_ any]() {
 	type _ = kvdpb.GroupTxn
@@ -5004,6 +5052,11 @@ func _[_ any]() {
 	var _ func(grpc.ClientConnInterface) kvdpb.FitnessClient = kvdpb.NewFitnessClient
 }
 
+// NewGetsClient
+func _[_ any]() {
+	var _ func(grpc.ClientConnInterface) kvdpb.GetsClient = kvdpb.NewGetsClient
+}
+
 // NewHistoriesClient
 func _[_ any]() {
 	var _ func(grpc.ClientConnInterface) kvdpb.HistoriesClient = kvdpb.NewHistoriesClient
@@ -5677,8 +5730,10 @@ func _[_ any]() {
 	var _ *[]*kvdpb.KeySpan = &new(kvdpb.PartStage).Participants
 	var _ **kvdpb.StagedWrites = &new(kvdpb.PartStage).Writes
 	var _ *uint32 = &new(kvdpb.PartStage).Transactions
+	var _ *uint32 = &new(kvdpb.PartStage).Joined
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.PartStage)
 	var _ interface{ GetAnchor() []byte } = new(kvdpb.PartStage)
+	var _ interface{ GetJoined() uint32 } = new(kvdpb.PartStage)
 	var _ interface{ GetParticipants() []*kvdpb.KeySpan } = new(kvdpb.PartStage)
 	var _ interface{ GetTransactions() uint32 } = new(kvdpb.PartStage)
 	var _ interface{ GetWrites() *kvdpb.StagedWrites } = new(kvdpb.PartStage)
@@ -6844,6 +6899,11 @@ func _[_ any]() {
 // RegisterFitnessServer
 func _[_ any]() {
 	var _ func(grpc.ServiceRegistrar, kvdpb.FitnessServer) = kvdpb.RegisterFitnessServer
+}
+
+// RegisterGetsServer
+func _[_ any]() {
+	var _ func(grpc.ServiceRegistrar, kvdpb.GetsServer) = kvdpb.RegisterGetsServer
 }
 
 // RegisterHistoriesServer
@@ -11692,6 +11752,16 @@ func _[_ any]() {
 	var _ = kvdpb.UnimplementedFitnessServer.Check
 }
 
+// UnimplementedGetsServer
+func _[_ any]() {
+	type _ = kvdpb.UnimplementedGetsServer
+	var _ = *new(kvdpb.UnimplementedGetsServer) == *new(kvdpb.UnimplementedGetsServer)
+	var _ interface {
+		Capacity(context.Context, *kvdpb.GetsCapacityRequest) (*kvdpb.GetsCapacityResponse, error)
+	} = new(kvdpb.UnimplementedGetsServer)
+	var _ = kvdpb.UnimplementedGetsServer.Capacity
+}
+
 // UnimplementedHistoriesServer
 func _[_ any]() {
 	type _ = kvdpb.UnimplementedHistoriesServer
@@ -12201,6 +12271,11 @@ func _[_ any]() {
 // UnsafeFitnessServer
 func _[_ any]() {
 	type _ = kvdpb.UnsafeFitnessServer
+}
+
+// UnsafeGetsServer
+func _[_ any]() {
+	type _ = kvdpb.UnsafeGetsServer
 }
 
 // UnsafeHistoriesServer

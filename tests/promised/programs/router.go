@@ -55,6 +55,8 @@ func _[_ any]() {
 	var _ = &new(router.Config).Bulk
 	var _ *func(uint64) bool = &new(router.Config).Fenced
 	var _ *func(*kvdpb.Descriptor) []uint64 = &new(router.Config).Near
+	var _ *func() []*kvdpb.Member = &new(router.Config).Members
+	var _ *func() float64 = &new(router.Config).CPUShare
 	var _ *func() string = &new(router.Config).NoRoom
 	var _ *func(int64) int64 = &new(router.Config).CompactedBefore
 	var _ *func() int64 = &new(router.Config).Oldest

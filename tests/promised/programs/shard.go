@@ -636,6 +636,7 @@ func _[_ any]() {
 	var _ **kvdpb.PartRequest = &new(shard.Request).Part
 	var _ *context.Context = &new(shard.Request).Session
 	var _ *bool = &new(shard.Request).Confirm
+	var _ *uint8 = &new(shard.Request).Gets
 	var _ *int64 = &new(shard.Request).ReadRev
 	var _ *ownership.Stamp = &new(shard.Request).ReadStamp
 	var _ *uint64 = &new(shard.Request).Auth
