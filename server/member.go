@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"sync"
 
@@ -16,7 +17,6 @@ import (
 	"github.com/kvd-io/kvd/server/internal/serving"
 	"github.com/kvd-io/kvd/server/internal/tunnel"
 	"github.com/kvd-io/kvd/server/pods"
-	"github.com/kvd-io/kvd/version"
 )
 
 // Member is one running kvd process. It consists of the process-wide resources (the host), its
@@ -41,14 +41,20 @@ func Start(ctx context.Context, cfg *config.Config) (*Member, error) {
 	if err == nil {
 		err = m.becomeReady(starting)
 	}
-	if err != nil {
-		m.close()
-		if cause := context.Cause(starting); cause != nil && ctx.Err() == nil {
-			err = cause
-		}
-		return nil, err
+	if err == nil {
+		return m, nil
 	}
-	return m, nil
+	failure := func() error {
+		if ctx.Err() != nil {
+			return nil
+		}
+		return cmp.Or(context.Cause(starting), err)
+	}
+	if m.cluster != nil {
+		m.cluster.RecordShutdown(failure())
+	}
+	m.close()
+	return nil, cmp.Or(failure(), err)
 }
 
 // open builds the components in the order of their dependencies, lets peers connect and starts the
@@ -79,7 +85,7 @@ func (m *Member) open(ctx context.Context, cfg *config.Config, abort context.Can
 	if err := m.host.Listen(m.cluster.Receiver(), seats.Tunnels); err != nil {
 		return err
 	}
-	m.cluster.RecordLifecycle("is starting kvd " + version.Version)
+	m.cluster.RecordStart()
 	m.server.Start()
 	watcher.Add(m.server)
 	m.cluster.Go(watcher.Run)
@@ -122,7 +128,7 @@ func (m *Member) becomeReady(ctx context.Context) error {
 		// copy serves in the meantime.
 		_ = m.server.AwaitReady(ctx)
 	}
-	c.RecordLifecycle("is ready")
+	c.RecordReady()
 	if err := m.server.Serve(); err != nil {
 		return err
 	}
@@ -146,7 +152,7 @@ func (m *Member) Stopped() <-chan error { return m.host.Failed() }
 func (m *Member) Close() {
 	m.closeOnce.Do(func() {
 		m.host.Log.Info("stopping")
-		m.cluster.RecordLifecycle("is shutting down")
+		m.cluster.RecordShutdown(m.host.Failure())
 		m.host.BeginShutdown()
 		logged := m.server.LogStopCost()
 		if len(m.cluster.Placement.View().Tenants()) > 0 {

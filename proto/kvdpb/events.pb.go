@@ -169,7 +169,9 @@ type ClusterEvent struct {
 	Shards   []uint64 `protobuf:"varint,10,rep,packed,name=shards,proto3" json:"shards,omitempty"`
 	MemberId uint64   `protobuf:"varint,11,opt,name=member_id,json=memberId,proto3" json:"member_id,omitempty"`
 	// reachable is set if the leader has lost or regained contact with member_id.
-	Reachable     *bool `protobuf:"varint,12,opt,name=reachable,proto3,oneof" json:"reachable,omitempty"`
+	Reachable *bool `protobuf:"varint,12,opt,name=reachable,proto3,oneof" json:"reachable,omitempty"`
+	// running is set if the process of member_id starts (true) or ends (false).
+	Running       *bool `protobuf:"varint,13,opt,name=running,proto3,oneof" json:"running,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -284,6 +286,13 @@ func (x *ClusterEvent) GetMemberId() uint64 {
 func (x *ClusterEvent) GetReachable() bool {
 	if x != nil && x.Reachable != nil {
 		return *x.Reachable
+	}
+	return false
+}
+
+func (x *ClusterEvent) GetRunning() bool {
+	if x != nil && x.Running != nil {
+		return *x.Running
 	}
 	return false
 }
@@ -521,7 +530,7 @@ var File_kvdpb_events_proto protoreflect.FileDescriptor
 
 const file_kvdpb_events_proto_rawDesc = "" +
 	"\n" +
-	"\x12kvdpb/events.proto\x12\x05kvdpb\x1a\x11kvdpb/space.proto\"\xbb\x04\n" +
+	"\x12kvdpb/events.proto\x12\x05kvdpb\x1a\x11kvdpb/space.proto\"\xe6\x04\n" +
 	"\fClusterEvent\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x06R\x02id\x12\x1f\n" +
 	"\vunix_micros\x18\x02 \x01(\x03R\n" +
@@ -537,7 +546,8 @@ const file_kvdpb_events_proto_rawDesc = "" +
 	"\x06shards\x18\n" +
 	" \x03(\x04R\x06shards\x12\x1b\n" +
 	"\tmember_id\x18\v \x01(\x04R\bmemberId\x12!\n" +
-	"\treachable\x18\f \x01(\bH\x00R\treachable\x88\x01\x01\"i\n" +
+	"\treachable\x18\f \x01(\bH\x00R\treachable\x88\x01\x01\x12\x1d\n" +
+	"\arunning\x18\r \x01(\bH\x01R\arunning\x88\x01\x01\"i\n" +
 	"\x04Kind\x12\v\n" +
 	"\aUNKNOWN\x10\x00\x12\n" +
 	"\n" +
@@ -558,7 +568,9 @@ const file_kvdpb_events_proto_rawDesc = "" +
 	"\x06FAILED\x10\x03\x12\r\n" +
 	"\tTIMED_OUT\x10\x04B\f\n" +
 	"\n" +
-	"_reachable\"\xeb\x01\n" +
+	"_reachableB\n" +
+	"\n" +
+	"\b_running\"\xeb\x01\n" +
 	"\x10EventListRequest\x12\x14\n" +
 	"\x05limit\x18\x01 \x01(\rR\x05limit\x12*\n" +
 	"\x11since_unix_micros\x18\x02 \x01(\x03R\x0fsinceUnixMicros\x12*\n" +

@@ -104,7 +104,11 @@ func (d *diff) alarms() {
 		return slices.ContainsFunc(v.Alarms, func(b *kvdpb.Alarm) bool { return a.Member == b.Member && a.Type == b.Type && a.Cause == b.Cause })
 	}
 	add := func(a *kvdpb.Alarm, what string) *kvdpb.ClusterEvent {
-		e := d.add(kvdpb.ClusterEvent_ALARM, "the alarm %s of %s %s", strings.ReplaceAll(a.Type.String(), "_", ""), d.name(a.Member), what)
+		name := strings.ReplaceAll(a.Type.String(), "_", "")
+		if a.Member != 0 {
+			name += " of " + d.name(a.Member)
+		}
+		e := d.add(kvdpb.ClusterEvent_ALARM, "the alarm %s %s", name, what)
 		e.MemberId, e.Shards = a.Member, a.Shards
 		return e
 	}
@@ -153,7 +157,7 @@ func settingValue(s clusterstate.Setting) string {
 	case s.Value == "":
 		return "an empty value"
 	case s.Name == "backup-target": // a tenant's users may not see it
-		return "a location"
+		return "a location (not shown)"
 	}
 	return s.Value
 }

@@ -99,13 +99,24 @@ func (n *Node) list(ctx context.Context, req *kvdpb.EventListRequest) (*kvdpb.Ev
 		return nil, err
 	}
 	resp.Silent = silent
-	for i, e := range resp.Events {
-		if e.Error != "" && n.cfg.Tenant && !remote.IsAdministrator(ctx) {
-			resp.Events[i] = proto.CloneOf(e)
-			resp.Events[i].Error = remote.Hidden
+	if n.cfg.Tenant && !remote.IsAdministrator(ctx) {
+		for i, e := range resp.Events {
+			resp.Events[i] = withoutHostDetails(e)
 		}
 	}
 	return resp, nil
+}
+
+// withoutHostDetails removes the texts that can describe a host's paths, load or disks.
+func withoutHostDetails(e *kvdpb.ClusterEvent) *kvdpb.ClusterEvent {
+	e = proto.CloneOf(e)
+	if e.Error != "" {
+		e.Error = remote.Hidden
+	}
+	if e.Kind == kvdpb.ClusterEvent_SCHEDULER {
+		e.Reason = ""
+	}
+	return e
 }
 
 // members returns all members, including those that are being removed.

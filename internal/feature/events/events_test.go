@@ -69,13 +69,15 @@ func TestLeaderRecordsEachLossAndReturnOnce(t *testing.T) {
 	})
 }
 
-func TestTenantUsersSeeNoPathsOfTheHosts(t *testing.T) {
+func TestTenantUsersSeeNoDetailsOfTheHosts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newTestNode(t)
-		n.cfg.Log.Record(eventlog.Decision("split", "", errors.New("/var/lib/kvd")))
+		n.cfg.Log.Record(eventlog.Decision("split", "slow disk", errors.New("/var/lib/kvd")))
 		n.cfg.Tenant = true
 		require.Equal(t, remote.Hidden, n.listed(t)[0].Error)
+		require.Empty(t, n.listed(t)[0].Reason)
 		n.cfg.Tenant = false
+		require.Equal(t, "slow disk", n.listed(t)[0].Reason)
 		require.Equal(t, "/var/lib/kvd", n.listed(t)[0].Error)
 		for _, s := range clusterstate.Settings(&kvdpb.ClusterSettings{BackupTarget: new("file:///backups")}) {
 			require.NotContains(t, settingValue(s), "/backups")

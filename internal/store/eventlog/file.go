@@ -48,7 +48,7 @@ func (f *file) load() (events []*kvdpb.ClusterEvent) {
 		e := &kvdpb.ClusterEvent{}
 		if invalid := (protojson.UnmarshalOptions{DiscardUnknown: true}).Unmarshal(line, e); invalid != nil {
 			err = invalid
-		} else {
+		} else if e.UnixMicros > 0 {
 			events = append(events, e)
 		}
 		f.damaged = !bytes.HasSuffix(line, []byte("\n"))

@@ -20,6 +20,8 @@ const (
 	maxShards    = 8
 	// repeatAfter is how long a failure that keeps recurring is not recorded again.
 	repeatAfter = time.Hour
+	// maxRepeats limits the events with the same text, so that a crash loop cannot fill the log.
+	maxRepeats = 50
 	// maxClockError is how far in the future an event may be before it is the first to be dropped.
 	maxClockError = time.Hour
 )
@@ -30,6 +32,8 @@ type Config struct {
 	Path   string
 	// Keep is the number of routine events that are kept, and also the number of other events.
 	Keep int
+	// Discard ignores and replaces an existing file, which belongs to another cluster.
+	Discard bool
 	// Sync makes appended events survive a power loss.
 	Sync bool
 	// Name formats a member's ID.
@@ -58,7 +62,11 @@ func Open(cfg Config) *Log {
 	l.file = file{path: cfg.Path, sync: cfg.Sync, maxLines: 4 * cfg.Keep, all: l.all, log: cfg.Logger}
 	l.unsaved = queue{limit: 4 * cfg.Keep, drain: l.file.save}
 	l.unshared = queue{limit: cfg.Keep, drain: cfg.Share}
-	for _, e := range l.file.load() {
+	saved := l.file.load()
+	if cfg.Discard && len(saved) > 0 {
+		saved, l.file.damaged = nil, true
+	}
+	for _, e := range saved {
 		l.insert(e)
 	}
 	return l
@@ -98,7 +106,7 @@ func (l *Log) Record(e *kvdpb.ClusterEvent) {
 
 // repeatsFailure reports whether the last attempt at the same operation is recent and also failed.
 func (l *Log) repeatsFailure(e *kvdpb.ClusterEvent) bool {
-	if e.Error == "" {
+	if e.Error == "" || e.Running != nil { // a missing shutdown would look like a crash
 		return false
 	}
 	message := truncate(e.Message)
@@ -139,15 +147,31 @@ func (l *Log) insert(e *kvdpb.ClusterEvent) bool {
 	e.Message, e.Reason, e.Error = truncate(e.Message), truncate(e.Reason), truncate(e.Error)
 	e.Shards = slices.Clone(e.Shards[:min(len(e.Shards), maxShards)])
 	e.ProtoReflect().SetUnknown(nil)
-	if *class = slices.Insert(*class, at, e); len(*class) <= l.cfg.Keep {
-		return true
+	*class = slices.Insert(*class, at, e)
+	drop := l.surplus(*class, e)
+	if drop >= 0 {
+		*class = slices.Delete(*class, drop, drop+1)
 	}
-	drop := 0
-	if last := len(*class) - 1; (*class)[last].UnixMicros > time.Now().Add(maxClockError).UnixMicro() {
-		drop = last
-	}
-	*class = slices.Delete(*class, drop, drop+1)
 	return drop != at
+}
+
+// surplus returns the index of the event to drop after an insertion, or -1.
+func (l *Log) surplus(class []*kvdpb.ClusterEvent, added *kvdpb.ClusterEvent) int {
+	var repeats []int
+	for i, e := range class {
+		if e.Message == added.Message && e.Reason == added.Reason {
+			repeats = append(repeats, i)
+		}
+	}
+	switch last := len(class) - 1; {
+	case len(repeats) > maxRepeats:
+		return repeats[1] // the first one shows when the series began
+	case len(class) <= l.cfg.Keep:
+		return -1
+	case class[last].UnixMicros > time.Now().Add(maxClockError).UnixMicro():
+		return last
+	}
+	return 0
 }
 
 func truncate(text string) string {

@@ -156,3 +156,27 @@ func TestSelectFiltersAndRemovesCopies(t *testing.T) {
 		require.Equal(t, want == "d", resp.More)
 	}
 }
+
+func TestRepeatedEventDoesNotDisplaceOthers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cfg := testConfig(t)
+		cfg.Keep = 2 * maxRepeats
+		l := Open(cfg)
+		record(l, "cause", "crash")
+		first := l.all()
+		record(l, slices.Repeat([]string{"crash"}, cfg.Keep)...)
+		require.Len(t, l.all(), 1+maxRepeats)
+		require.Equal(t, first, l.all()[:2])
+	})
+}
+
+func TestNewMemberReplacesALeftoverFile(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cfg := testConfig(t)
+		record(Open(cfg), "old cluster")
+		fresh := cfg
+		fresh.Discard = true
+		record(Open(fresh), "new cluster")
+		require.Equal(t, []string{"new cluster"}, messages(Open(cfg).all()))
+	})
+}

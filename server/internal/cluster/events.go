@@ -6,12 +6,15 @@ import (
 	"fmt"
 	"path/filepath"
 
+	"google.golang.org/grpc"
+
 	"github.com/kvd-io/kvd/backup/datadir"
 	"github.com/kvd-io/kvd/internal/feature/events"
 	"github.com/kvd-io/kvd/internal/store/eventlog"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/server/internal/joining"
+	"github.com/kvd-io/kvd/version"
 )
 
 // tenantEvents is lower than the host cluster's limit, because a host can have 1,000 tenants.
@@ -24,6 +27,7 @@ func (c *Cluster) openEventLog() {
 			return cmp.Or(c.Placement.View().Peer(member).GetName(), fmt.Sprintf("%x", member))
 		},
 		Share: func(recorded []*kvdpb.ClusterEvent) { c.Events.Share(recorded) }, Logger: c.Log,
+		Discard: c.Identity.Fresh,
 	}
 	if c.Tenant != nil {
 		// When a host fails, many tenants elect a leader. Their events must not compete with the
@@ -35,9 +39,13 @@ func (c *Cluster) openEventLog() {
 
 // connectEventLog must be called before the first event is recorded.
 func (c *Cluster) connectEventLog() {
+	conn := c.Conn
+	if c.Tenant != nil { // a tenant's log is too small to need a separate connection
+		conn = func(member uint64) (grpc.ClientConnInterface, error) { return c.Calls.To(member), nil }
+	}
 	c.Events = events.New(events.Config{
 		Member: c.Identity.Member, Tenant: c.Tenant != nil, Log: c.EventLog, View: c.Placement.View, Leader: c.Placement.SequencerMember,
-		Alive: c.Alive, Conn: c.Conn, Calls: c.Calls.To, Election: c.Config.ElectionTimeout,
+		Alive: c.Alive, Conn: conn, Calls: c.Calls.To, Election: c.Config.ElectionTimeout,
 	})
 	kvdpb.RegisterEventLogsServer(c.Mesh.Registrar(), c.Events)
 	kvdpb.RegisterEventLogsServer(c.Calls, c.Events)
@@ -50,12 +58,31 @@ func (c *Cluster) recordChanges(old, now *clusterstate.View) {
 	}
 }
 
-// RecordLifecycle records an event about this process, such as "is shutting down", together with
-// the failure that ends the process, if any.
-func (c *Cluster) RecordLifecycle(what string) {
-	e := &kvdpb.ClusterEvent{Kind: kvdpb.ClusterEvent_MEMBER, MemberId: c.Identity.Member, Message: c.Config.Name + " " + what}
-	if err := c.Host.Failure(); err != nil {
-		e.Error, e.Warning = err.Error(), !errors.Is(err, joining.ErrRemoved)
+// RecordStart records the start of this process, and the recovery that has preceded it, if any.
+func (c *Cluster) RecordStart() {
+	name := c.Config.Name
+	c.Events.RecordProcess(&kvdpb.ClusterEvent{Message: name + " is starting kvd " + version.Version, Running: new(true)})
+	switch {
+	case c.Identity.Fresh && c.Identity.Restored:
+		c.Events.RecordProcess(&kvdpb.ClusterEvent{Message: name + " was restored from a snapshot"})
+	case !c.Identity.Fresh && c.Config.ForceNewCluster:
+		c.Events.RecordProcess(&kvdpb.ClusterEvent{
+			Message: name + " was started with --force-new-cluster", Warning: true,
+			Reason: "any other members were removed, and writes that only they had are lost",
+		})
 	}
-	c.EventLog.Record(e)
+}
+
+// RecordReady records that this process begins to serve clients.
+func (c *Cluster) RecordReady() {
+	c.Events.RecordProcess(&kvdpb.ClusterEvent{Message: c.Config.Name + " is ready"})
+}
+
+// RecordShutdown records the end of this process. failure is nil if the shutdown was requested.
+func (c *Cluster) RecordShutdown(failure error) {
+	e := &kvdpb.ClusterEvent{Message: c.Config.Name + " is shutting down", Running: new(false)}
+	if failure != nil {
+		e.Error, e.Warning = failure.Error(), !errors.Is(failure, joining.ErrRemoved)
+	}
+	c.Events.RecordProcess(e)
 }

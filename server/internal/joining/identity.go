@@ -22,6 +22,8 @@ type Identity struct {
 	// Fresh is set on the first start with this data directory. LogUsed is set if the directory's
 	// Raft log has been used before.
 	Fresh, LogUsed bool
+	// Restored is set if a snapshot restore has created the data directory.
+	Restored bool
 	// Unverified is set if neither --name nor the bootstrap flags match the data directory. The
 	// caller must then compare the peer URLs with the member list, to rule out that the directory
 	// belongs to another member.

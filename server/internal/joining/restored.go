@@ -34,6 +34,6 @@ func restoredIdentity(cfg *config.Config, stamp *datadir.Stamp) (*Identity, erro
 	}
 	return &Identity{
 		Cluster: birth.Cluster.ID, Member: uint64(stamp.MemberID),
-		Birth: birth.Cluster, Fresh: err != nil, Unverified: stamp.Name != cfg.Name,
+		Birth: birth.Cluster, Fresh: err != nil, Restored: true, Unverified: stamp.Name != cfg.Name,
 	}, nil
 }

@@ -162,7 +162,7 @@ func (s *seat) Join(ctx context.Context) error {
 		defer close(s.caughtUp)
 		s.Safety.BecomeReady(ctx)
 	})
-	if s.Identity.Fresh && s.Identity.Birth == nil { // the member joins an existing tenant
+	if !s.Identity.Fresh || s.Identity.Birth == nil { // a new tenant has no events yet
 		s.Go(s.Events.CatchUp)
 	}
 	s.OnClose(s.background.close)

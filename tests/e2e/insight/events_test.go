@@ -2,7 +2,10 @@ package insight
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
@@ -12,6 +15,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvd-io/kvd/backup/datadir"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/tests/cluster"
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
@@ -65,6 +69,35 @@ func TestEventsSurviveLostQuorumAndRestart(t *testing.T) {
 	require.NotContains(t, o.run(t, "events", "--kind=shard,alarm", "--since=1h"), "history-seconds")
 	require.Contains(t, o.run(t, "events", "--until=1h"), "no events match")
 	require.Contains(t, o.run(t, "events", "--limit=1"), "Older events are not shown")
+	require.NotContains(t, o.awaitEvents(t, m1, "--warnings", "m2 is starting .* without a recorded shutdown"), "m1 is starting")
+}
+
+func TestMissedEventsSurviveAForcedRecovery(t *testing.T) {
+	o := start(t, cluster.Options{Members: 3})
+	survivor := o.Members[2]
+	o.run(t, "tenant", "create", "team-a")
+	o.awaitEvents(t, survivor, "--tenant=team-a", "became the leader")
+	require.NoError(t, survivor.Stop(testcluster.Context(t)))
+	testcluster.Eventually(t, func(ctx context.Context) error {
+		_, err := o.Members[0].Kvctl(ctx, o.kvctl, "--tenant=team-a", "cluster", "settings", "set", "max-changes", "7")
+		return err
+	})
+	require.NoError(t, survivor.Start())
+	testcluster.Eventually(t, func(context.Context) error {
+		files, _ := filepath.Glob(filepath.Join(survivor.DataDir, datadir.TenantsName, "*", datadir.EventsName))
+		for _, file := range files {
+			if saved, _ := os.ReadFile(file); strings.Contains(string(saved), "max-changes") {
+				return nil
+			}
+		}
+		return errors.New("the tenant's member has not copied the event")
+	})
+	for _, m := range o.Members {
+		require.NoError(t, m.Kill())
+	}
+	survivor.SetArgs("--force-new-cluster")
+	require.NoError(t, survivor.Start())
+	o.awaitEvents(t, survivor, "--warnings", "m3 was started with --force-new-cluster")
 }
 
 func TestEventsExplainDecisionsAndSeparateTenants(t *testing.T) {
