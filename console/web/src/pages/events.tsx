@@ -56,8 +56,10 @@ const dayMillis = 24 * 3600_000
 async function recent(signal: AbortSignal): Promise<ClusterEvent[]> {
   // Shard operations would soon displace a leader change.
   const request = { kinds: ['LEADER', 'MEMBER', 'ALARM', 'SETTING'], limit: recentCount }
-  const warnings = { ...request, only_warnings: true, since_unix_micros: String((Date.now() - dayMillis) * 1000) }
-  const lists = await Promise.all([request, warnings].map(one => call<EventList>('eventadmin/list', one, signal)))
+  const warnings = [['LEADER', 'ALARM', 'SETTING'], ['MEMBER']].map(kinds => (
+    { ...request, kinds, only_warnings: true, since_unix_micros: String((Date.now() - dayMillis) * 1000) }
+  ))
+  const lists = await Promise.all([request, ...warnings].map(one => call<EventList>('eventadmin/list', one, signal)))
   const byID = new Map(lists.flatMap(list => list.events ?? []).map(one => [one.id, one]))
   return [...byID.values()].sort((a, b) => Number(b.unix_micros) - Number(a.unix_micros))
 }
