@@ -27,6 +27,8 @@ const (
 	maxShared = 64
 	// catchUpSources is the number of members from which CatchUp copies events.
 	catchUpSources = 2
+	// catchUpTimeout limits the copy from one member.
+	catchUpTimeout = 10 * time.Second
 )
 
 // Config configures a Node.
@@ -172,14 +174,30 @@ func (n *Node) Share(events []*kvdpb.ClusterEvent) {
 func (n *Node) CatchUp(ctx context.Context) {
 	copied := 0
 	for _, m := range n.others() {
-		if copied < catchUpSources && n.copyFrom(ctx, m.Id) {
+		if copied < catchUpSources && n.cfg.Alive(m.Id) && n.copyFrom(ctx, m.Id) {
 			copied++
 		}
 	}
 }
 
-func (n *Node) copyFrom(ctx context.Context, member uint64) bool {
-	resp, err := poll.Ask(ctx, n.peers, member, &kvdpb.EventListRequest{Limit: eventlog.MaxListed}, n.Read, kvdpb.EventLogsClient.Read)
-	n.cfg.Log.Merge(resp.GetEvents())
-	return err == nil
+// copyFrom reads a member's log in small pages, so that a start opens no further connections.
+func (n *Node) copyFrom(ctx context.Context, member uint64) (complete bool) {
+	ctx, cancel := context.WithTimeout(ctx, catchUpTimeout)
+	defer cancel()
+	for until := int64(0); ; {
+		page, err := kvdpb.NewEventLogsClient(n.cfg.Calls(member)).Read(ctx, &kvdpb.EventListRequest{Limit: maxShared, UntilUnixMicros: until})
+		if err != nil {
+			return false
+		}
+		n.cfg.Log.Merge(page.Events)
+		if !page.More || len(page.Events) == 0 {
+			return true
+		}
+		// Pages overlap, because events of different members can have the same time.
+		oldest := page.Events[len(page.Events)-1].UnixMicros
+		if oldest == until {
+			return false
+		}
+		until = oldest
+	}
 }

@@ -1,8 +1,10 @@
 package events
 
 import (
+	"context"
 	"errors"
 	"path/filepath"
+	"strconv"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -11,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/kvd-io/kvd/internal/request/remote"
 	"github.com/kvd-io/kvd/internal/store/eventlog"
@@ -18,17 +21,18 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// testNode is the member m1. It cannot call the other member, m2.
+// testNode is the member m1. It can call the other member, m2, only if peer is set.
 type testNode struct {
 	*Node
 	leader atomic.Uint64
 	down   atomic.Bool
+	peer   *Node
 }
 
 func newTestNode(t *testing.T) *testNode {
 	view := &clusterstate.View{Members: []*kvdpb.Member{{Id: 1, Name: "m1"}, {Id: 2, Name: "m2"}}}
 	log := eventlog.Open(eventlog.Config{
-		Member: 1, Path: filepath.Join(t.TempDir(), "events"), Keep: 10, Logger: zap.NewNop(),
+		Member: 1, Path: filepath.Join(t.TempDir(), "events"), Keep: 1000, Logger: zap.NewNop(),
 		Name: func(id uint64) string { return view.Member(id).Name }, Share: func([]*kvdpb.ClusterEvent) {},
 	})
 	n := &testNode{}
@@ -36,6 +40,7 @@ func newTestNode(t *testing.T) *testNode {
 		Member: 1, Log: log, View: func() *clusterstate.View { return view }, Leader: n.leader.Load, Election: time.Second,
 		Alive: func(uint64) bool { return !n.down.Load() },
 		Conn:  func(uint64) (grpc.ClientConnInterface, error) { return nil, errors.New("no connection") },
+		Calls: func(uint64) grpc.ClientConnInterface { return readConn{peer: n.peer} },
 	})
 	return n
 }
@@ -82,5 +87,34 @@ func TestTenantUsersSeeNoDetailsOfTheHosts(t *testing.T) {
 		for _, s := range clusterstate.Settings(&kvdpb.ClusterSettings{BackupTarget: new("file:///backups")}) {
 			require.NotContains(t, settingValue(s), "/backups")
 		}
+	})
+}
+
+// readConn passes calls of Read to a peer.
+type readConn struct {
+	grpc.ClientConnInterface
+	peer *Node
+}
+
+func (c readConn) Invoke(ctx context.Context, _ string, req, resp any, _ ...grpc.CallOption) error {
+	if c.peer == nil {
+		return errors.New("no connection")
+	}
+	page, err := c.peer.Read(ctx, req.(*kvdpb.EventListRequest))
+	proto.Merge(resp.(proto.Message), page)
+	return err
+}
+
+func TestCatchUpCopiesAllPagesWithoutASeparateConnection(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const total = 3*maxShared + 1
+		n := newTestNode(t)
+		n.peer = newTestNode(t).Node
+		for i := range total {
+			n.peer.cfg.Log.Merge([]*kvdpb.ClusterEvent{{Id: uint64(i), UnixMicros: int64(1 + i/5), Message: strconv.Itoa(i)}})
+		}
+		n.CatchUp(t.Context())
+		synctest.Wait()
+		require.Len(t, n.cfg.Log.List(&kvdpb.EventListRequest{Limit: eventlog.MaxListed}).Events, total)
 	})
 }

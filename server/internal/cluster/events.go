@@ -6,8 +6,6 @@ import (
 	"fmt"
 	"path/filepath"
 
-	"google.golang.org/grpc"
-
 	"github.com/kvd-io/kvd/backup/datadir"
 	"github.com/kvd-io/kvd/internal/feature/events"
 	"github.com/kvd-io/kvd/internal/store/eventlog"
@@ -39,13 +37,9 @@ func (c *Cluster) openEventLog() {
 
 // connectEventLog must be called before the first event is recorded.
 func (c *Cluster) connectEventLog() {
-	conn := c.Conn
-	if c.Tenant != nil { // a tenant's log is too small to need a separate connection
-		conn = func(member uint64) (grpc.ClientConnInterface, error) { return c.Calls.To(member), nil }
-	}
 	c.Events = events.New(events.Config{
 		Member: c.Identity.Member, Tenant: c.Tenant != nil, Log: c.EventLog, View: c.Placement.View, Leader: c.Placement.SequencerMember,
-		Alive: c.Alive, Conn: conn, Calls: c.Calls.To, Election: c.Config.ElectionTimeout,
+		Alive: c.Alive, Conn: c.Conn, Calls: c.Calls.To, Election: c.Config.ElectionTimeout,
 	})
 	kvdpb.RegisterEventLogsServer(c.Mesh.Registrar(), c.Events)
 	kvdpb.RegisterEventLogsServer(c.Calls, c.Events)
