@@ -263,7 +263,7 @@ RELEASED := $(ALL_RELEASES:%=.tools/released/%/kvd)
 	@git cat-file -e $*^{commit} || { echo "commit $* is not in this clone: it needs the whole history"; exit 1; }
 	rm -rf $(@D) && mkdir -p $(@D)/source
 	git archive $* | tar -x -C $(@D)/source
-	cd $(@D)/source && go build -trimpath -buildvcs=false -ldflags '-X $(MODULE)/version.Version=$* -X $(MODULE)/version.Commit=$*' -o .. ./cmd/kvctl ./cmd/kvd
+	cd $(@D)/source && go build -trimpath -buildvcs=false -ldflags '-s -w -X $(MODULE)/version.Version=$* -X $(MODULE)/version.Commit=$*' -o .. ./cmd/kvctl ./cmd/kvd
 	rm -rf $(@D)/source
 
 UPGRADE_ENV := $(CLUSTER_ENV) KVD_TEST_RELEASED=$(CURDIR)/.tools/released
