@@ -76,7 +76,7 @@ func (r *capacityRun) operate(ctx context.Context, c *diskCluster) error {
 	if err := r.grow(ctx, c, w); err != nil {
 		return err
 	}
-	if err := r.underWrites(ctx, c, w, "the backup caught up", c.awaitBackup); err != nil {
+	if err := r.underWrites(ctx, c, w, "the backup caught up", func(ctx context.Context) error { return r.catchUp(ctx, c, w) }); err != nil {
 		return err
 	}
 	// As after a day, the restore will start from a base that no member could hold uncompressed.
@@ -95,7 +95,7 @@ func (r *capacityRun) operate(ctx context.Context, c *diskCluster) error {
 		return err
 	}
 	logf("the watch got all %d writes, none was rejected for lack of space, and %d attempts failed", w.writes.Load(), w.retries.Load())
-	if err := c.awaitBackup(ctx); err != nil {
+	if err := retry(ctx, func() error { return c.checkBackup(ctx) }); err != nil {
 		return err
 	}
 	if out, err := c.kvctl(ctx, "backup", "stop"); err != nil || !bytes.Contains(out, []byte("It has everything")) {
@@ -127,22 +127,41 @@ func (r *capacityRun) grow(ctx context.Context, c *diskCluster, w *podWriter) er
 				reported = stage
 				logf("%.2f GB written: %s", gigabytes(written), c.diskUse())
 			}
-			advised, err := c.advisesMember(ctx)
-			switch {
-			case err != nil:
-				logf("no status: %v", err)
-			case advised && len(c.members) < r.maxMembers:
-				logf("%.2f GB written: status advises a new member", gigabytes(written))
-				if err := c.add(ctx); err != nil {
-					return err
-				}
-			case written >= r.size:
-				return nil
+			if enough, err := r.followAdvice(ctx, c, written); err != nil || enough && written >= r.size {
+				return err
 			}
 		}
 		return ctx.Err()
 	})
 	return steps.Wait()
+}
+
+// catchUp waits for the backup. A slow machine writes much more data during that time, so the
+// cluster still gets the members that the status advises.
+func (r *capacityRun) catchUp(ctx context.Context, c *diskCluster, w *podWriter) error {
+	var addErr error
+	err := retry(ctx, func() error {
+		if _, addErr = r.followAdvice(ctx, c, w.bytes.Load()); addErr != nil {
+			return nil // ends the wait
+		}
+		return c.checkBackup(ctx)
+	})
+	return errors.Join(addErr, err)
+}
+
+// followAdvice adds a member if the status advises it. It reports whether the cluster is known to
+// have had enough members already, or the most that the run allows.
+func (r *capacityRun) followAdvice(ctx context.Context, c *diskCluster, written int64) (enough bool, err error) {
+	advised, err := c.advisesMember(ctx)
+	if err != nil {
+		logf("no status: %v", err)
+		return false, nil
+	}
+	if !advised || len(c.members) >= r.maxMembers {
+		return true, nil
+	}
+	logf("%.2f GB written: status advises a new member", gigabytes(written))
+	return false, c.add(ctx)
 }
 
 // underWrites runs steps concurrently while clients write.

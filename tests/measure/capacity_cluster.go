@@ -159,29 +159,27 @@ func retry(ctx context.Context, try func() error) error {
 	})
 }
 
-// awaitBackup waits until the continuous backup has its normal lag of under ten seconds.
-func (c *diskCluster) awaitBackup(ctx context.Context) error {
-	return retry(ctx, func() error {
-		out, err := c.kvctl(ctx, "backup", "status", "-w", "json")
-		if err != nil {
-			return err
+// checkBackup fails unless the continuous backup has its normal lag of under ten seconds.
+func (c *diskCluster) checkBackup(ctx context.Context) error {
+	out, err := c.kvctl(ctx, "backup", "status", "-w", "json")
+	if err != nil {
+		return err
+	}
+	var status struct {
+		Members []struct {
+			Writing                 bool
+			Revision, BehindSeconds int64
 		}
-		var status struct {
-			Members []struct {
-				Writing                 bool
-				Revision, BehindSeconds int64
-			}
+	}
+	if err := json.Unmarshal(out, &status); err != nil {
+		return err
+	}
+	for _, m := range status.Members {
+		if m.Writing && m.Revision > 0 && m.BehindSeconds < 10 {
+			return nil
 		}
-		if err := json.Unmarshal(out, &status); err != nil {
-			return err
-		}
-		for _, m := range status.Members {
-			if m.Writing && m.Revision > 0 && m.BehindSeconds < 10 {
-				return nil
-			}
-		}
-		return fmt.Errorf("the backup is behind: %+v", status.Members)
-	})
+	}
+	return fmt.Errorf("the backup is behind: %+v", status.Members)
 }
 
 // advisesMember reports whether `kvctl status` advises to add a member.
