@@ -148,7 +148,7 @@ CHOICE := ^TestSurface$$/^ManyShards$$
 # $(call any_of,WORDS) is a regular expression that matches each of the words.
 any_of = ^($(subst $() ,|,$(strip $1)))$$
 
-# Sequential tests of mvcc that write much data. The race detector makes them very slow, so make test RACE=1 leaves them to
+# Sequential tests of mvcc that write much data. They are slow, especially with the race detector, so make test leaves them to
 # make test-rounds.
 BULK := ^TestSplitStoresStopSharingBlobFilesToFreeDiskSpace$$/^the_|$(call any_of,TestSplitKeepsTheLimitOnBlobFiles \
   TestStoreSizesCountEachRowOnceDuringSplit TestSharedBlobFilesAreNotCopiedOntoAFullDisk TestScanOfPinnedViewDoesNotFillBlockCache \
@@ -156,12 +156,24 @@ BULK := ^TestSplitStoresStopSharingBlobFilesToFreeDiskSpace$$/^the_|$(call any_o
   TestKeyCountsAreSavedAgainAfterOversizedBucketIsSplit TestDirectoryListingCountsLargePrefixesWithoutFullScan \
   TestKeySamplingEstimatesLiveKeysAndOldVersions)
 
-# go vet is left to make lint, and randomized tests run fewer rounds unless RACE=1. Parallel tests mostly wait for
-# their clusters, not for the CPU. The tag enables the assertions of internal/base/invariants without recompiling Pebble.
-.PHONY: test test-firstday test-choice
+.PHONY: test test-units test-firstday test-choice
 test: $(if $(RACE),gcc) build ## Run the unit tests and a few cluster tests. RACE=1 adds the race detector, which needs gcc.
-	$(if $(RACE),CGO_ENABLED=1) go test -vet=off -tags kvd_invariants -parallel 4 $(if $(RACE),-race -skip '$(BULK)',-short) -timeout 20m $(ARGS) $(UNITS)
+ifdef RACE
+	$(MAKE) test-units
 	$(MAKE) -j2 -o build test-firstday test-choice
+else
+	$(MAKE) -j2 -o build test-units test-firstday test-choice
+
+# Most of the first run goes to the compiler and the linker, which are faster with little garbage collection.
+test: GOFLAGS += '-toolexec=env GOGC=off GOMEMLIMIT=1GiB'
+endif
+
+# go vet is left to make lint, and randomized tests run fewer rounds unless RACE=1. Parallel tests mostly wait for
+# their clusters, not for the CPU, so an additional package runs at the same time unless RACE=1. The tag enables the
+# assertions of internal/base/invariants without recompiling Pebble.
+UNIT_FLAGS = $(if $(RACE),-race,-short -p $$(($$(getconf _NPROCESSORS_ONLN) + 1)))
+test-units:
+	$(if $(RACE),CGO_ENABLED=1) go test -vet=off -tags kvd_invariants -parallel 4 $(UNIT_FLAGS) -skip '$(BULK)' -timeout 20m $(ARGS) $(UNITS)
 
 # The kubeadm guide's test builds etcd, so test-others runs it.
 test-firstday: build
