@@ -37,6 +37,11 @@ func _[_ any]() {
 	var _ interface{ WriteStamp(datadir.Stamp) error } = new(datadir.Dir)
 }
 
+// EventsName
+func _[_ any]() {
+	const _ = datadir.EventsName
+}
+
 // Format
 func _[_ any]() {
 	const _ = datadir.Format

@@ -103,6 +103,8 @@ func _[_ any]() {
 	var _ *placement.ReadMode = &new(placement.Config).ReadMode
 	var _ *chan struct{} = &new(placement.Config).RenewalSlots
 	var _ *time.Duration = &new(placement.Config).Election
+	var _ = &new(placement.Config).Events
+	var _ *func(*clusterstate.View, *clusterstate.View) = &new(placement.Config).Observer
 	var _ *func() time.Duration = &new(placement.Config).Clock
 	var _ **zap.Logger = &new(placement.Config).Logger
 	var _ *func() (placement.Storage, error) = &new(placement.Config).Open

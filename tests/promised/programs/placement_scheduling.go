@@ -30,6 +30,9 @@ func _[_ any]() {
 	} = new(scheduling.Plan)
 	var _ interface{ Even() bool } = new(scheduling.Plan)
 	var _ interface {
+		Reason(*kvdpb.PlacementCommand) string
+	} = new(scheduling.Plan)
+	var _ interface {
 		Reserve(uint64, uint64, uint64) bool
 	} = new(scheduling.Plan)
 	var _ interface {

@@ -39,6 +39,7 @@ func _[_ any]() {
 	var _ interface {
 		Founders(uint32, bool) []*kvdpb.Seat
 	} = new(seating.Plan)
+	var _ interface{ Reason(uint32) string } = new(seating.Plan)
 	var _ interface{ Voters(*kvdpb.Tenant) int } = new(seating.Plan)
 	var _ interface{ Wanted() int } = new(seating.Plan)
 }

@@ -1525,6 +1525,179 @@ func _[_ any]() {
 	var _ interface{ String() string } = new(kvdpb.ClientTraffic)
 }
 
+// ClusterEvent
+func _[_ any]() {
+	type _ = kvdpb.ClusterEvent
+	var _ *uint64 = &new(kvdpb.ClusterEvent).Id
+	var _ *int64 = &new(kvdpb.ClusterEvent).UnixMicros
+	var _ *uint64 = &new(kvdpb.ClusterEvent).RecordedBy
+	var _ *kvdpb.ClusterEvent_Kind = &new(kvdpb.ClusterEvent).Kind
+	var _ *bool = &new(kvdpb.ClusterEvent).Warning
+	var _ *string = &new(kvdpb.ClusterEvent).Message
+	var _ *string = &new(kvdpb.ClusterEvent).Reason
+	var _ *kvdpb.ClusterEvent_Result = &new(kvdpb.ClusterEvent).Result
+	var _ *string = &new(kvdpb.ClusterEvent).Error
+	var _ *[]uint64 = &new(kvdpb.ClusterEvent).Shards
+	var _ *uint64 = &new(kvdpb.ClusterEvent).MemberId
+	var _ **bool = &new(kvdpb.ClusterEvent).Reachable
+	var _ **bool = &new(kvdpb.ClusterEvent).Running
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.ClusterEvent)
+	var _ interface{ GetError() string } = new(kvdpb.ClusterEvent)
+	var _ interface{ GetId() uint64 } = new(kvdpb.ClusterEvent)
+	var _ interface {
+		GetKind() kvdpb.ClusterEvent_Kind
+	} = new(kvdpb.ClusterEvent)
+	var _ interface{ GetMemberId() uint64 } = new(kvdpb.ClusterEvent)
+	var _ interface{ GetMessage() string } = new(kvdpb.ClusterEvent)
+	var _ interface{ GetReachable() bool } = new(kvdpb.ClusterEvent)
+	var _ interface{ GetReason() string } = new(kvdpb.ClusterEvent)
+	var _ interface{ GetRecordedBy() uint64 } = new(kvdpb.ClusterEvent)
+	var _ interface {
+		GetResult() kvdpb.ClusterEvent_Result
+	} = new(kvdpb.ClusterEvent)
+	var _ interface{ GetRunning() bool } = new(kvdpb.ClusterEvent)
+	var _ interface{ GetShards() []uint64 } = new(kvdpb.ClusterEvent)
+	var _ interface{ GetUnixMicros() int64 } = new(kvdpb.ClusterEvent)
+	var _ interface{ GetWarning() bool } = new(kvdpb.ClusterEvent)
+	var _ interface{ ProtoMessage() } = new(kvdpb.ClusterEvent)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.ClusterEvent)
+	var _ interface{ Reset() } = new(kvdpb.ClusterEvent)
+	var _ interface{ String() string } = new(kvdpb.ClusterEvent)
+}
+
+// ClusterEvent_ALARM
+func _[_ any]() {
+	const _ kvdpb.ClusterEvent_Kind = kvdpb.ClusterEvent_ALARM
+}
+
+// ClusterEvent_DONE
+func _[_ any]() {
+	const _ kvdpb.ClusterEvent_Result = kvdpb.ClusterEvent_DONE
+}
+
+// ClusterEvent_FAILED
+func _[_ any]() {
+	const _ kvdpb.ClusterEvent_Result = kvdpb.ClusterEvent_FAILED
+}
+
+// ClusterEvent_Kind
+func _[_ any]() {
+	type _ = kvdpb.ClusterEvent_Kind
+	var _ = (*int32)(new(kvdpb.ClusterEvent_Kind))
+	var _ interface {
+		Descriptor() protoreflect.EnumDescriptor
+	} = new(kvdpb.ClusterEvent_Kind)
+	var _ = kvdpb.ClusterEvent_Kind.Descriptor
+	var _ interface {
+		Enum() *kvdpb.ClusterEvent_Kind
+	} = new(kvdpb.ClusterEvent_Kind)
+	var _ = kvdpb.ClusterEvent_Kind.Enum
+	var _ interface{ EnumDescriptor() ([]byte, []int) } = new(kvdpb.ClusterEvent_Kind)
+	var _ = kvdpb.ClusterEvent_Kind.EnumDescriptor
+	var _ interface {
+		Number() protoreflect.EnumNumber
+	} = new(kvdpb.ClusterEvent_Kind)
+	var _ = kvdpb.ClusterEvent_Kind.Number
+	var _ interface{ String() string } = new(kvdpb.ClusterEvent_Kind)
+	var _ = kvdpb.ClusterEvent_Kind.String
+	var _ interface{ Type() protoreflect.EnumType } = new(kvdpb.ClusterEvent_Kind)
+	var _ = kvdpb.ClusterEvent_Kind.Type
+}
+
+// ClusterEvent_Kind_name
+func _[_ any]() {
+	var _ *map[int32]string = &kvdpb.ClusterEvent_Kind_name
+}
+
+// ClusterEvent_Kind_value
+func _[_ any]() {
+	var _ *map[string]int32 = &kvdpb.ClusterEvent_Kind_value
+}
+
+// ClusterEvent_LEADER
+func _[_ any]() {
+	const _ kvdpb.ClusterEvent_Kind = kvdpb.ClusterEvent_LEADER
+}
+
+// ClusterEvent_MEMBER
+func _[_ any]() {
+	const _ kvdpb.ClusterEvent_Kind = kvdpb.ClusterEvent_MEMBER
+}
+
+// ClusterEvent_NONE
+func _[_ any]() {
+	const _ kvdpb.ClusterEvent_Result = kvdpb.ClusterEvent_NONE
+}
+
+// ClusterEvent_Result
+func _[_ any]() {
+	type _ = kvdpb.ClusterEvent_Result
+	var _ = (*int32)(new(kvdpb.ClusterEvent_Result))
+	var _ interface {
+		Descriptor() protoreflect.EnumDescriptor
+	} = new(kvdpb.ClusterEvent_Result)
+	var _ = kvdpb.ClusterEvent_Result.Descriptor
+	var _ interface {
+		Enum() *kvdpb.ClusterEvent_Result
+	} = new(kvdpb.ClusterEvent_Result)
+	var _ = kvdpb.ClusterEvent_Result.Enum
+	var _ interface{ EnumDescriptor() ([]byte, []int) } = new(kvdpb.ClusterEvent_Result)
+	var _ = kvdpb.ClusterEvent_Result.EnumDescriptor
+	var _ interface {
+		Number() protoreflect.EnumNumber
+	} = new(kvdpb.ClusterEvent_Result)
+	var _ = kvdpb.ClusterEvent_Result.Number
+	var _ interface{ String() string } = new(kvdpb.ClusterEvent_Result)
+	var _ = kvdpb.ClusterEvent_Result.String
+	var _ interface{ Type() protoreflect.EnumType } = new(kvdpb.ClusterEvent_Result)
+	var _ = kvdpb.ClusterEvent_Result.Type
+}
+
+// ClusterEvent_Result_name
+func _[_ any]() {
+	var _ *map[int32]string = &kvdpb.ClusterEvent_Result_name
+}
+
+// ClusterEvent_Result_value
+func _[_ any]() {
+	var _ *map[string]int32 = &kvdpb.ClusterEvent_Result_value
+}
+
+// ClusterEvent_SCHEDULER
+func _[_ any]() {
+	const _ kvdpb.ClusterEvent_Kind = kvdpb.ClusterEvent_SCHEDULER
+}
+
+// ClusterEvent_SETTING
+func _[_ any]() {
+	const _ kvdpb.ClusterEvent_Kind = kvdpb.ClusterEvent_SETTING
+}
+
+// ClusterEvent_SHARD
+func _[_ any]() {
+	const _ kvdpb.ClusterEvent_Kind = kvdpb.ClusterEvent_SHARD
+}
+
+// ClusterEvent_STARTED
+func _[_ any]() {
+	const _ kvdpb.ClusterEvent_Result = kvdpb.ClusterEvent_STARTED
+}
+
+// ClusterEvent_TENANT
+func _[_ any]() {
+	const _ kvdpb.ClusterEvent_Kind = kvdpb.ClusterEvent_TENANT
+}
+
+// ClusterEvent_TIMED_OUT
+func _[_ any]() {
+	const _ kvdpb.ClusterEvent_Result = kvdpb.ClusterEvent_TIMED_OUT
+}
+
+// ClusterEvent_UNKNOWN
+func _[_ any]() {
+	const _ kvdpb.ClusterEvent_Kind = kvdpb.ClusterEvent_UNKNOWN
+}
+
 // ClusterSettings
 func _[_ any]() {
 	type _ = kvdpb.ClusterSettings
@@ -1981,6 +2154,123 @@ func _[_ any]() {
 	var _ interface{ String() string } = new(kvdpb.EndedPut)
 }
 
+// EventAddRequest
+func _[_ any]() {
+	type _ = kvdpb.EventAddRequest
+	var _ *[]*kvdpb.ClusterEvent = &new(kvdpb.EventAddRequest).Events
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.EventAddRequest)
+	var _ interface{ GetEvents() []*kvdpb.ClusterEvent } = new(kvdpb.EventAddRequest)
+	var _ interface{ ProtoMessage() } = new(kvdpb.EventAddRequest)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.EventAddRequest)
+	var _ interface{ Reset() } = new(kvdpb.EventAddRequest)
+	var _ interface{ String() string } = new(kvdpb.EventAddRequest)
+}
+
+// EventAddResponse
+func _[_ any]() {
+	type _ = kvdpb.EventAddResponse
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.EventAddResponse)
+	var _ interface{ ProtoMessage() } = new(kvdpb.EventAddResponse)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.EventAddResponse)
+	var _ interface{ Reset() } = new(kvdpb.EventAddResponse)
+	var _ interface{ String() string } = new(kvdpb.EventAddResponse)
+}
+
+// EventAdminClient
+func _[_ any]() {
+	type _ = kvdpb.EventAdminClient
+	var _ interface {
+		List(context.Context, *kvdpb.EventListRequest, ...grpc.CallOption) (*kvdpb.EventListResponse, error)
+	} = kvdpb.EventAdminClient(nil)
+}
+
+// EventAdminServer
+func _[_ any]() {
+	type _ = kvdpb.EventAdminServer
+	var _ = kvdpb.EventAdminServer.List
+}
+
+// EventAdmin_List_FullMethodName
+func _[_ any]() {
+	const _ = kvdpb.EventAdmin_List_FullMethodName
+}
+
+// EventAdmin_ServiceDesc
+func _[_ any]() {
+	var _ *grpc.ServiceDesc = &kvdpb.EventAdmin_ServiceDesc
+}
+
+// EventListRequest
+func _[_ any]() {
+	type _ = kvdpb.EventListRequest
+	var _ *uint32 = &new(kvdpb.EventListRequest).Limit
+	var _ *int64 = &new(kvdpb.EventListRequest).SinceUnixMicros
+	var _ *int64 = &new(kvdpb.EventListRequest).UntilUnixMicros
+	var _ *[]kvdpb.ClusterEvent_Kind = &new(kvdpb.EventListRequest).Kinds
+	var _ *uint64 = &new(kvdpb.EventListRequest).Shard
+	var _ *bool = &new(kvdpb.EventListRequest).OnlyWarnings
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.EventListRequest)
+	var _ interface {
+		GetKinds() []kvdpb.ClusterEvent_Kind
+	} = new(kvdpb.EventListRequest)
+	var _ interface{ GetLimit() uint32 } = new(kvdpb.EventListRequest)
+	var _ interface{ GetOnlyWarnings() bool } = new(kvdpb.EventListRequest)
+	var _ interface{ GetShard() uint64 } = new(kvdpb.EventListRequest)
+	var _ interface{ GetSinceUnixMicros() int64 } = new(kvdpb.EventListRequest)
+	var _ interface{ GetUntilUnixMicros() int64 } = new(kvdpb.EventListRequest)
+	var _ interface{ ProtoMessage() } = new(kvdpb.EventListRequest)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.EventListRequest)
+	var _ interface{ Reset() } = new(kvdpb.EventListRequest)
+	var _ interface{ String() string } = new(kvdpb.EventListRequest)
+}
+
+// EventListResponse
+func _[_ any]() {
+	type _ = kvdpb.EventListResponse
+	var _ *[]*kvdpb.ClusterEvent = &new(kvdpb.EventListResponse).Events
+	var _ *bool = &new(kvdpb.EventListResponse).More
+	var _ *[]*kvdpb.SilentMember = &new(kvdpb.EventListResponse).Silent
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.EventListResponse)
+	var _ interface{ GetEvents() []*kvdpb.ClusterEvent } = new(kvdpb.EventListResponse)
+	var _ interface{ GetMore() bool } = new(kvdpb.EventListResponse)
+	var _ interface{ GetSilent() []*kvdpb.SilentMember } = new(kvdpb.EventListResponse)
+	var _ interface{ ProtoMessage() } = new(kvdpb.EventListResponse)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.EventListResponse)
+	var _ interface{ Reset() } = new(kvdpb.EventListResponse)
+	var _ interface{ String() string } = new(kvdpb.EventListResponse)
+}
+
+// EventLogsClient
+func _[_ any]() {
+	type _ = kvdpb.EventLogsClient
+	var _ interface {
+		Add(context.Context, *kvdpb.EventAddRequest, ...grpc.CallOption) (*kvdpb.EventAddResponse, error)
+		Read(context.Context, *kvdpb.EventListRequest, ...grpc.CallOption) (*kvdpb.EventListResponse, error)
+	} = kvdpb.EventLogsClient(nil)
+}
+
+// EventLogsServer
+func _[_ any]() {
+	type _ = kvdpb.EventLogsServer
+	var _ = kvdpb.EventLogsServer.Add
+	var _ = kvdpb.EventLogsServer.Read
+}
+
+// EventLogs_Add_FullMethodName
+func _[_ any]() {
+	const _ = kvdpb.EventLogs_Add_FullMethodName
+}
+
+// EventLogs_Read_FullMethodName
+func _[_ any]() {
+	const _ = kvdpb.EventLogs_Read_FullMethodName
+}
+
+// EventLogs_ServiceDesc
+func _[_ any]() {
+	var _ *grpc.ServiceDesc = &kvdpb.EventLogs_ServiceDesc
+}
+
 // ExtendWindow
 func _[_ any]() {
 	type _ = kvdpb.ExtendWindow
@@ -2248,6 +2538,11 @@ func _[_ any]() {
 // File_kvdpb_elastic_proto
 func _[_ any]() {
 	var _ *protoreflect.FileDescriptor = &kvdpb.File_kvdpb_elastic_proto
+}
+
+// File_kvdpb_events_proto
+func _[_ any]() {
+	var _ *protoreflect.FileDescriptor = &kvdpb.File_kvdpb_events_proto
 }
 
 // File_kvdpb_fitness_proto
@@ -5042,6 +5337,16 @@ func _[_ any]() {
 	var _ func(grpc.ClientConnInterface) kvdpb.CopiesClient = kvdpb.NewCopiesClient
 }
 
+// NewEventAdminClient
+func _[_ any]() {
+	var _ func(grpc.ClientConnInterface) kvdpb.EventAdminClient = kvdpb.NewEventAdminClient
+}
+
+// NewEventLogsClient
+func _[_ any]() {
+	var _ func(grpc.ClientConnInterface) kvdpb.EventLogsClient = kvdpb.NewEventLogsClient
+}
+
 // NewFeedClient
 func _[_ any]() {
 	var _ func(grpc.ClientConnInterface) kvdpb.FeedClient = kvdpb.NewFeedClient
@@ -6889,6 +7194,16 @@ func _[_ any]() {
 // RegisterCopiesServer
 func _[_ any]() {
 	var _ func(grpc.ServiceRegistrar, kvdpb.CopiesServer) = kvdpb.RegisterCopiesServer
+}
+
+// RegisterEventAdminServer
+func _[_ any]() {
+	var _ func(grpc.ServiceRegistrar, kvdpb.EventAdminServer) = kvdpb.RegisterEventAdminServer
+}
+
+// RegisterEventLogsServer
+func _[_ any]() {
+	var _ func(grpc.ServiceRegistrar, kvdpb.EventLogsServer) = kvdpb.RegisterEventLogsServer
 }
 
 // RegisterFeedServer
@@ -11728,6 +12043,30 @@ func _[_ any]() {
 	var _ = kvdpb.UnimplementedCopiesServer.Read
 }
 
+// UnimplementedEventAdminServer
+func _[_ any]() {
+	type _ = kvdpb.UnimplementedEventAdminServer
+	var _ = *new(kvdpb.UnimplementedEventAdminServer) == *new(kvdpb.UnimplementedEventAdminServer)
+	var _ interface {
+		List(context.Context, *kvdpb.EventListRequest) (*kvdpb.EventListResponse, error)
+	} = new(kvdpb.UnimplementedEventAdminServer)
+	var _ = kvdpb.UnimplementedEventAdminServer.List
+}
+
+// UnimplementedEventLogsServer
+func _[_ any]() {
+	type _ = kvdpb.UnimplementedEventLogsServer
+	var _ = *new(kvdpb.UnimplementedEventLogsServer) == *new(kvdpb.UnimplementedEventLogsServer)
+	var _ interface {
+		Add(context.Context, *kvdpb.EventAddRequest) (*kvdpb.EventAddResponse, error)
+	} = new(kvdpb.UnimplementedEventLogsServer)
+	var _ = kvdpb.UnimplementedEventLogsServer.Add
+	var _ interface {
+		Read(context.Context, *kvdpb.EventListRequest) (*kvdpb.EventListResponse, error)
+	} = new(kvdpb.UnimplementedEventLogsServer)
+	var _ = kvdpb.UnimplementedEventLogsServer.Read
+}
+
 // UnimplementedFeedServer
 func _[_ any]() {
 	type _ = kvdpb.UnimplementedFeedServer
@@ -12263,6 +12602,16 @@ func _[_ any]() {
 	type _ = kvdpb.UnsafeCopiesServer
 }
 
+// UnsafeEventAdminServer
+func _[_ any]() {
+	type _ = kvdpb.UnsafeEventAdminServer
+}
+
+// UnsafeEventLogsServer
+func _[_ any]() {
+	type _ = kvdpb.UnsafeEventLogsServer
+}
+
 // UnsafeFeedServer
 func _[_ any]() {
 	type _ = kvdpb.UnsafeFeedServer
@@ -12539,6 +12888,8 @@ func _[_ any]() {
 	var _ *int64 = &new(kvdpb.Work).CpuMicros
 	var _ *uint32 = &new(kvdpb.Work).Cpus
 	var _ *int64 = &new(kvdpb.Work).MemoryBytes
+	var _ *uint64 = &new(kvdpb.Work).Syncs
+	var _ *int64 = &new(kvdpb.Work).SyncMicros
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.Work)
 	var _ interface{ GetAtMicros() int64 } = new(kvdpb.Work)
 	var _ interface{ GetCpuMicros() int64 } = new(kvdpb.Work)
@@ -12547,6 +12898,8 @@ func _[_ any]() {
 	var _ interface{ GetFailed() uint64 } = new(kvdpb.Work)
 	var _ interface{ GetMemoryBytes() int64 } = new(kvdpb.Work)
 	var _ interface{ GetRequests() uint64 } = new(kvdpb.Work)
+	var _ interface{ GetSyncMicros() int64 } = new(kvdpb.Work)
+	var _ interface{ GetSyncs() uint64 } = new(kvdpb.Work)
 	var _ interface{ ProtoMessage() } = new(kvdpb.Work)
 	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.Work)
 	var _ interface{ Reset() } = new(kvdpb.Work)

@@ -57,6 +57,7 @@ func _[_ any]() {
 	var _ *func(float64) (float64, bool) = &new(operations.Config).Share
 	var _ *func() uint64 = &new(operations.Config).MaxShards
 	var _ *bool = &new(operations.Config).Tenant
+	var _ = &new(operations.Config).Events
 	var _ **zap.Logger = &new(operations.Config).Logger
 }
 

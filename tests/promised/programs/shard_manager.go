@@ -51,6 +51,7 @@ func _[_ any]() {
 	var _ *func(uint64) = &new(manager.Config).Changed
 	var _ *time.Duration = &new(manager.Config).Election
 	var _ **zap.Logger = &new(manager.Config).Logger
+	var _ = &new(manager.Config).Events
 	var _ *shard.Sequencer = &new(manager.Config).Sequencer
 }
 
