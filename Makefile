@@ -149,7 +149,7 @@ CHOICE := ^TestSurface$$/^ManyShards$$
 any_of = ^($(subst $() ,|,$(strip $1)))$$
 
 # Sequential tests of mvcc that write much data. They are slow, especially with the race detector, so make test leaves them to
-# make test-rounds.
+# make test-rounds, unless ARGS selects tests with -run.
 BULK := ^TestSplitStoresStopSharingBlobFilesToFreeDiskSpace$$/^the_|$(call any_of,TestSplitKeepsTheLimitOnBlobFiles \
   TestStoreSizesCountEachRowOnceDuringSplit TestSharedBlobFilesAreNotCopiedOntoAFullDisk TestScanOfPinnedViewDoesNotFillBlockCache \
   TestStoreSizeExcludesRowsCopiedForPendingMerge TestSavedKeyCountsAreUpdatedOrIgnoredAfterCrash TestKeyCountsSurviveRestart \
@@ -171,9 +171,9 @@ endif
 # go vet is left to make lint, and randomized tests run fewer rounds unless RACE=1. Parallel tests mostly wait for
 # their clusters, not for the CPU, so an additional package runs at the same time unless RACE=1. The tag enables the
 # assertions of internal/base/invariants without recompiling Pebble.
-UNIT_FLAGS = $(if $(RACE),-race,-short -p $$(($$(getconf _NPROCESSORS_ONLN) + 1)))
+UNIT_FLAGS = $(if $(RACE),-race,-short -p $$(($$(getconf _NPROCESSORS_ONLN) + 1))) $(if $(findstring -run,$(ARGS)),,-skip '$(BULK)')
 test-units:
-	$(if $(RACE),CGO_ENABLED=1) go test -vet=off -tags kvd_invariants -parallel 4 $(UNIT_FLAGS) -skip '$(BULK)' -timeout 20m $(ARGS) $(UNITS)
+	$(if $(RACE),CGO_ENABLED=1) go test -vet=off -tags kvd_invariants -parallel 4 $(UNIT_FLAGS) -timeout 20m $(ARGS) $(UNITS)
 
 # The kubeadm guide's test builds etcd, so test-others runs it.
 test-firstday: build
