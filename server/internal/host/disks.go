@@ -124,8 +124,21 @@ func scarceFS(b *space.Ballast, files *descriptors.Budget) logstore.FS {
 	return retryfs.New(nil, retryfs.Relief{Full: b.Full, Free: b.Free, Crowded: files.Crowded})
 }
 
-// logMemtableBytes returns the size limit for the Raft log's memtable. The limit is lower on a
-// small disk, because the next startup needs enough free space to flush the memtable's data.
+// logMemtableBytes returns the size limit for the Raft log's memtable.
 func (d *Disks) logMemtableBytes() int64 {
-	return space.MemtableShare(d.Dirs[0], multiraft.MaxLogMemtable)
+	disks, err := space.Room(d.Dirs[0])
+	if err != nil || len(disks) != 1 {
+		return multiraft.MaxLogMemtable
+	}
+	return logMemtableFor(disks[0].Total)
+}
+
+// logMemtableFor returns the size of the Raft log's memtable on a disk of the given size.
+//
+// The log's files have that size too. About 32 of them can hold only deleted entries: tables that
+// await compaction, and files that are kept for reuse. They should take at most an eighth of the
+// disk. The next startup also needs the space to flush the memtable.
+func logMemtableFor(diskBytes int64) int64 {
+	const obsoleteFiles, diskDivisor, minBytes = 32, 8, 1 << 20
+	return min(max(diskBytes/diskDivisor/obsoleteFiles, minBytes), multiraft.MaxLogMemtable)
 }
