@@ -22,6 +22,12 @@ const (
 	// Placement can use at least 80%, and the difference takes the writes that arrive while
 	// replicas move. The alert KvdCapacityLow has the same threshold.
 	adviseAt = 0.7
+	// Moves also need space that does not shrink with the disks. A member receives up to four
+	// shards at a time, which may reach 16 MiB on any disk, and their files are twice as large
+	// after a split. If the average member has less than workingBytes free, the advice therefore
+	// comes earlier, but not before adviseEarliestAt, where replicas begin to move for space.
+	workingBytes     = 4 * 2 * 16 << 20
+	adviseEarliestAt = 0.5
 	// capacityEvery is how often the leader updates the capacity metrics.
 	capacityEvery = 20 * time.Second
 )
@@ -82,7 +88,9 @@ func describeCapacity(status *kvdpb.StatusResponse, c *capacity.Cluster, replica
 	}
 	warning := &kvdpb.Problem{Kind: kvdpb.Problem_CAPACITY_LOW}
 	stored, free := status.Capacity.StoredBytes, status.Capacity.FreeBytes
-	if used := float64(stored) / float64(max(stored+free, 1)); used >= adviseAt {
+	used := float64(stored) / float64(max(stored+free, 1))
+	freePerMember := free / int64(max(len(status.Members), 1)) * int64(replicas)
+	if used >= adviseAt || used >= adviseEarliestAt && freePerMember < workingBytes {
 		warning.What = fmt.Sprintf("the cluster is %.0f%% full: it can hold about %s more", 100*used, humanize.Bytes(uint64(free)))
 	}
 	for _, m := range status.Removals {

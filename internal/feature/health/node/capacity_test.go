@@ -10,16 +10,21 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// describeDisks adds a member to status for each pair of stored and free bytes, and describes the
-// capacity for 700 bytes of data. Other programs use nearly all of each disk.
+// describeDisks calls describeDisksIn with sizes in megabytes.
 func describeDisks(status *kvdpb.StatusResponse, disks ...[2]int64) *kvdpb.StatusResponse {
+	return describeDisksIn(1e6, status, disks...)
+}
+
+// describeDisksIn adds a member to status for each pair of stored and free units, and describes the
+// capacity for 700 units of data. Other programs use nearly all of each disk.
+func describeDisksIn(unit int64, status *kvdpb.StatusResponse, disks ...[2]int64) *kvdpb.StatusResponse {
 	layout, s := capacity.Layout{Replicas: min(len(disks), 3), Shards: []*kvdpb.Descriptor{{Shard: 2}}}, replication.NewSpace()
-	s.Shards[2] = 700
+	s.Shards[2] = 700 * unit
 	for i, d := range disks {
 		id := uint64(i + 1)
 		layout.Members = append(layout.Members, &kvdpb.Member{Id: id, Name: "m"})
 		status.Members = append(status.Members, &kvdpb.MemberStatus{MemberId: id, Name: "m"})
-		s.Disks[id] = replication.Disk{Stored: d[0], Free: d[1], Total: 1 << 20}
+		s.Disks[id] = replication.Disk{Stored: d[0] * unit, Free: d[1] * unit, Total: unit << 20}
 	}
 	describeCapacity(status, capacity.New(layout, s), layout.Replicas)
 	return status
@@ -31,7 +36,7 @@ func TestStatusAdvisesAMemberUntilOneThatHelpsIsAdded(t *testing.T) {
 
 	s := describeDisks(&kvdpb.StatusResponse{}, roomy, roomy, tight)
 	require.True(t, s.Capacity.AddMember)
-	require.Equal(t, "the cluster is 78% full: it can hold about 200 B more", s.Warnings[0].What)
+	require.Equal(t, "the cluster is 78% full: it can hold about 200 MB more", s.Warnings[0].What)
 
 	s = describeDisks(&kvdpb.StatusResponse{Members: []*kvdpb.MemberStatus{{MemberId: 9}}}, tight, tight, tight)
 	require.False(t, s.Capacity.AddMember, "the new member has yet to start")
@@ -42,12 +47,22 @@ func TestStatusAdvisesAMemberUntilOneThatHelpsIsAdded(t *testing.T) {
 	require.False(t, describeDisks(&kvdpb.StatusResponse{}, tight).Capacity.AddMember, "a second member adds no capacity")
 }
 
+func TestStatusAdvisesAMemberEarlierOnSmallDisks(t *testing.T) {
+	advises := func(unit, free int64) bool {
+		disk := [2]int64{700, free}
+		return describeDisksIn(unit, &kvdpb.StatusResponse{}, disk, disk, disk).Capacity.AddMember
+	}
+	require.False(t, advises(1e6, 500), "58% full, with 500 MB free")
+	require.True(t, advises(1e5, 500), "58% full, with 50 MB free")
+	require.False(t, advises(1e5, 800), "47% full, with 80 MB free")
+}
+
 func TestStatusReportsDataThatFitsOnNoOtherMember(t *testing.T) {
 	large, small := [2]int64{700, 5000}, [2]int64{0, 100}
 	s := describeDisks(&kvdpb.StatusResponse{}, large, large, large, small)
-	require.EqualValues(t, 600, s.Members[0].ShortfallBytes)
+	require.EqualValues(t, 600_000_000, s.Members[0].ShortfallBytes)
 	require.Zero(t, s.Members[3].ShortfallBytes)
 
 	s = describeDisks(&kvdpb.StatusResponse{Removals: []*kvdpb.MemberRemoval{{MemberId: 9, Name: "m9", Replicas: 1}}}, large, large, small)
-	require.Equal(t, "the removal of m9 cannot finish: about 600 B of data fits on no other member", s.Warnings[0].What)
+	require.Equal(t, "the removal of m9 cannot finish: about 600 MB of data fits on no other member", s.Warnings[0].What)
 }
