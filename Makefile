@@ -156,8 +156,17 @@ BULK := ^TestSplitStoresStopSharingBlobFilesToFreeDiskSpace$$/^the_|$(call any_o
   TestKeyCountsAreSavedAgainAfterOversizedBucketIsSplit TestDirectoryListingCountsLargePrefixesWithoutFullScan \
   TestKeySamplingEstimatesLiveKeysAndOldVersions)
 
+# The longest simulations, and the longest tests with several members in one process. make test runs them only with RACE=1, as CI
+# does, or if ARGS selects them with -run.
+SLOW := $(call any_of,TestRestoresAreExactOverASimulatedMonth TestOverloadedShardSpreadsQuicklyAndReturns \
+  TestTwoHundredUnequalMembersSettleUnderShiftingOverload TestListedMemberRecoversIfItsSuccessorIsLost \
+  TestEmptyBootDoesNotOutdateTheRealDirectories TestClusterRejectsOldMembersAfterCompatibilityLevelRises \
+  TestKeyChangedTwiceInOneRevisionSurvivesSplitAndMerge TestRemovedMemberStaysListedWhileItHasTheOnlyCopy \
+  TestLearnerIsPromotedOnlyWithItsData TestMemberWithHighestIDCanBeReplaced TestEveryMemberServesTxnsWithLargeResponses \
+  TestLargeDeletesBehaveLikeOrdinaryDeletes)
+
 .PHONY: test test-units test-firstday test-choice
-test: $(if $(RACE),gcc) build ## Run the unit tests and a few cluster tests. RACE=1 adds the race detector, which needs gcc.
+test: $(if $(RACE),gcc) build ## Run the unit tests and a few cluster tests. RACE=1 adds slow tests and the race detector, which needs gcc.
 ifdef RACE
 	$(MAKE) test-units
 	$(MAKE) -j2 -o build test-firstday test-choice
@@ -171,7 +180,8 @@ endif
 # go vet is left to make lint, and randomized tests run fewer rounds unless RACE=1. Parallel tests mostly wait for
 # their clusters, not for the CPU, so an additional package runs at the same time unless RACE=1. The tag enables the
 # assertions of internal/base/invariants without recompiling Pebble.
-UNIT_FLAGS = $(if $(RACE),-race,-short -p $$(($$(getconf _NPROCESSORS_ONLN) + 1))) $(if $(findstring -run,$(ARGS)),,-skip '$(BULK)')
+UNIT_FLAGS = $(if $(RACE),-race,-short -p $$(($$(getconf _NPROCESSORS_ONLN) + 1))) \
+  $(if $(findstring -run,$(ARGS)),,-skip '$(BULK)$(if $(RACE),,|$(SLOW))')
 test-units:
 	$(if $(RACE),CGO_ENABLED=1) go test -vet=off -tags kvd_invariants -parallel 4 $(UNIT_FLAGS) -timeout 20m $(ARGS) $(UNITS)
 
@@ -183,7 +193,7 @@ test-choice: build
 	$(CLUSTER_ENV) go test -vet=off -count=1 -timeout 5m $(ARGS) ./tests/e2e -run '$(CHOICE)'
 
 .PHONY: test-long test-rounds test-clusters test-e2e test-e2e-main test-e2e-features test-faults test-others
-test-long: test-rounds ## Run the tests that make test leaves out, including comparisons with etcd and fault injection.
+test-long: test-rounds ## Run the tests that make test RACE=1 leaves out, including comparisons with etcd and fault injection.
 	$(MAKE) -j2 test-clusters
 
 # The tests and random rounds that are too slow for the race detector. The tag enables Pebble's assertions, as the detector
