@@ -4,13 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/version"
 )
 
 // Raft never accepts the ID of a removed replica again, so a new member that is given such a
@@ -25,11 +25,13 @@ import (
 // replica ID. Members never dial this URL scheme.
 const placeholderURL = "spent://replica:"
 
-// placeholder returns a dummy member whose only purpose is to use up the given replica ID, which
-// belonged to a removed replica.
-func placeholder(replica uint64) *kvdpb.Member {
-	url := fmt.Sprint(placeholderURL, replica)
-	return &kvdpb.Member{Id: clusterstate.MemberID([]string{url}, ""), PeerUrls: []string{url}, Learner: true}
+// placeholder returns a dummy member whose only purpose is to use up the next replica ID.
+func placeholder(v *clusterstate.View) *kvdpb.Member {
+	urls := []string{fmt.Sprint(placeholderURL, v.ReplicaID)}
+	// If a removal finishes first, the placeholder gets a lower replica ID, and another one with
+	// the same URL is needed. The number of removals gives that one a different member ID.
+	removals := len(v.RemovedMembers()) + len(v.Departing)
+	return &kvdpb.Member{Id: clusterstate.MemberID(urls, fmt.Sprint(removals)), PeerUrls: urls, Learner: true}
 }
 
 func isPlaceholder(m *kvdpb.Member) bool {
@@ -43,13 +45,26 @@ func spentStep(v *clusterstate.View, g multiraft.Membership) *kvdpb.PlacementCom
 	if i := slices.IndexFunc(v.Members, isPlaceholder); i >= 0 {
 		return &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_RemoveMember{RemoveMember: &kvdpb.RemoveMember{Id: v.Members[i].Id}}}
 	}
-	for spent := range maps.Keys(g.Removed) {
+	if !mayAssignSpentID(v, g) {
+		return nil
+	}
+	return &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_AddMember{AddMember: &kvdpb.AddMember{
+		Member: placeholder(v), MaxLearners: uint64(len(v.Members)) + 1}}}
+}
+
+// mayAssignSpentID reports whether a new member could get the replica ID of a removed replica,
+// either now or once the removals in progress have finished.
+func mayAssignSpentID(v *clusterstate.View, g multiraft.Membership) bool {
+	for spent := range g.Removed {
 		if spent >= v.ReplicaID {
-			return &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_AddMember{AddMember: &kvdpb.AddMember{
-				Member: placeholder(v.ReplicaID), MaxLearners: uint64(len(v.Members)) + 1}}}
+			return true
 		}
 	}
-	return nil
+	// The next ID drops when the member with the highest ID is forgotten. Adding a placeholder
+	// prevents that, because every addition stores the next ID.
+	return v.Level() < version.Level1 && slices.ContainsFunc(v.Departing, func(m *kvdpb.Member) bool {
+		return m.Replica+1 == v.ReplicaID && !isPlaceholder(m)
+	})
 }
 
 // skipSpentIDs skips the replica IDs of removed replicas, so that the next member gets an ID that

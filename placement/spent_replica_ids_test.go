@@ -63,6 +63,45 @@ func TestReplicaIDsAreNotReused(t *testing.T) {
 	}
 }
 
+// A removal can finish at any time while a member is added, even between choosing a command and
+// applying it.
+func TestReplicaIDIsNotReusedIfRemovalFinishesDuringAdd(t *testing.T) {
+	for _, gone := range [][]uint64{{5}, {1}, {5, 4}, {4, 5}, {5, 4, 3}, {3, 5, 4}} {
+		for finishAt := range 6 {
+			t.Run(fmt.Sprintf("without %v before command %d", gone, finishAt), func(t *testing.T) {
+				s := servingState(t, 5)
+				s.Level = version.Level0
+				clear(s.Shards)
+				g := multiraft.Membership{Removed: map[uint64]struct{}{}}
+				finish := func() {}
+				for _, id := range gone {
+					finish()
+					replica := s.Members[id].Replica
+					want(t, none, s.RemoveMember(&kvdpb.RemoveMember{Id: id}))
+					finish = func() {
+						g.Removed[replica] = struct{}{}
+						want(t, none, s.ForgetMember(&kvdpb.ForgetMember{Id: id}))
+					}
+				}
+				for i := 0; ; i++ {
+					require.LessOrEqual(t, i, 2*len(gone))
+					step := spentStep(s.View(nil, 1), g)
+					if i == finishAt || step == nil {
+						finish()
+					}
+					if step == nil {
+						break
+					}
+					res, _ := s.ApplyElastic(step)
+					want(t, none, res)
+				}
+				want(t, none, s.AddMember(&kvdpb.AddMember{Member: &kvdpb.Member{Id: 9, PeerUrls: []string{"http://new"}}}))
+				require.NotContains(t, g.Removed, s.Members[9].Replica)
+			})
+		}
+	}
+}
+
 // The owner of the placement group removes a leftover placeholder member. A member that cannot
 // join, because its replica ID was used before, does not block other members from joining.
 func TestMemberWithReusedReplicaIDDoesNotBlockOthersFromJoining(t *testing.T) {
@@ -71,7 +110,7 @@ func TestMemberWithReusedReplicaIDDoesNotBlockOthersFromJoining(t *testing.T) {
 	step, _ := nextGroupStep(s.View(nil, 1), 1, g, nil)
 	require.Equal(t, groupRefuse, step.action)
 	require.EqualValues(t, 3, step.member.Replica)
-	want(t, none, s.AddMember(&kvdpb.AddMember{Member: placeholder(4), MaxLearners: 1}))
+	want(t, none, s.AddMember(&kvdpb.AddMember{Member: placeholder(s.View(nil, 1)), MaxLearners: 1}))
 	step, _ = nextGroupStep(s.View(nil, 1), 1, g, nil)
 	require.Equal(t, groupRemovePlaceholder, step.action)
 	want(t, none, s.RemoveMember(&kvdpb.RemoveMember{Id: step.member.Id}))
