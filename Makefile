@@ -137,8 +137,9 @@ test-etcd-further: build
 	$(ETCD_GATE) -mode split -half
 	$(ETCD_GATE) -mode tenant -parallel 2 -run '^Test(Alarm|AuthTxn|Compact|KVGet|LeaseGrantRevoke|TxnSucc|Watch)$$'
 
-# Tests of whole clusters run the binaries of `make build`.
-CLUSTER_ENV := KVD_TEST_BIN=$(CURDIR)/bin/kvd KVD_TEST_KVCTL=$(CURDIR)/bin/kvctl
+# Tests of whole clusters run the binaries in this directory, by default those of `make build`.
+TEST_BINARIES := bin
+CLUSTER_ENV := KVD_TEST_BIN=$(CURDIR)/$(TEST_BINARIES)/kvd KVD_TEST_KVCTL=$(CURDIR)/$(TEST_BINARIES)/kvctl
 
 # Packages whose tests need no cluster of processes.
 UNITS ?= $$(go list ./... | grep -vE '^$(MODULE)/(tests/chaos|tests/console|tests/damage|tests/e2e|internal/feature/migrate/client/e2e|tests/firstday|tests/powerloss|tests/promised|tests/upgrade|internal/lint|packaging)')
@@ -166,15 +167,17 @@ SLOW := $(call any_of,TestRestoresAreExactOverASimulatedMonth TestOverloadedShar
   TestLargeDeletesBehaveLikeOrdinaryDeletes)
 
 .PHONY: test test-units test-firstday test-choice
-test: $(if $(RACE),gcc) build ## Run the unit tests and a few cluster tests. RACE=1 adds slow tests and the race detector, which needs gcc.
+test: $(if $(RACE),gcc build,go) ## Run the unit tests and a few cluster tests. RACE=1 adds slow tests and the race detector, which needs gcc.
 ifdef RACE
 	$(MAKE) test-units
 	$(MAKE) -j2 -o build test-firstday test-choice
 else
-	$(MAKE) -j2 -o build test-units test-firstday test-choice
+	go build -buildvcs=false -ldflags '-s -w $(LDFLAGS)' -o .tools/test/ ./cmd/kvd ./cmd/kvctl
+	$(MAKE) -j2 -o build TEST_BINARIES=.tools/test test-units test-firstday test-choice
 
-# Most of the first run goes to the compiler and the linker, which are faster with little garbage collection.
-test: GOFLAGS += '-toolexec=env GOGC=off GOMEMLIMIT=1GiB'
+# Most of the first run goes to the compiler and the linker. The binaries get the tag of the unit tests, so that each package is
+# compiled only once. Both tools use less CPU time without debug information, on one thread, and with little garbage collection.
+test: GOFLAGS += -tags=kvd_invariants -gcflags=$(MODULE)/...=-dwarf=false '-toolexec=env GOMAXPROCS=1 GOGC=off GOMEMLIMIT=1GiB'
 endif
 
 # go vet is left to make lint, and randomized tests run fewer rounds unless RACE=1. Parallel tests mostly wait for
