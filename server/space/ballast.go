@@ -22,7 +22,7 @@ import (
 const (
 	// The ballast's size is the smaller of maxBallast and 1/ballastShare of the disk. That is less
 	// than the free space that a member keeps by default (the disk reserve). It is still enough to
-	// flush the memtables at startup, because [MemtableShare] limits their size.
+	// flush the memtables at startup, because their size is at most [MemtableShare].
 	maxBallast   = 128 << 20
 	ballastShare = 32
 	// ballastSteps is the number of steps in which the ballast is released.

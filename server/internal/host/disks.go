@@ -137,7 +137,7 @@ func (d *Disks) logMemtableBytes() int64 {
 //
 // The log's files have that size too. About 32 of them can hold only deleted entries: tables that
 // await compaction, and files that are kept for reuse. They should take at most an eighth of the
-// disk. The next startup also needs the space to flush the memtable.
+// disk, if the minimum size allows. The next startup also needs the space to flush the memtable.
 func logMemtableFor(diskBytes int64) int64 {
 	const obsoleteFiles, diskDivisor, minBytes = 32, 8, 1 << 20
 	return min(max(diskBytes/diskDivisor/obsoleteFiles, minBytes), multiraft.MaxLogMemtable)

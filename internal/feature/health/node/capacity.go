@@ -89,7 +89,8 @@ func describeCapacity(status *kvdpb.StatusResponse, c *capacity.Cluster, replica
 	warning := &kvdpb.Problem{Kind: kvdpb.Problem_CAPACITY_LOW}
 	stored, free := status.Capacity.StoredBytes, status.Capacity.FreeBytes
 	used := float64(stored) / float64(max(stored+free, 1))
-	freePerMember := free / int64(max(len(status.Members), 1)) * int64(replicas)
+	providers := slices.DeleteFunc(slices.Clone(status.Members), addsNoCapacityYet)
+	freePerMember := free / int64(max(len(providers), 1)) * int64(replicas)
 	if used >= adviseAt || used >= adviseEarliestAt && freePerMember < workingBytes {
 		warning.What = fmt.Sprintf("the cluster is %.0f%% full: it can hold about %s more", 100*used, humanize.Bytes(uint64(free)))
 	}
@@ -106,12 +107,15 @@ func describeCapacity(status *kvdpb.StatusResponse, c *capacity.Cluster, replica
 	}
 }
 
+// addsNoCapacityYet reports whether a member is a learner or has never started.
+func addsNoCapacityYet(m *kvdpb.MemberStatus) bool { return m.Learner || m.Name == "" }
+
 func capacityAdvice(status *kvdpb.StatusResponse, replicas int) (advice string, addMember bool) {
 	const otherwise = "enlarge the disks and any quotas, or delete keys and compact"
 	switch n := len(status.Members); {
 	case n < clusterstate.DefaultReplicas && replicas >= n:
 		return otherwise + "; with three replicas, only the fourth and later members add capacity", false
-	case slices.ContainsFunc(status.Members, func(m *kvdpb.MemberStatus) bool { return m.Learner || m.Name == "" }):
+	case slices.ContainsFunc(status.Members, addsNoCapacityYet):
 		return "a new member adds capacity once it has started and is no longer a learner; otherwise " + otherwise, false
 	case len(status.Zones.GetEach()) > 1:
 		return "add a member to the zone with the least space, " + otherwise, true

@@ -55,6 +55,10 @@ func TestStatusAdvisesAMemberEarlierOnSmallDisks(t *testing.T) {
 	require.False(t, advises(1e6, 500), "58% full, with 500 MB free")
 	require.True(t, advises(1e5, 500), "58% full, with 50 MB free")
 	require.False(t, advises(1e5, 800), "47% full, with 80 MB free")
+
+	disk := [2]int64{700, 500}
+	withLearner := &kvdpb.StatusResponse{Members: []*kvdpb.MemberStatus{{MemberId: 9, Name: "m9", Learner: true}}}
+	require.Empty(t, describeDisksIn(3e5, withLearner, disk, disk, disk).Warnings, "58% full, with 150 MB free on each voter")
 }
 
 func TestStatusReportsDataThatFitsOnNoOtherMember(t *testing.T) {
