@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -24,11 +25,20 @@ func MemberID(peerURLs []string, now time.Time) uint64 {
 // AddMember adds a member and returns the members for its --initial-cluster, which omit those that
 // are being removed. It fails with etcd's errors.
 func (n *Node) AddMember(ctx context.Context, m *kvdpb.Member, maxLearners uint64) ([]*kvdpb.Member, error) {
+	reusesIDs := n.View().Level() < version.Level1
 	if err := n.updates.skipSpentIDs(ctx); err != nil {
 		return nil, err
 	}
-	return n.updates.changeMembers(ctx, kvdpb.PlacementResult_MEMBER_EXISTS, &kvdpb.PlacementCommand{
+	all, err := n.updates.changeMembers(ctx, kvdpb.PlacementResult_MEMBER_EXISTS, &kvdpb.PlacementCommand{
 		Command: &kvdpb.PlacementCommand_AddMember{AddMember: &kvdpb.AddMember{Member: m, MaxLearners: maxLearners}}})
+	if err == nil && reusesIDs {
+		err = n.updates.undoAddIfSpent(ctx, m.Id)
+	}
+	if err != nil {
+		return nil, err
+	}
+	// A concurrent addition may have a placeholder in the list.
+	return slices.DeleteFunc(slices.Clone(all), isPlaceholder), nil
 }
 
 // PromoteMember promotes a learner, and returns once its replicas vote. If ctx ends first, the

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -87,6 +89,22 @@ func (u *updater) skipSpentIDs(ctx context.Context) error {
 			return fmt.Errorf("pass replica ids that were used: %w", err)
 		}
 	}
+}
+
+// undoAddIfSpent removes a new member that could never join, and then returns the error after which
+// clients retry an addition. That happens only if skipSpentIDs has missed a concurrent removal.
+func (u *updater) undoAddIfSpent(ctx context.Context, id uint64) error {
+	g, err := u.cfg.Raft.Group(ctx)
+	if err != nil {
+		return fmt.Errorf("read the placement group's membership: %w", err)
+	}
+	if _, spent := g.Removed[u.View().Member(id).GetReplica()]; !spent {
+		return nil
+	}
+	if _, err := u.remove(ctx, id, true); err != nil {
+		return err
+	}
+	return rpctypes.ErrGRPCUnhealthy
 }
 
 // alreadyDone reports whether adding or removing a placeholder member was rejected because another

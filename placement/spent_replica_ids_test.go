@@ -1,10 +1,12 @@
 package placement
 
 import (
+	"context"
 	"fmt"
 	"testing"
 
 	"github.com/stretchr/testify/require"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -100,6 +102,29 @@ func TestReplicaIDIsNotReusedIfRemovalFinishesDuringAdd(t *testing.T) {
 			})
 		}
 	}
+}
+
+// missedRemoval reports replica 2 as removed, but only after its ID has been assigned.
+type missedRemoval struct{ *fakeReplica }
+
+func (r missedRemoval) Group(ctx context.Context) (multiraft.Membership, error) {
+	g, err := r.fakeReplica.Group(ctx)
+	if r.node.View().ReplicaID > 2 {
+		g.Removed = map[uint64]struct{}{2: {}}
+	}
+	return g, err
+}
+
+func TestAddIsUndoneIfMemberGetsRemovedReplicaID(t *testing.T) {
+	n := singleNode(t, func(r Raft) Raft { return missedRemoval{r.(*fakeReplica)} })
+	_, err := n.AddMember(t.Context(), &kvdpb.Member{Id: 8, PeerUrls: []string{"http://new"}, Learner: true}, 1)
+	require.ErrorIs(t, err, rpctypes.ErrGRPCUnhealthy)
+	require.Len(t, n.Members(), 1)
+
+	all, err := n.AddMember(t.Context(), &kvdpb.Member{Id: 9, PeerUrls: []string{"http://new"}, Learner: true}, 1)
+	require.NoError(t, err)
+	require.Len(t, all, 2)
+	require.Greater(t, n.View().Member(9).Replica, uint64(2))
 }
 
 // The owner of the placement group removes a leftover placeholder member. A member that cannot
