@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
@@ -30,6 +31,8 @@ func init() { balancer.Register(listeningBuilder{balancer.Get(roundrobin.Name)})
 func PrintAdvice(to io.Writer, err error) { serverAdvice.explain(to, err) }
 
 type advice struct {
+	disarming atomic.Bool
+
 	mu sync.Mutex
 	// words maps the text of an error to the explanation that the member attached to it.
 	words map[string]string
@@ -67,13 +70,22 @@ func (a *advice) add(errorText, words string) {
 
 // etcdWrites lists the requests of etcdctl's commands that the cluster can finish after a timeout.
 var etcdWrites = []string{
-	pb.KV_Put_FullMethodName, pb.KV_DeleteRange_FullMethodName, pb.KV_Txn_FullMethodName, pb.Lease_LeaseRevoke_FullMethodName,
+	pb.KV_Put_FullMethodName, pb.KV_DeleteRange_FullMethodName, pb.KV_Txn_FullMethodName, pb.KV_Compact_FullMethodName,
+	pb.Lease_LeaseGrant_FullMethodName, pb.Lease_LeaseRevoke_FullMethodName,
 	pb.Cluster_MemberAdd_FullMethodName, pb.Cluster_MemberUpdate_FullMethodName, pb.Cluster_MemberPromote_FullMethodName,
 	pb.Maintenance_MoveLeader_FullMethodName,
+	pb.Auth_AuthEnable_FullMethodName, pb.Auth_AuthDisable_FullMethodName,
+	pb.Auth_UserAdd_FullMethodName, pb.Auth_UserDelete_FullMethodName, pb.Auth_UserChangePassword_FullMethodName,
+	pb.Auth_UserGrantRole_FullMethodName, pb.Auth_UserRevokeRole_FullMethodName,
+	pb.Auth_RoleAdd_FullMethodName, pb.Auth_RoleDelete_FullMethodName,
+	pb.Auth_RoleGrantPermission_FullMethodName, pb.Auth_RoleRevokePermission_FullMethodName,
 }
 
+// disarmsAlarms marks the method Alarm as a write. Other commands only list alarms with it.
+func (a *advice) disarmsAlarms() { a.disarming.Store(true) }
+
 func (a *advice) recordTimeout(method string, err error) {
-	if IsTimeout(err) && slices.Contains(etcdWrites, method) {
+	if IsTimeout(err) && (slices.Contains(etcdWrites, method) || method == pb.Maintenance_Alarm_FullMethodName && a.disarming.Load()) {
 		a.add(status.Convert(err).Message(), "the request that timed out may have been applied, or may still be applied")
 	}
 }

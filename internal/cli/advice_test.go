@@ -3,12 +3,14 @@ package cli
 import (
 	"bytes"
 	"errors"
+	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/balancer"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
@@ -59,4 +61,24 @@ func TestOnlyATimedOutWriteSaysThatItMayBeApplied(t *testing.T) {
 	require.Empty(t, shown.String())
 	a.recordTimeout(pb.KV_DeleteRange_FullMethodName, rpctypes.ErrGRPCTimeout)
 	require.Contains(t, shown.String(), "may still be applied")
+}
+
+func TestEveryTimedOutChangeOfKeysLeasesOrUsersIsExplained(t *testing.T) {
+	reads := []string{"Range", "LeaseTimeToLive", "LeaseLeases", "AuthStatus", "Authenticate", "UserGet", "UserList", "RoleGet", "RoleList"}
+	for _, service := range []grpc.ServiceDesc{pb.KV_ServiceDesc, pb.Lease_ServiceDesc, pb.Auth_ServiceDesc} {
+		for _, method := range service.Methods {
+			a := &advice{words: map[string]string{}}
+			a.recordTimeout("/"+service.ServiceName+"/"+method.MethodName, rpctypes.ErrGRPCTimeout)
+			require.Equal(t, slices.Contains(reads, method.MethodName), len(a.words) == 0, method.MethodName)
+		}
+	}
+}
+
+func TestTimedOutAlarmRequestIsExplainedOnlyWhenDisarming(t *testing.T) {
+	a := &advice{words: map[string]string{}}
+	a.recordTimeout(pb.Maintenance_Alarm_FullMethodName, rpctypes.ErrGRPCTimeout)
+	require.Empty(t, a.words)
+	a.disarmsAlarms()
+	a.recordTimeout(pb.Maintenance_Alarm_FullMethodName, rpctypes.ErrGRPCTimeout)
+	require.Len(t, a.words, 1)
 }

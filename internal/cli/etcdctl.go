@@ -47,6 +47,9 @@ const clientDebug = "ETCD_CLIENT_DEBUG"
 // also silences the line that etcd's client logs for each retry.
 func PrepareForEtcdctl(cmd *cobra.Command, global *command.GlobalFlags) error {
 	serverAdvice.printImmediately(cmd.ErrOrStderr())
+	if CommandName(cmd) == "alarm disarm" {
+		serverAdvice.disarmsAlarms()
+	}
 	if _, wanted := os.LookupEnv(clientDebug); wanted || global.Debug {
 		return nil
 	}
