@@ -40,7 +40,8 @@ func NewCommand(global *command.GlobalFlags) *cobra.Command {
 		Short: "Lists leader changes, lost members, alarms and automatic operations",
 		Long: `Lists what has happened in the cluster, oldest first: leader changes, lost and returned members,
 alarms, setting changes, and the scheduler's decisions with their reasons and results. Warnings are
-marked with "!". The command works without quorum.
+marked with "!". The command works on a member that has lost quorum. A member that has started without
+quorum serves no clients yet: read kvd-events.jsonl in its data directory instead.
 
 ` + parse.TimeHelp + `
 
@@ -61,7 +62,7 @@ EventListResponse message of kvd's API, with the newest event first.`,
 				if asJSON {
 					return output.WriteJSON(cmd.OutOrStdout(), resp)
 				}
-				return show(cmd.OutOrStdout(), resp)
+				return show(cmd.OutOrStdout(), req, resp)
 			})
 		},
 	}
@@ -101,11 +102,27 @@ func (f filters) request(now time.Time) (*kvdpb.EventListRequest, error) {
 		}
 		// Include the whole second, so that a time copied from the output selects its event.
 		req.UntilUnixMicros = until.Truncate(time.Second).Add(time.Second).UnixMicro() - 1
+		if req.UntilUnixMicros < req.SinceUnixMicros {
+			return nil, fmt.Errorf("the time range %s ends before it starts: add a date, or omit --until to list events up to now", timeRange(req))
+		}
 	}
 	return req, nil
 }
 
-func show(w io.Writer, resp *kvdpb.EventListResponse) error {
+// timeRange describes the times that a request selects, or returns "" if it selects all. A time of
+// day can mean yesterday, so the text includes the dates.
+func timeRange(req *kvdpb.EventListRequest) string {
+	var bounds []string
+	if req.SinceUnixMicros != 0 {
+		bounds = append(bounds, "from "+output.Time(time.UnixMicro(req.SinceUnixMicros)))
+	}
+	if req.UntilUnixMicros != 0 {
+		bounds = append(bounds, "until "+output.Time(time.UnixMicro(req.UntilUnixMicros)))
+	}
+	return strings.Join(bounds, " ")
+}
+
+func show(w io.Writer, req *kvdpb.EventListRequest, resp *kvdpb.EventListResponse) error {
 	var out strings.Builder
 	columns := tabwriter.NewWriter(&out, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(columns, "TIME\tKIND\tEVENT")
@@ -119,6 +136,9 @@ func show(w io.Writer, resp *kvdpb.EventListResponse) error {
 	_ = columns.Flush() // writing to a strings.Builder cannot fail
 	if len(resp.Events) == 0 {
 		out.WriteString("(no events match)\n")
+		if times := timeRange(req); times != "" {
+			fmt.Fprintf(&out, "The time range was: %s.\n", times)
+		}
 	}
 	if resp.More {
 		out.WriteString("Older events are not shown: raise --limit, or set --until.\n")
