@@ -106,6 +106,9 @@ type Config struct {
 	Logger   *zap.Logger
 	// Events, which may be nil, receives ownership transfers and repairs.
 	Events *eventlog.Log
+	// Impairment returns why this member is impaired, such as "has a slow disk", or "" if the cause
+	// is unknown. It may be nil and must not block.
+	Impairment func() string
 }
 
 // defaultSeeds is the default of [Config.Seeds]. It is above the number of concurrent splits seen
@@ -132,6 +135,9 @@ func (cfg *Config) fill() {
 	}
 	if cfg.Fitness == nil {
 		cfg.Fitness = alwaysFit{}
+	}
+	if cfg.Impairment == nil {
+		cfg.Impairment = func() string { return "" }
 	}
 	if cfg.Fencing == nil {
 		cfg.Fencing = func(uint64) {}

@@ -55,6 +55,7 @@ func (m *Manager) resign(r *shard.Replica, d *kvdpb.Descriptor) bool {
 		return h.Member
 	}
 	slices.SortFunc(successors, func(a, b *kvdpb.Replica) int { return cmp.Compare(rank(a), rank(b)) })
+	cause := cmp.Or(m.cfg.Impairment(), "was briefly impaired")
 	m.runner.background(d.Shard, func(ctx context.Context) {
 		defer m.note(d.Shard, func(r *record) { r.resignAgain = time.Now().Add(m.cfg.scaled(handOverFirst)) })
 		for _, to := range successors {
@@ -63,13 +64,13 @@ func (m *Manager) resign(r *shard.Replica, d *kvdpb.Descriptor) bool {
 			}
 			err := r.Resign(ctx, to.Replica)
 			m.cfg.Events.Record(eventlog.Finished(fmt.Sprintf("transfer shard %d to %s", d.Shard, m.cfg.Events.Name(to.Member)),
-				m.cfg.Events.Name(m.cfg.Member)+" has a slow or full disk, or no direct link to the leader", err, d.Shard))
+				m.cfg.Events.Name(m.cfg.Member)+" "+cause, err, d.Shard))
 			if err != nil {
 				m.log.Warn("could not give up a shard", zap.Uint64("shard", d.Shard), zap.Error(err))
 				continue
 			}
 			m.log.Warn("gave up a shard because this member has a slow disk or no direct link to the sequencer",
-				zap.Uint64("shard", d.Shard), zap.Uint64("member", to.Member))
+				zap.Uint64("shard", d.Shard), zap.Uint64("member", to.Member), zap.String("cause", cause))
 			return
 		}
 	})

@@ -69,7 +69,7 @@ func (c *Cluster) openShards() (err error) {
 		Placement: state, Sequencer: c.Placement, Sink: sink, Txns: txns, Level: c.Level,
 		Leases: leases, Standby: state.leasesFrozen,
 		Alive: c.Alive, Leaves: c.Placement.Leaves, Strained: c.Host.Raft.Strained, Ask: c.replicaStatus,
-		Room: capacity.check, Seeds: c.Host.Descriptors.Seeds, Fitness: c.Fitness,
+		Room: capacity.check, Seeds: c.Host.Descriptors.Seeds, Fitness: c.Fitness, Impairment: c.Fitness.Impairment,
 		Fencing: func(uint64) { c.Hub.MapChanged() },
 		Changed: func(id uint64) {
 			c.Router.OwnerChanged(id)

@@ -113,6 +113,18 @@ func TestShardOwnershipNeverMovesBackAndForthBetweenTwoMembers(t *testing.T) {
 	})
 }
 
+func TestImpairmentNamesOnlyTheActualCause(t *testing.T) {
+	require.Empty(t, memberIn(Direct, 0, nil).Impairment())
+	require.Equal(t, "has no contact with a leader", memberIn(Missing, 0, nil).Impairment())
+	require.Equal(t, "reaches the leader only through another member", memberIn(Relayed, 0, nil).Impairment())
+	m := memberIn(Direct, slowStreak, nil)
+	require.Equal(t, "has a slow disk", m.Impairment())
+	m.cfg.Disk.SetShortage(Shortage{PausedDir: "/data"})
+	require.Equal(t, "has a full disk", m.Impairment())
+	m.cfg.Disk.SetOutOfInodes("/data")
+	require.Equal(t, "has no free inodes", m.Impairment())
+}
+
 func TestBriefFailoverOrOlderReleaseDoesNotMakeAMemberUnhealthy(t *testing.T) {
 	m := New(Config{Disk: &Disk{}, Link: func() Link { return Missing }, Conn: func(uint64) grpc.ClientConnInterface { return reporter(nil) }})
 	began := time.Now()

@@ -90,9 +90,25 @@ func (m *Member) Observe(now time.Time) {
 
 // Impaired reports whether this member should hand its shards over to other members, because its
 // disk is slow or it has no direct connection to the sequencer.
-func (m *Member) Impaired() bool {
+func (m *Member) Impaired() bool { return m.Impairment() != "" }
+
+// Impairment returns why this member is impaired, as a phrase that follows the member's name. It
+// returns "" if the member is healthy.
+func (m *Member) Impairment() string {
 	slow, _ := m.cfg.Disk.State()
-	return slow || m.hasBadLink()
+	switch badLink := m.hasBadLink(); {
+	case m.cfg.Disk.OutOfInodes() != "":
+		return "has no free inodes"
+	case m.cfg.Disk.Shortage().PausedDir != "":
+		return "has a full disk"
+	case slow:
+		return "has a slow disk"
+	case badLink && m.cfg.Link() == Relayed:
+		return "reaches the leader only through another member"
+	case badLink:
+		return "has no contact with a leader"
+	}
+	return ""
 }
 
 func (m *Member) hasBadLink() bool {
