@@ -74,6 +74,34 @@ func TestLeaderRecordsEachLossAndReturnOnce(t *testing.T) {
 	})
 }
 
+func TestWarningTellsAPlannedShutdownFromACrash(t *testing.T) {
+	for name, c := range map[string]struct {
+		before  []*kvdpb.ClusterEvent
+		planned bool
+	}{
+		"no earlier event":           {nil, false},
+		"planned shutdown":           {[]*kvdpb.ClusterEvent{{Running: new(false)}}, true},
+		"shutdown after a failure":   {[]*kvdpb.ClusterEvent{{Running: new(false), Error: "disk error", Warning: true}}, false},
+		"crash after a missed start": {[]*kvdpb.ClusterEvent{{Running: new(false)}, {Message: "m2 is ready"}}, false},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			n := newTestNode(t)
+			for _, e := range c.before {
+				e.Kind, e.MemberId = kvdpb.ClusterEvent_MEMBER, 2
+				n.cfg.Log.Record(e)
+			}
+			n.leader.Store(1)
+			n.down.Store(true)
+			go n.watchMembers(t.Context())
+			time.Sleep(time.Minute)
+			newest := n.listed(t)[0]
+			require.Equal(t, "m2 is unreachable", newest.Message, name)
+			require.True(t, newest.Warning, name)
+			require.Equal(t, c.planned, newest.Reason == "it was shut down", name)
+		})
+	}
+}
+
 func TestTenantUsersSeeNoDetailsOfTheHosts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newTestNode(t)

@@ -66,6 +66,9 @@ func (n *Node) recordContact(m *kvdpb.Member, reachable bool) {
 	if !reachable {
 		e.Message, e.Warning = m.Name+" is unreachable", true
 		e.Reason = fmt.Sprintf("the leader %s has no connection to it", n.cfg.Log.Name(n.cfg.Member))
+		if n.wasShutDown(m.Id) {
+			e.Reason = "it was shut down"
+		}
 	}
 	n.cfg.Log.Record(e)
 }

@@ -23,3 +23,15 @@ func (n *Node) wasRunning() bool {
 	}
 	return false
 }
+
+// wasShutDown reports whether the newest event about a member is its planned shutdown. Any later
+// event ends that state, because the member's next start may not have reached this log.
+func (n *Node) wasShutDown(member uint64) bool {
+	req := &kvdpb.EventListRequest{Limit: eventlog.MaxListed, Kinds: []kvdpb.ClusterEvent_Kind{kvdpb.ClusterEvent_MEMBER}}
+	for _, e := range n.cfg.Log.List(req).Events {
+		if e.MemberId == member {
+			return e.Running != nil && !*e.Running && !e.Warning
+		}
+	}
+	return false
+}

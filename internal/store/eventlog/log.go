@@ -104,14 +104,15 @@ func (l *Log) Record(e *kvdpb.ClusterEvent) {
 	}
 }
 
-// repeatsFailure reports whether the last attempt at the same operation is recent and also failed.
+// repeatsFailure reports whether a recent attempt at the same operation failed with the same result,
+// and no attempt has succeeded since.
 func (l *Log) repeatsFailure(e *kvdpb.ClusterEvent) bool {
 	if e.Error == "" || e.Running != nil { // a missing shutdown would look like a crash
 		return false
 	}
 	message := truncate(e.Message)
 	for _, old := range slices.Backward(*l.classOf(e)) {
-		if old.Message == message {
+		if old.Message == message && (old.Error == "" || old.Result == e.Result) {
 			return old.Error != "" && e.UnixMicros-old.UnixMicros < repeatAfter.Microseconds()
 		}
 	}

@@ -130,6 +130,17 @@ func TestRecurringFailureIsRecordedOncePerHour(t *testing.T) {
 	})
 }
 
+func TestFailureAfterATimeoutIsRecordedOnce(t *testing.T) {
+	l := Open(testConfig(t))
+	for range 3 {
+		l.Record(Finished("move", "uneven", context.DeadlineExceeded))
+		l.Record(Finished("move", "uneven", errors.New("no space")))
+	}
+	require.Len(t, l.all(), 2)
+	require.Equal(t, kvdpb.ClusterEvent_FAILED, l.all()[1].Result)
+	require.NoError(t, l.Close(t.Context()))
+}
+
 func TestOversizedEventsFitIntoALineAndAResponse(t *testing.T) {
 	for _, character := range []string{"\x00", "é", "a\xff"} {
 		l, text := Open(testConfig(t)), strings.Repeat(character, 5000)

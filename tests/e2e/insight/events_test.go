@@ -57,7 +57,7 @@ func TestEventsSurviveLostQuorumAndRestart(t *testing.T) {
 	o.awaitEvents(t, m3, "", history...)
 
 	require.NoError(t, m1.Stop(testcluster.Context(t)))
-	o.awaitEvents(t, m3, "--warnings", "m1 is unreachable")
+	o.awaitEvents(t, m3, "--warnings", "m1 is unreachable: it was shut down")
 	require.NoError(t, m2.Kill())
 	history = append(history, "m3 has lost quorum: it has no leader, and cannot reach m1, m2")
 	o.awaitEvents(t, m3, "", append(history[1:], "m1 is not included")...)
