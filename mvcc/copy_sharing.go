@@ -58,6 +58,14 @@ func (s *Store) siblingSends() bool {
 	})
 }
 
+// mustFreeOwnFiles reports whether the disk is short of space, and the store's unshared blob files
+// are larger than all values that it needs. No checkpoint links to those files, so copying the
+// values frees space even while a sibling is sent. A busy leader may never stop sending.
+func (g *generation) mustFreeOwnFiles() bool {
+	fs := g.store.engine.fs
+	return g.shortOfSpace() && blobChargesIn(fs, fs.PathJoin(g.store.dir, g.name)).private > g.liveBlobBytes(g.db.Metrics())
+}
+
 // dirsThatMayHave implements transfer.Staging.Elsewhere. Files are never shared between clusters,
 // whose stores are in different directories.
 func (s *Store) dirsThatMayHave(f *kvdpb.CopyFile) (dirs []string) {

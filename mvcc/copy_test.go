@@ -143,6 +143,39 @@ func TestSenderKeepsSharingItsFiles(t *testing.T) {
 	s.check(t, splitStoreBytes, true)
 }
 
+func TestSurplusOfACopyIsReportedUntilItIsFreed(t *testing.T) {
+	s := newSplitStore(t)
+	from := s.parts[0]
+	apply(t, from, from.LastRevision())
+	surplus := func() int64 { return from.SurplusBytes() + s.parts[1].SurplusBytes() }
+	require.InDelta(t, 0, surplus(), splitStoreBytes/10, "shared files")
+	cp := from.Copies().Checkpoint()
+	require.InDelta(t, 0, surplus(), splitStoreBytes/10, "with a checkpoint")
+	cp.Close()
+
+	dir := t.TempDir()
+	to := openStore(t, newTestEngineOn(t, s.disk), dir+"/copy")
+	_, err := stageCopy(t, from, to)
+	require.NoError(t, err)
+	require.NoError(t, to.Copies().Install(from.AppliedIndex()))
+	require.InDelta(t, splitStoreBytes/2, to.SurplusBytes(), splitStoreBytes/10, "the other half's values")
+	s.parts = []*Store{to}
+	s.settle(t)
+	require.Zero(t, to.SurplusBytes())
+}
+
+func TestFullSenderFreesFilesThatAreNotBeingSent(t *testing.T) {
+	s := newSplitStore(t)
+	other := openStore(t, s.parts[0].engine, s.parts[0].dir+"-other")
+	defer other.Copies().Checkpoint().Close()
+	require.NoError(t, s.parts[1].Close())
+	require.NoError(t, os.RemoveAll(s.parts[1].dir))
+	s.parts = s.parts[:1]
+	s.disk.free.Store(2 * splitStoreBytes)
+	s.settle(t)
+	s.check(t, splitStoreBytes/2, false)
+}
+
 func TestCopyAcceptsOnlyTheNamesOfDatabaseFiles(t *testing.T) {
 	for _, name := range []string{"", "..", "../000001.sst", "/000001.sst", "000001.sst\n", "LOCK", "marker.manifest.1.../MANIFEST-1"} {
 		require.False(t, copiedFile.MatchString(name), "%q", name)

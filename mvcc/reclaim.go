@@ -418,7 +418,7 @@ func (g *generation) reclaimDue(now time.Time) (effort, bool) {
 	switch {
 	case g.awaitsSiblings(now), now.Sub(w.failedAt) < reclaimRetry, len(g.sweeps.list()) > 0:
 		return effort{}, false
-	case (dropped || w.sharing.Load() != nil) && !w.requested.Load() && g.store.siblingSends():
+	case (dropped || w.sharing.Load() != nil) && !w.requested.Load() && g.store.siblingSends() && !g.mustFreeOwnFiles():
 		return effort{}, false
 	case dropped && (now.Sub(w.droppedAt) >= droppedTimeout || g.shortOfSpace()):
 		return backgroundEffort, true

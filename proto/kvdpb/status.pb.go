@@ -240,7 +240,9 @@ func (x *Traffic) GetWrites() float64 {
 type ReportRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// busiest is the maximum number of prefixes and clients to list.
-	Busiest       uint32 `protobuf:"varint,1,opt,name=busiest,proto3" json:"busiest,omitempty"`
+	Busiest uint32 `protobuf:"varint,1,opt,name=busiest,proto3" json:"busiest,omitempty"`
+	// with_surplus requests MemberReport.surplus_bytes, for which the member must list its files.
+	WithSurplus   bool `protobuf:"varint,2,opt,name=with_surplus,json=withSurplus,proto3" json:"with_surplus,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -280,6 +282,13 @@ func (x *ReportRequest) GetBusiest() uint32 {
 		return x.Busiest
 	}
 	return 0
+}
+
+func (x *ReportRequest) GetWithSurplus() bool {
+	if x != nil {
+		return x.WithSurplus
+	}
+	return false
 }
 
 // MemberReport is a member's report on its own state.
@@ -323,7 +332,11 @@ type MemberReport struct {
 	// unchecked_shards lists the owned shards whose corruption checks keep failing to finish.
 	UncheckedShards []uint64 `protobuf:"varint,70,rep,packed,name=unchecked_shards,json=uncheckedShards,proto3" json:"unchecked_shards,omitempty"`
 	// bottlenecks is set by the leader. See StatusResponse.
-	Bottlenecks   []string `protobuf:"bytes,80,rep,name=bottlenecks,proto3" json:"bottlenecks,omitempty"`
+	Bottlenecks []string `protobuf:"bytes,80,rep,name=bottlenecks,proto3" json:"bottlenecks,omitempty"`
+	// surplus_bytes estimates the disk space that the member's replicas will free automatically, such
+	// as other shards' values that arrived with a copy. It omits the copies in progress. It is 0
+	// unless it was requested, and from older releases.
+	SurplusBytes  int64 `protobuf:"varint,90,opt,name=surplus_bytes,json=surplusBytes,proto3" json:"surplus_bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -503,6 +516,13 @@ func (x *MemberReport) GetBottlenecks() []string {
 		return x.Bottlenecks
 	}
 	return nil
+}
+
+func (x *MemberReport) GetSurplusBytes() int64 {
+	if x != nil {
+		return x.SurplusBytes
+	}
+	return 0
 }
 
 // ReplicaCopy is the progress of a copy of a shard's data, as its receiver sees it.
@@ -2447,9 +2467,10 @@ const file_kvdpb_status_proto_rawDesc = "" +
 	"\x12kvdpb/status.proto\x12\x05kvdpb\x1a\x11kvdpb/alarm.proto\x1a\x13kvdpb/archive.proto\x1a\x13kvdpb/history.proto\"7\n" +
 	"\aTraffic\x12\x14\n" +
 	"\x05reads\x18\x01 \x01(\x01R\x05reads\x12\x16\n" +
-	"\x06writes\x18\x02 \x01(\x01R\x06writes\")\n" +
+	"\x06writes\x18\x02 \x01(\x01R\x06writes\"L\n" +
 	"\rReportRequest\x12\x18\n" +
-	"\abusiest\x18\x01 \x01(\rR\abusiest\"\x91\a\n" +
+	"\abusiest\x18\x01 \x01(\rR\abusiest\x12!\n" +
+	"\fwith_surplus\x18\x02 \x01(\bR\vwithSurplus\"\xb6\a\n" +
 	"\fMemberReport\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x12%\n" +
 	"\x0euptime_seconds\x18\x02 \x01(\x03R\ruptimeSeconds\x12%\n" +
@@ -2475,7 +2496,8 @@ const file_kvdpb_status_proto_rawDesc = "" +
 	"\x0ecopying_shards\x18< \x03(\x04R\rcopyingShards\x12*\n" +
 	"\x06copies\x18= \x03(\v2\x12.kvdpb.ReplicaCopyR\x06copies\x12)\n" +
 	"\x10unchecked_shards\x18F \x03(\x04R\x0funcheckedShards\x12 \n" +
-	"\vbottlenecks\x18P \x03(\tR\vbottlenecksB\x10\n" +
+	"\vbottlenecks\x18P \x03(\tR\vbottlenecks\x12#\n" +
+	"\rsurplus_bytes\x18Z \x01(\x03R\fsurplusBytesB\x10\n" +
 	"\x0e_history_bytes\"\xd3\x02\n" +
 	"\vReplicaCopy\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\x04R\x05shard\x12\x16\n" +

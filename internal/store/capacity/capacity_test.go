@@ -77,6 +77,26 @@ func TestMovesForSpace(t *testing.T) {
 	require.False(t, relieves(full, neighbor, Item{Bytes: 60, Tenant: true}), "the quota does not count tenants")
 }
 
+func TestSurplusCausesNoMoves(t *testing.T) {
+	item, other := Item{Bytes: 60}, disk{Free: 550, Stored: 450}
+	receiver := disk{Free: 200, Stored: 400, Surplus: 400}
+	require.False(t, cluster("", receiver, other).Relieves(1, 2, item), "the member is 40% full once it has freed the surplus")
+	require.False(t, cluster("", disk{Free: 200, Stored: 800}, receiver).Relieves(1, 2, item), "it receives nothing until then")
+	require.True(t, cluster("", disk{Free: 200, Stored: 700, Surplus: 100}, other).Relieves(1, 2, item), "too much data")
+	require.True(t, cluster("", disk{Total: 1000, Free: 10, Stored: 400, Surplus: 500}, other).Relieves(1, 2, item), "hardly any free space")
+}
+
+func TestOversizedCopyInProgressCausesNoMoves(t *testing.T) {
+	layout := Layout{
+		Replicas: 3, Members: []*kvdpb.Member{{Id: 1}},
+		Shards: []*kvdpb.Descriptor{{Shard: 2, Replicas: []*kvdpb.Replica{{Replica: 4, Member: 1, Joining: true}}}},
+	}
+	space := replication.NewSpace()
+	space.Shards[2], space.Held[replication.Copy{Shard: 2, Member: 1}] = 100, 450
+	space.Disks[1] = disk{Free: 250, Stored: 300, Shards: 750}
+	require.Zero(t, New(layout, space).Pressure(1))
+}
+
 func TestMemberThatMayBePausedHasNoSpace(t *testing.T) {
 	reported := func(data, wal int64) disk {
 		s := replication.NewSpace()

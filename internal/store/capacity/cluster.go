@@ -38,6 +38,8 @@ type member struct {
 type account struct {
 	// data includes the data that is arriving or leaving. size is data plus the free space.
 	size, data, leaving int64
+	// surplus is the space that replicas use temporarily. It is part of neither size nor data.
+	surplus int64
 	// low is the free space below which a disk begins to count as full even with little data.
 	low int64
 	// items is the number of replicas and tenant members that stay.
@@ -84,6 +86,7 @@ func (c *Cluster) addMembers() {
 		m := &member{disk: shared[key], stored: d.Stored}
 		m.disk.size += data
 		m.disk.data += data
+		m.disk.surplus += d.Surplus
 		if d.Quota > 0 {
 			m.quota = &account{size: d.Quota, data: data}
 		}
@@ -95,7 +98,11 @@ func (c *Cluster) addShards() {
 	for _, d := range c.layout.Shards {
 		size, replaced := c.space.Shards[d.Shard], d.Changing().GetReplaces()
 		for _, r := range d.Replicas {
-			c.Add(r.Member, Item{Bytes: max(size-c.space.Held[replication.Copy{Shard: d.Shard, Member: r.Member}], 0)})
+			held := c.space.Held[replication.Copy{Shard: d.Shard, Member: r.Member}]
+			c.Add(r.Member, Item{Bytes: max(size-held, 0)})
+			if held > size && c.space.Disks[r.Member].Shards > 0 { // a copy also brings other shards' values
+				c.eachAccount(r.Member, Item{}, func(a *account) { a.leaving += held - size })
+			}
 			if r.Leaving && !r.Rebuild || r.Replica == replaced {
 				c.Remove(r.Member, Item{Bytes: size})
 			}

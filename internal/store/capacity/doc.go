@@ -17,4 +17,7 @@
 //     space begin. So neither kind of move causes the other.
 //   - Data that is about to leave a member counts as gone when the member gives, and as present
 //     when it receives. So concurrent moves neither drain a member too far nor overfill it.
+//   - The same applies to a member's surplus: the values of other shards that splits and copies
+//     leave in its files for a while. A copy can be several times as large as its shard, so the
+//     receiver would otherwise give it back at once.
 package capacity

@@ -21,13 +21,19 @@ const (
 // An item is not worth moving if it is smaller than 1/negligibleDivisor of the average item.
 const negligibleDivisor = 16
 
-// fullness returns the account's fullness after a change of its data.
-func (a *account) fullness(change int64) float64 {
-	data := a.data + change
+// fullness returns the fullness of a receiver after it has received that many bytes.
+func (a *account) fullness(received int64) float64 { return a.fullnessWith(a.data+received, a.surplus) }
+
+// lastingFullness returns the fullness of a giver, without the data that will leave anyway.
+func (a *account) lastingFullness() float64 { return a.fullnessWith(a.data-a.leaving, 0) }
+
+// fullnessWith returns the fullness for the given amounts of data and of surplus. A disk that is low
+// on space counts as full in any case, because freeing the surplus also needs space.
+func (a *account) fullnessWith(data, surplus int64) float64 {
 	if data >= a.size || a.size <= 0 {
 		return 1
 	}
-	f := float64(data) / float64(a.size)
+	f := float64(data+surplus) / float64(a.size+a.surplus)
 	if a.low > 0 {
 		f = max(f, 1-float64(a.size-data)/float64(a.low))
 	}
@@ -36,7 +42,7 @@ func (a *account) fullness(change int64) float64 {
 
 // Pressure returns the fullness of a member that should give data away, and otherwise 0.
 func (c *Cluster) Pressure(id uint64) (f float64) {
-	c.eachAccount(id, Item{}, func(a *account) { f = max(f, a.fullness(-a.leaving)) })
+	c.eachAccount(id, Item{}, func(a *account) { f = max(f, a.lastingFullness()) })
 	if f <= crowded {
 		return 0
 	}
@@ -90,7 +96,7 @@ func (c *Cluster) compare(from, to uint64, item Item) (giver, receiver float64) 
 	}
 	c.eachAccount(from, item, func(a *account) {
 		if a != c.members[to].disk && item.Bytes >= (a.data-a.leaving)/max(a.items, 1)/negligibleDivisor {
-			giver = max(giver, a.fullness(-a.leaving))
+			giver = max(giver, a.lastingFullness())
 		}
 	})
 	c.eachAccount(to, item, func(a *account) {

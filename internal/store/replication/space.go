@@ -28,7 +28,7 @@ func NewSpace() *Space {
 
 // AddReport records a member's disk and its copies in progress.
 func (s *Space) AddReport(member uint64, report *kvdpb.MemberReport) {
-	disk := Disk{Free: Unlimited, Stored: report.StoreBytes, Quota: report.QuotaBytes}
+	disk := Disk{Free: Unlimited, Stored: report.StoreBytes, Quota: report.QuotaBytes, Surplus: max(report.SurplusBytes, 0)}
 	if len(report.Disks) > 0 {
 		d := report.Disks[0] // the disk of the data directory
 		disk.Free, disk.Total, disk.FileSystem = min(d.Free-d.Reserve, Unlimited), d.Total, d.FileSystem
@@ -62,6 +62,8 @@ type Disk struct {
 	// Shards is the sum of the member's entries in Space.Held, or 0 if some are missing. Unlike
 	// Stored, which members cache, it reflects the latest moves.
 	Shards int64
+	// Surplus is the space that the member's replicas use temporarily. It is not part of Free.
+	Surplus int64
 	// Total is the size of the file system, and FileSystem its ID. Each is 0 if it is unknown.
 	Total      int64
 	FileSystem uint64

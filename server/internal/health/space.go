@@ -36,7 +36,7 @@ func (h *Health) measureSpace(ctx context.Context) *replication.Space {
 		Timeout: timeout,
 	}
 	silent, _ := poll.All(ctx, v.Members, func(member uint64) (*kvdpb.MemberReport, error) {
-		return poll.Ask(ctx, members, member, &kvdpb.ReportRequest{}, h.condition.Report, kvdpb.ConditionsClient.Report)
+		return poll.Ask(ctx, members, member, &kvdpb.ReportRequest{WithSurplus: true}, h.condition.Report, kvdpb.ConditionsClient.Report)
 	}, func(m *kvdpb.Member, report *kvdpb.MemberReport) { s.AddReport(m.Id, report) })
 	for _, m := range silent {
 		if m.OlderRelease {

@@ -93,6 +93,14 @@ func (s *Storage) Sum() api.Storage {
 // LiveBytes returns the stored bytes that are in use.
 func (s *Storage) LiveBytes() int64 { return s.Sum().LiveBytes }
 
+// SurplusBytes estimates the disk space that the local replicas will free automatically.
+func (s *Storage) SurplusBytes() (bytes int64) {
+	for _, store := range s.c.Stores() {
+		bytes += store.SurplusBytes()
+	}
+	return max(bytes, 0)
+}
+
 // compactedTo reports whether all local replicas have applied a compaction up to revision.
 func (s *Storage) compactedTo(revision int64) bool {
 	return !slices.ContainsFunc(s.c.Stores(), func(store *mvcc.Store) bool { return store.CompactRevision() < revision })

@@ -55,6 +55,8 @@ type Config struct {
 	Conn func(member uint64) (grpc.ClientConnInterface, error)
 	// Size returns the size of the rows in this member's replicas, in bytes.
 	Size func() int64
+	// Surplus estimates the disk space that the replicas will free automatically. It may be nil.
+	Surplus func() int64
 	// HistoryShare estimates the fraction of Size that old key versions take up. It may be nil.
 	HistoryShare func(ctx context.Context) (float64, error)
 	// Certificates returns the validity of the certificates that this member uses.

@@ -38,6 +38,9 @@ func (c *Condition) Report(ctx context.Context, req *kvdpb.ReportRequest) (*kvdp
 	if c.cfg.Unchecked != nil {
 		r.UncheckedShards = c.cfg.Unchecked()
 	}
+	if req.WithSurplus && c.cfg.Surplus != nil {
+		r.SurplusBytes = c.cfg.Surplus()
+	}
 	rooms, err := c.cfg.Space.Rooms()
 	if err != nil {
 		c.cfg.Logger.Warn("failed to check free disk space", zap.Error(err))
