@@ -4,8 +4,8 @@ import "strings"
 
 // SurplusBytes estimates how much of the store's disk space is only used temporarily: by the values
 // of other shards after a split or a copy, and by the files that a checkpoint retains. It omits a
-// copy that is still arriving, and the garbage that a store keeps permanently. It lists the store's
-// files.
+// copy that is still arriving. Ordinary garbage counts only above the share at which Pebble rewrites
+// files, unless the store has values of other shards, whose removal frees that garbage too.
 //
 // Shared files are divided equally among their stores, so the result for one store can be negative.
 // Only the sum over a member's stores is meaningful.
@@ -15,10 +15,13 @@ func (s *Store) SurplusBytes() int64 {
 		return 0
 	}
 	defer g.release()
-	files := s.blobFileBytes()
-	needed := referencedBytes(g.db.Metrics())
+	m := g.db.Metrics()
+	files, needed := int64(m.BlobFiles.LiveSize), referencedBytes(m)
 	if s.holdsForeignValues() || s.copies.expectsSiblings() {
-		return files - needed
+		return s.blobFileBytes() - needed
+	}
+	if s.copies.sending.Load() > 0 || s.copies.arriving.Load() > g.published.Load().applied {
+		files = s.blobFileBytes()
 	}
 	return max(files-int64(float64(needed)/(1-separation.TargetGarbageRatio)), 0)
 }

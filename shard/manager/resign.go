@@ -69,7 +69,7 @@ func (m *Manager) resign(r *shard.Replica, d *kvdpb.Descriptor) bool {
 				m.log.Warn("could not give up a shard", zap.Uint64("shard", d.Shard), zap.Error(err))
 				continue
 			}
-			m.log.Warn("gave up a shard because this member has a slow disk or no direct link to the sequencer",
+			m.log.Warn("gave up a shard because this member is impaired",
 				zap.Uint64("shard", d.Shard), zap.Uint64("member", to.Member), zap.String("cause", cause))
 			return
 		}

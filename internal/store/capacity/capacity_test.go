@@ -86,15 +86,37 @@ func TestSurplusCausesNoMoves(t *testing.T) {
 	require.True(t, cluster("", disk{Total: 1000, Free: 10, Stored: 400, Surplus: 500}, other).Relieves(1, 2, item), "hardly any free space")
 }
 
-func TestOversizedCopyInProgressCausesNoMoves(t *testing.T) {
+// receiving returns a cluster whose member 1 has a disk of 1,000 bytes and 300 bytes of data. It
+// receives a shard of 100 bytes, whose copy has 450 bytes. Member 2 is 75% full.
+func receiving(done int64) *Cluster {
 	layout := Layout{
-		Replicas: 3, Members: []*kvdpb.Member{{Id: 1}},
+		Replicas: 3, Members: []*kvdpb.Member{{Id: 1}, {Id: 2}},
 		Shards: []*kvdpb.Descriptor{{Shard: 2, Replicas: []*kvdpb.Replica{{Replica: 4, Member: 1, Joining: true}}}},
 	}
 	space := replication.NewSpace()
-	space.Shards[2], space.Held[replication.Copy{Shard: 2, Member: 1}] = 100, 450
-	space.Disks[1] = disk{Free: 250, Stored: 300, Shards: 750}
-	require.Zero(t, New(layout, space).Pressure(1))
+	space.Shards[2], space.Disks[2] = 100, disk{Free: 250, Stored: 750}
+	space.AddReport(1, &kvdpb.MemberReport{
+		StoreBytes: 300, Disks: []*kvdpb.DiskRoom{{Free: 700 - done}},
+		Copies: []*kvdpb.ReplicaCopy{{Shard: 2, DoneBytes: done, TotalBytes: 450}},
+	})
+	return New(layout, space)
+}
+
+func TestOversizedCopyInProgressCausesNoMoves(t *testing.T) {
+	for _, done := range []int64{0, 50, 200, 450} {
+		require.Zero(t, receiving(done).Pressure(1), done)
+		require.False(t, receiving(done).Relieves(2, 1, Item{Bytes: 100}), done)
+	}
+}
+
+func TestSurplusCountsIfThereIsNoSpaceToFreeIt(t *testing.T) {
+	pressure := func(largestShard int64) float64 {
+		space := replication.NewSpace()
+		space.Shards[2], space.Disks[1] = largestShard, disk{Free: 30, Stored: 450, Surplus: 520}
+		return New(Layout{Replicas: 3, Members: []*kvdpb.Member{{Id: 1}}}, space).Pressure(1)
+	}
+	require.Zero(t, pressure(20))
+	require.Greater(t, pressure(40), 0.9)
 }
 
 func TestMemberThatMayBePausedHasNoSpace(t *testing.T) {

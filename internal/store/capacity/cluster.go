@@ -39,7 +39,8 @@ type account struct {
 	// data includes the data that is arriving or leaving. size is data plus the free space.
 	size, data, leaving int64
 	// surplus is the space that replicas use temporarily. It is part of neither size nor data.
-	surplus int64
+	// arrivingSurplus is the free space that copies in progress will use in that way.
+	surplus, arrivingSurplus int64
 	// low is the free space below which a disk begins to count as full even with little data.
 	low int64
 	// items is the number of replicas and tenant members that stay.
@@ -74,6 +75,10 @@ func (c *Cluster) addMembers() {
 		total int64
 	}
 	shared := map[fileSystem]*account{}
+	var largest int64
+	for _, size := range c.space.Shards {
+		largest = max(largest, size)
+	}
 	for _, listed := range c.layout.Members {
 		d, measured := c.space.Disks[listed.Id]
 		if !measured {
@@ -86,7 +91,10 @@ func (c *Cluster) addMembers() {
 		m := &member{disk: shared[key], stored: d.Stored}
 		m.disk.size += data
 		m.disk.data += data
-		m.disk.surplus += d.Surplus
+		m.disk.arrivingSurplus += d.ArrivingSurplus
+		if d.Free >= largest { // a replica frees its surplus by copying its own values
+			m.disk.surplus += d.Surplus
+		}
 		if d.Quota > 0 {
 			m.quota = &account{size: d.Quota, data: data}
 		}
@@ -98,11 +106,7 @@ func (c *Cluster) addShards() {
 	for _, d := range c.layout.Shards {
 		size, replaced := c.space.Shards[d.Shard], d.Changing().GetReplaces()
 		for _, r := range d.Replicas {
-			held := c.space.Held[replication.Copy{Shard: d.Shard, Member: r.Member}]
-			c.Add(r.Member, Item{Bytes: max(size-held, 0)})
-			if held > size && c.space.Disks[r.Member].Shards > 0 { // a copy also brings other shards' values
-				c.eachAccount(r.Member, Item{}, func(a *account) { a.leaving += held - size })
-			}
+			c.Add(r.Member, Item{Bytes: max(size-c.space.Held[replication.Copy{Shard: d.Shard, Member: r.Member}], 0)})
 			if r.Leaving && !r.Rebuild || r.Replica == replaced {
 				c.Remove(r.Member, Item{Bytes: size})
 			}

@@ -22,7 +22,9 @@ const (
 const negligibleDivisor = 16
 
 // fullness returns the fullness of a receiver after it has received that many bytes.
-func (a *account) fullness(received int64) float64 { return a.fullnessWith(a.data+received, a.surplus) }
+func (a *account) fullness(received int64) float64 {
+	return a.fullnessWith(a.data+a.arrivingSurplus+received, a.surplus)
+}
 
 // lastingFullness returns the fullness of a giver, without the data that will leave anyway.
 func (a *account) lastingFullness() float64 { return a.fullnessWith(a.data-a.leaving, 0) }

@@ -92,7 +92,7 @@ func (c *Cluster) sizes(except uint64) (zones [][]int64, members int) {
 	zones = make([][]int64, len(grouped))
 	for i, zone := range grouped {
 		for _, m := range zone {
-			size := max(m.disk.size, 0) / sharing[m.disk]
+			size := max(m.disk.size+m.disk.surplus, 0) / sharing[m.disk]
 			if m.quota != nil {
 				size = min(size, m.quota.size+m.tenants)
 			}

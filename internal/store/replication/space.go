@@ -1,6 +1,10 @@
 package replication
 
-import "github.com/kvd-io/kvd/proto/kvdpb"
+import (
+	"cmp"
+
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
 
 // Space is a measurement of the members' free disk space and of the data that may be copied to
 // them. All sizes are in bytes.
@@ -26,7 +30,7 @@ func NewSpace() *Space {
 	return &Space{Disks: map[uint64]Disk{}, Shards: map[uint64]int64{}, Held: map[Copy]int64{}, Stuck: map[Copy]bool{}}
 }
 
-// AddReport records a member's disk and its copies in progress.
+// AddReport records a member's disk and its copies in progress. Fill in Shards first.
 func (s *Space) AddReport(member uint64, report *kvdpb.MemberReport) {
 	disk := Disk{Free: Unlimited, Stored: report.StoreBytes, Quota: report.QuotaBytes, Surplus: max(report.SurplusBytes, 0)}
 	if len(report.Disks) > 0 {
@@ -40,13 +44,18 @@ func (s *Space) AddReport(member uint64, report *kvdpb.MemberReport) {
 			disk.Free = min(disk.Free, -1)
 		}
 	}
-	s.Disks[member] = disk
 	for _, c := range report.Copies {
-		if key := (Copy{Shard: c.Shard, Member: member}); c.Tenant == "" {
-			s.Held[key] += c.DoneBytes
-			s.Stuck[key] = c.Waiting != "" && max(c.TotalBytes, s.Shards[c.Shard])-c.DoneBytes > disk.Free
+		if c.Tenant != "" {
+			continue
 		}
+		// Whatever a copy brings beyond the size of its shard belongs to other shards.
+		key, size := Copy{Shard: c.Shard, Member: member}, cmp.Or(s.Shards[c.Shard], c.TotalBytes)
+		s.Held[key] += min(c.DoneBytes, size)
+		disk.Surplus += max(c.DoneBytes-size, 0)
+		disk.ArrivingSurplus += max(c.TotalBytes-max(c.DoneBytes, size), 0)
+		s.Stuck[key] = c.Waiting != "" && max(c.TotalBytes, size)-c.DoneBytes > disk.Free
 	}
+	s.Disks[member] = disk
 }
 
 // Copy identifies a member's replica of a shard.
@@ -63,7 +72,8 @@ type Disk struct {
 	// Stored, which members cache, it reflects the latest moves.
 	Shards int64
 	// Surplus is the space that the member's replicas use temporarily. It is not part of Free.
-	Surplus int64
+	// ArrivingSurplus is the part of Free that the copies in progress will add to it.
+	Surplus, ArrivingSurplus int64
 	// Total is the size of the file system, and FileSystem its ID. Each is 0 if it is unknown.
 	Total      int64
 	FileSystem uint64

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 	"sync/atomic"
+	"time"
 
 	"github.com/kvd-io/kvd/api"
 	"github.com/kvd-io/kvd/internal/feature"
@@ -93,9 +94,18 @@ func (s *Storage) Sum() api.Storage {
 // LiveBytes returns the stored bytes that are in use.
 func (s *Storage) LiveBytes() int64 { return s.Sum().LiveBytes }
 
-// SurplusBytes estimates the disk space that the local replicas will free automatically.
+// surplusTimeout is a quarter of the time for which the scheduler waits for a report.
+const surplusTimeout = 500 * time.Millisecond
+
+// SurplusBytes estimates the disk space that the local replicas will free automatically. It
+// returns 0 if the replicas' files cannot be listed in time, because a member whose report is late
+// would get no repairs.
 func (s *Storage) SurplusBytes() (bytes int64) {
+	began := time.Now()
 	for _, store := range s.c.Stores() {
+		if time.Since(began) > surplusTimeout {
+			return 0
+		}
 		bytes += store.SurplusBytes()
 	}
 	return max(bytes, 0)
