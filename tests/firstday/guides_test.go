@@ -163,8 +163,10 @@ func topologyGuides(t *testing.T, programs string) {
 				"urls https://10.0.0.1:2380", "urls https://" + p.peerAddress(name),
 				"10.0.0.1:2380", p.peerAddress("m1"), "10.0.0.2:2380", p.peerAddress("m2"), "10.0.0.3:2380", p.peerAddress("m3"),
 			}
-			g.run("/var/lib/kvd")
+			g.run("chown")
 		}
+		g.commands("systemctl stop") // see restorePackagedMembers
+		g.commands("systemctl start")
 		p.serve(t, "", members...)
 		require.Equal(t, "world\n", sh.run(t, "kvctl get hello --print-value-only"))
 		p.awaitNewestLevel(t)

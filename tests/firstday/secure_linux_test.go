@@ -50,6 +50,7 @@ func TestCommandsInTLSGuideWorkUnchanged(t *testing.T) {
 			require.Equal(t, "world\n", g.sh.run(t, asUser("app", i)+"get /app/hello --print-value-only"))
 		}
 		revokeAccess(t, g)
+		restorePackagedMembers(t, g.sh)
 		for _, h := range hosts {
 			h.powerOff()
 		}
@@ -58,6 +59,23 @@ func TestCommandsInTLSGuideWorkUnchanged(t *testing.T) {
 		g.startMembers(strings.Replace(g.commands("cd secure/members"), "exec ", "", 1)) // startMembers defines kvd
 		require.Equal(t, "OK\n", g.run("--context secure"))
 	})
+}
+
+// restorePackagedMembers follows docs/snapshots.md on the hosts of m1, m2 and m4.
+func restorePackagedMembers(t *testing.T, sh *shell) {
+	sh.retry(t, "kvctl put restored yes && kvctl snapshot save store.db")
+	sh.run(t, "kvctl del restored; for i in 1 2 4; do scp store.db root@10.0.0.$i:/var/lib/; done")
+	for _, step := range []string{"systemctl stop", "chown", "systemctl start"} {
+		for _, i := range []string{"1", "2", "4"} {
+			g := openGuide(t, "snapshots.md", sh, []string{
+				"store.db", "/var/lib/store.db", "m3=https://10.0.0.3", "m4=https://10.0.0.4",
+				"--name m1", "--name m" + i, "urls https://10.0.0.1", "urls https://10.0.0." + i,
+			})
+			sh.run(t, "ssh root@10.0.0."+i+" '"+g.commands(step)+"'")
+		}
+	}
+	awaitMembers(t, sh, "m1", "m2", "m4")
+	require.Equal(t, "yes\n", sh.retry(t, "kvctl get restored --print-value-only"))
 }
 
 // asUser returns the beginning of a stock etcdctl command line that connects to the host 10.0.0.i
