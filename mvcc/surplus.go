@@ -4,8 +4,9 @@ import "strings"
 
 // SurplusBytes estimates how much of the store's disk space is only used temporarily: by the values
 // of other shards after a split or a copy, and by the files that a checkpoint retains. It omits a
-// copy that is still arriving. Ordinary garbage counts only above the share at which Pebble rewrites
-// files, unless the store has values of other shards, whose removal frees that garbage too.
+// copy that is still arriving. Ordinary garbage counts only above the share at which Pebble
+// rewrites files, unless the store has values of other shards, whose removal frees that garbage
+// too.
 //
 // Shared files are divided equally among their stores, so the result for one store can be negative.
 // Only the sum over a member's stores is meaningful.

@@ -29,8 +29,8 @@ func (a *account) fullness(received int64) float64 {
 // lastingFullness returns the fullness of a giver, without the data that will leave anyway.
 func (a *account) lastingFullness() float64 { return a.fullnessWith(a.data-a.leaving, 0) }
 
-// fullnessWith returns the fullness for the given amounts of data and of surplus. A disk that is low
-// on space counts as full in any case, because freeing the surplus also needs space.
+// fullnessWith returns the fullness for the given amounts of data and of surplus. A disk that is
+// low on space counts as full in any case, because freeing the surplus also needs space.
 func (a *account) fullnessWith(data, surplus int64) float64 {
 	if data >= a.size || a.size <= 0 {
 		return 1

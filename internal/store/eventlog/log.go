@@ -104,8 +104,8 @@ func (l *Log) Record(e *kvdpb.ClusterEvent) {
 	}
 }
 
-// repeatsFailure reports whether a recent attempt at the same operation failed with the same result,
-// and no attempt has succeeded since.
+// repeatsFailure reports whether a recent attempt at the same operation failed with the same
+// result, and no attempt has succeeded since.
 func (l *Log) repeatsFailure(e *kvdpb.ClusterEvent) bool {
 	if e.Error == "" || e.Running != nil { // a missing shutdown would look like a crash
 		return false
