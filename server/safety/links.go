@@ -84,8 +84,9 @@ func (p *Picture) Impairments() (all []*kvdpb.Problem) {
 		} else if p.fitness[member].GetSlowDisk() {
 			all = append(all, &kvdpb.Problem{
 				Kind: kvdpb.Problem_DISK_SLOW, MemberId: member,
-				What:   fmt.Sprintf("%s has a slow disk; its shards move to members with faster disks", Name(p.View, member)),
-				Advice: "check the disk of that member; the problem clears when writes have been fast for 10 seconds",
+				What: fmt.Sprintf("%s has a slow disk; its shards move to members with faster disks", Name(p.View, member)),
+				Advice: "check the disk of that member; the problem clears when writes have been fast for 10 seconds, " +
+					"or for up to 5 minutes if it keeps returning",
 			})
 		}
 	}

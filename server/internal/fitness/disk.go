@@ -22,6 +22,12 @@ const (
 	// recoveryTime is how long a slow disk must go without a slow sample before it counts as
 	// healthy again.
 	recoveryTime = 10 * time.Second
+	// A disk may be slow only under an owner's load, and ownership would then keep moving between
+	// members. So a slow disk must also go without a streak of slow writes for a probation period.
+	// That period starts at recoveryTime, and doubles up to maxProbation whenever the disk becomes
+	// slow again within relapseTime of its recovery.
+	maxProbation = 5 * time.Minute
+	relapseTime  = 10 * time.Minute
 )
 
 // Disk detects a slow disk from the latency of the raft log. The zero value uses the default
@@ -39,6 +45,9 @@ type Disk struct {
 	lastSlow           time.Time
 	slow, recent       bool
 	outOfInodes        string
+	// The probation period runs from lastStreak. recoveredAt is when the disk last recovered.
+	probation               time.Duration
+	lastStreak, recoveredAt time.Time
 }
 
 // Observe updates the disk's state from s, the cumulative histogram of Raft log write latencies.
@@ -63,16 +72,44 @@ func (d *Disk) Observe(s histogram.Snapshot, now time.Time) {
 	// A slow disk counts as healthy again only after a fast write has reset d.streak, the count of
 	// consecutive slow writes. If the passing of time were enough, shards would return to an idle
 	// member whose disk is still slow.
-	d.slow = d.streak >= slowStreak || d.slow && d.recent
+	switch {
+	case d.streak >= slowStreak:
+		if !d.slow {
+			d.probation = d.nextProbation(now)
+		}
+		d.slow, d.lastStreak = true, d.lastSlow
+	case d.slow && !d.recent && now.Sub(d.lastStreak) >= d.probation:
+		d.slow, d.recoveredAt = false, now
+	}
 }
 
-// State reports whether the disk is slow, and whether it had any slow sample recently. A disk that
-// is out of inodes, or so full that replicas are paused, counts as slow.
+// nextProbation returns the probation period of a disk that becomes slow now.
+func (d *Disk) nextProbation(now time.Time) time.Duration {
+	if d.recoveredAt.IsZero() || now.Sub(d.recoveredAt) >= relapseTime {
+		return recoveryTime
+	}
+	return min(2*d.probation, maxProbation)
+}
+
+// State reports whether the disk is slow, and whether it had any slow sample recently. A full disk
+// counts as slow.
 func (d *Disk) State() (slow, recent bool) {
+	full := d.fullness() != ""
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	full := d.outOfInodes != "" || d.Shortage().PausedDir != ""
 	return d.slow || full, d.recent || full
+}
+
+// fullness returns why the disk accepts no writes, as a phrase that follows the member's name. It
+// returns "" if the disk is not full.
+func (d *Disk) fullness() string {
+	switch {
+	case d.OutOfInodes() != "":
+		return "has no free inodes"
+	case d.Shortage().PausedDir != "":
+		return "has a full disk"
+	}
+	return ""
 }
 
 // SetOutOfInodes records a directory whose disk has no free inodes, or "" if there is none.

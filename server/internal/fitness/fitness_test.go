@@ -2,6 +2,7 @@ package fitness
 
 import (
 	"context"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -55,6 +56,76 @@ func TestDiskCountsAsSlowAfterRepeatedSlowSyncsAndRecoversAfterFastOnes(t *testi
 	d = newTestDisk()
 	d.Election = 5 * time.Second
 	require.False(t, d.samples(10, slow), "the election timeout allows for this disk")
+}
+
+func TestDiskThatIsSlowRepeatedlyTakesLongerToRecover(t *testing.T) {
+	d := newTestDisk()
+	secondsToRecover := func() int {
+		require.True(t, d.samples(slowStreak, slow))
+		seconds := 1
+		for d.samples(2, fast) {
+			seconds++
+		}
+		return seconds
+	}
+	for _, want := range []int{10, 20, 40, 80, 160, 300, 300} {
+		require.Equal(t, want, secondsToRecover())
+		require.False(t, d.samples(120, fast))
+	}
+	require.True(t, d.samples(slowStreak, slow))
+	for range 5 {
+		d.samples(90, fast)
+		d.samples(1, slow)
+		d.samples(30, fast)
+	}
+	require.False(t, d.samples(1, fast), "single slow syncs do not extend the probation")
+	require.False(t, d.samples(1200, fast))
+	require.Equal(t, 10, secondsToRecover(), "after ten minutes without a relapse")
+}
+
+// Whichever of three members owns a shard has a slow disk after 15 seconds.
+func TestOwnershipSettlesIfTheOwnersDiskAlwaysBecomesSlow(t *testing.T) {
+	disks := []*testDisk{newTestDisk(), newTestDisk(), newTestDisk()}
+	owner, since, transfers := 0, 0, 0
+	for second := range 3600 {
+		for i, d := range disks {
+			if i == owner && second-since >= 15 {
+				d.samples(2, slow)
+			} else {
+				d.samples(2, fast)
+			}
+		}
+		healthy := slices.IndexFunc(disks, func(d *testDisk) bool {
+			isSlow, recent := d.State()
+			return !isSlow && !recent
+		})
+		if impaired, _ := disks[owner].State(); impaired && healthy >= 0 {
+			owner, since = healthy, second
+			transfers++
+		}
+	}
+	require.Positive(t, transfers)
+	require.Less(t, transfers, 50, "with a fixed recovery time, there are over 200")
+}
+
+// The target would pass the shard on to a third member, whose first slow sync would send it back.
+func TestOneSlowSyncDoesNotSendAShardToASlowMember(t *testing.T) {
+	target := memberIn(Direct, slowStreak, nil)
+	require.False(t, memberIn(Direct, 1, &target).AcceptsNow(t.Context(), 2))
+	require.True(t, memberIn(Direct, slowStreak, &target).AcceptsNow(t.Context(), 2), "both are slow")
+}
+
+func TestMemberOnProbationKeepsItsShardsFromASlowMember(t *testing.T) {
+	d := newTestDisk()
+	for range 2 {
+		d.samples(slowStreak, slow)
+		d.samples(21, fast)
+	}
+	target := memberIn(Direct, slowStreak, nil)
+	m := memberIn(Direct, 0, &target)
+	m.cfg.Disk = &d.Disk
+	require.True(t, m.Impaired())
+	require.False(t, m.AcceptsNow(t.Context(), 2))
 }
 
 // reporter returns a fake connection that answers the Check RPC as member m does. If m is nil, it

@@ -96,11 +96,9 @@ func (m *Member) Impaired() bool { return m.Impairment() != "" }
 // returns "" if the member is healthy.
 func (m *Member) Impairment() string {
 	slow, _ := m.cfg.Disk.State()
-	switch badLink := m.hasBadLink(); {
-	case m.cfg.Disk.OutOfInodes() != "":
-		return "has no free inodes"
-	case m.cfg.Disk.Shortage().PausedDir != "":
-		return "has a full disk"
+	switch full, badLink := m.cfg.Disk.fullness(), m.hasBadLink(); {
+	case full != "":
+		return full
 	case slow:
 		return "has a slow disk"
 	case badLink && m.cfg.Link() == Relayed:
@@ -152,9 +150,9 @@ func (m *Member) AcceptsNow(ctx context.Context, member uint64) bool {
 
 func (m *Member) accepts(r *kvdpb.FitnessResponse) bool {
 	// A member with a slow disk is normally no target for a handover. Accept it anyway if this
-	// member's disk has had slow syncs too, because this member is then no better as an owner.
+	// member's disk is still slow too, because this member is then no better as an owner.
 	slow, recent := m.cfg.Disk.State()
-	return Stores(r) && !r.NoSequencer && (!r.SlowDisk || slow || recent)
+	return Stores(r) && !r.NoSequencer && (!r.SlowDisk || slow && recent)
 }
 
 // Relieves reports whether member would clearly be a better shard owner than this member, which has
@@ -164,7 +162,7 @@ func (m *Member) Relieves(member uint64) bool {
 	if r.GetSequencerRelayed() && Stores(r) && m.hasBadLink() && m.cfg.Link() == Missing {
 		return true // this member cannot serve at all, so even a target that needs a relay is better
 	}
-	if m.cfg.Disk.OutOfInodes() != "" || m.cfg.Disk.Shortage().PausedDir != "" {
+	if m.cfg.Disk.fullness() != "" {
 		// This member's disk is full, so even a target with a slow disk is better.
 		return Stores(r) && !r.NoSequencer
 	}
