@@ -40,13 +40,19 @@ func (m *Manager) follow() {
 		if compacted > l.Store().CompactRevision() && l.Merge().Frozen == 0 {
 			m.compact(id, l.Replica, compacted)
 		}
-		if to, away := m.away(l, described[id], now); away && m.cfg.Fitness.Accepts(to.Member) {
+		if to, away := m.away(l, described[id], now); away && m.mayHandOver(id, to.Member) {
 			m.handOver(id, l.Replica, to)
 		}
 		if m.mayGo(described[id]) {
 			m.runner.schedulePoll()
 		}
 	}
+}
+
+// mayHandOver reports whether a member is healthy enough to take over a shard. Any member is better
+// than an owner whose replica has diverged. An impaired one passes the shard on, if it can.
+func (m *Manager) mayHandOver(id, to uint64) bool {
+	return m.placement.Corrupt(id, m.cfg.Member) || m.cfg.Fitness.Accepts(to)
 }
 
 // mayGo reports whether a shard that this member owns should have a different owner. If so, the

@@ -48,6 +48,18 @@ func TestOwnershipMovesOffCorruptReplica(t *testing.T) {
 	require.EqualValues(t, 10, home())
 }
 
+// othersImpaired is a Fitness that accepts no other member.
+type othersImpaired struct{ alwaysFit }
+
+func (othersImpaired) Accepts(uint64) bool { return false }
+
+func TestCorruptOwnerDoesNotWaitForAnImpairedMember(t *testing.T) {
+	p := &fakePlacement{corrupt: map[replicaID]bool{{3, 10}: true}}
+	m := assemble(Config{Member: 10, Placement: p, Fitness: othersImpaired{}}, nil)
+	require.False(t, m.mayHandOver(2, 20), "an intact owner waits")
+	require.True(t, m.mayHandOver(3, 20))
+}
+
 // An ownership transfer may run some time after it was decided, so it must check that its target
 // replica has not been removed or replaced in the meantime.
 func TestOwnershipIsNotTransferredToRemovedReplica(t *testing.T) {
