@@ -20,6 +20,8 @@ type cluster struct {
 	Observation
 	nextShard uint64
 	log       []string
+	// impaired is a member that takes over no shards, or 0.
+	impaired uint64
 }
 
 func newCluster(members int, s Settings) *cluster {
@@ -68,7 +70,9 @@ func (c *cluster) carryOut(d Decision) {
 			s.Bytes += c.Shards[i+1].Bytes
 			c.Shards = append(c.Shards[:i+1], c.Shards[i+2:]...)
 		case HandOver:
-			s.Owner, s.Preferred, s.Automatic = d.Member, d.Member, true
+			if s.Preferred, s.Automatic = d.Member, true; d.Member != c.impaired {
+				s.Owner = d.Member
+			}
 		case Move:
 			s.Voters = slices.Clone(s.Voters)
 			s.Voters[slices.Index(s.Voters, d.From)] = d.Member
@@ -229,6 +233,28 @@ func TestShardOwnersAreSpreadOverMembersByLoad(t *testing.T) {
 	for _, d := range c.run(b, time.Hour) {
 		require.NotEqual(t, uint64(5), d.Member)
 	}
+}
+
+func TestImpairedMemberIsNotChosenAsOwnerAgainAndAgain(t *testing.T) {
+	s := defaults
+	s.OwnersFollow, s.SplitByLoad = false, false
+	c, b := newCluster(3, s), New()
+	c.impaired = 2
+	for range 12 {
+		c.add(1, 10, 100)
+	}
+	chosen := slices.DeleteFunc(c.run(b, time.Hour), func(d Decision) bool { return d.Member != c.impaired })
+	require.Len(t, chosen, 1, "%v", c.log)
+	require.GreaterOrEqual(t, c.load(3), 400.0, "the healthy member takes its share")
+
+	c.impaired = 0
+	for _, s := range c.Shards {
+		if s.Automatic {
+			c.carryOut(Decision{Kind: HandOver, Shard: s.ID, Member: s.Preferred})
+		}
+	}
+	c.run(b, time.Hour)
+	require.Equal(t, 400.0, c.load(2), "after its recovery")
 }
 
 // Two read-heavy shards with the same owner are separated, although all members have the same write

@@ -31,6 +31,7 @@ type relief struct {
 	b         *Balancer
 	o         Observation
 	unsettled map[uint64]bool
+	awaited   map[uint64]bool
 	decisions []Decision
 }
 
@@ -55,7 +56,7 @@ func (b *Balancer) relieve(o Observation) (decisions []Decision) {
 	b.bottlenecks, b.sample = nil, max(b.sample-1, 0)
 	for r, members := range overloaded {
 		if len(members) > 0 {
-			p := relief{costs: newCosts(o, resource(r)), b: b, o: o, unsettled: b.unsettled(o)}
+			p := relief{costs: newCosts(o, resource(r)), b: b, o: o, unsettled: b.unsettled(o), awaited: awaitedOwners(o)}
 			p.run(members, earlier)
 			decisions = append(decisions, p.decisions...)
 		}
@@ -183,7 +184,8 @@ func (p *relief) available(s *Shard) bool {
 
 // accepts reports whether a step leaves the receiver clearly better off than the giver is now.
 func (p *relief) accepts(s step) bool {
-	if s.to == nil || s.to == s.from || p.unsettled[s.to.ID] || p.b.placed[s.shard.ID].recentlyLeft(s.to.ID, s.kind, p.o.Now) {
+	if s.to == nil || s.to == s.from || p.unsettled[s.to.ID] || p.awaited[s.to.ID] ||
+		p.b.placed[s.shard.ID].recentlyLeft(s.to.ID, s.kind, p.o.Now) {
 		return false
 	}
 	for r := range resourceCount {

@@ -73,6 +73,21 @@ type spreading struct {
 	own map[uint64][]int
 	// busy holds the members that are too close to overload to receive shards.
 	busy map[uint64]bool
+	// awaited is the result of [awaitedOwners].
+	awaited map[uint64]bool
+}
+
+// awaitedOwners returns the members that the balancer has chosen as a shard's owner, but that do
+// not own it. Such a member may be impaired, for example by a slow disk. It then has no load and
+// looks like the best receiver, so it must not be chosen again until it has taken over.
+func awaitedOwners(o Observation) map[uint64]bool {
+	members := map[uint64]bool{}
+	for _, s := range o.Shards {
+		if s.Automatic && s.Owner != 0 && s.Owner != s.Preferred && slices.Contains(s.Voters, s.Preferred) {
+			members[s.Preferred] = true
+		}
+	}
+	return members
 }
 
 // survey computes each member's load, and lists the shards whose ownership may be moved to even out
@@ -82,7 +97,8 @@ type spreading struct {
 // sequencer. survey then leaves out that member and does not list the shards that it could own.
 // [Balancer.relieve] and [Balancer.gather] place those shards instead, by CPU utilization.
 func (b *Balancer) survey(o Observation) spreading {
-	p := spreading{shards: o.Shards, weights: b.weights, load: map[uint64]float64{}, own: map[uint64][]int{}, busy: map[uint64]bool{}}
+	p := spreading{shards: o.Shards, weights: b.weights, load: map[uint64]float64{}, own: map[uint64][]int{}, busy: map[uint64]bool{},
+		awaited: awaitedOwners(o)}
 	for _, m := range o.Members {
 		if m.Alive && !(o.Settings.OwnersFollow && m.ID == o.Sequencer) {
 			p.load[m.ID], p.busy[m.ID] = 0, m.CPU >= gatherBelow*o.Settings.SpreadCPU
@@ -169,7 +185,7 @@ func (p spreading) best() (Decision, bool) {
 				// Skip transfers that gain too little. Either the current owner's load must be well
 				// above the mean, or the new owner's load must be well below it. The required
 				// distance is evenFrom, a fraction of the mean.
-				if !alive || p.busy[m] || m == from || to+w*(1+weightError) >= p.load[from]*maxReceiverLoad ||
+				if !alive || p.busy[m] || p.awaited[m] || m == from || to+w*(1+weightError) >= p.load[from]*maxReceiverLoad ||
 					(p.load[from] <= p.mean*(1+evenFrom) && to >= p.mean*(1-evenFrom)) {
 					continue
 				}
