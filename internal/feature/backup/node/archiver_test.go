@@ -506,8 +506,11 @@ func TestNewWriterReportsTheLagThatItTookOver(t *testing.T) {
 		}
 		a := New(cfg)
 		go a.Run(t.Context())
-		time.Sleep(30 * time.Second)
-		require.Greater(t, a.Describe().BehindSeconds, int64(600))
+		for range 300 {
+			time.Sleep(100 * time.Millisecond)
+			r := a.Describe()
+			require.Greater(t, r.BehindSeconds, int64(600), "at revision %d", r.Revision)
+		}
 		time.Sleep(2 * time.Minute)
 		require.Zero(t, a.Describe().BehindSeconds)
 	})

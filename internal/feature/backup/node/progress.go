@@ -89,26 +89,34 @@ func (a *Archiver) look() {
 	})
 }
 
+// resumed records the last revision that earlier writers have stored, and takes over their lag.
+func (a *Archiver) resumed(revision int64) {
+	inherited := time.Now().Add(-a.lagSince(a.until(revision)))
+	a.update(func(p *progress) {
+		if p.stored = revision; revision < p.backlog && inherited.Before(p.waiting) {
+			p.waiting = inherited
+		}
+	})
+}
+
 // stored records that log file l was stored, and updates the backup's lag.
 func (a *Archiver) stored(l archive.Log) {
-	now, newest := time.Now(), a.cfg.Newest()
+	now, newest, lag := time.Now(), a.cfg.Newest().Revision, a.lagSince(l.Time)
 	a.update(func(p *progress) {
-		before := cmp.Or(p.waiting, now)
-		// Changes from before the job's start have waited longer than the job has observed. The
-		// first file is stored at once, so only later files show that the job is behind.
-		inherited := l.To < p.backlog && !p.storedAt.IsZero()
+		// Only changes from before the job's start can have waited longer than the job has observed.
+		if l.To >= p.backlog {
+			lag = min(lag, now.Sub(cmp.Or(p.waiting, now)))
+		}
 		p.stored, p.storedAt, p.err, p.waiting = l.To, now, nil, time.Time{}
-		if newest.Revision > l.To {
-			// l.Time is the timestamp of the first unstored revision. It comes from the same clock
-			// as newest.Time, so their difference is the lag.
-			lag := max(newest.Time.Sub(l.Time), 0)
-			if !inherited {
-				lag = min(lag, now.Sub(before))
-			}
+		if newest > l.To {
 			p.waiting = now.Add(-lag)
 		}
 	})
 }
+
+// lagSince returns the lag of a backup whose first unstored revision has the timestamp t. It
+// compares t with the newest revision's timestamp, because both come from the same clock.
+func (a *Archiver) lagSince(t time.Time) time.Duration { return max(a.cfg.Newest().Time.Sub(t), 0) }
 
 func (a *Archiver) based(err error)      { a.update(func(p *progress) { p.base.note(err) }) }
 func (a *Archiver) maintained(err error) { a.update(func(p *progress) { p.maintenance.note(err) }) }

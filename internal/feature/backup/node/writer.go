@@ -110,7 +110,7 @@ func (w *writer) run(ctx context.Context) error {
 		return fmt.Errorf("note the backup's position: %w", err)
 	}
 	w.a.log.Info("writing the continuous backup", zap.Stringer("line", w.line), zap.Int64("from", w.from))
-	w.a.update(func(p *progress) { p.stored = w.upto })
+	w.a.resumed(w.upto)
 	if err := w.mark(ctx, timelines.Writers(w.job.catalog().Markers)); err != nil {
 		return err
 	}
