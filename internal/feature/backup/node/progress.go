@@ -103,7 +103,7 @@ func (a *Archiver) resumed(revision int64) {
 func (a *Archiver) stored(l archive.Log) {
 	now, newest, lag := time.Now(), a.cfg.Newest().Revision, a.lagSince(l.Time)
 	a.update(func(p *progress) {
-		// Only changes from before the job's start can have waited longer than the job has observed.
+		// Only changes from before the job began can have waited longer than it has observed.
 		if l.To >= p.backlog {
 			lag = min(lag, now.Sub(cmp.Or(p.waiting, now)))
 		}
