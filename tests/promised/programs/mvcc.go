@@ -432,6 +432,7 @@ func _[_ any]() {
 	var _ interface {
 		SpanBytes(keyspace.Span) (int64, error)
 	} = new(mvcc.Store)
+	var _ interface{ SurplusBytes() int64 } = new(mvcc.Store)
 	var _ interface {
 		WriteSnapshot(*mvcc.Snapshot, io.Writer, <-chan struct{}) error
 	} = new(mvcc.Store)

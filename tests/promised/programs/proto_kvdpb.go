@@ -4983,6 +4983,7 @@ func _[_ any]() {
 	var _ *[]*kvdpb.ReplicaCopy = &new(kvdpb.MemberReport).Copies
 	var _ *[]uint64 = &new(kvdpb.MemberReport).UncheckedShards
 	var _ *[]string = &new(kvdpb.MemberReport).Bottlenecks
+	var _ *int64 = &new(kvdpb.MemberReport).SurplusBytes
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.MemberReport)
 	var _ interface{ GetAbsences() []*kvdpb.Absence } = new(kvdpb.MemberReport)
 	var _ interface{ GetArchiver() *kvdpb.ArchiverReport } = new(kvdpb.MemberReport)
@@ -5005,6 +5006,7 @@ func _[_ any]() {
 	var _ interface{ GetQuotaBytes() int64 } = new(kvdpb.MemberReport)
 	var _ interface{ GetRoundTrips() []*kvdpb.RoundTrip } = new(kvdpb.MemberReport)
 	var _ interface{ GetStoreBytes() int64 } = new(kvdpb.MemberReport)
+	var _ interface{ GetSurplusBytes() int64 } = new(kvdpb.MemberReport)
 	var _ interface{ GetUncheckedShards() []uint64 } = new(kvdpb.MemberReport)
 	var _ interface{ GetUptimeSeconds() int64 } = new(kvdpb.MemberReport)
 	var _ interface{ GetVersion() string } = new(kvdpb.MemberReport)
@@ -7488,8 +7490,10 @@ func _[_ any]() {
 func _[_ any]() {
 	type _ = kvdpb.ReportRequest
 	var _ *uint32 = &new(kvdpb.ReportRequest).Busiest
+	var _ *bool = &new(kvdpb.ReportRequest).WithSurplus
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.ReportRequest)
 	var _ interface{ GetBusiest() uint32 } = new(kvdpb.ReportRequest)
+	var _ interface{ GetWithSurplus() bool } = new(kvdpb.ReportRequest)
 	var _ interface{ ProtoMessage() } = new(kvdpb.ReportRequest)
 	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.ReportRequest)
 	var _ interface{ Reset() } = new(kvdpb.ReportRequest)

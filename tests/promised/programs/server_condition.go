@@ -61,6 +61,7 @@ func _[_ any]() {
 	var _ *func(uint64) bool = &new(condition.Config).Alive
 	var _ *func(uint64) (grpc.ClientConnInterface, error) = &new(condition.Config).Conn
 	var _ *func() int64 = &new(condition.Config).Size
+	var _ *func() int64 = &new(condition.Config).Surplus
 	var _ *func(context.Context) (float64, error) = &new(condition.Config).HistoryShare
 	var _ *func() []*kvdpb.CertificateLife = &new(condition.Config).Certificates
 	var _ *func() int = &new(condition.Config).Damaged

@@ -52,6 +52,7 @@ func _[_ any]() {
 	var _ *time.Duration = &new(manager.Config).Election
 	var _ **zap.Logger = &new(manager.Config).Logger
 	var _ = &new(manager.Config).Events
+	var _ *func() string = &new(manager.Config).Impairment
 	var _ *shard.Sequencer = &new(manager.Config).Sequencer
 }
 
