@@ -71,10 +71,9 @@ type spreading struct {
 	mean    float64
 	// own lists the movable shards that each member owns, as indexes into shards.
 	own map[uint64][]int
-	// busy holds the members that are too close to overload to receive shards.
+	// busy holds the members that must not receive shards: those that are too close to overload,
+	// and those from [awaitedOwners].
 	busy map[uint64]bool
-	// awaited is the result of [awaitedOwners].
-	awaited map[uint64]bool
 }
 
 // awaitedOwners returns the members that the balancer has chosen as a shard's owner, but that do
@@ -97,11 +96,10 @@ func awaitedOwners(o Observation) map[uint64]bool {
 // sequencer. survey then leaves out that member and does not list the shards that it could own.
 // [Balancer.relieve] and [Balancer.gather] place those shards instead, by CPU utilization.
 func (b *Balancer) survey(o Observation) spreading {
-	p := spreading{shards: o.Shards, weights: b.weights, load: map[uint64]float64{}, own: map[uint64][]int{}, busy: map[uint64]bool{},
-		awaited: awaitedOwners(o)}
+	p := spreading{shards: o.Shards, weights: b.weights, load: map[uint64]float64{}, own: map[uint64][]int{}, busy: awaitedOwners(o)}
 	for _, m := range o.Members {
 		if m.Alive && !(o.Settings.OwnersFollow && m.ID == o.Sequencer) {
-			p.load[m.ID], p.busy[m.ID] = 0, m.CPU >= gatherBelow*o.Settings.SpreadCPU
+			p.load[m.ID], p.busy[m.ID] = 0, p.busy[m.ID] || m.CPU >= gatherBelow*o.Settings.SpreadCPU
 		}
 	}
 	for i, s := range o.Shards {
@@ -185,7 +183,7 @@ func (p spreading) best() (Decision, bool) {
 				// Skip transfers that gain too little. Either the current owner's load must be well
 				// above the mean, or the new owner's load must be well below it. The required
 				// distance is evenFrom, a fraction of the mean.
-				if !alive || p.busy[m] || p.awaited[m] || m == from || to+w*(1+weightError) >= p.load[from]*maxReceiverLoad ||
+				if !alive || p.busy[m] || m == from || to+w*(1+weightError) >= p.load[from]*maxReceiverLoad ||
 					(p.load[from] <= p.mean*(1+evenFrom) && to >= p.mean*(1-evenFrom)) {
 					continue
 				}

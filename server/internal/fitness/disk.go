@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/kvd-io/kvd/internal/base/backoff"
 	"github.com/kvd-io/kvd/internal/base/histogram"
 	"github.com/kvd-io/kvd/internal/base/timeutil"
 )
@@ -45,8 +46,9 @@ type Disk struct {
 	lastSlow           time.Time
 	slow, recent       bool
 	outOfInodes        string
-	// The probation period runs from lastStreak. recoveredAt is when the disk last recovered.
-	probation               time.Duration
+	// relapses counts how often in a row the disk became slow within relapseTime of recoveredAt.
+	// It determines the probation period, which runs from lastStreak.
+	relapses                int
 	lastStreak, recoveredAt time.Time
 }
 
@@ -75,20 +77,21 @@ func (d *Disk) Observe(s histogram.Snapshot, now time.Time) {
 	switch {
 	case d.streak >= slowStreak:
 		if !d.slow {
-			d.probation = d.nextProbation(now)
+			d.countRelapse(now)
 		}
 		d.slow, d.lastStreak = true, d.lastSlow
-	case d.slow && !d.recent && now.Sub(d.lastStreak) >= d.probation:
+	case d.slow && !d.recent && now.Sub(d.lastStreak) >= backoff.Delay(recoveryTime, maxProbation, d.relapses):
 		d.slow, d.recoveredAt = false, now
 	}
 }
 
-// nextProbation returns the probation period of a disk that becomes slow now.
-func (d *Disk) nextProbation(now time.Time) time.Duration {
-	if d.recoveredAt.IsZero() || now.Sub(d.recoveredAt) >= relapseTime {
-		return recoveryTime
+// countRelapse updates d.relapses for a disk that becomes slow now.
+func (d *Disk) countRelapse(now time.Time) {
+	if now.Before(d.recoveredAt.Add(relapseTime)) {
+		d.relapses++
+	} else {
+		d.relapses = 0
 	}
-	return min(2*d.probation, maxProbation)
 }
 
 // State reports whether the disk is slow, and whether it had any slow sample recently. A full disk

@@ -7,8 +7,8 @@
 // sequencer's member, waits until the target is healthy enough ([Member.Accepts]). Both decisions
 // use the target's own health report, so ownership never moves back and forth: a member that would
 // give a shard away does not accept it from a healthy member. If all members are impaired, no shard
-// moves. A disk that is slow repeatedly takes longer to count as healthy each time, so that the
-// members also stop passing shards around if their disks are slow in turn.
+// moves. Shards do keep moving if the members' disks are slow in turn. To make that less frequent,
+// a disk that is slow repeatedly takes longer to count as healthy each time.
 //
 // Correctness never depends on this package. It only chooses among safe owners.
 //

@@ -91,7 +91,7 @@ func (a *Archiver) look() {
 
 // resumed records the last revision that earlier writers have stored, and takes over their lag.
 func (a *Archiver) resumed(revision int64) {
-	inherited := time.Now().Add(-a.lagSince(a.until(revision)))
+	inherited := time.Now().Add(-lagBehind(a.cfg.Newest(), a.until(revision)))
 	a.update(func(p *progress) {
 		if p.stored = revision; revision < p.backlog && inherited.Before(p.waiting) {
 			p.waiting = inherited
@@ -101,22 +101,23 @@ func (a *Archiver) resumed(revision int64) {
 
 // stored records that log file l was stored, and updates the backup's lag.
 func (a *Archiver) stored(l archive.Log) {
-	now, newest, lag := time.Now(), a.cfg.Newest().Revision, a.lagSince(l.Time)
+	now, newest := time.Now(), a.cfg.Newest()
+	lag := lagBehind(newest, l.Time)
 	a.update(func(p *progress) {
 		// Only changes from before the job began can have waited longer than it has observed.
 		if l.To >= p.backlog {
 			lag = min(lag, now.Sub(cmp.Or(p.waiting, now)))
 		}
 		p.stored, p.storedAt, p.err, p.waiting = l.To, now, nil, time.Time{}
-		if newest > l.To {
+		if newest.Revision > l.To {
 			p.waiting = now.Add(-lag)
 		}
 	})
 }
 
-// lagSince returns the lag of a backup whose first unstored revision has the timestamp t. It
+// lagBehind returns the lag of a backup whose first unstored revision has the timestamp t. It
 // compares t with the newest revision's timestamp, because both come from the same clock.
-func (a *Archiver) lagSince(t time.Time) time.Duration { return max(a.cfg.Newest().Time.Sub(t), 0) }
+func lagBehind(newest archive.Moment, t time.Time) time.Duration { return max(newest.Time.Sub(t), 0) }
 
 func (a *Archiver) based(err error)      { a.update(func(p *progress) { p.base.note(err) }) }
 func (a *Archiver) maintained(err error) { a.update(func(p *progress) { p.maintenance.note(err) }) }
