@@ -66,7 +66,6 @@ func askEach(cmd *cobra.Command, global *command.GlobalFlags, complaint string) 
 				return err
 			}
 		}
-		cli.PinFlags(cmd) // needed because etcdctl reads the environment variables again
 		if err := cli.PrepareForEtcdctl(cmd, global); err != nil {
 			return err
 		}

@@ -31,9 +31,6 @@ func Guarded(run func(*cobra.Command, []string), global *command.GlobalFlags) fu
 		if err := PrepareTarget(cmd, global); err != nil {
 			return err
 		}
-		if err := PrepareForEtcdctl(cmd, global); err != nil {
-			return err
-		}
 		run(cmd, args)
 		return nil
 	}
@@ -44,8 +41,10 @@ const clientDebug = "ETCD_CLIENT_DEBUG"
 
 // PrepareForEtcdctl must be called before running an etcdctl command, which exits the process on
 // failure. It makes the explanations that members attach to errors print as soon as they arrive. It
-// also silences the line that etcd's client logs for each retry.
+// also silences the line that etcd's client logs for each retry. Only a command that checks its
+// endpoints itself calls it directly. Other commands call PrepareTarget.
 func PrepareForEtcdctl(cmd *cobra.Command, global *command.GlobalFlags) error {
+	PinFlags(cmd) // needed because etcdctl reads the environment variables again
 	serverAdvice.printImmediately(cmd.ErrOrStderr())
 	if CommandName(cmd) == "alarm disarm" {
 		serverAdvice.disarmsAlarms()
@@ -56,14 +55,17 @@ func PrepareForEtcdctl(cmd *cobra.Command, global *command.GlobalFlags) error {
 	return os.Setenv(clientDebug, "error")
 }
 
-// PrepareTarget points an etcdctl command at the target, and fails if no endpoint is reachable.
+// PrepareTarget points an etcdctl command at the target, calls PrepareForEtcdctl, and fails if no
+// endpoint is reachable.
 func PrepareTarget(cmd *cobra.Command, global *command.GlobalFlags) error {
 	cmd.SilenceUsage = true // later errors are not usage errors
 	config, err := ClientConfig(cmd, global)
 	if err != nil {
 		return err
 	}
-	PinFlags(cmd) // needed because etcdctl reads the environment variables again
+	if err := PrepareForEtcdctl(cmd, global); err != nil {
+		return err
+	}
 	if Relayed(global) {
 		if CommandName(cmd) == "check datascale" {
 			return exitcode.Wrap(cobrautl.ExitError, fmt.Errorf(
