@@ -68,6 +68,7 @@ func (m *Member) open(ctx context.Context, cfg *config.Config, abort context.Can
 	if m.cluster, err = cluster.Open(m.host, opts); err != nil {
 		return err
 	}
+	m.cluster.RecordStart() // before any step that can fail, because a failure records a shutdown
 	hosted, err := newTenants(m.cluster)
 	if err != nil {
 		return err
@@ -85,7 +86,6 @@ func (m *Member) open(ctx context.Context, cfg *config.Config, abort context.Can
 	if err := m.host.Listen(m.cluster.Receiver(), seats.Tunnels); err != nil {
 		return err
 	}
-	m.cluster.RecordStart()
 	m.server.Start()
 	watcher.Add(m.server)
 	m.cluster.Go(watcher.Run)
