@@ -54,7 +54,14 @@ type gate struct {
 	onQuorum []func(lost bool)
 	// lost is true once there has been no leader for leaderlessTicks election timeouts.
 	lost atomic.Bool
-	mu   struct {
+	// checks has the time of the last check for a leader, and the number of consecutive checks that
+	// found none.
+	checks struct {
+		sync.Mutex
+		last       time.Time
+		leaderless int
+	}
+	mu struct {
 		sync.Mutex
 		calls map[*pendingCall]struct{}
 		// cutOff is the reason why this member cannot reach a shard's owner, or nil if it reaches
@@ -189,27 +196,37 @@ func (g *gate) interceptStream(srv any, ss grpc.ServerStream, info *grpc.StreamS
 	return handler(srv, &trackedStream{ServerStream: ss, ctx: ctx})
 }
 
-// run periodically checks whether the cluster has a leader, until ctx is canceled. After
-// leaderlessTicks checks without a leader, it marks quorum as lost and cancels the calls that need
-// a leader.
+// run periodically checks whether the cluster has a leader, until ctx is canceled.
 func (g *gate) run(ctx context.Context, every time.Duration, log *zap.Logger) {
-	missing := 0
 	for range timeutil.EveryAfter(ctx, every) {
-		if g.cluster.SequencerMember() != 0 {
-			if missing = 0; g.setLost(false) {
-				log.Info("the cluster has a leader again")
-			}
-			continue
-		}
-		if missing++; missing < leaderlessTicks {
-			continue
-		}
-		if g.setLost(true) {
-			log.Warn("quorum is lost: this member cannot reach a majority of the members, and serves only requests that need no quorum" +
-				recoveryHint)
-		}
-		g.end()
+		g.checkLeader(0, log)
 	}
+}
+
+// checkLeader checks whether the cluster has a leader, unless the last check is more recent than
+// minAge. After leaderlessTicks checks without a leader, it marks quorum as lost and cancels the
+// calls that need a leader.
+func (g *gate) checkLeader(minAge time.Duration, log *zap.Logger) {
+	g.checks.Lock()
+	defer g.checks.Unlock()
+	if time.Since(g.checks.last) < minAge {
+		return
+	}
+	g.checks.last = time.Now()
+	if g.cluster.SequencerMember() != 0 {
+		if g.checks.leaderless = 0; g.setLost(false) {
+			log.Info("the cluster has a leader again")
+		}
+		return
+	}
+	if g.checks.leaderless++; g.checks.leaderless < leaderlessTicks {
+		return
+	}
+	if g.setLost(true) {
+		log.Warn("quorum is lost: this member cannot reach a majority of the members, and serves only requests that need no quorum" +
+			recoveryHint)
+	}
+	g.end()
 }
 
 // setLost records whether quorum is lost, and reports whether that is a change.

@@ -66,6 +66,7 @@ type Server struct {
 	web        *webCalls
 	// routeQueries counts the requests that asked which member served them.
 	routeQueries atomic.Int64
+	started      atomic.Bool
 	// inner holds the services that the Lock and Election servers call in process.
 	inner      *inner.Services
 	health     *health.Server
@@ -353,6 +354,14 @@ func (s *Server) streamInterceptors() []grpc.StreamServerInterceptor {
 // Alone reports whether this member has lost quorum.
 func (s *Server) Alone() bool { return s.gate.alone() }
 
+// CheckQuorum notices a loss of quorum, and its end, on a server that has not been started yet. The
+// caller repeats it periodically. Start begins its own checks, so CheckQuorum then does nothing.
+func (s *Server) CheckQuorum() {
+	if !s.started.Load() && s.ctx.Err() == nil {
+		s.gate.checkLeader(s.cfg.ElectionTimeout, s.cfg.Logger)
+	}
+}
+
 // StartMetrics serves the metrics ports until Stop. It may be called before Start, while the member
 // is not ready.
 func (s *Server) StartMetrics() error {
@@ -374,6 +383,7 @@ func (s *Server) Start() error {
 	if s.ctx.Err() != nil {
 		return errStopped
 	}
+	s.started.Store(true)
 	s.spawn("watch on leaders", func() error { s.gate.run(s.ctx, s.cfg.ElectionTimeout, s.cfg.Logger); return nil })
 	s.spawn("record of what clients do", func() error { s.Recorder.Run(s.ctx); return nil })
 	if s.watches != nil {

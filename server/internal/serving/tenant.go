@@ -60,10 +60,11 @@ func (c *Server) ApplyLimits() {
 // TenantLoops returns the background loops of a tenant, which run only while it is active.
 func (c *Server) TenantLoops() []func(context.Context) { return c.periodic }
 
-// TenantTick records the progress of a tenant's pending shard operations. It reports whether the
-// tenant needs its background loops even without writes: to merge idle shards, to clear alarms, or
-// to continue a backup.
+// TenantTick records the progress of a tenant's pending shard operations, and a loss of quorum. It
+// reports whether the tenant needs its background loops even without writes: to merge idle shards,
+// to clear alarms, or to continue a backup.
 func (c *Server) TenantTick() (needsLoops bool) {
+	c.API.CheckQuorum() // a tenant member starts its API only for its first client
 	v := c.Placement.View()
 	c.SampleOperations(v)
 	return c.Operations.Balancer().Needed() || v.Map.Len() > 1 || len(v.Alarms) > 0 || c.backups.Enabled()
