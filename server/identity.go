@@ -4,6 +4,8 @@ import (
 	"context"
 	"time"
 
+	"go.uber.org/zap"
+
 	"github.com/kvd-io/kvd/backup/datadir"
 	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/server/config"
@@ -26,6 +28,7 @@ func CheckDataDir(ctx context.Context, cfg *config.Config) error {
 func (m *Member) verifyIdentity(ctx context.Context) error {
 	id, cfg := m.host.Identity, m.host.Config
 	if !id.Unverified {
+		m.warnIfSwapped()
 		return nil
 	}
 	for {
@@ -44,6 +47,19 @@ func (m *Member) verifyIdentity(ctx context.Context) error {
 		case <-ctx.Done():
 			return ctx.Err()
 		}
+	}
+}
+
+// warnIfSwapped warns if --name selects another initial member of the same cluster than the data
+// directory does. It is no error, because members that have swapped their directories can serve.
+func (m *Member) warnIfSwapped() {
+	id, cfg, stored := m.host.Identity, m.host.Config, m.host.Dir.Stamp().Name
+	if id.Birth == nil || stored == cfg.Name {
+		return
+	}
+	if named := id.Birth.Member(cfg.Name); named != nil && named.Id != id.Member {
+		m.cluster.Log.Warn("the data directory belongs to another member of this cluster, and this process runs as that member; check --data-dir",
+			zap.String("data-dir", cfg.DataDir), zap.String("belongs-to", stored), zap.String("name", cfg.Name))
 	}
 }
 
