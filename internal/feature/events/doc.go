@@ -7,8 +7,9 @@
 //   - A scheduler or a shard's owner records its own decisions.
 //   - Each member records its own start, shutdown and loss of quorum.
 //
-// The member sends the event once to the members that it can reach. A member that may have missed
-// events copies them from others. Listing queries all members, so it does not depend on that.
+// The member sends the event to the others, and sends it again to those that it could not reach.
+// After a start, and on becoming the leader, a member also copies events from others. Listing
+// queries all members, so it depends on neither.
 //
 // Each tenant has its own log, which names no other tenant.
 package events

@@ -3,7 +3,6 @@ package events
 import (
 	"context"
 	"slices"
-	"sync"
 	"time"
 
 	"google.golang.org/grpc"
@@ -23,12 +22,6 @@ const (
 	defaultListed = 100
 	// peerTimeout limits a request to one member.
 	peerTimeout = 3 * time.Second
-	// maxShared keeps a message small, because it shares a connection with clients' requests.
-	maxShared = 64
-	// catchUpSources is the number of members from which CatchUp copies events.
-	catchUpSources = 2
-	// catchUpTimeout limits the copy from one member.
-	catchUpTimeout = 10 * time.Second
 )
 
 // Config configures a Node.
@@ -50,8 +43,9 @@ type Config struct {
 // Node connects a member's event log to the other members and to clients.
 type Node struct {
 	kvdpb.UnimplementedEventLogsServer
-	cfg   Config
-	peers poll.Members[kvdpb.EventLogsClient]
+	cfg    Config
+	peers  poll.Members[kvdpb.EventLogsClient]
+	unsent unsent
 }
 
 // New returns a Node. The caller registers it as the peer service EventLogs.
@@ -63,10 +57,11 @@ func New(cfg Config) *Node {
 
 // Feature returns the client API and the background work.
 func (n *Node) Feature() feature.Feature {
-	policy := feature.Policy{Cost: feature.Metered, Memory: feature.HoldsList, Waits: true, Availability: feature.WithoutQuorum}
+	policy := feature.Policy{Cost: feature.Metered, Memory: feature.HoldsList, Waits: true, Availability: feature.OnLearners}
 	f := feature.Feature{Methods: []feature.Method{feature.Unary(kvdpb.EventAdmin_List_FullMethodName, policy, n.list)}, OnQuorum: n.recordQuorum}
+	f.Periodic = []feature.Loop{n.resend}
 	if !n.cfg.Tenant { // the host cluster records lost hosts once for all tenants
-		f.Periodic = []feature.Loop{n.watchMembers}
+		f.Periodic = append(f.Periodic, n.watchMembers)
 	}
 	return f
 }
@@ -138,66 +133,4 @@ func (n *Node) Read(_ context.Context, req *kvdpb.EventListRequest) (*kvdpb.Even
 		return nil, err
 	}
 	return n.cfg.Log.List(req), nil
-}
-
-// Add implements kvdpb.EventLogsServer.
-func (n *Node) Add(_ context.Context, req *kvdpb.EventAddRequest) (*kvdpb.EventAddResponse, error) {
-	if len(req.Events) > eventlog.MaxListed {
-		return nil, status.Errorf(codes.InvalidArgument, "kvd: cannot add more than %d events at once", eventlog.MaxListed)
-	}
-	n.cfg.Log.Merge(req.Events)
-	return &kvdpb.EventAddResponse{}, nil
-}
-
-// Share sends events to the other members. It ignores those that are down or run an older release.
-func (n *Node) Share(events []*kvdpb.ClusterEvent) {
-	ctx, cancel := context.WithTimeout(context.Background(), peerTimeout)
-	defer cancel()
-	var wg sync.WaitGroup
-	for _, m := range n.cfg.View().Members {
-		if m.Id == n.cfg.Member || !n.cfg.Alive(m.Id) {
-			continue
-		}
-		wg.Go(func() {
-			for batch := range slices.Chunk(events, maxShared) {
-				if _, err := kvdpb.NewEventLogsClient(n.cfg.Calls(m.Id)).Add(ctx, &kvdpb.EventAddRequest{Events: batch}); err != nil {
-					return
-				}
-			}
-		})
-	}
-	wg.Wait()
-}
-
-// CatchUp copies the events that this member has missed, so that they outlive the members that
-// recorded them.
-func (n *Node) CatchUp(ctx context.Context) {
-	copied := 0
-	for _, m := range n.others() {
-		if copied < catchUpSources && n.cfg.Alive(m.Id) && n.copyFrom(ctx, m.Id) {
-			copied++
-		}
-	}
-}
-
-// copyFrom reads a member's log in small pages, so that a start opens no further connections.
-func (n *Node) copyFrom(ctx context.Context, member uint64) (complete bool) {
-	ctx, cancel := context.WithTimeout(ctx, catchUpTimeout)
-	defer cancel()
-	for until := int64(0); ; {
-		page, err := kvdpb.NewEventLogsClient(n.cfg.Calls(member)).Read(ctx, &kvdpb.EventListRequest{Limit: maxShared, UntilUnixMicros: until})
-		if err != nil {
-			return false
-		}
-		n.cfg.Log.Merge(page.Events)
-		if !page.More || len(page.Events) == 0 {
-			return true
-		}
-		// Pages overlap, because events of different members can have the same time.
-		oldest := page.Events[len(page.Events)-1].UnixMicros
-		if oldest == until {
-			return false
-		}
-		until = oldest
-	}
 }
