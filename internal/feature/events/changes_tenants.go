@@ -6,6 +6,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/kvd-io/kvd/internal/store/eventlog"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -25,22 +26,19 @@ func (d *diff) tenants() {
 		delete(before, t.Number)
 	}
 	for _, number := range slices.Sorted(maps.Keys(before)) {
-		d.add(kvdpb.ClusterEvent_TENANT, "tenant %s was purged", before[number].Name)
+		d.add(kvdpb.ClusterEvent_TENANT, "%s was purged", eventlog.Tenant(before[number]))
 	}
 }
 
 func (d *diff) tenant(old, t *kvdpb.Tenant) {
 	add := func(what string) *kvdpb.ClusterEvent {
-		return d.add(kvdpb.ClusterEvent_TENANT, "tenant %s %s", t.Name, what)
+		return d.add(kvdpb.ClusterEvent_TENANT, "%s %s", eventlog.Tenant(t), what)
+	}
+	if what := stateChange(old, t); what != "" {
+		d.add(kvdpb.ClusterEvent_TENANT, "tenant %s (number %d) %s", t.Name, t.Number, what)
 	}
 	if old == nil {
-		add("was created")
 		return
-	}
-	if old.State != t.State && t.State == kvdpb.Tenant_DELETED {
-		add("was deleted")
-	} else if old.State != t.State && t.State == kvdpb.Tenant_SERVING {
-		add("was restored")
 	}
 	if old.Name != t.Name {
 		add("was renamed from " + old.Name)
@@ -63,4 +61,22 @@ func (d *diff) tenant(old, t *kvdpb.Tenant) {
 			add("has left " + d.name(seat.Host)).MemberId = seat.Host
 		}
 	}
+}
+
+// stateChange describes how a tenant has reached its state, or returns "" if that has not changed.
+// old is nil for a new tenant.
+func stateChange(old, t *kvdpb.Tenant) string {
+	switch {
+	case old != nil && old.State == t.State:
+		return ""
+	case t.State == kvdpb.Tenant_RESTORING:
+		return "is being restored"
+	case old == nil:
+		return "was created"
+	case t.State == kvdpb.Tenant_DELETED:
+		return "was deleted"
+	case old.State == kvdpb.Tenant_DELETED:
+		return "was undeleted"
+	}
+	return "was restored"
 }

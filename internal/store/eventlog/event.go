@@ -4,7 +4,9 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
+	"strings"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -40,7 +42,8 @@ func matches(e *kvdpb.ClusterEvent, req *kvdpb.EventListRequest) bool {
 func Decision(what, reason string, err error, shards ...uint64) *kvdpb.ClusterEvent {
 	e := &kvdpb.ClusterEvent{Kind: kvdpb.ClusterEvent_SCHEDULER, Message: what, Reason: reason, Shards: shards, Result: kvdpb.ClusterEvent_STARTED}
 	if err != nil {
-		e.Result, e.Error, e.Warning = kvdpb.ClusterEvent_FAILED, status.Convert(err).Message(), true
+		e.Result, e.Warning = kvdpb.ClusterEvent_FAILED, true
+		e.Error = strings.ReplaceAll(status.Convert(err).Message(), "\n", "; ") // errors.Join uses several lines
 	}
 	code := status.Code(err)
 	if errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled) || code == codes.DeadlineExceeded || code == codes.Canceled {
@@ -56,4 +59,16 @@ func Finished(what, reason string, err error, shards ...uint64) *kvdpb.ClusterEv
 		e.Result = kvdpb.ClusterEvent_DONE
 	}
 	return e
+}
+
+// Tenant names a tenant in the text of an event. Only serving tenants have unique names, so the
+// others also get their number.
+func Tenant(t *kvdpb.Tenant) string {
+	switch t.State {
+	case kvdpb.Tenant_DELETED:
+		return fmt.Sprintf("the deleted tenant %s (number %d)", t.Name, t.Number)
+	case kvdpb.Tenant_RESTORING:
+		return fmt.Sprintf("the unfinished restore of tenant %s (number %d)", t.Name, t.Number)
+	}
+	return "tenant " + t.Name
 }

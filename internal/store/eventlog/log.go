@@ -166,7 +166,13 @@ func (l *Log) surplus(class []*kvdpb.ClusterEvent, added *kvdpb.ClusterEvent) in
 	}
 	switch last := len(class) - 1; {
 	case len(repeats) > maxRepeats:
-		return repeats[1] // the first one shows when the series began
+		// The first event shows when the series began, and a new error when its cause changed.
+		for i := 1; i < maxRepeats/2; i++ {
+			if class[repeats[i]].Error == class[repeats[i-1]].Error {
+				return repeats[i]
+			}
+		}
+		return repeats[1]
 	case len(class) <= l.cfg.Keep:
 		return -1
 	case class[last].UnixMicros > time.Now().Add(maxClockError).UnixMicro():

@@ -191,3 +191,34 @@ func TestNewMemberReplacesALeftoverFile(t *testing.T) {
 		require.Equal(t, []string{"new cluster"}, messages(Open(cfg).all()))
 	})
 }
+
+func TestRestartLoopKeepsTheErrorThatBeganIt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cfg := testConfig(t)
+		cfg.Keep = 1000
+		l := Open(cfg)
+		shutDown := func(cause string) {
+			l.Record(&kvdpb.ClusterEvent{Message: "m1 is shutting down", Running: new(false), Error: cause})
+		}
+		shutDown("")
+		shutDown("disk error")
+		for range 2 * maxRepeats {
+			shutDown("port in use")
+		}
+		require.Len(t, l.all(), maxRepeats)
+		require.Equal(t, "disk error", l.all()[1].Error)
+
+		for i := range 2 * maxRepeats {
+			shutDown(fmt.Sprint("error ", i))
+		}
+		shutDown("last")
+		shutDown("last")
+		require.Len(t, l.all(), maxRepeats, "errors that keep changing cannot fill the log")
+		require.Equal(t, l.last, l.all()[maxRepeats-1].UnixMicros, "the newest event is always kept")
+		require.NoError(t, l.Close(t.Context()))
+	})
+}
+
+func TestJoinedErrorsStayOnOneLine(t *testing.T) {
+	require.Equal(t, "a; b", Decision("split", "large", errors.Join(errors.New("a"), errors.New("b"))).Error)
+}

@@ -62,7 +62,7 @@ func (s *scheduler) run(ctx context.Context) {
 func (s *scheduler) step(ctx context.Context, v *clusterstate.View) bool {
 	purge := func(t *kvdpb.Tenant, message, reason string) bool {
 		if err := s.propose(ctx, drop(t), message, zap.String("tenant", t.Name), zap.Uint32("number", t.Number)); mayCommit(err) {
-			s.cfg.Events.Record(eventlog.Finished("purge tenant "+t.Name, reason, err))
+			s.cfg.Events.Record(eventlog.Finished("purge "+eventlog.Tenant(t), reason, err))
 		}
 		return true
 	}
@@ -103,9 +103,9 @@ func (s *scheduler) describeMoves(old, next *kvdpb.Tenant) string {
 	var steps []string
 	for i, seat := range next.Seats {
 		if host := s.cfg.Events.Name(seat.Host); i >= len(old.Seats) {
-			steps = append(steps, "add tenant "+next.Name+" to "+host)
+			steps = append(steps, "add "+eventlog.Tenant(next)+" to "+host)
 		} else if seat.State != old.Seats[i].State {
-			steps = append(steps, "remove tenant "+next.Name+" from "+host)
+			steps = append(steps, "remove "+eventlog.Tenant(next)+" from "+host)
 		}
 	}
 	return strings.Join(steps, ", and ")
