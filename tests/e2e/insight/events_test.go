@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -35,6 +36,31 @@ func (o *fixture) awaitEvents(t *testing.T, m *cluster.Member, flags string, pat
 		return err
 	})
 	return out
+}
+
+// awaitSavedEvent waits until a member's own copy of the host cluster's events contains the text.
+func awaitSavedEvent(t *testing.T, m *cluster.Member, text string) {
+	t.Helper()
+	awaitInFiles(t, filepath.Join(m.DataDir, datadir.EventsName), text)
+}
+
+// awaitSavedTenantEvent does the same for the events of any tenant.
+func awaitSavedTenantEvent(t *testing.T, m *cluster.Member, text string) {
+	t.Helper()
+	awaitInFiles(t, filepath.Join(m.DataDir, datadir.TenantsName, "*", datadir.EventsName), text)
+}
+
+func awaitInFiles(t *testing.T, glob, text string) {
+	t.Helper()
+	testcluster.Eventually(t, func(context.Context) error {
+		files, _ := filepath.Glob(glob)
+		for _, file := range files {
+			if saved, _ := os.ReadFile(file); strings.Contains(string(saved), text) {
+				return nil
+			}
+		}
+		return fmt.Errorf("%s does not contain %q", glob, text)
+	})
 }
 
 func TestEventsSurviveLostQuorumAndRestart(t *testing.T) {
@@ -83,15 +109,7 @@ func TestMissedEventsSurviveAForcedRecovery(t *testing.T) {
 		return err
 	})
 	require.NoError(t, survivor.Start())
-	testcluster.Eventually(t, func(context.Context) error {
-		files, _ := filepath.Glob(filepath.Join(survivor.DataDir, datadir.TenantsName, "*", datadir.EventsName))
-		for _, file := range files {
-			if saved, _ := os.ReadFile(file); strings.Contains(string(saved), "max-changes") {
-				return nil
-			}
-		}
-		return errors.New("the tenant's member has not copied the event")
-	})
+	awaitSavedTenantEvent(t, survivor, "max-changes")
 	for _, m := range o.Members {
 		require.NoError(t, m.Kill())
 	}
@@ -109,14 +127,90 @@ func TestEventsExplainDecisionsAndSeparateTenants(t *testing.T) {
 	require.NoError(t, err)
 	joined.SetArgs("--join=" + first.PeerURL)
 	require.NoError(t, joined.Start())
-	host := o.awaitEvents(t, first, "", "tenant team-a was created", "m2 was promoted",
+	host := o.awaitEvents(t, first, "", `tenant team-a \(number \d+\) was created`, "m2 was promoted",
 		`add a replica of shard 2 on m2: the .* \(started\)`, "the replica of shard 2 on m2 is complete",
 		`add tenant team-a to m2: the .* \(started\)`, "tenant team-a has a new member on m2")
 	require.NotContains(t, host, "private")
-	require.NotContains(t, o.awaitEvents(t, first, "--tenant=team-a", `begins at "private"`), "team-a was created")
+	require.NotContains(t, o.awaitEvents(t, first, "--tenant=team-a", `begins at "private"`), "was created")
 
 	testcluster.EnableAuth(t, o.cli, "root", testcluster.User{Name: "reader", Password: "reader", Role: "reader"})
 	_, err = kvdpb.NewEventAdminClient(o.connectAs(t, "reader").ActiveConnection()).List(testcluster.Context(t), &kvdpb.EventListRequest{})
 	require.Equal(t, codes.PermissionDenied, status.Code(err))
 	o.awaitEvents(t, first, "--user=root:root", "authentication was enabled")
+}
+
+func TestFailedStartDoesNotHideACrash(t *testing.T) {
+	o := start(t, cluster.Options{Members: 1})
+	m := o.Members[0]
+	awaitSavedEvent(t, m, "m1 is ready")
+	require.NoError(t, m.Kill())
+	taken, err := net.Listen("tcp", strings.TrimPrefix(m.ClientURL, "http://"))
+	require.NoError(t, err)
+	require.NoError(t, m.Start())
+	testcluster.Eventually(t, func(context.Context) error {
+		if m.Running() {
+			return errors.New("m1 is running without its client port")
+		}
+		return nil
+	})
+	require.NoError(t, taken.Close())
+	require.NoError(t, m.Start())
+	o.awaitEvents(t, m, "--warnings", "(?s)without a recorded shutdown.*address already in use")
+}
+
+func TestTenantWithoutClientsRecordsItsLostQuorum(t *testing.T) {
+	o := start(t, cluster.Options{Members: 3})
+	o.run(t, "tenant", "create", "quiet")
+	survivor := o.Members[2]
+	require.NoError(t, survivor.Restart(testcluster.Context(t)))
+	testcluster.Eventually(t, func(ctx context.Context) error {
+		_, err := o.Members[0].Kvctl(ctx, o.kvctl, "status")
+		return err
+	})
+	require.NoError(t, errors.Join(o.Members[0].Kill(), o.Members[1].Kill()))
+	// Listing the events would make this test a client of the tenant.
+	awaitSavedTenantEvent(t, survivor, "m3 has lost quorum")
+	require.NoError(t, o.Members[0].Start())
+	awaitSavedTenantEvent(t, survivor, "m3 has quorum again")
+}
+
+func TestLearnerListsEventsAndGetsThoseItMissed(t *testing.T) {
+	o := start(t, cluster.Options{Members: 1})
+	first := o.Members[0]
+	learner, err := o.Add(first)
+	require.NoError(t, err)
+	_, err = o.cli.MemberAddAsLearner(testcluster.Context(t), []string{learner.PeerURL})
+	require.NoError(t, err)
+	require.NoError(t, learner.Start())
+	o.awaitEvents(t, learner, "", "was added as a learner", "m2 is ready")
+
+	require.NoError(t, learner.Pause())
+	o.awaitEvents(t, first, "", "m2 is unreachable")
+	require.NoError(t, learner.Resume())
+	awaitSavedEvent(t, learner, "m2 is unreachable")
+}
+
+func TestEventsTellAReplacedTenantFromItsSuccessor(t *testing.T) {
+	o := start(t, cluster.Options{Members: 1})
+	snapshot := filepath.Join(t.TempDir(), "app.db")
+	o.run(t, "tenant", "create", "app")
+	o.run(t, "tenant", "delete", "app")
+	o.run(t, "tenant", "undelete", "app")
+	o.run(t, "--tenant=app", "snapshot", "save", snapshot)
+	o.run(t, "tenant", "restore", "app", snapshot)
+	o.run(t, "tenant", "purge", "app")
+	o.awaitEvents(t, o.Members[0], "--kind=tenant", `tenant app \(number 1\) was undeleted`, `tenant app \(number 2\) is being restored`,
+		`tenant app \(number 2\) was restored`, `the deleted tenant app \(number 1\) was purged`)
+}
+
+func TestMemberWarnsAboutTheDataDirectoryOfAnotherMember(t *testing.T) {
+	const warning = "the data directory belongs to another member"
+	o := start(t, cluster.Options{Members: 3})
+	m2, m3 := o.Members[1], o.Members[2]
+	require.NoError(t, m2.Restart(testcluster.Context(t)))
+	require.NoError(t, errors.Join(m2.Stop(testcluster.Context(t)), m3.Stop(testcluster.Context(t))))
+	require.NotContains(t, m2.Log(), warning)
+	m2.DataDir = m3.DataDir
+	require.NoError(t, m2.Start())
+	require.NoError(t, m2.WaitLog(testcluster.Context(t), warning))
 }
