@@ -358,7 +358,8 @@ func (s *Server) Alone() bool { return s.gate.alone() }
 // caller repeats it periodically. Start begins its own checks, so CheckQuorum then does nothing.
 func (s *Server) CheckQuorum() {
 	if !s.started.Load() && s.ctx.Err() == nil {
-		s.gate.checkLeader(s.cfg.ElectionTimeout, s.cfg.Logger)
+		// The margin lets every call count if they arrive once per election timeout.
+		s.gate.checkLeader(s.cfg.ElectionTimeout*9/10, s.cfg.Logger)
 	}
 }
 

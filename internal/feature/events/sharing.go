@@ -88,6 +88,12 @@ func (n *Node) send(ctx context.Context, member uint64, events []*kvdpb.ClusterE
 
 // resend sends this member's events to the members that have missed them, once they are connected.
 func (n *Node) resend(ctx context.Context) {
+	if !n.cfg.Tenant { // a tenant's loop restarts after every idle period
+		// It is unknown which events of earlier runs have arrived, such as those of a failed start.
+		for _, m := range n.others() {
+			n.unsent.add(m.Id, 1)
+		}
+	}
 	for range timeutil.EveryAfter(ctx, n.cfg.Election) {
 		for member, since := range n.unsent.take() {
 			switch {

@@ -140,7 +140,7 @@ func TestEventsExplainDecisionsAndSeparateTenants(t *testing.T) {
 }
 
 func TestFailedStartDoesNotHideACrash(t *testing.T) {
-	o := start(t, cluster.Options{Members: 1})
+	o := start(t, cluster.Options{Members: 3})
 	m := o.Members[0]
 	awaitSavedEvent(t, m, "m1 is ready")
 	require.NoError(t, m.Kill())
@@ -156,6 +156,7 @@ func TestFailedStartDoesNotHideACrash(t *testing.T) {
 	require.NoError(t, taken.Close())
 	require.NoError(t, m.Start())
 	o.awaitEvents(t, m, "--warnings", "(?s)without a recorded shutdown.*address already in use")
+	awaitSavedEvent(t, o.Members[1], "without a recorded shutdown")
 }
 
 func TestTenantWithoutClientsRecordsItsLostQuorum(t *testing.T) {
