@@ -312,11 +312,10 @@ test-promised: build $(TOOLS)/buf
 test-roll: build released-newest
 	$(UPGRADE_ENV) go test -count=1 -timeout 10m ./tests/upgrade -run '^TestRoll$$/^$(NEWEST)$$|^TestStored$$'
 
-# Everything else that needs builds of releases. A release takes about a minute, so the time limit grows with their number.
-ROLLS_TIMEOUT = $$((20 + 2 * $(words $(RELEASES))))m
+# Everything else that needs builds of releases.
 test-rolls: build $(RELEASES:%=.tools/released/%/kvd)
-	$(UPGRADE_ENV) go test -count=1 -timeout $(ROLLS_TIMEOUT) ./tests/promised -run '^TestReleased$$/^builds$$/$(call any_of,$(RELEASES))'
-	$(UPGRADE_ENV) go test -count=1 -timeout $(ROLLS_TIMEOUT) ./tests/upgrade \
+	$(UPGRADE_ENV) go test -count=1 -timeout 15m ./tests/promised -run '^TestReleased$$/^builds$$/$(call any_of,$(RELEASES))'
+	$(UPGRADE_ENV) go test -count=1 -timeout 40m ./tests/upgrade \
 	  -skip '^TestRoll$$/$(call any_of,$(NEWEST) $(filter-out $(RELEASES),$(ALL_RELEASES)))|^TestStored$$'
 
 # A release from before tenants existed. Some rounds of the operator test start from it.
