@@ -367,6 +367,7 @@ func _[_ any]() {
 		Busiest(int) ([]*kvdpb.PrefixTraffic, []*kvdpb.ClientTraffic)
 	} = new(api.Server)
 	var _ = api.Server.Busiest
+	var _ interface{ CheckQuorum() } = new(api.Server)
 	var _ = api.Server.Count
 	var _ interface {
 		HeatReport(*kvdpb.HeatReportRequest) *kvdpb.HeatReport
