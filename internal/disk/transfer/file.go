@@ -13,9 +13,9 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// syncBytes is how much of a file is written between syncs. One large sync would delay the syncs of
-// the Raft log.
-const syncBytes = 8 << 20
+// syncBytes is how much of a file is written between syncs. A sync of the Raft log can wait for the
+// syncs of up to maxSteps files, and the member's shards accept no writes during that time.
+const syncBytes = maxPieceBytes
 
 // file is an offered file on the receiver.
 type file struct {

@@ -174,3 +174,40 @@ func TestCopyFollowsTheRateLimit(t *testing.T) {
 		require.InDelta(t, 10, time.Since(began).Seconds(), 1)
 	})
 }
+
+// unsyncedFS records the most bytes that were written between two syncs. It serves one file.
+type unsyncedFS struct {
+	vfs.FS
+	now, most int
+}
+
+type unsyncedFile struct {
+	vfs.File
+	fs *unsyncedFS
+}
+
+func (u *unsyncedFS) OpenReadWrite(name string, category vfs.DiskWriteCategory, opts ...vfs.OpenOption) (vfs.File, error) {
+	f, err := u.FS.OpenReadWrite(name, category, opts...)
+	return unsyncedFile{f, u}, err
+}
+
+func (f unsyncedFile) WriteAt(p []byte, offset int64) (int, error) {
+	f.fs.now += len(p)
+	f.fs.most = max(f.fs.most, f.fs.now)
+	return f.File.WriteAt(p, offset)
+}
+
+func (f unsyncedFile) SyncData() error {
+	f.fs.now = 0
+	return f.File.SyncData()
+}
+
+func TestCopyKeepsLittleUnsyncedData(t *testing.T) {
+	const size = 12 << 20
+	f, disk := newFixture(t, make([]byte, size)), &unsyncedFS{FS: vfs.Default}
+	f.spare.Store(size)
+	f.to.FS = disk
+	require.NoError(t, f.fetch(nil))
+	require.Positive(t, disk.most)
+	require.Less(t, disk.most, 2*maxPieceBytes)
+}
