@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	sm "github.com/lni/dragonboat/v4/statemachine"
@@ -64,6 +65,10 @@ type machine struct {
 	entries []Entry
 	// exclusive keeps Apply from overlapping a Sync that Dragonboat has not called.
 	exclusive sync.Mutex
+	// installed is the index of the newest copy that has replaced the state.
+	installed atomic.Uint64
+	// synced is the index that the last Sync has made durable.
+	synced atomic.Uint64
 }
 
 var _ sm.IOnDiskStateMachine = (*machine)(nil)
@@ -259,7 +264,10 @@ func (m *machine) restore(r io.Reader, stop <-chan struct{}) error {
 		return err
 	}
 	if ref, ok := decodeReference(head); ok && m.r.store != nil {
-		return errors.Join(m.r.store.Install(ref.index), skipSnapshot(r))
+		if err = m.r.store.Install(ref.index); err == nil {
+			m.installed.Store(ref.index)
+		}
+		return errors.Join(err, skipSnapshot(r))
 	}
 	return m.sm.RecoverFromSnapshot(io.MultiReader(bytes.NewReader(head), r), stop)
 }

@@ -27,13 +27,14 @@ type BackgroundSyncer interface {
 }
 
 // defersSync reports whether Dragonboat's call of Sync can be skipped. That is not so if the newest
-// snapshot came from another member, because Dragonboat discards its data after the call.
+// snapshot came from another member and is not yet synced, because Dragonboat discards its data
+// after the call.
 func (m *machine) defersSync() bool {
 	if _, ok := m.sm.(BackgroundSyncer); !ok {
 		return false
 	}
 	newest, err := m.r.host.logs.Load().GetSnapshot(m.r.shard, m.r.id)
-	return err == nil && (newest.Dummy || raftpb.IsEmptySnapshot(newest))
+	return err == nil && (newest.Dummy || raftpb.IsEmptySnapshot(newest) || newest.OnDiskIndex <= m.synced.Load())
 }
 
 func (m *machine) Sync() error {
@@ -68,9 +69,13 @@ func (m *machine) syncExclusively() error {
 	if m.r.broken.Load() {
 		return nil
 	}
-	if err := m.sm.Sync(); errors.Is(err, ErrBroken) {
+	index := max(m.r.applied.Load(), m.installed.Load())
+	switch err := m.sm.Sync(); {
+	case err == nil:
+		m.synced.Store(index)
+	case errors.Is(err, ErrBroken):
 		m.r.markBroken("sync", err)
-	} else if err != nil {
+	default:
 		return m.fail("sync", err)
 	}
 	return nil

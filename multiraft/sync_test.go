@@ -78,10 +78,17 @@ func TestSyncDecidesAfterAFailedBackgroundSync(t *testing.T) {
 
 func TestSyncAfterAReceivedSnapshotIsNotDeferred(t *testing.T) {
 	m := &backgroundDisk{}
-	_, r := m.start(t)
+	c, r := m.start(t)
+	require.NoError(t, r.host.logs.Load().SaveSnapshots(snapshotRecord(r)))
+	for range 2 {
+		require.NoError(t, r.machine.Load().Sync())
+		require.EqualValues(t, 1, m.syncs.Load(), "one sync covers the snapshot")
+	}
+
+	c.propose(1, "second")
 	require.NoError(t, r.host.logs.Load().SaveSnapshots(snapshotRecord(r)))
 	require.NoError(t, r.machine.Load().Sync())
-	require.EqualValues(t, 1, m.syncs.Load())
+	require.EqualValues(t, 2, m.syncs.Load())
 }
 
 func TestSnapshotThatAReceivedOneHasOvertakenIsRejected(t *testing.T) {
@@ -120,5 +127,6 @@ func TestRestartReplaysTheLogAfterAnUnrecordedSnapshot(t *testing.T) {
 
 // snapshotRecord returns the record of a snapshot with data, at the replica's applied index.
 func snapshotRecord(r *replica) []raftpb.Update {
-	return []raftpb.Update{{ShardID: r.shard, ReplicaID: r.id, Snapshot: raftpb.Snapshot{Index: r.applied.Load(), Term: 1}}}
+	applied := r.applied.Load()
+	return []raftpb.Update{{ShardID: r.shard, ReplicaID: r.id, Snapshot: raftpb.Snapshot{Index: applied, OnDiskIndex: applied, Term: 1}}}
 }
