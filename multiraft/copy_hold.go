@@ -50,6 +50,8 @@ type hold struct {
 	// floor is the last entry that the receiver does not need.
 	floor     uint64
 	delivered bool
+	// completing is set while the sender completes the checkpoint. The receiver has no offer yet.
+	completing bool
 	// installing is set if the receiver may acknowledge entries long before it can apply them.
 	installing bool
 	// target is the leader's applied index at the previous check.
@@ -187,7 +189,7 @@ func (o *hold) check(now time.Time, applied uint64, disks []transfer.Disk) error
 			o.heardAt, o.advancedAt = now, now
 		}
 	}
-	if now.Sub(o.heardAt) > silenceTimeout {
+	if !o.completing && now.Sub(o.heardAt) > silenceTimeout {
 		return errReceiverGone
 	}
 	return nil

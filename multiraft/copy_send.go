@@ -29,9 +29,11 @@ const (
 	maxCopyRetry   = 15 * time.Second
 	// maxBackingOff leaves half of Dragonboat's 64 snapshot connections to the copies that can run.
 	maxBackingOff = 32
+	// maxFailedCheckpoints is how many checkpoints in a row may fail before writes pause for one.
+	maxFailedCheckpoints = 3
 )
 
-// beginCopy holds the log from the applied index on, and takes a checkpoint if the state can be
+// beginCopy holds the log from the applied index on, and begins a checkpoint if the state can be
 // sent as files. No entry may be applied during the call.
 func (r *replica) beginCopy() *hold {
 	h := r.host
@@ -45,13 +47,44 @@ func (r *replica) beginCopy() *hold {
 		}
 	})
 	if r.store != nil && h.copiesFiles() {
-		if o.checkpoint = r.store.Checkpoint(); o.checkpoint != nil {
+		if o.checkpoint = r.beginCheckpoint(o.ctx); o.checkpoint != nil {
 			o.id = rand.Uint64() | 1
 		}
 	}
 	o.disks, o.heardAt = h.cfg.Disks(), time.Now()
 	r.holds.add(o)
 	return o
+}
+
+// beginCheckpoint returns nil if the state must be sent as a stream. Normally, the checkpoint is
+// completed later, while entries are applied. If that keeps failing, it is completed here, where no
+// write can overtake it.
+func (r *replica) beginCheckpoint(ctx context.Context) *transfer.Checkpoint {
+	cp := r.store.Checkpoint()
+	if cp == nil || r.failedCheckpoints.Load() < maxFailedCheckpoints {
+		return cp
+	}
+	r.failedCheckpoints.Store(0)
+	if err := cp.Complete(ctx); err != nil {
+		cp.Close()
+		r.host.log.Warn("could not take a checkpoint; sending the replica as rows", zap.Uint64("shard", r.shard), zap.Error(err))
+		return nil
+	}
+	cp.Complete = func(context.Context) error { return nil }
+	return cp
+}
+
+// completeCheckpoint completes a hold's checkpoint, and counts its failures.
+func (r *replica) completeCheckpoint(o *hold) error {
+	r.holds.update(o, func() error { o.completing = true; return nil })
+	err := o.checkpoint.Complete(o.ctx)
+	r.holds.update(o, func() error { o.completing, o.heardAt = false, time.Now(); return nil })
+	if err == nil {
+		r.failedCheckpoints.Store(0)
+	} else if o.ctx.Err() == nil {
+		r.failedCheckpoints.Add(1)
+	}
+	return err
 }
 
 func (h *Host) copiesFiles() bool { return h.cfg.Level != nil && h.cfg.Level() >= version.Level7 }
@@ -94,12 +127,18 @@ func (c *copier) send(member uint64, ref reference, chunks []raftpb.Chunk) {
 		zap.String("member", fmt.Sprintf("%016x", member)), zap.Error(err))
 	defer c.backingOff.Add(-1)
 	if c.backingOff.Add(1) <= maxBackingOff {
-		timeutil.Sleep(r.ctx, backoff.Delay(firstCopyRetry, maxCopyRetry, int(r.failedCopies.Add(1))))
+		// With a fixed delay, the pause for a checkpoint could always go to the same receiver.
+		delay := backoff.Delay(firstCopyRetry, maxCopyRetry, int(r.failedCopies.Add(1)))
+		timeutil.Sleep(r.ctx, delay-rand.N(delay/2))
 	}
 }
 
-// offer repeats an offer after each interruption, until the hold ends.
+// offer completes the checkpoint and offers it. It repeats the offer after each interruption, until
+// the hold ends.
 func (c *copier) offer(r *replica, o *hold, chunks []raftpb.Chunk) error {
+	if err := r.completeCheckpoint(o); err != nil {
+		return err
+	}
 	source, err := transfer.NewSource(o.checkpoint, &c.packer)
 	if err != nil {
 		return err

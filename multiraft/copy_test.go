@@ -2,6 +2,8 @@ package multiraft
 
 import (
 	"bytes"
+	"context"
+	"errors"
 	"fmt"
 	"io/fs"
 	"math"
@@ -35,7 +37,7 @@ func (m filed) Checkpoint() *transfer.Checkpoint {
 	dir := fmt.Sprint(m.disk.path, "-send-", m.c.checkpoints.Add(1))
 	require.NoError(m.c.t, os.Mkdir(dir, 0o700))
 	require.NoError(m.c.t, os.WriteFile(dir+"/state", b.Bytes(), 0o600))
-	return &transfer.Checkpoint{FS: vfs.Default, Dir: dir, Index: m.mu.state.Applied, Names: []string{"state"},
+	return &transfer.Checkpoint{FS: vfs.Default, Dir: dir, Index: m.mu.state.Applied, Names: []string{"state"}, Complete: m.c.complete,
 		Verify: func(string) error { return nil }, Shrink: func() {}, Close: func() { _ = os.RemoveAll(dir) }}
 }
 
@@ -56,6 +58,8 @@ func (m filed) Install(index uint64) error {
 
 func (m filed) Discard(uint64) error { return nil }
 
+func (m filed) SyncInBackground() error { return m.Sync() }
+
 // copyCluster has one voter, which keeps almost no log, and a learner that needs a copy.
 type copyCluster struct {
 	*cluster
@@ -63,10 +67,11 @@ type copyCluster struct {
 	want              []string
 	checkpoints, free atomic.Int64
 	commit            func() error
+	complete          func(context.Context) error
 }
 
 func newCopyCluster(t *testing.T, level version.Level, stateBytes int) *copyCluster {
-	c := &copyCluster{commit: func() error { return nil }}
+	c := &copyCluster{commit: func() error { return nil }, complete: func(context.Context) error { return nil }}
 	c.free.Store(1 << 40)
 	c.cluster = newTestCluster(t, 2, func(cfg *Config) {
 		cfg.SnapshotEntries, cfg.CompactionOverhead, cfg.Level = 4, 1, func() version.Level { return level }
@@ -122,6 +127,68 @@ func TestCopyOutlastsLogTruncationAndAReceiverRestart(t *testing.T) {
 	c.converged(1, c.want, c.joiner)
 	require.Zero(t, c.joiner.host.Copies().Received.Load(), "the first checkpoint was enough")
 	eventually(t, "the log is released", func() bool { return r.holds.floor() == math.MaxUint64 })
+}
+
+func TestLeaderAppliesEntriesWhileItCompletesACheckpoint(t *testing.T) {
+	c := newCopyCluster(t, version.Level7, 1000)
+	var begun atomic.Bool
+	flushing, flushed := context.WithCancel(t.Context())
+	defer flushed()
+	c.complete = func(context.Context) error {
+		begun.Store(true)
+		<-flushing.Done()
+		return nil
+	}
+	c.join()
+	eventually(t, "the checkpoint waits", begun.Load)
+	for i := range 20 {
+		c.write(fmt.Sprint(i))
+	}
+	// The receiver has no offer yet, so its silence must not end the hold.
+	r := c.sender.host.replica(1)
+	c.sender.host.copier.checkHolds(r, time.Now().Add(2*silenceTimeout), nil)
+	require.Positive(t, r.holds.count.Load())
+	flushed()
+	c.converged(1, c.want, c.joiner)
+}
+
+func TestCopySucceedsIfItsCheckpointsKeepFailing(t *testing.T) {
+	for name, broken := range map[string]bool{"overtaken": false, "broken": true} {
+		t.Run(name, func(t *testing.T) {
+			c := newCopyCluster(t, version.Level7, 1000)
+			var asFiles atomic.Bool
+			c.commit = func() error { asFiles.Store(true); return nil }
+			r := c.sender.host.replica(1)
+			c.complete = func(ctx context.Context) (err error) {
+				if broken {
+					return errors.New("cannot link")
+				}
+				// PrepareSnapshot adds the hold last. If it is listed, writes have resumed.
+				r.holds.each(func(o *hold) error {
+					if o.ctx == ctx {
+						err = transfer.ErrOvertaken
+					}
+					return nil
+				})
+				return err
+			}
+			c.join()
+			c.converged(1, c.want, c.joiner)
+			require.Greater(t, c.checkpoints.Load(), int64(maxFailedCheckpoints))
+			require.Equal(t, !broken, asFiles.Load())
+		})
+	}
+}
+
+func TestOnlyTheSyncThatFollowsACopyBlocksTheReceiver(t *testing.T) {
+	c := newCopyCluster(t, version.Level7, 1000)
+	c.join()
+	c.converged(1, c.want, c.joiner)
+	r := c.joiner.host.replica(1)
+	received, err := r.host.logs.Load().GetSnapshot(r.shard, r.id)
+	require.NoError(t, err)
+	require.False(t, received.Dummy)
+	eventually(t, "later syncs run in the background", r.machine.Load().defersSync)
 }
 
 func TestCopyWaitsForDiskSpace(t *testing.T) {

@@ -48,8 +48,9 @@
 // A replica that needs entries which the leader's log no longer has gets a copy of the state. From
 // level 7 on, a shard is copied as files (package internal/disk/transfer):
 //
-//  1. The leader takes a checkpoint. The Raft snapshot holds only a reference to it.
-//  2. The transport holds the snapshot back and offers the files (copy_send.go).
+//  1. The leader begins a checkpoint. The Raft snapshot holds only a reference to it.
+//  2. The transport holds the snapshot back, completes the checkpoint while the leader continues to
+//     apply entries, and offers the files (copy_send.go).
 //  3. The receiver fetches the files, and only then passes the snapshot to Raft (copy_receive.go).
 //     So Raft never acknowledges data that is not durable, and installing never needs the network.
 //

@@ -105,6 +105,8 @@ type replica struct {
 	inbox inbox
 	// failedCopies counts the consecutive copies that this replica could not send.
 	failedCopies atomic.Int32
+	// failedCheckpoints counts the consecutive checkpoints that could not be completed.
+	failedCheckpoints atomic.Int32
 	// ctx ends when the replica or the host closes.
 	ctx    context.Context
 	cancel context.CancelFunc

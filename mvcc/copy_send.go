@@ -1,6 +1,7 @@
 package mvcc
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -8,6 +9,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/cockroachdb/pebble/v2"
 	"go.uber.org/zap"
 
 	"github.com/kvd-io/kvd/internal/disk/transfer"
@@ -48,10 +50,11 @@ func (s *Store) checkpointToSend() (*transfer.Checkpoint, error) {
 		return nil, err
 	}
 	defer g.release()
-	if err := s.flush(g); err != nil {
+	if err := g.files.CheckSizes(); err != nil {
 		return nil, err
 	}
-	if err := g.files.CheckSizes(); err != nil {
+	flushed, err := s.startFlush(g)
+	if err != nil {
 		return nil, err
 	}
 	// The directory stays under construction, so nothing in it is ever synced.
@@ -76,17 +79,51 @@ func (s *Store) checkpointToSend() (*transfer.Checkpoint, error) {
 		}
 		return err
 	}
-	if err = fs.begin(dir); err == nil {
+	cp.Complete = func(ctx context.Context) error {
+		if err := flushed(ctx); err != nil {
+			return err
+		}
+		return g.writeCheckpoint(cp, dir)
+	}
+	return cp, nil
+}
+
+// writeCheckpoint links the database's files into dir. The state at cp.Index must be flushed.
+//
+// The files hold what a crash would leave: a prefix of the committed batches. The applied index of
+// that prefix never falls. If it still equals cp.Index afterwards, the checkpoint has that index.
+func (g *generation) writeCheckpoint(cp *transfer.Checkpoint, dir string) error {
+	if !g.acquire() {
+		return ErrClosed
+	}
+	defer g.release()
+	fs := g.store.engine.fs
+	err := fs.begin(dir)
+	if err == nil {
 		err = g.db.Checkpoint(fs.PathJoin(dir, firstGeneration))
 	}
 	if err == nil {
 		cp.Names, err = cp.FS.List(cp.Dir)
 	}
 	if err != nil {
-		cp.Close()
-		return nil, diskError("checkpoint", err)
+		return diskError("checkpoint", err)
 	}
 	cp.Names = slices.DeleteFunc(cp.Names, func(name string) bool { return !copiedFile.MatchString(name) })
 	slices.Sort(cp.Names)
-	return cp, nil
+	durable, err := g.durableIndex()
+	if err == nil && durable != cp.Index {
+		return transfer.ErrOvertaken
+	}
+	return err
+}
+
+// durableIndex returns the applied index that the database's files contain, without the memtables.
+func (g *generation) durableIndex() (uint64, error) {
+	it, err := g.db.NewIter(&pebble.IterOptions{OnlyReadGuaranteedDurable: true})
+	if err != nil {
+		return 0, diskError("read store record", err)
+	}
+	defer func() { _ = it.Close() }() // readMeta returns the iterator's error
+	m, err := readMeta(it)
+	return m.applied, err
 }

@@ -5,18 +5,30 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"strings"
 	"testing"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvd-io/kvd/internal/disk/transfer"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
+func checkpoint(t *testing.T, s *Store) *transfer.Checkpoint {
+	cp := s.Copies().Checkpoint()
+	require.NoError(t, cp.Complete(t.Context()))
+	return cp
+}
+
 // stageCopy copies a store's files without installing them, and returns the bytes sent.
 func stageCopy(t *testing.T, from, to *Store) (int64, error) {
-	cp := from.Copies().Checkpoint()
+	return stageCheckpoint(t, checkpoint(t, from), to)
+}
+
+func stageCheckpoint(t *testing.T, cp *transfer.Checkpoint, to *Store) (int64, error) {
 	defer cp.Close()
 	source, err := transfer.NewSource(cp, &transfer.Packer{})
 	require.NoError(t, err)
@@ -70,6 +82,57 @@ func TestCopyCanBeCheckpointedBeforeItsFirstWrite(t *testing.T) {
 	}
 }
 
+func TestWritesContinueWhileACheckpointWaitsForItsFlush(t *testing.T) {
+	slow, release := context.WithTimeout(t.Context(), time.Minute)
+	defer release()
+	disk := errorfs.Wrap(vfs.NewMem(), errorfs.InjectorFunc(func(op errorfs.Op) error {
+		if op.Kind == errorfs.OpCreate && strings.HasSuffix(op.Path, tableSuffix) {
+			<-slow.Done()
+		}
+		return nil
+	}))
+	from, to := openStore(t, newTestEngineOn(t, disk), "from"), openStore(t, newTestEngine(t), "to")
+	apply(t, from, 1, put("a", "before", 1))
+	cp := from.Copies().Checkpoint()
+	apply(t, from, 2, put("a", "after", 2))
+	require.NoError(t, slow.Err(), "the writer waited for the flush")
+
+	release()
+	require.NoError(t, cp.Complete(t.Context()))
+	_, err := stageCheckpoint(t, cp, to)
+	require.NoError(t, err)
+	require.NoError(t, to.Copies().Install(1))
+	require.EqualValues(t, 1, to.LastRevision())
+	require.Equal(t, "before", getValue(t, to, "a", 1))
+}
+
+func TestCheckpointFailsIfALaterWriteWasFlushed(t *testing.T) {
+	var s *Store
+	disk := errorfs.Wrap(vfs.NewMem(), errorfs.InjectorFunc(func(op errorfs.Op) error {
+		// Pebble checks that the directory is new just before it selects the files to link.
+		if op.Kind == errorfs.OpStat && strings.Contains(op.Path, sendPrefix) {
+			return s.Flush()
+		}
+		return nil
+	}))
+	s = openStore(t, newTestEngineOn(t, disk), "store")
+	apply(t, s, 1, put("a", "before", 1))
+	cp := s.Copies().Checkpoint()
+	apply(t, s, 2, put("a", "after", 2))
+	require.ErrorIs(t, cp.Complete(t.Context()), transfer.ErrOvertaken)
+	cp.Close()
+	require.NoError(t, s.checkNoCopies(s.current.Load()))
+}
+
+func TestCheckpointOfAClosedStoreFails(t *testing.T) {
+	s := openStore(t, newTestEngine(t), "store")
+	apply(t, s, 1, put("a", "value", 1))
+	cp := s.Copies().Checkpoint()
+	defer cp.Close()
+	require.NoError(t, s.Close())
+	require.ErrorIs(t, cp.Complete(t.Context()), ErrClosed)
+}
+
 func TestUnusedCopyIsReusedOrDiscarded(t *testing.T) {
 	from, to := openStore(t, newTestEngine(t), "from"), openStore(t, newTestEngine(t), "to")
 	value := putLarge(t, from, "a", 1)
@@ -88,7 +151,7 @@ func TestUnusedCopyIsReusedOrDiscarded(t *testing.T) {
 
 func TestEraseFailsWhileACheckpointIsSent(t *testing.T) {
 	s := openStore(t, newTestEngine(t), "store")
-	cp := s.Copies().Checkpoint()
+	cp := checkpoint(t, s)
 	require.ErrorContains(t, s.Erase(t.Context()), "being copied")
 	cp.Close()
 	require.NoError(t, s.checkNoCopies(s.current.Load()))
@@ -100,14 +163,14 @@ func TestCorruptBlockInACopyIsBlamedOnTheSender(t *testing.T) {
 		e := newTestEngineOn(t, vfs.Default)
 		from, to := openStore(t, e, dir+"/a/store"), openStore(t, e, dir+"/b/store")
 		putLarge(t, from, "a", 1)
-		require.NoError(t, from.Flush())
+		cp := checkpoint(t, from) // shares the file that is damaged next
 		f, err := os.OpenFile(filesOf(t, vfs.Default, from.dir+"/"+firstGeneration, suffix)[0], os.O_WRONLY, 0)
 		require.NoError(t, err)
 		_, err = f.WriteAt([]byte("damage"), 20)
 		require.NoError(t, err)
 		require.NoError(t, f.Close())
 
-		_, err = stageCopy(t, from, to)
+		_, err = stageCheckpoint(t, cp, to)
 		require.ErrorContains(t, err, "on the sender")
 		require.ErrorIs(t, from.Damage(), ErrCorrupt)
 		require.NoError(t, to.Damage())
@@ -136,7 +199,7 @@ func TestSenderKeepsSharingItsFiles(t *testing.T) {
 	s := newSplitStore(t)
 	func() {
 		for range 4 {
-			defer s.parts[0].Copies().Checkpoint().Close()
+			defer checkpoint(t, s.parts[0]).Close()
 		}
 		s.settle(t)
 	}()
@@ -149,7 +212,7 @@ func TestSurplusOfACopyIsReportedUntilItIsFreed(t *testing.T) {
 	apply(t, from, from.LastRevision())
 	surplus := func() int64 { return from.SurplusBytes() + s.parts[1].SurplusBytes() }
 	require.InDelta(t, 0, surplus(), splitStoreBytes/10, "shared files")
-	cp := from.Copies().Checkpoint()
+	cp := checkpoint(t, from)
 	require.InDelta(t, 0, surplus(), splitStoreBytes/10, "with a checkpoint")
 	cp.Close()
 
@@ -167,7 +230,7 @@ func TestSurplusOfACopyIsReportedUntilItIsFreed(t *testing.T) {
 func TestFullSenderFreesFilesThatAreNotBeingSent(t *testing.T) {
 	s := newSplitStore(t)
 	other := openStore(t, s.parts[0].engine, s.parts[0].dir+"-other")
-	defer other.Copies().Checkpoint().Close()
+	defer checkpoint(t, other).Close()
 	require.NoError(t, s.parts[1].Close())
 	require.NoError(t, os.RemoveAll(s.parts[1].dir))
 	s.parts = s.parts[:1]

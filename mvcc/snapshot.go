@@ -78,7 +78,7 @@ func (s *Store) newSnapshot() (sn *Snapshot, again bool) {
 	}
 	// A commit ran concurrently, so the iterator may or may not see that batch. Read the store's
 	// metadata record through the iterator, so that the record matches the iterator's data.
-	sn.meta, sn.err = sn.readMeta()
+	sn.meta, sn.err = readMeta(sn.it)
 	// sn.sweeps lists the removed key ranges whose revision index entries must be ignored. It must
 	// combine the lists from before and after the iterator was created, because either list alone
 	// may lack a range. The earlier list lacks a range that the concurrent commit has removed. The
@@ -101,12 +101,12 @@ func (sn *Snapshot) swept(key []byte, rev int64) bool {
 	return false
 }
 
-// readMeta reads the store's metadata record through the snapshot's iterator.
-func (sn *Snapshot) readMeta() (m meta, err error) {
-	if !sn.it.SeekPrefixGE(metaKey) {
-		return m, diskError("read store record", sn.it.Error())
+// readMeta reads the store's metadata record through an iterator.
+func readMeta(it *pebble.Iterator) (m meta, err error) {
+	if !it.SeekPrefixGE(metaKey) {
+		return m, diskError("read store record", it.Error())
 	}
-	v, err := sn.it.ValueAndErr()
+	v, err := it.ValueAndErr()
 	if err != nil {
 		return m, diskError("read store record", err)
 	}

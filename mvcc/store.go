@@ -265,27 +265,39 @@ func (s *Store) flush(g *generation) error { return s.flushWithin(context.Backgr
 
 // flushWithin is like flush, but stops waiting for the flush to finish when ctx ends.
 func (s *Store) flushWithin(ctx context.Context, g *generation) error {
-	if err := s.failure(); err != nil {
+	wait, err := s.startFlush(g)
+	if err != nil {
 		return err
+	}
+	return wait(ctx)
+}
+
+// startFlush starts to flush the batches that have been committed. Later batches go to a new
+// memtable. The returned function waits for the flush, and does not need g to be acquired.
+func (s *Store) startFlush(g *generation) (wait func(context.Context) error, err error) {
+	if err := s.failure(); err != nil {
+		return nil, err
 	}
 	writes := g.writes.Load()
 	if g.flushed.Load() >= writes {
-		return nil
+		return func(context.Context) error { return nil }, nil
 	}
 	done, err := g.db.AsyncFlush()
 	if err != nil {
-		return diskError("flush", err)
+		return nil, diskError("flush", err)
 	}
-	select {
-	case <-done:
-	case <-s.failing:
-		// Pebble retries a failed flush forever, so done might never be closed.
-		return s.failure()
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-	g.raiseFlushed(writes)
-	return nil
+	return func(ctx context.Context) error {
+		select {
+		case <-done:
+		case <-s.failing:
+			// Pebble retries a failed flush forever, so done might never be closed.
+			return s.failure()
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+		g.raiseFlushed(writes)
+		return nil
+	}, nil
 }
 
 // isOpen returns ErrClosed once Close has been called. Long reads poll it.

@@ -1,6 +1,9 @@
 package transfer
 
 import (
+	"context"
+	"errors"
+
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -11,8 +14,8 @@ import (
 // The argument keep is the index of the newest copy that Raft may still install. Complete copies up
 // to that index stay on disk until the store has reached their index.
 type Store interface {
-	// Checkpoint captures the current state. No write may run concurrently. It returns nil if the
-	// state must be sent as a stream instead.
+	// Checkpoint begins to capture the current state, without waiting for a flush. No write may run
+	// concurrently. It returns nil if the state must be sent as a stream instead.
 	Checkpoint() *Checkpoint
 	// Stage prepares to receive a copy. It returns nil if Install needs no further files. Only one
 	// Staging may be in use at a time.
@@ -24,11 +27,17 @@ type Store interface {
 	Discard(keep uint64) error
 }
 
+// ErrOvertaken means that a store's files contain later writes than a checkpoint may have.
+var ErrOvertaken = errors.New("later writes were flushed before the checkpoint was complete")
+
 // Checkpoint is a directory with a store's state at one index. Its files never change.
 type Checkpoint struct {
 	FS    vfs.FS
 	Dir   string
 	Index uint64
+	// Complete waits until the state is on disk, and then creates the directory and sets Names. It
+	// may be called once. Writes may continue, but can then make it fail with ErrOvertaken.
+	Complete func(context.Context) error
 	// Names lists the files to send.
 	Names []string
 	// Verify checks a file, and marks the store as corrupt if the file is.
