@@ -531,21 +531,30 @@ func describeError(err error) string {
 
 // log prints the committed entries, and whether each was accepted.
 func (s *story) log() string {
-	s.g.mu.Lock()
-	entries := s.g.mu.entries[:s.g.mu.committed]
-	s.g.mu.Unlock()
+	entries := s.committedEntries()
 	var b strings.Builder
 	from, to := 1, len(entries)
 	s.scan("from", &from)
 	s.scan("to", &to)
-	var replay shardstate.State
-	for i, e := range entries {
-		line := describeCommand(&replay, e.cmd)
+	for i, line := range entries {
 		if from <= i+1 && i+1 <= to {
 			fmt.Fprintf(&b, "%d %s\n", i+1, line)
 		}
 	}
 	return b.String()
+}
+
+// committedEntries describes each committed log entry, starting at index 1.
+func (s *story) committedEntries() []string {
+	s.g.mu.Lock()
+	entries := s.g.mu.entries[:s.g.mu.committed]
+	s.g.mu.Unlock()
+	var replay shardstate.State
+	lines := make([]string, len(entries))
+	for i, e := range entries {
+		lines[i] = describeCommand(&replay, e.cmd)
+	}
+	return lines
 }
 
 // describeCommand formats a command, and applies it to the state to show whether it is accepted.
@@ -655,9 +664,11 @@ func (s *story) split() string {
 	return ""
 }
 
+// resolve asks the shard to resolve a revision. With the argument "steps", the result names the
+// steps of the last applied entry instead of its index.
 func (s *story) resolve() string {
 	r, ctx := s.begin()
-	n := s.node()
+	n, steps := s.node(), s.d.HasArg("steps")
 	var rev int64
 	s.scan("rev", &rev)
 	go func() {
@@ -666,7 +677,12 @@ func (s *story) resolve() string {
 			r.done <- describeError(err)
 			return
 		}
-		r.done <- fmt.Sprintf("resolved %d at index %d, generation %d, span %v\n", res.Revision, res.Applied, res.Generation, res.Span)
+		at := fmt.Sprintf("index %d", res.Applied)
+		if steps {
+			_, entry, _ := strings.Cut(s.committedEntries()[res.Applied-1], ": ")
+			at = fmt.Sprintf("%q", entry)
+		}
+		r.done <- fmt.Sprintf("resolved %d at %s, generation %d, span %v\n", res.Revision, at, res.Generation, res.Span)
 	}()
 	return ""
 }
