@@ -42,6 +42,9 @@ func TestReplicaMatchesExpectedOutputInScriptedScenarios(t *testing.T) {
 func runStory(t *testing.T, path string) {
 	s := &story{t: t, seq: newFakeSequencer(), requests: make(map[string]*storyRequest), clock: &storyClock{t: time.Now()}}
 	datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string {
+		if s.hosts != nil {
+			<-time.After(2 * forgetDelay)
+		}
 		synctest.Wait()
 		s.t, s.d = t, d
 		f, ok := storyCommands[d.Cmd]
@@ -531,30 +534,21 @@ func describeError(err error) string {
 
 // log prints the committed entries, and whether each was accepted.
 func (s *story) log() string {
-	entries := s.committedEntries()
+	s.g.mu.Lock()
+	entries := s.g.mu.entries[:s.g.mu.committed]
+	s.g.mu.Unlock()
 	var b strings.Builder
 	from, to := 1, len(entries)
 	s.scan("from", &from)
 	s.scan("to", &to)
-	for i, line := range entries {
+	var replay shardstate.State
+	for i, e := range entries {
+		line := describeCommand(&replay, e.cmd)
 		if from <= i+1 && i+1 <= to {
 			fmt.Fprintf(&b, "%d %s\n", i+1, line)
 		}
 	}
 	return b.String()
-}
-
-// committedEntries describes each committed log entry, starting at index 1.
-func (s *story) committedEntries() []string {
-	s.g.mu.Lock()
-	entries := s.g.mu.entries[:s.g.mu.committed]
-	s.g.mu.Unlock()
-	var replay shardstate.State
-	lines := make([]string, len(entries))
-	for i, e := range entries {
-		lines[i] = describeCommand(&replay, e.cmd)
-	}
-	return lines
 }
 
 // describeCommand formats a command, and applies it to the state to show whether it is accepted.
@@ -664,11 +658,9 @@ func (s *story) split() string {
 	return ""
 }
 
-// resolve asks the shard to resolve a revision. With the argument "steps", the result names the
-// steps of the last applied entry instead of its index.
 func (s *story) resolve() string {
 	r, ctx := s.begin()
-	n, steps := s.node(), s.d.HasArg("steps")
+	n := s.node()
 	var rev int64
 	s.scan("rev", &rev)
 	go func() {
@@ -677,12 +669,7 @@ func (s *story) resolve() string {
 			r.done <- describeError(err)
 			return
 		}
-		at := fmt.Sprintf("index %d", res.Applied)
-		if steps {
-			_, entry, _ := strings.Cut(s.committedEntries()[res.Applied-1], ": ")
-			at = fmt.Sprintf("%q", entry)
-		}
-		r.done <- fmt.Sprintf("resolved %d at %s, generation %d, span %v\n", res.Revision, at, res.Generation, res.Span)
+		r.done <- fmt.Sprintf("resolved %d at index %d, generation %d, span %v\n", res.Revision, res.Applied, res.Generation, res.Span)
 	}()
 	return ""
 }
