@@ -35,6 +35,8 @@ type storyHosts struct {
 	level         version.Level
 	members       []*fakeMember
 	withoutQuorum atomic.Uint64
+	// scripted is set if a script compares the logs exactly. It turns on forgetDelay.
+	scripted bool
 	// inquiries counts the calls of Inquire.
 	inquiries atomic.Int64
 
@@ -167,7 +169,7 @@ func (f *fakeMember) Send(ctx context.Context, member, shard uint64, step *kvdpb
 		m.fail()
 	case intercept != nil:
 		intercept(m)
-	case step.GetForget().GetLazy():
+	case f.scripted && step.GetForget().GetLazy():
 		time.AfterFunc(forgetDelay, m.deliver)
 	default:
 		m.deliver()

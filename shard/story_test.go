@@ -106,6 +106,7 @@ var storyCommands = map[string]func(*story) string{
 		s.right = &story{t: s.t, d: s.d, seq: s.seq, requests: s.requests, clock: s.clock}
 		if s.d.HasArg("colocated") {
 			s.hosts = newStoryHosts(s.t, s.seq, n, s.level())
+			s.hosts.scripted = true
 			s.right.hosts = s.hosts
 		}
 		s.cluster(n, limits, leftShard())
