@@ -23,11 +23,6 @@ import (
 // coordinatorTimeout is the request timeout of coordinators in virtual time.
 const coordinatorTimeout = 10 * time.Second
 
-// forgetDelay holds back a coordinator's request to remove a transaction record until all
-// goroutines are blocked. An idle pipeline sends that step with its next log entry, but one that is
-// still awake sends it at once. Without the delay, the log would depend on goroutine scheduling.
-const forgetDelay = time.Nanosecond
-
 var errConnectionLost = errors.New("connection lost")
 
 // storyHosts puts the n-th replicas of all shards on one member, and acts as the members' routers.
@@ -35,8 +30,6 @@ type storyHosts struct {
 	level         version.Level
 	members       []*fakeMember
 	withoutQuorum atomic.Uint64
-	// scripted is set if a script compares the logs exactly. It turns on forgetDelay.
-	scripted bool
 	// inquiries counts the calls of Inquire.
 	inquiries atomic.Int64
 
@@ -169,8 +162,6 @@ func (f *fakeMember) Send(ctx context.Context, member, shard uint64, step *kvdpb
 		m.fail()
 	case intercept != nil:
 		intercept(m)
-	case f.scripted && step.GetForget().GetLazy():
-		time.AfterFunc(forgetDelay, m.deliver)
 	default:
 		m.deliver()
 	}

@@ -51,7 +51,7 @@ func init() {
 	}
 	// "deliver" ends the interception, and delivers the steps that it has kept.
 	storyCommands["deliver"] = func(s *story) string {
-		s.hosts.setIntercept(nil)
+		s.hosts.setIntercept(deliverScripted)
 		for _, m := range s.intercepted {
 			m.deliver()
 		}

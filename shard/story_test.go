@@ -43,7 +43,7 @@ func runStory(t *testing.T, path string) {
 	s := &story{t: t, seq: newFakeSequencer(), requests: make(map[string]*storyRequest), clock: &storyClock{t: time.Now()}}
 	datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string {
 		if s.hosts != nil {
-			<-time.After(2 * forgetDelay)
+			<-time.After(2 * forgetDelay) // lets the delayed requests of the previous command arrive
 		}
 		synctest.Wait()
 		s.t, s.d = t, d
@@ -63,6 +63,20 @@ func runStory(t *testing.T, path string) {
 	if s.right != nil {
 		s.right.g.close()
 	}
+}
+
+// forgetDelay holds back a coordinator's request to remove a transaction record until all
+// goroutines are blocked. An idle pipeline sends that step with its next log entry, but one that is
+// still awake sends it at once. Without the delay, the log would depend on goroutine scheduling.
+const forgetDelay = time.Nanosecond
+
+// deliverScripted delivers a coordinator's message in a script.
+func deliverScripted(m message) {
+	if m.req.Part.GetForget().GetLazy() {
+		time.AfterFunc(forgetDelay, m.deliver)
+		return
+	}
+	m.deliver()
 }
 
 type story struct {
@@ -106,7 +120,7 @@ var storyCommands = map[string]func(*story) string{
 		s.right = &story{t: s.t, d: s.d, seq: s.seq, requests: s.requests, clock: s.clock}
 		if s.d.HasArg("colocated") {
 			s.hosts = newStoryHosts(s.t, s.seq, n, s.level())
-			s.hosts.scripted = true
+			s.hosts.setIntercept(deliverScripted)
 			s.right.hosts = s.hosts
 		}
 		s.cluster(n, limits, leftShard())
