@@ -40,7 +40,7 @@ func init() {
 				m.fail()
 			}
 			if !match || arrive {
-				m.deliver()
+				deliverScripted(m)
 				return
 			}
 			s.hosts.mu.Lock()
