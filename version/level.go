@@ -76,9 +76,11 @@ const (
 	// transaction begins an anchor commit from this level on. A member's requests for revisions may
 	// overlap.
 	Level9
+	// Level10 is not settled yet, so no cluster rises to it by default.
+	Level10
 
 	// Newest is the highest compatibility level that this build supports.
-	Newest = Level9
+	Newest = Level10
 	// Settled is the highest compatibility level whose definition is final. Clusters rise to it
 	// automatically. New features belong to the next level.
 	Settled = Level9

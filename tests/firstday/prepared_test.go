@@ -67,7 +67,7 @@ func (p *prepared) requireSecured(t *testing.T) {
 
 func (p *prepared) awaitNewestLevel(t *testing.T) {
 	t.Helper()
-	p.sh.retry(t, fmt.Sprintf(`kvctl cluster versions -w json | grep -E '"level": *%d\b'`, version.Newest))
+	p.sh.retry(t, fmt.Sprintf(`kvctl cluster versions -w json | grep -E '"level": *%d\b'`, version.Settled))
 }
 
 // reserve chooses a member's ports, and returns its argument for `kvctl cert`.

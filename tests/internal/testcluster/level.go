@@ -10,7 +10,7 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// AwaitNewestLevel waits until every member reports the newest cluster compatibility level. A new
+// AwaitNewestLevel waits until every member reports the newest settled compatibility level. A new
 // or restored cluster already serves requests before it reaches that level, but until then it
 // rejects requests for backups and tenants.
 func AwaitNewestLevel(t testing.TB, c *cluster.Cluster) {
@@ -19,7 +19,7 @@ func AwaitNewestLevel(t testing.TB, c *cluster.Cluster) {
 		admin := kvdpb.NewShardAdminClient(Client(t, c, m).ActiveConnection())
 		Eventually(t, func(ctx context.Context) error {
 			resp, err := admin.Versions(ctx, &kvdpb.VersionsRequest{})
-			if err == nil && resp.Level < uint32(version.Newest) {
+			if err == nil && resp.Level < uint32(version.Settled) {
 				err = fmt.Errorf("%s is at level %d: %s", m.Name, resp.Level, resp.HeldBack)
 			}
 			return err
