@@ -24,15 +24,19 @@ func readFile(t *testing.T, name string) string {
 var (
 	fenced      = regexp.MustCompile("(?s)```.*?```")
 	heading     = regexp.MustCompile(`(?m)^#+ (.*)$`)
+	htmlAnchor  = regexp.MustCompile(`<a id="([^"]+)">`)
 	punctuation = regexp.MustCompile(`[^\pL\pN _-]`)
 	sectionLink = regexp.MustCompile(`\]\(([\w./-]+\.md)?#([^)]+)\)`)
 )
 
-// anchors returns the anchors of a page's headings, as GitHub derives them.
+// anchors returns the anchors of a page's headings, as GitHub derives them, and its HTML anchors.
 func anchors(page string) map[string]bool {
-	all := map[string]bool{}
-	for _, match := range heading.FindAllStringSubmatch(fenced.ReplaceAllString(page, ""), -1) {
+	all, text := map[string]bool{}, fenced.ReplaceAllString(page, "")
+	for _, match := range heading.FindAllStringSubmatch(text, -1) {
 		all[strings.ReplaceAll(punctuation.ReplaceAllString(strings.ToLower(match[1]), ""), " ", "-")] = true
+	}
+	for _, match := range htmlAnchor.FindAllStringSubmatch(text, -1) {
+		all[match[1]] = true
 	}
 	return all
 }
