@@ -91,7 +91,8 @@ func openClusterGuides(t *testing.T, programs string) {
 		"m1:2380", local("127.0.0.1:12380"), "m2:2380", local("127.0.0.1:22380"),
 		"0.0.0.0:2380", peer, "m4:2380", peer, "0.0.0.0:2379", client, "m4:2379", client,
 	}).start("--join").await(t, "ready to serve client requests", 1)
-	follow(t, "authentication.md", sh, nil, func(t *testing.T, g *guide) {
+	t.Run("security.md", func(t *testing.T) {
+		g := openGuide(t, "security.md", sh, nil)
 		g.run("user add")
 		require.Contains(t, g.run("auth enable"), "OK\n")
 		_, err := sh.try(t, "kvctl --user alice:secret put /other value")
@@ -219,7 +220,7 @@ func topologyGuides(t *testing.T, programs string) {
 	})
 }
 
-// migrationGuides runs the migration guides with kvd as both source and target. The tests in
+// migrationGuides runs the migration guide with kvd as both source and target. The tests in
 // internal/feature/migrate/client/e2e cover stock etcd as the source.
 func migrationGuides(t *testing.T, programs string) {
 	source, old := migrationSource(t, programs)
@@ -236,20 +237,18 @@ func migrationGuides(t *testing.T, programs string) {
 		g.retry("migrate verify")
 		g.run("migrate switch")
 		sh.run(t, "kvctl put /app/hello kvd")
-	})
-	follow(t, "migration-rollback.md", sh, addresses, func(t *testing.T, g *guide) {
+
 		sync := g.start("migrate back")
 		old.retry(t, "kvctl get /app/hello | grep kvd")
 		sync.stop()
 		g.run("--switch")
 		old.run(t, "kvctl put /app/hello back")
-	})
-	sh.run(t, "kvctl alarm disarm")
-	follow(t, "mirror.md", sh, addresses, func(t *testing.T, g *guide) {
+		sh.run(t, "kvctl alarm disarm")
+
 		g.start("migrate copy")
 		sh.retry(t, "kvctl get /copy/hello | grep back")
-	})
-	follow(t, "proxy.md", sh, []string{"10.0.0.1:12379", from, "http://10.0.1.1:2379", to, "10.0.0.1:2379", proxy}, func(t *testing.T, g *guide) {
+
+		g.replacements = []string{"10.0.0.1:12379", from, "http://10.0.1.1:2379", to, "10.0.0.1:2379", proxy}
 		g.needs("curl")
 		sh.run(t, "kvctl user add proxy:secret; kvctl user grant-role proxy root; kvctl cert add-user prod app --read /copy/")
 		sh.start(t, "KVD_PROXY_USER=proxy:secret exec "+strings.TrimSpace(g.commands("kvd proxy"))+

@@ -55,6 +55,9 @@ func TestCommandsInTLSGuideWorkUnchanged(t *testing.T) {
 			h.powerOff()
 		}
 
+		g.commands("user add") // see openClusterGuides
+		g.commands("auth enable")
+
 		g.run("kvctl cert init secure")
 		g.startMembers(strings.Replace(g.commands("cd secure/members"), "exec ", "", 1)) // startMembers defines kvd
 		require.Equal(t, "OK\n", g.run("--context secure"))
