@@ -37,6 +37,8 @@ const brokenStopTimeout = 3 * time.Second
 
 // member is a running cluster member, as started by package server.
 type member interface {
+	// CaughtUp returns an error until the member has its data. It does not block.
+	CaughtUp() error
 	// Retire is called before Close. If the member will not be restarted, Retire makes it leave its
 	// cluster. It blocks until the member's data has been moved or ctx is canceled.
 	Retire(ctx context.Context)
@@ -177,14 +179,16 @@ func serve(p *invocation, cfg *config.Config) int {
 		})
 	}
 
-	notifySystemd(logger, p.environ, "READY=1")
+	stopAnnouncing := announceReady(logger, p.environ, running)
 	code, asked := exitStopped, false
 	select {
 	case first := <-p.signals:
 		asked = true
+		stopAnnouncing()
 		logger.Info("received signal; shutting down", zap.Stringer("signal", first))
 		retire(p, running)
 	case err := <-running.Stopped():
+		stopAnnouncing()
 		if server.Removed(err) {
 			logger.Warn("the member is exiting", zap.Error(err))
 			break

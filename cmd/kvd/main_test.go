@@ -27,10 +27,21 @@ type fakeMember struct {
 	closed    chan struct{}
 	// onClose, if set, is called at the start of Close.
 	onClose func()
+	// missing holds the errors that CaughtUp returns before it succeeds.
+	missing chan error
 }
 
 func newFakeMember() *fakeMember {
 	return &fakeMember{stopped: make(chan error, 1), mayClose: make(chan struct{}), closed: make(chan struct{})}
+}
+
+func (m *fakeMember) CaughtUp() error {
+	select {
+	case err := <-m.missing:
+		return err
+	default:
+		return nil
+	}
 }
 
 func (m *fakeMember) Retire(context.Context) {}
@@ -229,4 +240,21 @@ func TestSystemdIsNotifiedWhenMemberIsReadyAndStopping(t *testing.T) {
 		require.Equal(t, want, string(buffer[:n]))
 	}
 	notifySystemd(zap.NewNop(), []string{"NOTIFY_SOCKET=" + socket + ".none"}, "READY=1") // a missing socket is harmless
+}
+
+func TestSystemdHearsReadyOnlyAfterMemberHasCaughtUp(t *testing.T) {
+	socket := filepath.Join(t.TempDir(), "notify")
+	listener, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: socket, Net: "unixgram"})
+	require.NoError(t, err)
+	defer listener.Close()
+	m := newFakeMember()
+	m.missing = make(chan error, 1)
+	m.missing <- errors.New("shard 7 is behind\nREADY=1")
+	defer announceReady(zap.NewNop(), []string{"NOTIFY_SOCKET=" + socket}, m)()
+	buffer := make([]byte, 200)
+	for _, want := range []string{"STATUS=catching up: shard 7 is behind; READY=1\nEXTEND_TIMEOUT_USEC=60000000", "READY=1\nSTATUS="} {
+		n, err := listener.Read(buffer)
+		require.NoError(t, err)
+		require.Equal(t, want, string(buffer[:n]))
+	}
 }

@@ -2,7 +2,6 @@ package main
 
 import (
 	"fmt"
-	"net"
 	"runtime/debug"
 	"strings"
 
@@ -81,23 +80,6 @@ func fitStore(total int64, cfg *config.Config) {
 // quarter of total; see also minMemoryLimit.
 func memoryLimit(total, outside int64) int64 {
 	return max(total/4*3-outside, total/4, min(minMemoryLimit, total/2))
-}
-
-// notifySystemd reports a state to systemd, if it started this process with Type=notify.
-func notifySystemd(logger *zap.Logger, environ []string, state string) {
-	socket := lookup(environ, "NOTIFY_SOCKET")
-	if socket == "" {
-		return
-	}
-	// A leading @ means an abstract socket, both to systemd and to package net.
-	conn, err := net.Dial("unixgram", socket)
-	if err == nil {
-		_, err = conn.Write([]byte(state))
-		_ = conn.Close() // nothing was buffered
-	}
-	if err != nil {
-		logger.Warn("failed to notify systemd", zap.String("state", state), zap.Error(err))
-	}
 }
 
 // lookup returns the value of an environment variable. If it is set twice, the last value wins.

@@ -1,0 +1,74 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/kvd-io/kvd/internal/base/backoff"
+)
+
+const (
+	// announceReady checks the member after readyPollFirst, and backs off to readyPollMax.
+	readyPollFirst = 10 * time.Millisecond
+	readyPollMax   = time.Second
+	// startExtension is the time that each progress message adds to the unit's start timeout. A
+	// restart would only interrupt the copy that the member is waiting for.
+	startExtension = time.Minute
+	// notifyTimeout limits the sending of one message.
+	notifyTimeout = 5 * time.Second
+)
+
+// announceReady sends READY=1 to systemd once the member has its data, because a script restarts
+// the next member as soon as `systemctl restart` returns. Until then, `systemctl status` shows what
+// is missing. No message is sent after stop has returned.
+func announceReady(logger *zap.Logger, environ []string, running member) (stop func()) {
+	if lookup(environ, "NOTIFY_SOCKET") == "" {
+		return func() {}
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		ready := "READY=1"
+		for delay := backoff.New(readyPollFirst, readyPollMax); ; {
+			missing := running.CaughtUp()
+			if missing == nil {
+				notifySystemd(logger, environ, ready)
+				return
+			}
+			notifySystemd(logger, environ,
+				fmt.Sprintf("STATUS=catching up: %s\nEXTEND_TIMEOUT_USEC=%d", oneLine(missing.Error()), startExtension.Microseconds()))
+			ready = "READY=1\nSTATUS="
+			if !delay.Wait(ctx) {
+				return
+			}
+		}
+	}()
+	return func() {
+		cancel()
+		<-done
+	}
+}
+
+// notifySystemd reports a state to systemd, if it started this process with Type=notify.
+func notifySystemd(logger *zap.Logger, environ []string, state string) {
+	socket := lookup(environ, "NOTIFY_SOCKET")
+	if socket == "" {
+		return
+	}
+	// A leading @ means an abstract socket, both to systemd and to package net.
+	conn, err := net.Dial("unixgram", socket)
+	if err == nil {
+		// A write blocks while the receiver's queue is full, and must not delay a shutdown.
+		_ = conn.SetWriteDeadline(time.Now().Add(notifyTimeout))
+		_, err = conn.Write([]byte(state))
+		_ = conn.Close() // nothing was buffered
+	}
+	if err != nil {
+		logger.Warn("failed to notify systemd", zap.String("state", state), zap.Error(err))
+	}
+}
