@@ -22,9 +22,12 @@ const (
 	readyPollMax   = 500 * time.Millisecond
 	// logInterval is how often a member that is not ready logs what it is waiting for.
 	logInterval = 30 * time.Second
-	// lastResortAfter is how long members that start together get to become ready in the normal
-	// way.
+	// lastResortAfter is how long members that are unready together get to become ready in the
+	// normal way.
 	lastResortAfter = 5 * time.Second
+	// lastResortEvery is how often a member that has caught up once checks whether it must act as
+	// the last resort.
+	lastResortEvery = time.Second
 )
 
 var errLooking = errors.New("the member has just started and is checking whether its replicas are up to date")
@@ -86,7 +89,7 @@ func (s *Safety) BecomeReady(ctx context.Context) {
 		if lacks == nil || last == nil || !s.ready.why.CompareAndSwap(last, &lacks) {
 			break
 		}
-		s.ready.lastResort.Store(time.Since(began) >= timeutil.ScaleTimeout(lastResortAfter, s.cfg.Election) && s.isLastResort(ctx))
+		s.ready.lastResort.Store(s.isLastResort(ctx, began))
 		if s.Ready() != nil && (!said || time.Since(told) > logInterval) {
 			s.cfg.Logger.Info("not ready yet: do not stop another member until /readyz reports that this member is ready",
 				zap.Duration("for", time.Since(began).Round(time.Second)), zap.Error(lacks))
@@ -101,9 +104,29 @@ func (s *Safety) BecomeReady(ctx context.Context) {
 	s.cfg.Logger.Info("this member's replicas have caught up", zap.Duration("took", time.Since(began)))
 }
 
-// isLastResort reports whether a majority of the members has responded, none of them has caught up,
-// and this member is the oldest among them.
-func (s *Safety) isLastResort(ctx context.Context) bool {
+// WatchLastResort applies the last-resort rule after BecomeReady has returned, because all members
+// can become unready again at the same time. It runs until ctx ends.
+func (s *Safety) WatchLastResort(ctx context.Context) {
+	unreadySince := time.Now()
+	for range timeutil.EveryAfter(ctx, lastResortEvery) {
+		if s.ready.why.Load() != nil { // BecomeReady is still applying the rule
+			unreadySince = time.Now()
+			continue
+		}
+		if s.CaughtUp() == nil {
+			unreadySince = time.Now()
+		}
+		s.ready.lastResort.Store(s.isLastResort(ctx, unreadySince))
+	}
+	s.ready.lastResort.Store(false)
+}
+
+// isLastResort reports whether this member has been unready for lastResortAfter, a majority of the
+// members has responded, none of them has caught up, and this member is the oldest among them.
+func (s *Safety) isLastResort(ctx context.Context, unreadySince time.Time) bool {
+	if time.Since(unreadySince) < timeutil.ScaleTimeout(lastResortAfter, s.cfg.Election) {
+		return false
+	}
 	v := s.cfg.Placement.View()
 	me, all := v.Member(s.cfg.Member), votingMembers(v)
 	if me == nil || me.Learner || len(v.Departing) > 0 && len(all) == 1 {

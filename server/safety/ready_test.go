@@ -59,3 +59,30 @@ func TestMemberBecomesReadyForGoodOnlyByCatchingUp(t *testing.T) {
 		}
 	})
 }
+
+func TestOldestMemberIsTheLastResortAlsoAfterItsStart(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var peersReady, copying atomic.Bool
+		peer := func(context.Context, any) (proto.Message, error) {
+			return &kvdpb.ReachedResponse{Ready: peersReady.Load()}, nil
+		}
+		s := newTestSafety(map[uint64]testconn.Func{2: peer, 3: peer}, nil)
+		s.cfg.MissingTenants = func(_, _ bool) error {
+			if copying.Load() {
+				return errors.New("a copy is running")
+			}
+			return nil
+		}
+		s.BecomeReady(t.Context())
+		go s.WatchLastResort(t.Context())
+		copying.Store(true)
+		time.Sleep(lastResortAfter / 2)
+		require.Error(t, s.Ready(), "the other members may still become ready")
+		time.Sleep(lastResortAfter)
+		require.NoError(t, s.Ready())
+		require.Error(t, s.CaughtUp())
+		peersReady.Store(true)
+		time.Sleep(2 * lastResortEvery)
+		require.Error(t, s.Ready())
+	})
+}

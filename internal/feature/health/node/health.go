@@ -94,16 +94,17 @@ func NewHealth(c Cluster, quorum safety.Config, report Config) *Health {
 func (h *Health) Feature() feature.Feature {
 	live := &liveness{replicas: h.c.Manager, raft: h.c.Raft, waitsForSpace: h.c.WaitsForSpace}
 	if h.c.Tenant != nil {
-		// A tenant gets fewer checks and no background loops. It must not see details of the host
+		// A tenant gets fewer checks and background loops. It must not see details of the host
 		// process, and package seat already runs its readiness check.
 		f := healthservice.New(healthservice.Sources{Status: h.tenantStatus, Versions: h.c.Placement.Levels, Ready: h.Safety.Ready})
 		f.Liveness = map[string]feature.Check{"serializable_read": live.checkRead, "progress": func(context.Context) error { return nil }}
+		f.Periodic = []feature.Loop{h.Safety.WatchLastResort}
 		return f
 	}
 	f := healthservice.New(healthservice.Sources{Status: h.hostStatus, Versions: h.c.Placement.Levels, Ready: h.Safety.Ready, SafeToStop: h.Safety.SafeToStop})
 	f.Liveness = map[string]feature.Check{"serializable_read": live.checkRead, "progress": live.checkProgress}
 	f.Metrics = append(copyMetrics(h.c.Raft.Copies()), h.capacityMetrics()...)
-	f.Periodic = []feature.Loop{h.Safety.Watch, h.watchOperations, h.watchCapacity}
+	f.Periodic = []feature.Loop{h.Safety.Watch, h.Safety.WatchLastResort, h.watchOperations, h.watchCapacity}
 	return f
 }
 
