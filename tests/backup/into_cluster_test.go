@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -93,7 +94,15 @@ func TestRestoreIntoRunningCluster(t *testing.T) {
 			require.NoError(t, m.WaitReady(ctx))
 		}
 		must(c, "alarm", "disarm")
-		require.NoError(t, c.StartAll(ctx)) // waits until all members are healthy
+		for _, m := range c.Members {
+			testcluster.Eventually(t, m.Readiness)
+			testcluster.Eventually(t, func(ctx context.Context) error {
+				if err := m.Health(ctx); err == nil || !strings.Contains(err.Error(), "rejects reads") {
+					return fmt.Errorf("/health does not report the restore: %v", err)
+				}
+				return nil
+			})
+		}
 	}
 	interrupt(c)
 	_, err = to.Put(ctx, "k0", "early")

@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -14,10 +15,16 @@ import (
 // healthRetry is the pause before a health check queries shards without an owner again.
 const healthRetry = 100 * time.Millisecond
 
-// CheckShards checks that every shard has a serving owner that this member can reach, and that the
-// local replicas keep up. A check costs one message per member regardless of the number of shards,
-// and concurrent checks share it.
+var errCopying = errors.New("the cluster rejects reads until its restore or migration has copied all data; run `kvctl status`")
+
+// CheckShards checks that the shards accept clients' reads, that every shard has a serving owner
+// that this member can reach, and that the local replicas keep up. A check costs one message per
+// member regardless of the number of shards, and concurrent checks share it.
 func (h *Health) CheckShards(ctx context.Context) error {
+	// The probes' own reads bypass access control, which rejects the reads of clients.
+	if standby := h.c.Placement.View().Auth.Standby(); standby != nil && standby.Copying {
+		return errCopying
+	}
 	select {
 	case result := <-h.shardCheck.DoChan("", func() (any, error) { return nil, h.awaitShards() }):
 		return result.Err
