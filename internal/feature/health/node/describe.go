@@ -8,6 +8,7 @@ import (
 	"github.com/kvd-io/kvd/internal/base/suggest"
 	migratenode "github.com/kvd-io/kvd/internal/feature/migrate/node"
 	"github.com/kvd-io/kvd/internal/net/poll"
+	"github.com/kvd-io/kvd/placement"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/server/safety"
@@ -33,7 +34,7 @@ func (c *Condition) describe(g *gathered, busiest int) *kvdpb.StatusResponse {
 	up := map[uint64]bool{}
 	for _, m := range v.Members {
 		up[m.Id] = c.cfg.Alive(m.Id)
-		if m.Votes {
+		if m.Votes || votesInRaft(g.safety, m.Id) {
 			out.Voters++
 			if up[m.Id] {
 				out.VotersUp++
@@ -94,6 +95,14 @@ func (c *Condition) describe(g *gathered, busiest int) *kvdpb.StatusResponse {
 		out.Warnings = append(out.Warnings, p)
 	}
 	return out
+}
+
+// votesInRaft reports whether a member votes in the placement group. Repair adds voters that the
+// cluster state does not mark.
+func votesInRaft(p *safety.Picture, member uint64) bool {
+	return slices.ContainsFunc(p.Groups, func(g safety.Group) bool {
+		return g.ID == placement.Shard && g.Tenant == "" && slices.ContainsFunc(g.Voters, func(v safety.Voter) bool { return v.Member == member })
+	})
 }
 
 // withImpairments appends the impairments to the problems. A full disk replaces the problems that
