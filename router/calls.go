@@ -22,10 +22,11 @@ func (sc *shardClient) conn(member uint64) (*grpc.ClientConn, error) {
 
 // callOwner makes one attempt at a call to a shard's owner. It is for calls whose response message
 // carries the shard's error in a Failure field. If this member owns the shard, callOwner calls
-// here(replica) with the local replica. Otherwise it calls there(conn) with a connection to the
-// owner. A nil descriptor d means that no shard is known for the key.
+// here(replica) with the local replica. Otherwise it calls there with a connection to the
+// owner, and a context that ends if that owner fails. The call must be safe to repeat. A nil
+// descriptor d means that no shard is known for the key.
 func callOwner[A interface{ GetFailure() []byte }](ctx context.Context, sc *shardClient, d *kvdpb.Descriptor, attempt int,
-	here func(Replica) (A, error), there func(*grpc.ClientConn) (A, error),
+	here func(Replica) (A, error), there func(context.Context, *grpc.ClientConn) (A, error),
 ) (none A, err error) {
 	if d == nil {
 		return none, errNoRoute
@@ -41,10 +42,15 @@ func callOwner[A interface{ GetFailure() []byte }](ctx context.Context, sc *shar
 	if err != nil {
 		return none, err
 	}
-	answer, err := there(conn)
+	tracked, done := sc.links.To(member).Track(ctx, d.Shard)
+	defer done()
+	answer, err := there(tracked, conn)
 	if err != nil {
 		if ctx.Err() != nil {
 			return none, ctx.Err()
+		}
+		if tracked.Err() != nil {
+			return none, context.Cause(tracked)
 		}
 		// The call may or may not have reached the owner.
 		return none, fmt.Errorf("%w: %w", link.ErrConnectionLost, err)

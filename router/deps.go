@@ -143,7 +143,7 @@ type Config struct {
 	// reads in place of the owner. It may be nil.
 	Near func(d *kvdpb.Descriptor) []uint64
 	// Members returns the cluster's members, and CPUShare the part of its CPUs that this process
-	// has used recently. Both serve to relieve owners of gets, and may be nil.
+	// has used recently. Without them, no claim is announced and no owner is relieved of gets.
 	Members  func() []*kvdpb.Member
 	CPUShare func() float64
 	// NoRoom returns the reason why this member lacks the capacity for another shard, or "" if it
@@ -170,11 +170,23 @@ type Config struct {
 	// Level returns the cluster compatibility level that this member has applied. If it is nil, the
 	// router uses the newest level of this build.
 	Level func() version.Level
+	// OwnerLearned is called when another member has named a shard's owner, so that [Router.Owner]
+	// may have changed. It must not block, and may be nil.
+	OwnerLearned func(shard uint64)
+	// Superseded is called when a member has announced that it owns a shard in the given epoch. The
+	// local replica must then stop serving in any earlier epoch. It may be nil.
+	Superseded func(shard, epoch uint64)
 }
 
 func (c *Config) fill() error {
 	if c.Members == nil {
 		c.Members = func() []*kvdpb.Member { return nil }
+	}
+	if c.OwnerLearned == nil {
+		c.OwnerLearned = func(uint64) {}
+	}
+	if c.Superseded == nil {
+		c.Superseded = func(uint64, uint64) {}
 	}
 	if c.CPUShare == nil {
 		c.CPUShare = func() float64 { return 0 }

@@ -29,6 +29,20 @@
 // single revision, staleReader (serializable.go) handles serializable ranges, and transactions
 // (txn.go) handles cross-shard transactions.
 //
+// # Owner changes
+//
+// A member that has claimed a shard announces that to all members (announce.go). That is the one
+// signal on which they stop relying on the previous owner, which may still be connected:
+//
+//  1. Only a committed claim is announced, and an owner is replaced only by one of a later epoch.
+//  2. After a failover, the calls that wait for the previous owner end. Those that are safe to
+//     repeat continue at the new owner. A write ends a second later, with an unknown outcome.
+//  3. A planned handover ends no call, because the previous owner responds to all of them.
+//  4. The previous owner stops serving without waiting for its log (Config.Superseded).
+//  5. A member that connects is told the owners of the shards of which it has no replica.
+//
+// A lost announcement costs time and never correctness. Members of older releases send none.
+//
 // # Cross-shard transactions
 //
 // The gateway sends a transaction that may write to one member (txn_group.go): the owner of all its

@@ -93,6 +93,9 @@ func (b *getBatcher) get(ctx context.Context, f *flight, q *op, d *kvdpb.Descrip
 	if !errors.Is(err, errForward) {
 		return res, err
 	}
+	if now, _, _ := b.sc.owner(b.shard); now.member != owner && b.sc.routes.owner(b.shard).failed == owner {
+		return result{}, link.ErrOwnerFailed // the failover has happened while the get waited for its batch
+	}
 	b.beginForward()
 	res, err = b.sc.tryRemote(ctx, f, q, b.shard, owner)
 	b.responded(res.Applied)

@@ -162,8 +162,10 @@ func (r *reader) hashShard(ctx context.Context, res shard.Resolved, h *Hash) (ui
 	if err != nil {
 		return 0, fmt.Errorf("hash of shard %d: %w", res.Shard, err)
 	}
-	resp, err := kvdpb.NewShardsClient(conn).Hash(ctx, req)
-	if status.Code(err) == codes.Aborted {
+	tracked, done := r.shardClient.links.To(member).Track(ctx, req.Shard)
+	defer done()
+	resp, err := kvdpb.NewShardsClient(conn).Hash(tracked, req)
+	if status.Code(err) == codes.Aborted || err != nil && tracked.Err() != nil && ctx.Err() == nil {
 		err = errors.Join(ErrStaleView, err)
 	}
 	if err != nil {

@@ -26,9 +26,9 @@ func (r *Router) Lease(ctx context.Context, key []byte, call *kvdpb.LeaseCall) (
 		// The response may carry a revision even if the lease operation failed.
 		answer, err = callOwner(bounded, r.shardClient, d, attempt,
 			func(rep Replica) (*kvdpb.LeaseAnswer, error) { return rep.Lease(bounded, call) },
-			func(conn *grpc.ClientConn) (*kvdpb.LeaseAnswer, error) {
+			func(ctx context.Context, conn *grpc.ClientConn) (*kvdpb.LeaseAnswer, error) {
 				call.Shard = d.Shard
-				return r.forwardLease(bounded, kvdpb.NewLeasesClient(conn), call)
+				return r.forwardLease(ctx, kvdpb.NewLeasesClient(conn), call)
 			})
 		if err == nil {
 			return answer, unsure, nil

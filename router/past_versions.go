@@ -73,6 +73,8 @@ func (r *reader) tryVersions(ctx context.Context, key keyspace.Span, p readPoint
 	if err != nil {
 		return nil, err
 	}
+	ctx, done := r.shardClient.links.To(member).Track(ctx, req.Shard)
+	defer done()
 	resp, err := kvdpb.NewShardsClient(conn).Versions(ctx, req)
 	if status.Code(err) == codes.Unimplemented {
 		return nil, status.Errorf(codes.Unimplemented,

@@ -117,7 +117,7 @@ func (r *reader) remoteChunks(ctx context.Context, member uint64, s scanSpec) (c
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithCancel(ctx)
+	ctx, cancel := r.shardClient.links.To(member).Track(ctx, s.shard)
 	stream, err := kvdpb.NewShardsClient(conn).Scan(ctx, &kvdpb.ScanRequest{
 		Shard: s.shard, Start: s.span.Start, End: s.span.End, Revision: s.at,
 		Generation: s.generation, Applied: s.applied, Limit: s.limit, KeysOnly: s.keysOnly, Descending: s.desc,

@@ -176,7 +176,7 @@ func (g *resolveQuery) take(answers []link.Resolved, attempt int) {
 func (g *resolveQuery) nextAttempt(a link.Resolved, attempt int) (next int) {
 	switch {
 	case a.Err == nil:
-	case g.sc.learnFrom(a.Err):
+	case g.sc.learnFrom(a.Err), errors.Is(a.Err, link.ErrOwnerFailed):
 		return ownerNext(attempt) + 1
 	case errors.Is(a.Err, link.ErrNoReplica), errors.Is(a.Err, link.ErrConnectionLost), errors.Is(a.Err, peer.ErrNotConnected):
 		return attempt + 1
@@ -227,6 +227,7 @@ func (g *resolveQuery) askMember(member uint64, ids []uint64, take func([]link.R
 		take(answers)
 	}
 	q := link.ResolveFrame{Timeout: max(g.sc.remaining(g.ctx, f), 0) + ownerGrace, Rev: g.rev, Shards: ids}
+	f.call.DependOn(false, ids...)
 	err := g.sc.exchange(g.ctx, f, member, 10*len(ids), func(b []byte, id uint64) []byte {
 		q.ID = id
 		return link.AppendResolveFrame(b, &q)

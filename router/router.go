@@ -9,6 +9,7 @@ import (
 	"github.com/kvd-io/kvd/internal/net/peerframe"
 	"github.com/kvd-io/kvd/internal/store/coordinator"
 	"github.com/kvd-io/kvd/multiraft/peer"
+	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/router/internal/link"
 )
 
@@ -30,6 +31,7 @@ type Router struct {
 	reads       *reader
 	stale       *staleReader
 	txns        *transactions
+	announcer   *announcer
 }
 
 // New returns a router. The caller must register its gRPC services (Register), and report incoming
@@ -43,6 +45,8 @@ func New(cfg Config) (*Router, error) {
 	r.links = link.NewSet(cfg.Mesh, r.tasks.run)
 	r.shardClient = &shardClient{cfg: &r.cfg, ctx: r.tasks.ctx, routes: newRoutes(cfg.Placement.Map), waits: newShardWaits(), links: r.links, tasks: r.tasks}
 	r.shardClient.flight.New = func() any { return newFlight() }
+	r.shardClient.routes.ownerChanged = cfg.OwnerLearned
+	r.announcer = &announcer{sc: r.shardClient, unsent: map[uint64][]*kvdpb.AnnouncedClaim{}}
 	r.stale = &staleReader{cfg: &r.cfg, shardClient: r.shardClient, table: newResolvedTable()}
 	r.reads = &reader{cfg: &r.cfg, shardClient: r.shardClient, stale: r.stale, copies: &copies{cfg: &r.cfg}, near: &nearCopies{cfg: &r.cfg}}
 	r.txns = &transactions{shardClient: r.shardClient, reads: r.reads, tasks: r.tasks}
@@ -120,9 +124,13 @@ func (r *Router) Undelivered(member uint64, head []byte) {
 // PeerAccepted must be called when a member's connection is accepted, before that member can see
 // that the connection is established.
 func (r *Router) PeerAccepted(member uint64, ch peer.Channel) {
-	if l := r.links.All()[member]; l != nil && ch == peer.ChannelRequest {
+	if ch != peer.ChannelRequest {
+		return
+	}
+	if l := r.links.All()[member]; l != nil {
 		l.Accepted()
 	}
+	r.announcer.catchUp(member)
 }
 
 // MapChanged must be called after the range map of Config.Placement changed.

@@ -16,15 +16,15 @@ import (
 
 // routes maps keys to shards and owners. Its base is the range map that this member has applied.
 // That map can lag, so routes also caches the newer descriptors and owners that it has learned from
-// redirect errors and responses.
+// redirect errors, announcements and responses.
 //
 // Invariants:
 //  1. A learned descriptor is used for a key only if its generation is higher than that of the
 //     base's descriptor. The generation for a key always rises, whichever shard holds the key.
 //  2. Learned descriptors do not overlap, and are replaced only by higher generations.
-//  3. An owner from a redirect is replaced by a redirect with a higher epoch, or by a member that
-//     responds as the owner. Responses carry no epoch and may arrive late, so an owner from a
-//     response is replaced by any redirect whose epoch is not lower.
+//  3. An owner from a redirect or an announcement is replaced by one with a higher epoch, or by a
+//     member that responds as the owner. Responses carry no epoch and may arrive late,
+//     so an owner from a response is replaced by any other whose epoch is not lower.
 //
 // Assertions check that descriptors do not overlap and that epochs never fall.
 // TestRoutesStayConsistentUnderRandomSplits covers the generations, and
@@ -36,6 +36,8 @@ type routes struct {
 	base    func() *clusterstate.Map
 	learned atomic.Pointer[[]*kvdpb.Descriptor]
 	owners  atomic.Pointer[map[uint64]knownOwner]
+	// ownerChanged is called without the lock after a shard's known owner has changed.
+	ownerChanged func(shard uint64)
 	// mu serializes updates of the fields learned and owners.
 	mu sync.Mutex
 }
@@ -45,10 +47,17 @@ type knownOwner struct {
 	// answered is set if the owner was learned from a successful response and not from a redirect.
 	// Responses carry no epoch, so the field epoch then keeps the last known value.
 	answered bool
+	// failed is the member that lost the shard in the failover that began this epoch, if known.
+	failed uint64
+}
+
+// yieldsTo reports whether a claim with the given epoch replaces the known owner.
+func (o knownOwner) yieldsTo(member, epoch uint64) bool {
+	return epoch > o.epoch || epoch == o.epoch && o.answered && member != o.member
 }
 
 func newRoutes(base func() *clusterstate.Map) *routes {
-	t := &routes{base: base}
+	t := &routes{base: base, ownerChanged: func(uint64) {}}
 	t.learned.Store(&[]*kvdpb.Descriptor{})
 	t.owners.Store(&map[uint64]knownOwner{})
 	return t
@@ -177,8 +186,25 @@ func (t *routes) forget() {
 // learnOwner records the owner that a redirect names, and reports whether the routes changed.
 func (t *routes) learnOwner(shard, member, epoch uint64) (news bool) {
 	return shard != 0 && t.changeOwner(shard, func(old knownOwner, known bool) (knownOwner, bool) {
-		return knownOwner{member: member, epoch: epoch}, !known || epoch > old.epoch || epoch == old.epoch && old.answered && member != old.member
+		return knownOwner{member: member, epoch: epoch}, !known || old.yieldsTo(member, epoch)
 	})
+}
+
+// learnClaims records the shards that a member has announced as its own.
+func (t *routes) learnClaims(member uint64, claims []*kvdpb.AnnouncedClaim) {
+	t.mu.Lock()
+	owners := maps.Clone(*t.owners.Load())
+	for _, c := range claims {
+		// A redirect may have named the same owner, but not the one that failed.
+		if old := owners[c.Shard]; old.yieldsTo(member, c.Epoch) || c.Epoch == old.epoch && c.Failed != 0 {
+			owners[c.Shard] = knownOwner{member: member, epoch: c.Epoch, failed: c.Failed}
+		}
+	}
+	t.owners.Store(&owners)
+	t.mu.Unlock()
+	for _, c := range claims {
+		t.ownerChanged(c.Shard)
+	}
 }
 
 // learnAnswer records that a member has responded as a shard's owner.
@@ -196,7 +222,6 @@ func (t *routes) changeOwner(shard uint64, change func(old knownOwner, known boo
 		return false
 	}
 	t.mu.Lock()
-	defer t.mu.Unlock()
 	old, known = (*t.owners.Load())[shard]
 	next, news := change(old, known)
 	if news {
@@ -207,9 +232,12 @@ func (t *routes) changeOwner(shard uint64, change func(old knownOwner, known boo
 		owners[shard] = next
 		t.owners.Store(&owners)
 	}
+	t.mu.Unlock()
+	if news {
+		t.ownerChanged(shard)
+	}
 	return news
 }
 
-// owner returns the cached owner of a shard, as learned from redirects and responses. It returns
-// the zero value if none is cached.
+// owner returns the cached owner of a shard, or the zero value.
 func (t *routes) owner(shard uint64) knownOwner { return (*t.owners.Load())[shard] }

@@ -23,6 +23,7 @@ func (r *Router) Register(s grpc.ServiceRegistrar) {
 	kvdpb.RegisterShardsServer(s, r.reads.copies)
 	kvdpb.RegisterGetsServer(s, &getsServer{cfg: &r.cfg})
 	kvdpb.RegisterLeasesServer(s, &leaseServer{replicas: r.cfg.Replicas})
+	kvdpb.RegisterOwnersServer(s, r.announcer)
 	histories := &standbyServer{replicas: r.cfg.Replicas}
 	kvdpb.RegisterHistoriesServer(s, histories)
 	kvdpb.RegisterLargeHistoriesServer(s, &largeStandbyServer{whole: histories})

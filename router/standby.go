@@ -102,7 +102,9 @@ func (r *Router) writePiece(ctx context.Context, h *kvdpb.HistoryRequest, events
 		req := &kvdpb.HistoryRequest{Shard: d.GetShard(), Start: span.Start, End: span.End, Auth: h.Auth, Exact: h.Exact, Events: events, Hash: h.Hash}
 		answer, err := callOwner(ctx, r.shardClient, d, attempt,
 			func(rep Replica) (*kvdpb.HistoryAnswer, error) { return writeSource(ctx, rep, req) },
-			func(conn *grpc.ClientConn) (*kvdpb.HistoryAnswer, error) { return sendHistory(ctx, conn, req) })
+			func(ctx context.Context, conn *grpc.ClientConn) (*kvdpb.HistoryAnswer, error) {
+				return sendHistory(ctx, conn, req)
+			})
 		if err == nil {
 			answers = append(answers, answer)
 			span.Start = answer.End

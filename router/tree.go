@@ -263,6 +263,8 @@ func (r *reader) askChildren(ctx context.Context, member uint64, req *kvdpb.Chil
 	if err != nil {
 		return nil, err
 	}
+	ctx, done := r.shardClient.links.To(member).Track(ctx, req.Shard)
+	defer done()
 	resp, err := kvdpb.NewShardsClient(conn).Children(ctx, req)
 	switch {
 	case status.Code(err) == codes.Unimplemented:

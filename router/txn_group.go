@@ -112,7 +112,7 @@ func (x *transactions) sendToCoordinator(ctx context.Context, f *flight, q *op, 
 	case sc.cfg.Member:
 		local = x
 	}
-	return sc.send(ctx, f, q, 0, local, member)
+	return sc.send(ctx, f, q, link.NoShard, local, member)
 }
 
 // submit commits the transaction, which holds its latches and is evaluated, in a group.

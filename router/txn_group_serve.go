@@ -152,6 +152,7 @@ func (o owners) sendRemote(ctx context.Context, member, shardID uint64, m *kvdpb
 	}
 	var unwatch atomic.Pointer[func() bool]
 	call := &link.Call{}
+	call.DependOn(true, shardID)
 	call.Notify = func() {
 		if stop := unwatch.Load(); stop != nil {
 			(*stop)()

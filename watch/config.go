@@ -90,6 +90,11 @@ type Config struct {
 	// Peers connects to other members, which stream the events of shards that have no replica on
 	// this member. If nil, only keys with a local replica are served.
 	Peers Peers
+	// Owner returns the member that owns a shard, or 0 if that is unknown, unreachable or this
+	// member. Events of shards without a local replica come from that member. A call of Resolver
+	// must bring the result up to date. Call OwnerChanged when the result changes. If Owner is nil,
+	// the events come from any replica.
+	Owner func(shard uint64) (member uint64)
 	// Leaves reports whether another member has announced that it is stopping. It may be nil.
 	Leaves func(member uint64) bool
 	// Fenced reports whether the local replica of a shard has diverged from the other replicas, so

@@ -15,11 +15,12 @@
 // # How it works
 //
 //   - The user key space is divided into segments ([segment]). Each segment has one source: the log
-//     of a local replica, or a stream of events from another member (a feed). A segment tracks its
-//     resolved revision: no more events at or below that revision can appear in its span. It also
-//     holds recent events in a ring buffer that all watches share. The table of segments
-//     ([topology]) is immutable. A split replaces segments with new ones that continue where the
-//     old ones ended, so positions refer to spans and never to shard IDs.
+//     of a local replica, or a stream of events from another member (a feed, which follows the
+//     shard's owner). A segment tracks its resolved revision: no more events at or below that
+//     revision can appear in its span. It also holds recent events in a ring buffer that all
+//     watches share. The table of segments ([topology]) is immutable. A split replaces segments
+//     with new ones that continue where the old ones ended, so positions refer to spans and never
+//     to shard IDs.
 //   - A group delivers events to all watches whose ranges touch the same segments, up to the
 //     revision that all those segments have resolved. For a single segment, that is everything
 //     applied. For several segments, events are merged by revision. There is no global sorter.

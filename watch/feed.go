@@ -28,12 +28,6 @@ const (
 	feedMaxDelay = 2 * time.Second
 )
 
-// errNoPeer means that the range map lists no other member for the keys.
-var errNoPeer = errors.New("watch: no other member is known to hold the keys")
-
-// errOwnerMoved ends a feed whose shard has a new preferred owner.
-var errOwnerMoved = errors.New("watch: the shard has a new preferred owner")
-
 // feeds manages the gRPC streams (feeds) through which this member receives the events of watched
 // key ranges that have no local replica. All watches of a segment share one feed. A broken feed
 // resumes at the revision that it had reached, possibly from another member.
@@ -42,6 +36,8 @@ type feeds struct {
 	mu  struct {
 		sync.Mutex
 		open map[*segment]*feed
+		// calls holds the running calls to other members, by shard.
+		calls map[uint64][]*feedCall
 	}
 }
 
@@ -53,7 +49,7 @@ type feed struct {
 
 func (f *feeds) init(h *Hub) {
 	f.hub = h
-	f.mu.open = map[*segment]*feed{}
+	f.mu.open, f.mu.calls = map[*segment]*feed{}, map[uint64][]*feedCall{}
 }
 
 // want adds a reference to the stream (feed) that brings a segment's events from another member,
@@ -126,7 +122,7 @@ func (f *feeds) run(ctx context.Context, s *segment) {
 			return
 		}
 		if errors.Is(err, errOwnerMoved) {
-			attempt = -1 // start again with the best member
+			attempt = -1 // start again with the new owner
 			continue
 		}
 		if time.Since(began) > feedMaxDelay {
@@ -156,57 +152,18 @@ func (h *Hub) holds(d *kvdpb.Descriptor) bool {
 	return !h.cfg.Fenced(d.Shard) && slices.ContainsFunc(d.Replicas, func(r *kvdpb.Replica) bool { return r.Member == h.cfg.MemberID && !r.Leaving })
 }
 
-// pick chooses another member with a replica of the segment's shard, and rotates through them with
-// each attempt. It prefers voting replicas that are not being removed or stopped: a replica that is
-// being removed may be gone, and a new one may be empty.
-//
-// The shard's preferred owner comes first, because an owner applies a write half a round trip
-// before its followers. Without a preference, owners share the sequencer's member, which should not
-// also serve all feeds.
-func (f *feeds) pick(s *segment, attempt int) (member uint64, err error) {
-	for _, d := range f.hub.cfg.Map().Overlapping(s.span) {
-		if d.Shard != s.source.shard {
-			continue
-		}
-		var members, others []uint64
-		for _, r := range d.Replicas {
-			switch {
-			case r.Member == f.hub.cfg.MemberID:
-			case r.NonVoting || r.Leaving || f.hub.cfg.Leaves(r.Member):
-				others = append(others, r.Member)
-			case r.Member == d.PreferredOwner:
-				members = slices.Insert(members, 0, r.Member)
-			default:
-				members = append(members, r.Member)
-			}
-		}
-		if members = append(members, others...); len(members) > 0 {
-			return members[attempt%len(members)], nil
-		}
-	}
-	return 0, errNoPeer
-}
-
-// preferredOwner returns the member that should own the segment's shard, or 0 if there is none.
-func (f *feeds) preferredOwner(s *segment) uint64 {
-	for _, d := range f.hub.cfg.Map().Overlapping(s.span) {
-		if d.Shard == s.source.shard {
-			return d.PreferredOwner
-		}
-	}
-	return 0
-}
-
 // follow streams a segment's events from the given member, and adds them to the segment, until the
 // stream ends.
-func (f *feeds) follow(ctx context.Context, s *segment, member uint64) error {
-	owner := f.preferredOwner(s)
+func (f *feeds) follow(ctx context.Context, s *segment, member uint64) (err error) {
 	conn, err := f.hub.cfg.Peers.Conn(member)
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
+	ctx, done := f.beginCall(ctx, s.source.shard, member)
+	defer func() { err = done(err) }()
+	if f.hub.cfg.Owner != nil {
+		f.hub.spawn(func() { f.seekOwner(ctx, s.source.shard, member) })
+	}
 	stream, err := kvdpb.NewFeedClient(conn).Follow(ctx, &kvdpb.FollowRequest{
 		Shard: s.source.shard, Start: s.span.Start, End: s.span.End, From: s.resolved() + 1,
 	})
@@ -223,11 +180,6 @@ func (f *feeds) follow(ctx context.Context, s *segment, member uint64) error {
 		}
 		if err := f.take(ctx, s, frame, first); err != nil {
 			return err
-		}
-		if now := f.preferredOwner(s); now != owner && now != member {
-			if best, err := f.pick(s, 0); err == nil && best == now {
-				return errOwnerMoved
-			}
 		}
 	}
 }
@@ -283,7 +235,7 @@ func (f *feeds) read(ctx context.Context, s *segment, span keyspace.Span, from, 
 		return nil, from, ErrNoReplica
 	}
 	var last error
-	for attempt := range 3 {
+	for attempt := 0; attempt < 3; attempt++ {
 		member, err := f.pick(s, attempt)
 		if err != nil {
 			return nil, from, err
@@ -292,7 +244,9 @@ func (f *feeds) read(ctx context.Context, s *segment, span keyspace.Span, from, 
 		if err == nil || errors.Is(err, mvcc.ErrCompacted) || ctx.Err() != nil {
 			return entries, next, err
 		}
-		last = err
+		if last = err; errors.Is(err, errOwnerMoved) {
+			attempt = -1 // start again with the new owner
+		}
 	}
 	return nil, from, last
 }
@@ -304,8 +258,8 @@ func (f *feeds) readFrom(
 	if err != nil {
 		return nil, from, err
 	}
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
+	ctx, done := f.beginCall(ctx, s.source.shard, member)
+	defer func() { err = done(err) }()
 	stream, err := kvdpb.NewFeedClient(conn).Read(ctx, &kvdpb.FeedReadRequest{
 		Shard: s.source.shard, Start: span.Start, End: span.End, From: from, To: to, MaxBytes: uint64(max(maxBytes, 0)),
 	})

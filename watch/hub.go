@@ -324,9 +324,11 @@ func (h *Hub) MapChanged() {
 	}
 }
 
-// OwnerChanged notifies the hub that a shard has a new owner. The call is optional, does not block,
-// and shortens the stall of watches that span several shards.
-func (h *Hub) OwnerChanged(id uint64) { h.resolve.ownerChanged(id) }
+// OwnerChanged notifies the hub that a shard has a new owner. It does not block.
+func (h *Hub) OwnerChanged(id uint64) {
+	h.resolve.ownerChanged(id)
+	h.feeds.ownerChanged(id)
+}
 
 func (h *Hub) local(id uint64) *source {
 	h.mu.Lock()

@@ -13,8 +13,9 @@ const (
 	// would cost more than it saves.
 	slowSync = 500 * time.Microsecond
 	// A step worker blocks once maxQueuedWrites writes wait for a sync, or once the disk has made
-	// no progress for maxSyncStall. A leader with a stalled disk thus stops sending heartbeats, and
-	// another replica takes over.
+	// no progress for maxSyncStall. That includes a worker with nothing to write, on a disk of any
+	// speed. A member with a hung disk thus stops sending heartbeats in all its groups at once, and
+	// other replicas take them over together, and not one by one as each is written.
 	maxQueuedWrites = 1024
 	maxSyncStall    = 200 * time.Millisecond
 
@@ -96,7 +97,7 @@ func (y *syncer) await(lineage, worker uint64) error {
 // throttle blocks a step worker while the disk is too far behind.
 func (y *syncer) throttle(worker uint64) error {
 	y.mu.Lock()
-	behind := y.mu.active && (len(y.mu.queue) >= maxQueuedWrites || y.s.commits.Stands() >= maxSyncStall)
+	behind := len(y.mu.queue) >= maxQueuedWrites || y.s.commits.Stands() >= maxSyncStall
 	y.mu.Unlock()
 	if !behind {
 		return nil

@@ -100,6 +100,8 @@ type Config struct {
 	// Changed is called when a shard with a local replica changes or loses its owner. It must not
 	// block.
 	Changed func(shard uint64)
+	// Claimed is shard.Config.OnClaim. It may be nil.
+	Claimed func(shard, epoch, failed uint64)
 	// Election is raft's election timeout, which protocol timeouts grow with. Zero means the
 	// default.
 	Election time.Duration

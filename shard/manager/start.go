@@ -117,6 +117,7 @@ func (m *Manager) replica(a action, desc *kvdpb.Descriptor) (*shard.Replica, err
 				m.Wake()
 			}
 		},
+		OnClaim: m.cfg.Claimed,
 		Standby: m.cfg.Standby, Level: m.cfg.Level, Election: m.cfg.Election, Limits: m.cfg.Limits, Logger: m.log,
 	})
 }

@@ -17,9 +17,11 @@ var began = time.Now()
 
 // Begin records the start of a piece of work. The caller must call End.
 func (w *Work) Begin() {
-	if w.running.Add(1) == 1 {
+	// In the other order, Stands could count the preceding idle period as a stall.
+	if w.running.Load() == 0 {
 		w.moved.Store(int64(time.Since(began)))
 	}
+	w.running.Add(1)
 }
 
 // End records the end of a piece of work.

@@ -35,6 +35,17 @@ type Call struct {
 	// OnDone is the method value c.finishLocal, created once to save an allocation per request.
 	OnDone func(*shard.Reply, error)
 	bytes  int
+
+	// shards and once are set by DependOn. one is the storage for a single shard.
+	shards []uint64
+	one    [1]uint64
+	once   bool
+}
+
+// DependOn records, for [Link.Abandon], the shards that the peer must own in order to serve the next
+// request. once means that the request must not be repeated if its outcome is unknown.
+func (c *Call) DependOn(once bool, shards ...uint64) {
+	c.once, c.shards = once, append(c.one[:0], shards...)
 }
 
 // NewCall returns a call, which can be reused once its result was received.

@@ -97,11 +97,18 @@ func (c *Cluster) openAuth() (err error) {
 func (c *Cluster) Start() {
 	c.Placement.Start()
 	var level version.Level
+	var sequencer uint64
 	c.OnClose(c.Placement.Subscribe(func(v *clusterstate.View) {
 		c.Manager.Wake()
 		c.Router.MapChanged()
 		c.Hub.MapChanged()
 		c.Auth.Changed()
+		if own := v.Ownership; own.Member != sequencer {
+			if own.MustWait {
+				c.Router.SequencerFailed(sequencer)
+			}
+			sequencer = own.Member
+		}
 		if v.Level() != level {
 			level = v.Level()
 			c.Manager.Each(func(r *shard.Replica) bool {

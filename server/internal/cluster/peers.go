@@ -74,14 +74,15 @@ func (c *Cluster) Alive(member uint64) bool {
 // Conn returns a gRPC connection to another member.
 func (c *Cluster) Conn(member uint64) (grpc.ClientConnInterface, error) { return c.Mesh.Client(member) }
 
-// Ask is like Conn, but the returned connection sends two small periodic RPCs (Safety.Reached and
-// Shards.Describe) over the mesh's request channel instead of the gRPC connection.
+// Ask is like Conn, but the returned connection sends some small, frequent RPCs over the mesh's
+// request channel instead of the gRPC connection.
 func (c *Cluster) Ask(member uint64) (grpc.ClientConnInterface, error) {
 	conn, err := c.Conn(member)
 	if err != nil {
 		return nil, err
 	}
-	return c.Calls.Prefer(member, conn, kvdpb.Safety_Reached_FullMethodName, kvdpb.Shards_Describe_FullMethodName, kvdpb.Gets_Capacity_FullMethodName), nil
+	return c.Calls.Prefer(member, conn, kvdpb.Safety_Reached_FullMethodName, kvdpb.Shards_Describe_FullMethodName,
+		kvdpb.Gets_Capacity_FullMethodName, kvdpb.Owners_Announce_FullMethodName), nil
 }
 
 // replicaStatus requests the status of a shard's replica from the member that holds it.

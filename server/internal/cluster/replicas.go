@@ -44,6 +44,15 @@ func (t *replicaTable) wake() {
 	}
 }
 
+// superseded implements router.Config.Superseded.
+func (t *replicaTable) superseded(id, epoch uint64) {
+	if m := t.manager.Load(); m != nil {
+		if r, ok := m.Replica(id); ok {
+			r.Superseded(epoch)
+		}
+	}
+}
+
 // Fenced reports whether the local replica of a shard must not serve: it has diverged from the
 // other replicas, or it is corrupt or outdated by a full disk and the others can serve in its
 // place.

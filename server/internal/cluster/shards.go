@@ -39,6 +39,7 @@ func (c *Cluster) openShards() (err error) {
 		AuthOff: c.Auth.Off, NoRoom: capacity.localRefusal, Standby: state.standby, Level: c.Level,
 		Compacted: state.compactRevision, CompactedBefore: state.compactedBefore, Oldest: state.Compacted,
 		Forget: c.forget, Reclaim: c.Reclaim, Bulk: c.Admission.Owner(),
+		OwnerLearned: func(id uint64) { c.Hub.OwnerChanged(id) }, Superseded: c.replicas.superseded,
 		RequestTimeout: c.Config.RequestTimeout(), Election: c.Config.ElectionTimeout, Logger: c.Log.Named("router"),
 	})
 	if err != nil {
@@ -48,7 +49,7 @@ func (c *Cluster) openShards() (err error) {
 	c.Router.Register(c.Mesh.Registrar())
 	c.Router.Register(c.Calls)
 	c.Hub = watch.NewHub(watch.Config{
-		MemberID: self, Stores: &c.replicas, Resolver: c.Router, Revisions: c.Placement, Peers: c.Mesh,
+		MemberID: self, Stores: &c.replicas, Resolver: c.Router, Owner: c.Router.Owner, Revisions: c.Placement, Peers: c.Mesh,
 		Map: func() watch.RangeMap { return c.Placement.Map() }, Leaves: c.Placement.Leaves, Fenced: c.Fenced,
 		ProgressInterval: c.Config.WatchProgressNotifyInterval, RingBytes: c.WatchRingBytes, Memory: c.Memory,
 		AwaitTurn: c.Admission.AwaitStreamRead, Election: c.Config.ElectionTimeout, Logger: c.Log.Named("watch"),
@@ -70,7 +71,7 @@ func (c *Cluster) openShards() (err error) {
 		Leases: leases, Standby: state.leasesFrozen,
 		Alive: c.Alive, Leaves: c.Placement.Leaves, Strained: c.Host.Raft.Strained, Ask: c.replicaStatus,
 		Room: capacity.check, Seeds: c.Host.Descriptors.Seeds, Fitness: c.Fitness, Impairment: c.Fitness.Impairment,
-		Fencing: func(uint64) { c.Hub.MapChanged() },
+		Fencing: func(uint64) { c.Hub.MapChanged() }, Claimed: c.Router.Claimed,
 		Changed: func(id uint64) {
 			c.Router.OwnerChanged(id)
 			c.Hub.OwnerChanged(id)
