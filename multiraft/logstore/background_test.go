@@ -139,3 +139,25 @@ func TestOnlyNewEntriesOfALeaderMayBeSyncedInBackground(t *testing.T) {
 		})
 	}
 }
+
+// A worker sends heartbeats after each call of SaveRaftState, whether or not it has written.
+func TestHungDiskStopsWorkersThatHaveNothingToWrite(t *testing.T) {
+	l := newSlowLeader(t)
+	l.syncer.running.Wait()
+	l.quickest.Store(int64(time.Microsecond))
+	l.stall.Lock()
+	saved := make(chan error, 2)
+	go func() { saved <- l.SaveRaftState([]raftpb.Update{leaderUpdate(4, 4, nil)}, 1) }()
+	require.Eventually(t, func() bool { return l.Stands() >= maxSyncStall }, time.Minute, time.Millisecond)
+	go func() { saved <- l.SaveRaftState(nil, 2) }()
+	require.Eventually(t, func() bool {
+		l.syncer.mu.Lock()
+		defer l.syncer.mu.Unlock()
+		return l.syncer.mu.active || len(saved) > 0
+	}, time.Minute, time.Millisecond)
+	returned := len(saved)
+	l.stall.Unlock()
+	require.Zero(t, returned)
+	require.NoError(t, <-saved)
+	require.NoError(t, <-saved)
+}
