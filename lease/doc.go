@@ -35,6 +35,8 @@
 //     owner of a marked record restarts the process when it begins to serve.
 //   - When many leases end together, only a few are processed at a time, so that other writes are
 //     not delayed.
+//   - Leases with keys in an unavailable shard delay the end of other leases by at most a quarter
+//     of the request timeout (end_queue.go).
 //
 // # What it must never do
 //

@@ -18,11 +18,6 @@ import (
 )
 
 const (
-	// maxWorkers limits how many expired or revoked leases a member deletes concurrently. Deleting
-	// one takes about three Raft round trips, so 1,000 leases per second need many workers if the
-	// Raft log is slow. If the log is fast, the bottleneck is the rate at which shard owners mark
-	// leases as expired.
-	maxWorkers = 128
 	// endRetryFirst and endRetryMax are the first and the longest delay before retrying a failed
 	// attempt to delete a lease and its keys.
 	endRetryFirst = 20 * time.Millisecond
@@ -33,38 +28,14 @@ const (
 	warnInterval = 10 * time.Second
 )
 
-// revocation is an expired or revoked lease that is queued for deletion, with the state of the
-// earlier attempts to delete it.
-type revocation struct {
-	id int64
-	// deleted is the revision at which an earlier attempt deleted the lease's keys before it
-	// failed, or 0.
-	deleted  int64
-	attempts int
-	began    time.Time
-}
-
-// revoke queues a lease whose record is marked as being revoked, so that a worker deletes its keys
-// and then its record. It does not block.
-func (m *Manager) revoke(id int64) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	_, known := m.mu.ending[id]
-	if m.mu.ending[id] = known; known || m.mu.closed {
-		return
-	}
-	m.mu.queue = append(m.mu.queue, revocation{id: id})
-	if m.mu.workers < maxWorkers {
-		m.mu.workers++
-		m.wg.Go(m.work)
-	}
-}
-
 // Shards adapts a Manager to the interface shard.Leases.
 type Shards struct{ *Manager }
 
 // Revoke is called by a local shard owner after it has marked a lease as revoking.
 func (s Shards) Revoke(id int64) { s.revoke(id) }
+
+// Stuck reports whether the deletion of a revoked lease waits for shards that do not respond.
+func (s Shards) Stuck(id int64) bool { return s.isStuck(id) }
 
 // Expired counts an expired lease.
 func (s Shards) Expired() { s.stats.expired.Add(1) }
@@ -73,41 +44,6 @@ func (s Shards) Expired() { s.stats.expired.Add(1) }
 // lessor.
 func (s Shards) Memory() *memlimit.Budget { return s.cfg.Memory }
 
-// work deletes queued leases and their keys until the queue is empty. If an attempt fails, the
-// lease returns to the end of the queue, so that the leases of an unavailable shard cannot keep all
-// other leases from expiring.
-func (m *Manager) work() {
-	for {
-		m.mu.Lock()
-		if len(m.mu.queue) == 0 || m.mu.closed {
-			m.mu.workers--
-			m.mu.queue = nil
-			m.mu.Unlock()
-			return
-		}
-		r := m.mu.queue[0]
-		m.mu.queue = m.mu.queue[1:]
-		m.mu.ending[r.id] = false
-		m.mu.Unlock()
-		done := m.tryEnd(&r)
-		if done {
-			m.notifyObserver()
-		}
-		m.mu.Lock()
-		switch {
-		case !done:
-			m.mu.queue = append(m.mu.queue, r)
-		case m.mu.ending[r.id]:
-			// revoke was called for this ID again during the attempt. That call may be about a
-			// later lease with the same ID, so queue the ID again.
-			m.mu.queue = append(m.mu.queue, revocation{id: r.id})
-		default:
-			delete(m.mu.ending, r.id)
-		}
-		m.mu.Unlock()
-	}
-}
-
 // tryEnd makes one attempt to end a lease, and backs off if it fails. It returns true if the lease
 // has ended or the manager is closed.
 func (m *Manager) tryEnd(r *revocation) (done bool) {
@@ -115,10 +51,13 @@ func (m *Manager) tryEnd(r *revocation) (done bool) {
 		r.began = time.Now()
 	}
 	ctx, cancel := context.WithTimeout(m.ctx, m.cfg.RequestTimeout)
-	err := m.end(ctx, r.id, &r.deleted)
+	err := m.end(ctx, r)
 	cancel()
 	if err == nil || m.ctx.Err() != nil {
 		return true
+	}
+	if errors.Is(err, errParked) {
+		return false
 	}
 	m.logFailure(r.id, r.attempts, time.Since(r.began), err)
 	return !timeutil.Sleep(m.ctx, backoff.Delay(endRetryFirst, endRetryMax, r.attempts-1))
@@ -143,6 +82,9 @@ func (m *Manager) logFailure(id int64, attempt int, elapsed time.Duration, err e
 // errEnded means that the lease no longer exists. Its ID may have been reused by a later lease.
 var errEnded = errors.New("the lease has already ended")
 
+// errParked means that a lease's deletion must wait for others that need the same shards.
+var errParked = errors.New("the lease's shards do not respond")
+
 // inspect reads a lease's record, even if the lease is marked as being revoked. It fails with
 // errEnded if the record does not exist.
 func (m *Manager) inspect(ctx context.Context, id int64) (Info, error) {
@@ -156,15 +98,18 @@ func (m *Manager) inspect(ctx context.Context, id int64) (Info, error) {
 	return oneInfo(id, answer)
 }
 
-// end deletes the keys and then the record of a lease that is marked as revoking. It stores the
-// revision of the deletion in *deleted.
-func (m *Manager) end(ctx context.Context, id int64, deleted *int64) error {
+// end deletes the keys and then the record of a lease that is marked as revoking.
+func (m *Manager) end(ctx context.Context, r *revocation) error {
+	id := r.id
 	info, err := m.inspect(ctx, id)
 	if errors.Is(err, errEnded) || (err == nil && !info.revoking) {
 		return nil
 	}
 	if err != nil {
 		return err
+	}
+	if !m.classify(r, info.spans) {
+		return errParked
 	}
 	revision, err := m.deleteKeys(ctx, info)
 	if errors.Is(err, errEnded) {
@@ -173,9 +118,9 @@ func (m *Manager) end(ctx context.Context, id int64, deleted *int64) error {
 	if err != nil {
 		return err
 	}
-	*deleted = cmp.Or(*deleted, revision)
+	r.deleted = cmp.Or(r.deleted, revision)
 	_, _, err = m.cfg.Router.Lease(ctx, keyspace.Lease(id), &kvdpb.LeaseCall{
-		Step: &kvdpb.LeaseCall_Drop{Drop: id}, Deleted: *deleted, Nonce: &info.nonce})
+		Step: &kvdpb.LeaseCall_Drop{Drop: id}, Deleted: r.deleted, Nonce: &info.nonce})
 	if err != nil {
 		return fmt.Errorf("drop record: %w", err)
 	}

@@ -1,8 +1,11 @@
 package lease
 
 import (
+	"bytes"
+	"context"
 	"errors"
 	"fmt"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -155,8 +158,8 @@ func TestCloseStopsRevocationWorkers(t *testing.T) {
 // If the record no longer exists, the revocation is complete, however often it is repeated.
 func TestRevocationOfMissingLeaseSucceeds(t *testing.T) {
 	f := newFake(t)
-	require.NoError(t, f.m.end(t.Context(), 7, new(int64)))
-	require.NoError(t, f.m.end(t.Context(), 7, new(int64)))
+	require.NoError(t, f.m.end(t.Context(), &revocation{id: 7}))
+	require.NoError(t, f.m.end(t.Context(), &revocation{id: 7}))
 	_, err := f.m.Describe(t.Context(), 7)
 	require.ErrorIs(t, err, rpctypes.ErrGRPCLeaseNotFound)
 }
@@ -180,7 +183,7 @@ func TestLeaseWithManyKeysIsDeletedByKeyRange(t *testing.T) {
 	f.bySpan, f.page = true, maxNamedKeys+1
 	markedLease(t, f, 5*maxNamedKeys)
 	f.attached[string(keyspace.User([]byte("k3")))] = 8
-	require.NoError(t, f.m.end(t.Context(), 7, new(int64)))
+	require.NoError(t, f.m.end(t.Context(), &revocation{id: 7}))
 	require.Equal(t, []string{"grant", "inspect", "fence", "fence", "delete by span", "inspect", "drop"}, f.steps,
 		"each shard is fenced once and its keys are not listed")
 	require.Len(t, f.attached, 1)
@@ -276,5 +279,63 @@ func TestFailingRevocationsDoNotStarveOtherLeases(t *testing.T) {
 		})
 		time.Sleep(2 * endRetryMax)
 		f.withLock(func() { require.Empty(t, f.records) })
+	})
+}
+
+// lostShard is a Router for which the keys from "x" on are in a shard that does not respond until
+// back is closed.
+type lostShard struct {
+	*fakeRouter
+	back  chan struct{}
+	calls atomic.Int64
+}
+
+func (l *lostShard) Lease(ctx context.Context, key []byte, call *kvdpb.LeaseCall) (*kvdpb.LeaseAnswer, bool, error) {
+	if call.GetAttached() != nil && bytes.Compare(key, keyspace.User([]byte("x"))) >= 0 {
+		l.calls.Add(1)
+		select {
+		case <-l.back:
+		case <-ctx.Done():
+			return nil, false, ctx.Err()
+		}
+	}
+	return l.fakeRouter.Lease(ctx, key, call)
+}
+
+func TestLeasesInShardWithoutQuorumDoNotDelayOthers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFake(t, "x")
+		lost := &lostShard{fakeRouter: f, back: make(chan struct{})}
+		f.m.cfg.Router = lost
+		revoke := func(id int64, key string) {
+			_, err := f.m.Grant(t.Context(), id, 60)
+			require.NoError(t, err)
+			f.attach(id, key)
+			f.withLock(func() { f.records[id].Revoking = true })
+			Shards{f.m}.Revoke(id)
+		}
+		const stuck = 10 * maxWorkers
+		for id := int64(1); id <= stuck; id++ {
+			revoke(id, "x")
+		}
+		stall := f.m.cfg.RequestTimeout / stallDivisor
+		for id := int64(stuck + 1); id <= stuck+20; id++ {
+			revoke(id, "lock")
+			time.Sleep(stall)
+			synctest.Wait()
+			f.withLock(func() { require.Nil(t, f.records[id]) })
+			if id == stuck+1 {
+				require.True(t, Shards{f.m}.Stuck(stuck))
+			}
+		}
+		require.Less(t, lost.calls.Load(), int64(stuck), "parked leases cause no requests")
+
+		close(lost.back)
+		time.Sleep(2 * endRetryMax)
+		synctest.Wait()
+		require.Empty(t, f.records)
+		require.Empty(t, f.m.mu.ending)
+		require.Empty(t, f.m.mu.stalled)
+		require.Zero(t, f.m.mu.workers)
 	})
 }

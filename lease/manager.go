@@ -64,10 +64,11 @@ type Manager struct {
 	mu struct {
 		sync.Mutex
 		closed bool
-		// ending holds the IDs of the leases that are queued for deletion or being deleted. The
-		// value is true if revoke was called for the ID again during the current attempt.
-		ending map[int64]bool
-		queue  []revocation
+		// ending holds the leases that wait for their deletion or are being deleted, by ID.
+		ending map[int64]*revocation
+		// queue holds the leases that have had no attempt, and retries the others.
+		queue, retries []*revocation
+		stalled        map[string]*stalledClass
 		// workers is the number of goroutines that are deleting the leases in the queue.
 		workers int
 		// warned is when a failure was last logged as a warning.
@@ -83,7 +84,7 @@ func New(cfg Config) *Manager {
 	}
 	m := &Manager{cfg: cfg, minTTL: int64((cfg.MinTTL + time.Second - 1) / time.Second)}
 	m.ctx, m.cancel = context.WithCancel(context.Background())
-	m.mu.ending = make(map[int64]bool)
+	m.mu.ending, m.mu.stalled = map[int64]*revocation{}, map[string]*stalledClass{}
 	return m
 }
 

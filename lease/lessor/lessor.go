@@ -4,6 +4,7 @@ import (
 	"container/heap"
 	"context"
 	"fmt"
+	"maps"
 	"sync"
 	"time"
 
@@ -26,6 +27,8 @@ type Lessor struct {
 	// implement extension.LeaseShard. In that case, the lessor proposes only one Raft command at a
 	// time.
 	shard extension.LeaseShard
+	// stuck is nil if Env.Endings does not implement it.
+	stuck extension.StuckLeases
 	// memory tracks what the leases are charged to the tenant's memory budget. It is nil unless the
 	// cluster is a tenant.
 	memory *memlimit.Hold
@@ -45,9 +48,9 @@ type Lessor struct {
 		leases  map[int64]*lease
 		dueHeap dueHeap
 		queue   []*leaseChange
-		// marked counts the leases whose revocation has begun and whose records have not been
-		// deleted yet.
-		marked int
+		// marked holds the leases whose revocation has begun and whose records have not been deleted
+		// yet, unless they were found to be stuck.
+		marked map[int64]bool
 		// standby is true if the cluster was a migration standby at the last check (Env.Standby). A
 		// standby must not expire leases, so [Lessor.hold] periodically renews all of them. heldAt
 		// is the time of the last such renewal.
@@ -122,7 +125,7 @@ const (
 	// maxExpiriesPerTick limits how many leases expire per tickInterval. The resulting rate of
 	// 1,500 per second leaves capacity for other writes. It delays an expiry by less than a second
 	// for every 1,000 leases that are due. maxMarked limits the number of leases that are being
-	// revoked at the same time.
+	// revoked at the same time, apart from those that wait for an unavailable shard.
 	maxExpiriesPerTick = 150
 	maxMarked          = 1024
 	// maxCheckpoints limits the checkpoints in one tick, as in etcd.
@@ -144,8 +147,9 @@ func New(env Env) *Lessor {
 	if env.Memory != nil {
 		s.memory = env.Memory.Sessions.Hold()
 	}
+	s.stuck, _ = env.Endings.(extension.StuckLeases)
 	s.shard, _ = env.Records.(extension.LeaseShard)
-	s.mu.leases, s.mu.busy = make(map[int64]*lease), make(map[int64]bool)
+	s.mu.leases, s.mu.busy, s.mu.marked = make(map[int64]*lease), make(map[int64]bool), make(map[int64]bool)
 	return s
 }
 
@@ -231,7 +235,7 @@ func (s *Lessor) load() error {
 		l := s.addLocked(record, now.Add(remaining(record)))
 		if record.Revoking {
 			l.ending = true
-			s.mu.marked++
+			s.mu.marked[l.id] = true
 			marked = append(marked, record.Id)
 		}
 		return nil
@@ -297,6 +301,9 @@ func (s *Lessor) processDue(now time.Time) {
 	}
 	var ended, checkpoints []*lease
 	s.mu.Lock()
+	if s.stuck != nil && len(s.mu.marked)+maxExpiriesPerTick > maxMarked {
+		maps.DeleteFunc(s.mu.marked, func(id int64, _ bool) bool { return s.stuck.Stuck(id) })
+	}
 	for len(s.mu.dueHeap) > 0 && len(ended) < maxExpiriesPerTick && len(checkpoints) < maxCheckpoints {
 		l := s.mu.dueHeap[0]
 		if l.dueAt.After(now) {
@@ -310,7 +317,7 @@ func (s *Lessor) processDue(now time.Time) {
 		case l.end.After(now):
 			l.checkpointing = true
 			checkpoints = append(checkpoints, l)
-		case s.mu.marked+len(ended) >= maxMarked:
+		case len(s.mu.marked)+len(ended) >= maxMarked:
 			heap.Push(&s.mu.dueHeap, l)
 			s.mu.Unlock()
 			s.checkpoint(checkpoints)
@@ -411,9 +418,7 @@ func (s *Lessor) installLocked(id int64, record *kvdpb.LeaseRecord) {
 	switch {
 	case record == nil && l == nil:
 	case record == nil:
-		if l.record.Revoking {
-			s.mu.marked--
-		}
+		delete(s.mu.marked, id)
 		delete(s.mu.leases, id)
 		if l.heapIndex >= 0 {
 			heap.Remove(&s.mu.dueHeap, l.heapIndex)
@@ -429,7 +434,7 @@ func (s *Lessor) installLocked(id int64, record *kvdpb.LeaseRecord) {
 	default:
 		if record.Revoking && !l.record.Revoking {
 			l.ending = true
-			s.mu.marked++
+			s.mu.marked[id] = true
 		}
 		l.record = record
 	}

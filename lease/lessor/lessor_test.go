@@ -10,7 +10,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/shard/ownership"
 )
 
 const (
@@ -119,4 +121,33 @@ func TestCanceledKeepAliveStillRenewsLease(t *testing.T) {
 	require.ErrorIs(t, err, context.Canceled)
 	require.Nil(t, answer)
 	require.Equal(t, testTTL, remaining(l.record))
+}
+
+// stuckEndings reports all revoked leases as stuck, or none.
+type stuckEndings struct {
+	Endings
+	stuck bool
+}
+
+func (e *stuckEndings) Stuck(int64) bool { return e.stuck }
+
+// unconfirmed is the owner of all keys, and never gets a response from the sequencer.
+type unconfirmed struct{ Tenure }
+
+func (unconfirmed) Served() keyspace.Span                                 { return keyspace.All() }
+func (unconfirmed) Confirm(context.Context, func(ownership.Grant, error)) {}
+
+func TestOnlyRevocationsThatCanFinishDelayExpiry(t *testing.T) {
+	endings := &stuckEndings{}
+	s := New(Env{Tenure: unconfirmed{}, Ctx: t.Context(), Now: time.Now, Endings: endings, Standby: func() bool { return false }})
+	for id := int64(testLease + 1); len(s.mu.marked) < maxMarked; id++ {
+		s.installLocked(id, &kvdpb.LeaseRecord{Id: id, Ttl: 60})
+		s.installLocked(id, &kvdpb.LeaseRecord{Id: id, Ttl: 60, Revoking: true})
+	}
+	l := s.addLocked(&kvdpb.LeaseRecord{Id: testLease, Ttl: 1}, time.Now())
+	s.processDue(time.Now())
+	require.False(t, l.ending)
+	endings.stuck = true
+	s.processDue(time.Now())
+	require.True(t, l.ending)
 }

@@ -7,6 +7,16 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
+// StuckLeases extends shard.Leases.
+//
+// Without it, the leases that wait for an unavailable shard count toward the lessor's limit on
+// unfinished revocations, and can delay the expiry of others.
+type StuckLeases interface {
+	// Stuck reports whether the deletion of a revoked lease waits for shards that do not respond. It
+	// must not block or call the lessor.
+	Stuck(lease int64) bool
+}
+
 // LeaseMemory extends shard.Leases.
 //
 // Without it, leases count against no memory budget, as in a cluster without tenants.

@@ -63,6 +63,7 @@ func (c *Cluster) openShards() (err error) {
 		_ shard.StagedSink      = sink
 		_ crossshard.Member     = txns
 		_ extension.LeaseMemory = leases
+		_ extension.StuckLeases = leases
 	)
 	c.Manager, err = manager.New(manager.Config{
 		Member: self, Incarnation: c.Identity.Incarnation, Dir: dir, Engine: c.Host.Engine, Heads: c.Host.Heads,
