@@ -19,7 +19,8 @@ import (
 // This file tells all members of a shard's new owner. The package documentation has the rules.
 
 const (
-	// writeGrace is how long a write still waits for an owner that has lost its shard in a failover.
+	// writeGrace is how long a write still waits for an owner that has lost its shard in a
+	// failover.
 	writeGrace = time.Second
 	// maxAnnounced limits the claims in one message.
 	maxAnnounced = 4096

@@ -32,7 +32,8 @@ func TestWatchLeavesSilentMemberForNewOwner(t *testing.T) {
 			defer c.close()
 			c.addShard(1, "", "")
 			value := "v"
-			// Without a watch, the replica's hub keeps no events, so these must be read from its store.
+			// Without a watch, the replica's hub keeps no events, so these must be read from its
+			// store.
 			rev := c.write(map[string]*string{"a": &value})
 			require.Eventually(t, func() bool { return c.hub.topology.Load().segments[0].resolved() >= rev }, time.Minute, time.Millisecond)
 			cl := c.watch(c.far, "a", "", 1, false, false)

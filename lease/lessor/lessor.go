@@ -48,8 +48,8 @@ type Lessor struct {
 		leases  map[int64]*lease
 		dueHeap dueHeap
 		queue   []*leaseChange
-		// marked holds the leases whose revocation has begun and whose records have not been deleted
-		// yet, unless they were found to be stuck.
+		// marked holds the leases whose revocation has begun and whose records have not been
+		// deleted yet, unless they were found to be stuck.
 		marked map[int64]bool
 		// standby is true if the cluster was a migration standby at the last check (Env.Standby). A
 		// standby must not expire leases, so [Lessor.hold] periodically renews all of them. heldAt

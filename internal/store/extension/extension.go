@@ -12,8 +12,8 @@ import (
 // Without it, the leases that wait for an unavailable shard count toward the lessor's limit on
 // unfinished revocations, and can delay the expiry of others.
 type StuckLeases interface {
-	// Stuck reports whether the deletion of a revoked lease waits for shards that do not respond. It
-	// must not block or call the lessor.
+	// Stuck reports whether the deletion of a revoked lease waits for shards that do not respond.
+	// It must not block or call the lessor.
 	Stuck(lease int64) bool
 }
 

@@ -42,8 +42,8 @@ type Call struct {
 	once   bool
 }
 
-// DependOn records, for [Link.Abandon], the shards that the peer must own in order to serve the next
-// request. once means that the request must not be repeated if its outcome is unknown.
+// DependOn records, for [Link.Abandon], the shards that the peer must own in order to serve the
+// next request. once means that the request must not be repeated if its outcome is unknown.
 func (c *Call) DependOn(once bool, shards ...uint64) {
 	c.once, c.shards = once, append(c.one[:0], shards...)
 }
