@@ -4,29 +4,41 @@ import (
 	"context"
 	"time"
 
-	"go.uber.org/zap"
-
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/placement/clusterstate"
+	"github.com/kvd-io/kvd/placement/sequencer"
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/version"
 )
 
-// The sequencer records revision timestamps about once per second. When it crashes, the revisions
-// of its last second have no timestamp yet. If the cluster then has no quorum for a while, those
-// revisions must not get the time of the recovery. A restore or undo to a time during the outage
-// would leave them out.
+// When a sequencer crashes, is paused or loses its role, the revisions of its last second have no
+// recorded timestamp. They must not get the time of the failover or of the end of an outage. A
+// restore or undo to a time in between would leave them out.
 //
-// The next sequencer therefore estimates the time of the crash. Each member reports the latest time
-// at which it may have stored a write. That is when the member lost contact with the leader or, if
-// it has restarted, when it last wrote to its raft log. Each acknowledged write is in the raft logs
-// of a majority of its shard's replicas. So if a majority of every shard responds, the latest
-// reported time is no earlier than any acknowledged write.
+// The next sequencer therefore asks its predecessor for the timestamps. If that process is gone or
+// silent, the next sequencer estimates when it stopped, from the earliest of these times:
+//
+//   - when the last Raft message from the predecessor's member arrived
+//   - when the predecessor last wrote to its Raft log, if its member has restarted
+//   - when this member lost contact with the leader or, if it has restarted, last wrote to its log
+//
+// A running sequencer records each second within recordingDelay, so the undated revisions belong to
+// the second of (stop - recordingDelay) or a later one. They all get that time. It can be up to a
+// second early, which includes a write too soon instead of omitting it.
 
-// minOutage is the shortest period without a leader that a running member counts as an outage.
-// After an outage, the new sequencer needs a timestamp for the last revisions before it, so the
-// member reports when the outage began. A shorter period is an ordinary failover. The time after
-// such a failover is accurate enough as the timestamp.
-const minOutage = 5 * time.Second
+const (
+	// recordingDelay is the expected time from the end of a second to its recording.
+	recordingDelay = timestampSpread + timestampInterval/4
+	// minOutage is the shortest period without a leader that a running member reports as an outage.
+	minOutage = 5 * time.Second
+)
+
+// RaftListener is an optional interface of [Raft].
+//
+// Without it, the last revisions of a failed sequencer are dated when the failure was detected.
+type RaftListener interface {
+	// HeardFrom returns when the last Raft message from a member arrived, or zero if none has.
+	HeardFrom(member uint64) time.Time
+}
 
 // outage describes the most recent period in which this member had no contact with a leader of the
 // placement group.
@@ -61,7 +73,15 @@ func (o *outage) lastWrite(term uint64, now time.Time) int64 {
 
 // LastWrite implements kvdpb.PlacementServer.
 func (s *service) LastWrite(_ context.Context, req *kvdpb.LastWriteRequest) (*kvdpb.LastWriteResponse, error) {
-	return &kvdpb.LastWriteResponse{UnixMillis: s.n.leader.lastWrite(req.GetTerm())}, nil
+	resp := &kvdpb.LastWriteResponse{UnixMillis: s.n.leader.lastWrite(req.GetTerm()), Incarnation: s.n.cfg.Incarnation}
+	if at := s.n.cfg.LastWrite; !at.IsZero() {
+		resp.PreviousRunMillis = at.UnixMilli()
+	}
+	newest, _ := s.n.View().Times().Newest()
+	for _, m := range s.n.sequencing.seq.Timestamps(newest.Revision) {
+		resp.Unrecorded = append(resp.Unrecorded, &kvdpb.KeepHistory{Revision: m.Revision, UnixMillis: m.UnixMillis})
+	}
+	return resp, nil
 }
 
 func (w *leaderWatch) lastWrite(term uint64) int64 {
@@ -70,79 +90,73 @@ func (w *leaderWatch) lastWrite(term uint64) int64 {
 	return w.outage.lastWrite(term, time.Now())
 }
 
-// timestampBeforeCrash records a timestamp for the last revisions of a crashed sequencer, which
-// have none yet. It uses the estimated time of the crash. It does so only if an outage followed the
-// crash. Otherwise [historyKeeper.keep] later gives those revisions the current time.
-func (h *historyKeeper) timestampBeforeCrash() {
-	v, inherited := h.View(), h.sequencing.seq.Inherited()
-	_, term := h.cfg.Raft.Leader()
-	if term == h.term {
-		return
-	}
-	h.term = term
-	newest, _ := v.Times().Newest()
-	if v.Level() < version.Level5 || inherited <= newest.Revision {
-		return
-	}
-	at := crashTime(v.Map.Live(), h.askLastWrites(v, term))
-	// Ignore an unknown or implausible crash time. A time before the newest timestamp or in the
-	// future comes from a wrong clock or from copied files.
-	if at == 0 || at < newest.UnixMillis-timestampInterval.Milliseconds() || at > time.Now().UnixMilli() {
-		return
-	}
-	cmd := &kvdpb.KeepHistory{Revision: inherited, UnixMillis: at}
-	if _, _, err := h.updates.proposeUpdate(h.ctx, clusterstate.Command(cmd)); err != nil && h.ctx.Err() == nil {
-		h.log.Debug("placement: could not date the revisions before the crash", zap.Error(err))
-	}
+func (w *leaderWatch) outageBegan() time.Time {
+	w.checkMu.Lock()
+	defer w.checkMu.Unlock()
+	return w.outage.began
 }
 
-// askLastWrites asks each member for the latest time at which it may have stored a write before the
-// given raft term. It returns the times of the members that respond, by member ID.
-func (h *historyKeeper) askLastWrites(v *clusterstate.View, term uint64) map[uint64]int64 {
-	answers := map[uint64]int64{h.cfg.Member: h.leader.lastWrite(term)}
-	if answers[h.cfg.Member] == 0 {
-		return answers
+// dateInherited returns timestamps for the revisions that earlier sequencers left without one.
+func (h *historyKeeper) dateInherited(v *clusterstate.View) (all []clusterstate.Moment) {
+	seq := h.sequencing.seq
+	inherited, predecessor := seq.Inherited(), seq.Predecessor()
+	last, _ := v.Times().Newest()
+	if inherited <= last.Revision || predecessor == seq.Me {
+		return nil
 	}
+	stopped := time.Now()
+	noLaterThan := func(t time.Time) {
+		if t.UnixMilli() > 0 && t.Before(stopped) {
+			stopped = t
+		}
+	}
+	noLaterThan(h.leader.outageBegan())
+	for _, m := range seq.Timestamps(last.Revision) {
+		if m.Revision > inherited {
+			noLaterThan(time.UnixMilli(m.UnixMillis))
+		}
+	}
+	switch predecessor.Member {
+	case 0:
+	case h.cfg.Member:
+		noLaterThan(h.cfg.LastWrite)
+	default:
+		if raft, ok := h.cfg.Raft.(RaftListener); ok {
+			noLaterThan(raft.HeardFrom(predecessor.Member))
+		}
+		resp := h.askPredecessor(predecessor.Member)
+		if noLaterThan(time.UnixMilli(resp.GetUnixMillis())); resp.GetIncarnation() != predecessor.Incarnation {
+			noLaterThan(time.UnixMilli(resp.GetPreviousRunMillis()))
+		}
+		for _, m := range resp.GetUnrecorded() {
+			if m.Revision > last.Revision && m.Revision <= inherited && m.UnixMillis > 0 {
+				last = clusterstate.Moment{Revision: m.Revision, UnixMillis: m.UnixMillis}
+				all = append(all, last)
+			}
+		}
+	}
+	if last.Revision < inherited {
+		at := max(stopped.Add(-recordingDelay).UnixMilli(), min(last.UnixMillis, time.Now().UnixMilli()))
+		all = append(all, clusterstate.Moment{Revision: inherited, UnixMillis: at})
+	}
+	return all
+}
+
+// askPredecessor returns the report of the previous sequencer's member, or nil if it does not
+// respond.
+func (h *historyKeeper) askPredecessor(member uint64) *kvdpb.LastWriteResponse {
 	ctx, cancel := context.WithTimeout(h.ctx, timestampInterval)
 	defer cancel()
-	for _, m := range v.Members {
-		if m.Id == h.cfg.Member || h.cfg.Alive != nil && !h.cfg.Alive(m.Id) {
-			continue
-		}
-		conn, err := h.cfg.Conn(m.Id)
-		if err != nil {
-			continue
-		}
-		if resp, err := kvdpb.NewPlacementClient(conn).LastWrite(ctx, &kvdpb.LastWriteRequest{Term: term}); err == nil {
-			answers[m.Id] = resp.UnixMillis
-		}
-	}
-	return answers
-}
-
-// crashTime estimates when the cluster crashed, as the latest of the times at which the members
-// last stored a write. It returns 0 if it cannot rule out a later write. That is the case if a
-// member does not know its time, or if no majority of some shard's voters has reported a time.
-func crashTime(shards []*kvdpb.Descriptor, lastWrites map[uint64]int64) (latest int64) {
-	for _, at := range lastWrites {
-		if at == 0 {
-			return 0
-		}
-		latest = max(latest, at)
-	}
-	for _, d := range shards {
-		voters, responding := 0, 0
-		for _, r := range d.Replicas {
-			if r.NonVoting {
-				continue
-			}
-			if voters++; lastWrites[r.Member] != 0 {
-				responding++
+	_, term := h.cfg.Raft.Leader()
+	for h.cfg.Alive == nil || h.cfg.Alive(member) {
+		if conn, err := h.cfg.Conn(member); err == nil {
+			if resp, err := kvdpb.NewPlacementClient(conn).LastWrite(ctx, &kvdpb.LastWriteRequest{Term: term}); err == nil {
+				return resp
 			}
 		}
-		if 2*responding <= voters {
-			return 0
+		if !timeutil.Sleep(ctx, sequencer.Later) {
+			break
 		}
 	}
-	return latest
+	return nil
 }

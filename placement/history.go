@@ -1,7 +1,9 @@
 package placement
 
 import (
+	"cmp"
 	"context"
+	"slices"
 	"time"
 
 	"go.uber.org/zap"
@@ -11,10 +13,21 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
+// Revision timestamps must let a user go back to a time without losing a write that was
+// acknowledged before it. So a revision is dated when it is assigned, not when its timestamp is
+// recorded, which a pause or an outage can delay for any length of time:
+//
+//  1. The sequencer notes the last revision of each second of its wall clock.
+//  2. Once that second has ended, the historyKeeper records the timestamp in the cluster state. A
+//     whole second therefore selects exactly the revisions that were assigned before it.
+//  3. A new sequencer first records the timestamps that its predecessor could not (crashtime.go).
+
 const (
-	// timestampInterval is how often the sequencer's member checks for revisions without a
-	// timestamp.
+	// timestampInterval is how often the sequencer's member records revision timestamps.
 	timestampInterval = time.Second
+	// timestampSpread is the longest delay from the end of a second to its recording. Each cluster
+	// has its own delay, so that the tenants of a member do not all propose at the same instant.
+	timestampSpread = timestampInterval / 4
 	// floorInterval is how often the sequencer's member raises the history floor, the oldest
 	// revision that replicas keep.
 	floorInterval = time.Minute
@@ -30,9 +43,10 @@ type historyKeeper struct {
 	// noted is when a revision timestamp was last proposed. forgotten is when the keeper last
 	// checked whether old history can be discarded.
 	noted, forgotten time.Time
-	// term is the raft term in which timestampBeforeCrash last ran. That method runs once per term,
-	// to add timestamps for the last revisions of a crashed sequencer.
-	term uint64
+	// inherited holds the timestamps of earlier sequencers' revisions until they are recorded.
+	// epoch is the last epoch for which they were determined.
+	inherited []clusterstate.Moment
+	epoch     uint64
 }
 
 // run records a revision timestamp every second while revisions are being assigned. In an idle
@@ -44,70 +58,106 @@ func (h *historyKeeper) run() {
 		return v.Level() >= version.Level3 && v.Standby() == nil && h.Serving()
 	}
 	for h.await(h.ctx, active) == nil {
-		h.timestampBeforeCrash()
+		changed, v := h.Changed(), h.View()
+		if !active(v) {
+			continue
+		}
+		if !h.keep(v) {
+			// Every revision has a timestamp, so sleep. Assigning the next revision makes the
+			// sequencer renew its lease, and the renewal wakes this loop.
+			select {
+			case <-h.ctx.Done():
+				return
+			case <-h.sequencing.renewed:
+			case <-changed:
+			case <-timer.in(max(floorInterval-timestampInterval-time.Since(h.forgotten), 1)):
+			}
+			if h.View().Ownership.Epoch != h.epoch {
+				continue
+			}
+		}
+		delay := time.Duration(v.ClusterID % uint64(timestampSpread))
 		select {
 		case <-h.ctx.Done():
 			return
-		case <-timer.after():
-		}
-		changed := h.Changed()
-		if _, term := h.cfg.Raft.Leader(); term != h.term {
-			continue
-		}
-		if v := h.View(); !active(v) || h.keep(v) {
-			continue
-		}
-		// No revision was assigned in the last second, so sleep. Assigning the next revision makes
-		// the sequencer renew its lease, and the renewal wakes this loop.
-		select {
-		case <-h.ctx.Done():
-			return
-		case <-h.sequencing.renewed:
-		case <-changed:
-		case <-timer.in(max(floorInterval-timestampInterval-time.Since(h.forgotten), 1)):
+		case <-timer.in(timestampInterval - time.Duration(time.Now().Add(-delay).Nanosecond())):
 		}
 	}
 }
 
-// keep proposes a timestamp for the newest revision and a new history floor (the oldest revision
-// that replicas keep), if either is due. It reports whether some revisions had no timestamp.
-func (h *historyKeeper) keep(v *clusterstate.View) (unknown bool) {
-	cmd := &kvdpb.KeepHistory{}
-	revision, ok := h.sequencing.seq.Newest()
-	now := time.Now()
+// keep proposes the revision timestamps and the new history floor (the oldest revision that
+// replicas keep) that are due. It reports whether some revisions had no timestamp.
+func (h *historyKeeper) keep(v *clusterstate.View) (undated bool) {
 	newest, _ := v.Times().Newest()
-	unknown = ok && revision > newest.Revision
-	if unknown && now.Sub(h.noted) >= clusterstate.MomentsApart(v.Settings)-timestampInterval/2 {
-		cmd.Revision, cmd.UnixMillis, h.noted = revision, now.UnixMilli(), now
+	if v.Ownership.Epoch != h.epoch {
+		h.epoch, h.inherited = v.Ownership.Epoch, append(h.inherited, h.dateInherited(v)...)
 	}
-	if now.Sub(h.forgotten) >= floorInterval {
+	now := time.Now()
+	due := h.sequencing.timestamps(newest.Revision, h.inherited)
+	undated = len(due) > 0
+	if n := len(due); n > 0 && due[n-1].UnixMillis/1000 == now.Unix() && len(h.sequencing.seq.Timestamps(newest.Revision)) > 0 {
+		due = due[:n-1] // this second may get more revisions
+	}
+	if interval := v.TimestampInterval(); interval > timestampInterval && len(due) > 0 && len(h.inherited) == 0 {
+		if due = due[len(due)-1:]; now.Sub(h.noted) < interval-timestampInterval/2 {
+			due = nil
+		}
+	}
+	var err error
+	if len(due) > 0 {
+		if h.noted, err = now, recordTimestamps(h.ctx, h.updates, due); err == nil {
+			h.inherited = nil
+		}
+	}
+	if err == nil && now.Sub(h.forgotten) >= floorInterval {
 		h.forgotten = now
 		if next := v.NextFloor(now); next > v.HistoryFloor() {
-			cmd.Floor = next
+			_, _, err = h.updates.proposeUpdate(h.ctx, clusterstate.Command(&kvdpb.KeepHistory{Floor: next}))
 		}
 	}
-	if cmd.Revision == 0 && cmd.Floor == 0 {
-		return unknown
-	}
-	if _, _, err := h.updates.proposeUpdate(h.ctx, clusterstate.Command(cmd)); err != nil && h.ctx.Err() == nil {
+	if err != nil && h.ctx.Err() == nil {
 		h.log.Debug("placement: could not take note of the history", zap.Error(err))
 	}
-	return unknown
+	return undated
 }
 
-// noteLastRevision records a timestamp for the most recent revisions before this member gives up
-// the sequencer role. Otherwise those revisions would get the time at which the next sequencer
-// starts, which may be long after a shutdown.
+// timestamps returns the timestamps of the revisions above recorded, in revision order: the
+// inherited ones and this process's own. Revisions that no sequencer assigned, such as those of a
+// restore, get the current time.
+func (s *sequencing) timestamps(recorded int64, inherited []clusterstate.Moment) []clusterstate.Moment {
+	revision, serving := s.seq.Newest()
+	all := slices.Concat(inherited, s.seq.Timestamps(recorded))
+	all = slices.DeleteFunc(all, func(m clusterstate.Moment) bool { return m.Revision <= recorded })
+	slices.SortStableFunc(all, func(a, b clusterstate.Moment) int { return cmp.Compare(a.Revision, b.Revision) })
+	if n := len(all); serving && revision > recorded && (n == 0 || revision > all[n-1].Revision) {
+		all = append(all, clusterstate.Moment{Revision: revision, UnixMillis: time.Now().UnixMilli()})
+	}
+	return all
+}
+
+// recordTimestamps proposes timestamps in order. It stops at the first failure, because the cluster
+// state ignores a timestamp once it has that of a later revision.
+func recordTimestamps(ctx context.Context, u *updater, all []clusterstate.Moment) error {
+	for _, m := range all {
+		cmd := &kvdpb.KeepHistory{Revision: m.Revision, UnixMillis: m.UnixMillis}
+		if _, _, err := u.proposeUpdate(ctx, clusterstate.Command(cmd)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// noteLastRevision records the timestamps of the most recent revisions before this member shuts
+// down. The next sequencer could only estimate them.
 func (n *Node) noteLastRevision(ctx context.Context) {
 	v := n.View()
-	revision, ok := n.sequencing.seq.Newest()
-	if newest, _ := v.Times().Newest(); !ok || revision <= newest.Revision || v.Level() < version.Level3 || v.Standby() != nil {
+	newest, _ := v.Times().Newest()
+	if v.Level() < version.Level3 || v.Standby() != nil {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, timestampInterval)
 	defer cancel()
-	cmd := &kvdpb.KeepHistory{Revision: revision, UnixMillis: time.Now().UnixMilli()}
-	if _, _, err := n.updates.proposeUpdate(ctx, clusterstate.Command(cmd)); err != nil {
+	if err := recordTimestamps(ctx, n.updates, n.sequencing.seq.Timestamps(newest.Revision)); err != nil {
 		n.log.Debug("placement: could not note the time of the last revision", zap.Error(err))
 	}
 }

@@ -36,10 +36,19 @@ func HistoryKept(s *kvdpb.ClusterSettings) time.Duration {
 	return time.Duration(OrDefault(s.HistorySeconds, defaultHistory)) * time.Second
 }
 
-// MomentsApart returns the interval between recorded revision timestamps. The interval grows with
-// the history retention period, to limit the number of timestamps.
+// MomentsApart returns the longest interval between recorded revision timestamps. The interval
+// grows with the history retention period, to limit the number of timestamps.
 func MomentsApart(s *kvdpb.ClusterSettings) time.Duration {
 	return max(time.Second, HistoryKept(s)/momentsKept)
+}
+
+// TimestampInterval returns how often revision timestamps are recorded now: every second, unless
+// they would outgrow their limit within the history retention period.
+func (v *View) TimestampInterval() time.Duration {
+	if len(v.times.blocks) < maxTimeBlocks/2 {
+		return time.Second
+	}
+	return MomentsApart(v.Settings)
 }
 
 const (

@@ -2241,7 +2241,15 @@ func (x *LastWriteRequest) GetTerm() uint64 {
 type LastWriteResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// unix_millis is 0 if it is unknown, or if no outage preceded that term.
-	UnixMillis    int64 `protobuf:"varint,1,opt,name=unix_millis,json=unixMillis,proto3" json:"unix_millis,omitempty"`
+	UnixMillis int64 `protobuf:"varint,1,opt,name=unix_millis,json=unixMillis,proto3" json:"unix_millis,omitempty"`
+	// incarnation identifies the member's current run. Older releases send none of the following
+	// fields.
+	Incarnation uint64 `protobuf:"varint,2,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
+	// previous_run_millis is when the member's previous run last wrote to its Raft log, or 0.
+	PreviousRunMillis int64 `protobuf:"varint,3,opt,name=previous_run_millis,json=previousRunMillis,proto3" json:"previous_run_millis,omitempty"`
+	// unrecorded holds the timestamps of the revisions that this run assigned as the sequencer, and
+	// that its cluster state does not have yet, oldest first.
+	Unrecorded    []*KeepHistory `protobuf:"bytes,4,rep,name=unrecorded,proto3" json:"unrecorded,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2281,6 +2289,27 @@ func (x *LastWriteResponse) GetUnixMillis() int64 {
 		return x.UnixMillis
 	}
 	return 0
+}
+
+func (x *LastWriteResponse) GetIncarnation() uint64 {
+	if x != nil {
+		return x.Incarnation
+	}
+	return 0
+}
+
+func (x *LastWriteResponse) GetPreviousRunMillis() int64 {
+	if x != nil {
+		return x.PreviousRunMillis
+	}
+	return 0
+}
+
+func (x *LastWriteResponse) GetUnrecorded() []*KeepHistory {
+	if x != nil {
+		return x.Unrecorded
+	}
+	return nil
 }
 
 var File_kvdpb_placement_proto protoreflect.FileDescriptor
@@ -2481,10 +2510,15 @@ const file_kvdpb_placement_proto_rawDesc = "" +
 	"\vincarnation\x18S \x01(\x06R\vincarnation\x12%\n" +
 	"\x0ereplicas_scale\x18Z \x01(\bR\rreplicasScale\"&\n" +
 	"\x10LastWriteRequest\x12\x12\n" +
-	"\x04term\x18\x01 \x01(\x04R\x04term\"4\n" +
+	"\x04term\x18\x01 \x01(\x04R\x04term\"\xba\x01\n" +
 	"\x11LastWriteResponse\x12\x1f\n" +
 	"\vunix_millis\x18\x01 \x01(\x03R\n" +
-	"unixMillis2\xbd\x02\n" +
+	"unixMillis\x12 \n" +
+	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12.\n" +
+	"\x13previous_run_millis\x18\x03 \x01(\x03R\x11previousRunMillis\x122\n" +
+	"\n" +
+	"unrecorded\x18\x04 \x03(\v2\x12.kvdpb.KeepHistoryR\n" +
+	"unrecorded2\xbd\x02\n" +
 	"\tPlacement\x12;\n" +
 	"\x06Update\x12\x17.kvdpb.PlacementCommand\x1a\x16.kvdpb.PlacementResult\"\x00\x12=\n" +
 	"\bCaughtUp\x12\x16.kvdpb.CaughtUpRequest\x1a\x17.kvdpb.CaughtUpResponse\"\x00\x12>\n" +
@@ -2642,21 +2676,22 @@ var file_kvdpb_placement_proto_depIdxs = []int32{
 	3,  // 65: kvdpb.PlacementState.backup:type_name -> kvdpb.NoteBackup
 	58, // 66: kvdpb.PlacementState.limits:type_name -> kvdpb.Limit
 	59, // 67: kvdpb.PlacementState.tenants:type_name -> kvdpb.Tenant
-	1,  // 68: kvdpb.Placement.Update:input_type -> kvdpb.PlacementCommand
-	60, // 69: kvdpb.Placement.CaughtUp:input_type -> kvdpb.CaughtUpRequest
-	61, // 70: kvdpb.Placement.Remove:input_type -> kvdpb.RemoveMemberRequest
-	62, // 71: kvdpb.Placement.Level:input_type -> kvdpb.LevelRequest
-	18, // 72: kvdpb.Placement.LastWrite:input_type -> kvdpb.LastWriteRequest
-	16, // 73: kvdpb.Placement.Update:output_type -> kvdpb.PlacementResult
-	63, // 74: kvdpb.Placement.CaughtUp:output_type -> kvdpb.CaughtUpResponse
-	16, // 75: kvdpb.Placement.Remove:output_type -> kvdpb.PlacementResult
-	64, // 76: kvdpb.Placement.Level:output_type -> kvdpb.LevelReport
-	19, // 77: kvdpb.Placement.LastWrite:output_type -> kvdpb.LastWriteResponse
-	73, // [73:78] is the sub-list for method output_type
-	68, // [68:73] is the sub-list for method input_type
-	68, // [68:68] is the sub-list for extension type_name
-	68, // [68:68] is the sub-list for extension extendee
-	0,  // [0:68] is the sub-list for field type_name
+	2,  // 68: kvdpb.LastWriteResponse.unrecorded:type_name -> kvdpb.KeepHistory
+	1,  // 69: kvdpb.Placement.Update:input_type -> kvdpb.PlacementCommand
+	60, // 70: kvdpb.Placement.CaughtUp:input_type -> kvdpb.CaughtUpRequest
+	61, // 71: kvdpb.Placement.Remove:input_type -> kvdpb.RemoveMemberRequest
+	62, // 72: kvdpb.Placement.Level:input_type -> kvdpb.LevelRequest
+	18, // 73: kvdpb.Placement.LastWrite:input_type -> kvdpb.LastWriteRequest
+	16, // 74: kvdpb.Placement.Update:output_type -> kvdpb.PlacementResult
+	63, // 75: kvdpb.Placement.CaughtUp:output_type -> kvdpb.CaughtUpResponse
+	16, // 76: kvdpb.Placement.Remove:output_type -> kvdpb.PlacementResult
+	64, // 77: kvdpb.Placement.Level:output_type -> kvdpb.LevelReport
+	19, // 78: kvdpb.Placement.LastWrite:output_type -> kvdpb.LastWriteResponse
+	74, // [74:79] is the sub-list for method output_type
+	69, // [69:74] is the sub-list for method input_type
+	69, // [69:69] is the sub-list for extension type_name
+	69, // [69:69] is the sub-list for extension extendee
+	0,  // [0:69] is the sub-list for field type_name
 }
 
 func init() { file_kvdpb_placement_proto_init() }

@@ -8,6 +8,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/router"
@@ -70,7 +71,11 @@ func (p Reader) Resolve(ctx context.Context, req *kvdpb.HistoryResolveRequest) (
 	}
 	revision := req.GetRevision()
 	if revision == 0 {
-		return p.resolveTime(time.UnixMilli(req.GetUnixMillis()), oldest, g.First)
+		at := time.UnixMilli(req.GetUnixMillis())
+		if err := p.awaitTimestamps(ctx, at, g.First); err != nil {
+			return nil, err
+		}
+		return p.resolveTime(at, oldest, g.First)
 	}
 	switch {
 	case revision > g.First:
@@ -79,6 +84,33 @@ func (p Reader) Resolve(ctx context.Context, req *kvdpb.HistoryResolveRequest) (
 		return nil, rpctypes.ErrGRPCCompacted
 	}
 	return &kvdpb.HistoryResolveResponse{Moments: []*kvdpb.HistoryMoment{p.moment(revision)}}, nil
+}
+
+// timestampTimeout limits the wait for the timestamps of the newest revisions, and timestampPoll is
+// how often they are looked up meanwhile.
+const (
+	timestampTimeout = 4 * time.Second
+	timestampPoll    = 50 * time.Millisecond
+)
+
+// awaitTimestamps waits until the cluster state shows which of the revisions up to current were
+// created before a time in the past. Their timestamps are recorded about a second late, and later
+// after a pause or a failover.
+func (p Reader) awaitTimestamps(ctx context.Context, at time.Time, current int64) error {
+	if time.Since(at) <= 0 {
+		return nil
+	}
+	for range timestampTimeout / timestampPoll {
+		v := p.View()
+		newest, ok := v.Times().Newest()
+		if !ok || newest.Revision >= current || newest.UnixMillis > at.UnixMilli() || v.Standby() != nil || v.TimestampInterval() > time.Second {
+			return nil
+		}
+		if !timeutil.Sleep(ctx, timestampPoll) {
+			return status.FromContextError(ctx.Err()).Err()
+		}
+	}
+	return status.Errorf(codes.Unavailable, "kvd: the time of revision %d is not recorded yet; retry, or give a revision instead", current)
 }
 
 // maxClockSkew is how far the client's clock may be ahead of this member's.
