@@ -2,10 +2,12 @@ package node
 
 import (
 	"context"
+	"fmt"
 	"math"
 	"time"
 
 	"github.com/kvd-io/kvd/backup/archive"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/version"
 )
@@ -51,7 +53,13 @@ func (w *writer) finish(ctx context.Context, f *file) (err error) {
 		w.job.leases.observe(ctx, w.a)
 	}
 	w.a.observeAuth(ctx)
-	f.log = archive.Log{From: w.from, To: w.upto, Time: w.a.until(w.upto), Run: w.token}
+	f.log = archive.Log{From: w.from, To: w.upto, Run: w.token}
+	if err := w.addObserved(f); err != nil {
+		return err
+	}
+	if f.log.Time, err = w.endTime(ctx); err != nil {
+		return err
+	}
 	if f.log.Empty() && f.log.To == w.last.To && !f.log.Time.After(w.last.Time) {
 		f.log.Time = w.last.Time.Add(time.Millisecond) // the name must differ from that of the previous file
 	}
@@ -59,9 +67,6 @@ func (w *writer) finish(ctx context.Context, f *file) (err error) {
 		if err := f.w.Moment(&kvdpb.ArchiveMoment{Revision: m.Revision, AtMs: m.Time.UnixMilli()}); err != nil {
 			return err
 		}
-	}
-	if err := w.addObserved(f); err != nil {
-		return err
 	}
 	if err := w.addConfig(f); err != nil {
 		return err
@@ -106,6 +111,45 @@ func (w *writer) addObserved(f *file) error {
 // observed reports whether any changes to users, roles or leases are waiting to be stored.
 func (w *writer) observed() bool {
 	return len(w.a.auth.due(w.auth.number, w.from, w.upto)) > 0 || len(w.job.leases.due(w.upto, nil)) > 0
+}
+
+// datingTimeout limits the wait for a revision's timestamp, which the cluster normally records
+// within about a second. datingPoll is how often the timestamp is looked up meanwhile.
+const (
+	datingTimeout = 3 * time.Second
+	datingPoll    = 50 * time.Millisecond
+)
+
+// endTime returns the time for the name of a log file that ends at revision w.upto. A restore to an
+// earlier time trusts the file to have all revisions up to that time, and their timestamps. The
+// current time is not enough: after a pause or an outage, or while a shard lacks quorum, much older
+// revisions may still be undelivered or undated.
+func (w *writer) endTime(ctx context.Context) (time.Time, error) {
+	a := w.a
+	if a.cfg.Newest().Revision > w.upto {
+		return a.until(w.upto), nil
+	}
+	asked := nameTime(time.Now())
+	current, err := a.cfg.Current(ctx)
+	if err != nil {
+		return time.Time{}, fmt.Errorf("get the current revision: %w", err)
+	}
+	sparse := a.cfg.View().TimestampInterval() > time.Second
+	// Count the attempts instead of setting a deadline, which a pause would use up.
+	for left := datingTimeout / datingPoll; left > 0 && !sparse && a.cfg.Newest().Revision < min(current, w.upto+1); left-- {
+		if !timeutil.Sleep(ctx, datingPoll) {
+			return time.Time{}, ctx.Err()
+		}
+	}
+	switch newest := a.cfg.Newest(); {
+	case newest.Revision > w.upto:
+		return a.until(w.upto), nil
+	case current <= w.upto || sparse:
+		return asked, nil
+	case newest.Time.After(w.last.Time):
+		return nameTime(newest.Time), nil
+	}
+	return w.last.Time, nil
 }
 
 // until returns the time at which revision stopped being the cluster's current revision. That is

@@ -21,13 +21,17 @@ const (
 	// failuresTolerated is how many consecutive attempts to store a base snapshot, or to run
 	// maintenance, may fail before the status reports a problem.
 	failuresTolerated = 2
+	// undeliveredAfter is how long the watch may fail to deliver an existing revision before the
+	// status reports that as the cause of the lag.
+	undeliveredAfter = 30 * time.Second
 )
 
 // progress is the state of this member's backup job, from which the backup status is built.
 type progress struct {
 	// job is nil while this member is not writing the backup.
 	job *job
-	// stored is the last stored revision, and storedAt when this job last stored a file.
+	// stored is the last stored revision, and storedAt when this job last stored a file that
+	// brought the backup forward.
 	stored   int64
 	storedAt time.Time
 	// backlog is the cluster's revision at the start of this job.
@@ -104,6 +108,15 @@ func (a *Archiver) stored(l archive.Log) {
 	now, newest := time.Now(), a.cfg.Newest()
 	lag := lagBehind(newest, l.Time)
 	a.update(func(p *progress) {
+		if l.To <= p.stored && newest.Revision > l.To && !p.waiting.IsZero() {
+			// The storage works, but the file has none of the waiting changes.
+			p.storedAt, p.err = cmp.Or(p.storedAt, now), nil
+			if min(now.Sub(p.waiting), now.Sub(p.storedAt)) >= undeliveredAfter {
+				p.err = fmt.Errorf("cannot read revision %d, and later changes wait for it. "+
+					"A shard may have lost quorum; check `kvctl status`", l.To+1)
+			}
+			return
+		}
 		// Only changes from before the job began can have waited longer than it has observed.
 		if l.To >= p.backlog {
 			lag = min(lag, now.Sub(cmp.Or(p.waiting, now)))
@@ -115,9 +128,11 @@ func (a *Archiver) stored(l archive.Log) {
 	})
 }
 
-// lagBehind returns the lag of a backup whose first unstored revision has the timestamp t. It
-// compares t with the newest revision's timestamp, because both come from the same clock.
-func lagBehind(newest archive.Moment, t time.Time) time.Duration { return max(newest.Time.Sub(t), 0) }
+// lagBehind returns the lag of a backup whose first unstored revision has the timestamp t. The
+// newest revision's timestamp guards against a local clock that is behind the sequencer's.
+func lagBehind(newest archive.Moment, t time.Time) time.Duration {
+	return max(newest.Time.Sub(t), time.Since(t), 0)
+}
 
 func (a *Archiver) based(err error)      { a.update(func(p *progress) { p.base.note(err) }) }
 func (a *Archiver) maintained(err error) { a.update(func(p *progress) { p.maintenance.note(err) }) }

@@ -14,7 +14,6 @@ import (
 
 	"github.com/kvd-io/kvd/backup/archive"
 	"github.com/kvd-io/kvd/backup/archive/store"
-	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/internal/feature/backup/timelines"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
@@ -47,9 +46,6 @@ func (a *Archiver) resume(ctx context.Context, j *job, s store.Store) (*writer, 
 	current, err := a.cfg.Current(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("get the current revision: %w", err)
-	}
-	if last := c.Last(); last > 0 && last < current {
-		a.awaitDated(ctx, current)
 	}
 	oldest := a.cfg.Oldest()
 	if logged := lastLogged(c); logged+1 < oldest {
@@ -113,39 +109,6 @@ func followsEncrypted(ctx context.Context, s store.Store, own []*archive.Catalog
 	}
 	others, _ := archive.Lines(ctx, s) // another cluster's unreadable files must not stop this backup
 	return slices.ContainsFunc(others, func(c *archive.Catalog) bool { return len(c.Bases) > 0 && c.Bases[len(c.Bases)-1].Sealed })
-}
-
-// datingTimeout limits the wait in awaitDated. The cluster normally records a revision's timestamp
-// within a second.
-const datingTimeout = 3 * time.Second
-
-// awaitDated waits until the cluster has recorded a timestamp for revision. A log file's time says
-// until when its last revision was current, and defaults to now if no later revision has a
-// timestamp. Without this wait, the first log file after a crash would therefore get the wrong
-// time.
-func (a *Archiver) awaitDated(ctx context.Context, revision int64) {
-	ctx, cancel := context.WithTimeout(ctx, datingTimeout)
-	defer cancel()
-	for a.cfg.Newest().Revision < revision {
-		if !timeutil.Sleep(ctx, requestPause) {
-			return
-		}
-	}
-}
-
-// awaitQuorum blocks while the cluster has no sequencer, so that no log file is written during such
-// an outage. The last revisions before the outage may not have timestamps yet. A log file that was
-// written now could therefore state wrongly which revision was current at its time.
-func (a *Archiver) awaitQuorum(ctx context.Context) error {
-	if a.cfg.Sequencer() != 0 {
-		return nil
-	}
-	current, err := a.cfg.Current(ctx)
-	if err != nil {
-		return fmt.Errorf("get the current revision: %w", err)
-	}
-	a.awaitDated(ctx, current)
-	return nil
 }
 
 // claim calls Config.Claim. It returns nil, nil if Config.Claim is not set.

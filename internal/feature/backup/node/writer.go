@@ -236,9 +236,6 @@ func (w *writer) due() bool {
 
 // flush writes all buffered changes to one log file, and returns once the file is stored.
 func (w *writer) flush(ctx context.Context) error {
-	if err := w.a.awaitQuorum(ctx); err != nil {
-		return err
-	}
 	if err := w.open(); err != nil {
 		return err
 	}
