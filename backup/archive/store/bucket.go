@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"io"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/minio/minio-go/v7"
@@ -26,13 +27,18 @@ const (
 // bucket keeps files in an S3 bucket.
 type bucket struct {
 	core *minio.Core
-	name string
+	// endpoint and options are what core was created from.
+	endpoint string
+	options  minio.Options
+	name     string
 	// prefix is prepended to every object key. It is empty or ends with a slash.
 	prefix string
 	// sse requests server-side encryption; nil for the bucket's default.
 	sse       encrypt.ServerSide
 	timing    timing
 	partBytes int64
+	// running holds the IDs of this store's unfinished multipart uploads.
+	running sync.Map
 }
 
 func (b *bucket) explain(what string, err error) error {
@@ -94,9 +100,12 @@ func (b *bucket) Put(ctx context.Context, name string, content io.Reader, size i
 	if err := checkName(name); err != nil {
 		return err
 	}
-	key, content := b.prefix+name, reading{ctx, content}
+	key := b.prefix + name
 	options := minio.PutObjectOptions{ContentType: "application/octet-stream", ServerSideEncryption: b.sse}
-	parts := &partSource{content: content, size: size, minBytes: b.partBytes}
+	parts := &partSource{content: reading{ctx, content}, size: size, minBytes: b.partBytes}
+	if e, ok := content.(Estimated); ok {
+		parts.estimate = e.EstimatedSize()
+	}
 	if err := parts.next(); err != nil {
 		return b.explain("store "+name, err)
 	}
@@ -120,8 +129,9 @@ func (b *bucket) putInParts(ctx context.Context, key string, from *partSource, o
 	}); err != nil {
 		return err
 	}
+	b.running.Store(upload, true)
 	defer func() {
-		if err != nil {
+		if b.running.Delete(upload); err != nil {
 			ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 			defer cancel()
 			_ = b.core.AbortMultipartUpload(ctx, b.name, key, upload) // otherwise Clean does it
@@ -148,8 +158,11 @@ func (b *bucket) putInParts(ctx context.Context, key string, from *partSource, o
 		_, err := b.core.CompleteMultipartUpload(ctx, b.name, key, upload, parts, minio.PutObjectOptions{})
 		if minio.ToErrorResponse(err).Code == minio.NoSuchUpload {
 			// An attempt whose response was lost may have completed the upload.
-			if info, failure := b.core.StatObject(ctx, b.name, key, minio.StatObjectOptions{}); failure == nil && info.Size == from.read {
+			switch info, failure := b.core.StatObject(ctx, b.name, key, minio.StatObjectOptions{}); {
+			case failure == nil && info.Size == from.read:
 				return nil
+			case failure != nil && transient(failure):
+				return failure
 			}
 		}
 		return err
@@ -168,45 +181,6 @@ func (b *bucket) Get(ctx context.Context, name string) (io.ReadCloser, error) {
 	return d, nil
 }
 
-// List implements Store.
-func (b *bucket) List(ctx context.Context, prefix string, fn func(File) error) error {
-	return b.explain("list objects", b.list(ctx, prefix, manyAttempts, 0, fn))
-}
-
-// list calls fn for each object under prefix. If fetching a page fails, it retries from the last
-// key that it has listed. page is the number of keys per page, or 0 for the server's default.
-func (b *bucket) list(ctx context.Context, prefix string, attempts, page int, fn func(File) error) error {
-	last := ""
-	return b.timing.retry(ctx, attempts, func() error {
-		attempt, cancel := context.WithCancelCause(ctx)
-		defer cancel(nil)
-		timer := time.AfterFunc(b.timing.stall, func() { cancel(errStalled) })
-		defer timer.Stop()
-		options := minio.ListObjectsOptions{Prefix: b.prefix + prefix, Recursive: true, StartAfter: last, MaxKeys: page}
-		failed := func(err error) error {
-			if err != nil && last != options.StartAfter {
-				return progressed{err}
-			}
-			return err
-		}
-		for object := range b.core.ListObjectsIter(attempt, b.name, options) {
-			if object.Err != nil {
-				return failed(cmp.Or(context.Cause(attempt), object.Err))
-			}
-			timer.Reset(b.timing.stall)
-			name, ok := strings.CutPrefix(object.Key, b.prefix)
-			if !ok || strings.HasSuffix(name, "/") || object.Key <= options.StartAfter {
-				continue
-			}
-			if err := fn(File{Name: name, Size: object.Size}); err != nil {
-				return permanent{err}
-			}
-			last = object.Key
-		}
-		return failed(context.Cause(attempt))
-	})
-}
-
 // Remove implements Store.
 func (b *bucket) Remove(ctx context.Context, name string) error {
 	if err := checkName(name); err != nil {
@@ -222,7 +196,7 @@ func (b *bucket) Remove(ctx context.Context, name string) error {
 }
 
 // Clean implements Store. It aborts old, unfinished multipart uploads, because the server keeps
-// their data until they are aborted.
+// their data until they are aborted. It spares this store's running uploads, whatever their age.
 func (b *bucket) Clean(ctx context.Context, before time.Time) error {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel() // which ends the listing
@@ -230,7 +204,8 @@ func (b *bucket) Clean(ctx context.Context, before time.Time) error {
 		if upload.Err != nil {
 			return b.explain("list incomplete uploads", upload.Err)
 		}
-		if !upload.Initiated.Before(before) || !ownDirectory.MatchString(strings.TrimPrefix(upload.Key, b.prefix)) {
+		_, running := b.running.Load(upload.UploadID)
+		if running || !upload.Initiated.Before(before) || !ownDirectory.MatchString(strings.TrimPrefix(upload.Key, b.prefix)) {
 			continue
 		}
 		if err := b.core.AbortMultipartUpload(ctx, b.name, upload.Key, upload.UploadID); err != nil {

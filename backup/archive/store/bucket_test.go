@@ -34,6 +34,12 @@ type mockS3 struct {
 	// "lost" completes the upload but returns an error, and "gone" reports that the upload does not
 	// exist.
 	faults []string
+	// emptyPages is how many pages without keys begin a listing.
+	emptyPages int
+	// onPart, if set, is called without the lock before a part is stored. aborted counts the
+	// aborted uploads.
+	onPart  func()
+	aborted int
 	// headers holds the headers of the last request that stored an object or started a multipart
 	// upload.
 	headers http.Header
@@ -92,6 +98,11 @@ func (m *mockS3) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	key, query, fault := strings.TrimPrefix(r.URL.Path, "/bucket/"), r.URL.Query(), ""
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	if onPart := m.onPart; onPart != nil && query.Has("partNumber") {
+		m.mu.Unlock()
+		onPart()
+		m.mu.Lock()
+	}
 	if len(m.faults) > 0 {
 		fault, m.faults = m.faults[0], m.faults[1:]
 	}
@@ -106,6 +117,15 @@ func (m *mockS3) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "<Error><Code>SlowDown</Code></Error>", http.StatusServiceUnavailable)
 	case !strings.HasPrefix(key+query.Get("prefix"), "store/"):
 		http.Error(w, "<Error><Code>AccessDenied</Code></Error>", http.StatusForbidden)
+	case key == "" && query.Has("uploads"):
+		fmt.Fprint(w, `<ListMultipartUploadsResult><Upload><Key>store/1-0/base/b</Key><UploadId>1</UploadId>
+			<Initiated>2000-01-01T00:00:00Z</Initiated></Upload></ListMultipartUploadsResult>`)
+	case r.Method == http.MethodDelete:
+		m.aborted++
+		w.WriteHeader(http.StatusNoContent)
+	case key == "" && len(query.Get("continuation-token")) < m.emptyPages && !strings.Contains(query.Get("continuation-token"), "/"):
+		fmt.Fprintf(w, "<ListBucketResult><IsTruncated>true</IsTruncated><NextContinuationToken>%s0</NextContinuationToken></ListBucketResult>",
+			query.Get("continuation-token"))
 	case key == "":
 		fmt.Fprint(w, "<ListBucketResult>")
 		for _, name := range slices.Sorted(maps.Keys(m.objects)) { // one to a page
@@ -252,4 +272,62 @@ func TestS3EndpointAndRegionComeFromURLThenEnvironment(t *testing.T) {
 	check(target.Target{}, "127.0.0.1:2 eu-1")
 	check(target.Target{Region: "eu-2"}, "127.0.0.1:2 eu-2")
 	check(target.Target{Endpoint: "https://s3.eu-west-3.amazonaws.com"}, "s3.eu-west-3.amazonaws.com eu-west-3")
+}
+
+// A versioned bucket skips delete markers in pages without keys. Such a page is progress, so it
+// renews the attempts and the stall timeout, and is not requested again after a later failure.
+func TestS3ListingContinuesThroughPagesWithoutKeys(t *testing.T) {
+	m := newMockS3(t)
+	b, err := m.open(t, "")
+	require.NoError(t, err)
+	require.NoError(t, b.Put(t.Context(), "file", strings.NewReader("x"), 1))
+	m.mu.Lock()
+	m.emptyPages, m.faults = 2*manyAttempts, slices.Repeat([]string{"", "503"}, 2*manyAttempts)
+	m.mu.Unlock()
+	var names []string
+	require.NoError(t, b.List(t.Context(), "", func(f File) error {
+		names = append(names, f.Name)
+		return nil
+	}))
+	require.Equal(t, []string{"file"}, names)
+}
+
+func TestS3CheckAfterLostCompletionIsRetried(t *testing.T) {
+	m := newMockS3(t)
+	b, err := m.open(t, "")
+	require.NoError(t, err)
+	b.partBytes = 2
+	m.fail("", "", "", "lost", "gone", "503", "gone")
+	require.NoError(t, b.Put(t.Context(), "file", strings.NewReader("0123"), 4))
+}
+
+func TestS3CleanSparesRunningUpload(t *testing.T) {
+	m := newMockS3(t)
+	b, err := m.open(t, "")
+	require.NoError(t, err)
+	cleaned := make(chan error, 2)
+	m.mu.Lock()
+	m.onPart = func() { cleaned <- b.Clean(t.Context(), time.Now()) }
+	m.mu.Unlock()
+	aborted := func() int {
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		return m.aborted
+	}
+	b.partBytes = 2
+	require.NoError(t, b.Put(t.Context(), "1-0/base/b", strings.NewReader("0123"), 4))
+	require.NoError(t, errors.Join(<-cleaned, <-cleaned))
+	require.Zero(t, aborted())
+	require.NoError(t, b.Clean(t.Context(), time.Now()))
+	require.Equal(t, 1, aborted(), "the server still lists an upload that no longer runs")
+}
+
+func TestFileOfEstimatedSizeHasEqualParts(t *testing.T) {
+	const estimate = 1 << 20
+	p := &partSource{content: bytes.NewReader(make([]byte, estimate*14/10)), minBytes: 16, size: -1, estimate: estimate}
+	require.NoError(t, p.next())
+	for first := len(p.buffer); !p.ended; {
+		require.Len(t, p.buffer, first)
+		require.NoError(t, p.next())
+	}
 }

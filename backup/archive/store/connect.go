@@ -158,19 +158,17 @@ func openBucketWith(ctx context.Context, t target.Target, timing timing, transpo
 		}
 	}
 	open := func() error {
-		b.core, err = minio.NewCore(c.endpoint.Host, &minio.Options{
+		b.endpoint, b.options = c.endpoint.Host, minio.Options{
 			Creds: creds, Secure: c.endpoint.Scheme == "https", Region: c.region, BucketLookup: c.lookup,
 			Transport: regionTransport{transport, creds}, MaxRetries: 1,
-		})
-		if err != nil {
+		}
+		if b.core, err = newCore(b.endpoint, b.options); err != nil {
 			return err
 		}
-		// Use dual-stack (IPv4 and IPv6) host names only if the configured endpoint is dual-stack.
-		// minio-go uses them by default, but AWS VPC endpoints do not serve them.
-		b.core.SetS3EnableDualstack(strings.Contains(c.endpoint.Host, ".dualstack."))
 		// Test access by listing one object. Unlike HeadBucket, that works under an access policy
 		// that is limited to the prefix.
-		return b.list(ctx, "", fewAttempts, 1, func(File) error { return errEnough })
+		_, err := b.listPage(ctx, fewAttempts, "", "", 1)
+		return err
 	}
 	err = open()
 	var response minio.ErrorResponse
@@ -179,7 +177,7 @@ func openBucketWith(ctx context.Context, t target.Target, timing timing, transpo
 		err = open()
 	}
 	switch {
-	case err == nil || errors.Is(err, errEnough):
+	case err == nil:
 		return b, nil
 	case errors.As(err, &response) && response.Code == minio.NoSuchBucket:
 		return nil, fmt.Errorf("there is no bucket %s at %s", t.Bucket, c.endpoint)
@@ -187,4 +185,12 @@ func openBucketWith(ctx context.Context, t target.Target, timing timing, transpo
 	return nil, b.explain("list objects", err)
 }
 
-var errEnough = errors.New("one object is enough")
+func newCore(endpoint string, options minio.Options) (*minio.Core, error) {
+	core, err := minio.NewCore(endpoint, &options)
+	if err == nil {
+		// Use dual-stack (IPv4 and IPv6) host names only if the configured endpoint is dual-stack.
+		// minio-go uses them by default, but AWS VPC endpoints do not serve them.
+		core.SetS3EnableDualstack(strings.Contains(endpoint, ".dualstack."))
+	}
+	return core, err
+}

@@ -10,17 +10,20 @@ const (
 	// in memory at once. S3 allows maxParts parts.
 	minPartBytes = 16 << 20
 	maxParts     = 10000
-	// A file of unknown size begins with equalParts parts of the usual size (64 GiB). Then the
-	// parts grow by that size every growEvery parts, which allows for 2.2 TiB.
-	equalParts = 4096
-	growEvery  = 128
+	// A file of unknown size begins with equalParts equal parts, which hold at least 64 GiB. Some
+	// servers, such as Cloudflare R2, accept only equal parts, so these are made large enough for
+	// one and a half times the estimated size, up to maxEqualBytes each. Later parts grow by the
+	// usual size every growEvery parts, which allows for at least 2.2 TiB.
+	equalParts    = 4096
+	maxEqualBytes = 1 << 30
+	growEvery     = 128
 )
 
 // partSource cuts a file into the parts of an upload.
 type partSource struct {
 	content io.Reader
-	// size is negative if it is unknown.
-	size, minBytes int64
+	// size is negative if it is unknown. estimate is then the expected size, or 0.
+	size, estimate, minBytes int64
 	// buffer is the current part. parts and read include it, and ended is set if it is the last.
 	buffer      []byte
 	parts, read int64
@@ -29,7 +32,8 @@ type partSource struct {
 
 func (p *partSource) nextSize() int64 {
 	if p.size < 0 {
-		return p.minBytes * (1 + max(p.parts-equalParts+growEvery, 0)/growEvery)
+		equal := max(p.minBytes, min(p.estimate/equalParts*3/2, maxEqualBytes))
+		return equal + p.minBytes*(max(p.parts-equalParts+growEvery, 0)/growEvery)
 	}
 	return min(max(p.minBytes, (p.size+maxParts-1)/maxParts), p.size-p.read)
 }

@@ -27,7 +27,8 @@ const (
 // timing holds the retry backoff and the stall timeout for S3 requests.
 type timing struct {
 	firstPause, maxPause time.Duration
-	// stall is how long a transfer or a listing may make no progress before it is canceled.
+	// stall is how long a transfer or a page of a listing may make no progress before it is
+	// canceled.
 	stall time.Duration
 }
 
@@ -39,12 +40,6 @@ var errStalled = errors.New("the transfer stalled")
 type permanent struct{ error }
 
 func (p permanent) Unwrap() error { return p.error }
-
-// progressed wraps the error of an attempt that made some progress. It resets the attempt count and
-// the backoff.
-type progressed struct{ error }
-
-func (p progressed) Unwrap() error { return p.error }
 
 // exhausted wraps a transient error that persisted through all attempts. A later call may still
 // succeed.
@@ -62,10 +57,6 @@ func (t timing) retry(ctx context.Context, attempts int, fn func() error) error 
 		err := fn()
 		if err == nil || ctx.Err() != nil || !transient(err) {
 			return err
-		}
-		if errors.As(err, &progressed{}) {
-			delay.Reset()
-			left = attempts
 		}
 		if left--; left == 0 {
 			return exhausted{err}

@@ -29,6 +29,15 @@ type Store interface {
 	Clean(ctx context.Context, before time.Time) error
 }
 
+// Estimated is an optional interface of the content of a file whose size is unknown. It lets a
+// bucket upload a large file in equal parts.
+//
+// Without it, the parts grow after 64 GiB, which some servers reject.
+type Estimated interface {
+	// EstimatedSize returns the expected size in bytes, or 0.
+	EstimatedSize() int64
+}
+
 // File describes a stored file, as reported by List.
 type File struct {
 	Name string

@@ -279,7 +279,9 @@ type job struct {
 	flushes chan flushRequest
 	// baseNews is signaled when an operator requests a new base snapshot.
 	baseNews chan struct{}
-	leases   leaseJournal
+	// attemptedBytes is the least size of a base snapshot that could not be stored, or 0.
+	attemptedBytes atomic.Int64
+	leases         leaseJournal
 	inventory
 }
 

@@ -7,11 +7,13 @@ import (
 	"fmt"
 	"io"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
 
 	"github.com/kvd-io/kvd/backup/archive"
+	"github.com/kvd-io/kvd/backup/archive/store"
 	"github.com/kvd-io/kvd/internal/base/backoff"
 )
 
@@ -158,7 +160,32 @@ func (w *writer) stream(ctx context.Context, name string, size int64, write func
 		}
 		out.CloseWithError(err)
 	})
-	return w.store.Put(ctx, w.line.Prefix()+name, r, size)
+	content := &baseContent{Reader: r, estimate: max(w.a.newestBase().Size, w.job.attemptedBytes.Load())}
+	err := w.store.Put(ctx, w.line.Prefix()+name, content, size)
+	if w.job.attemptedBytes.Store(0); err != nil {
+		w.job.attemptedBytes.Store(max(content.estimate, content.read.Load()))
+	}
+	return err
+}
+
+// baseContent is the content of a base snapshot. Its size is estimated from the previous snapshot
+// or the last failed attempt, so a storage that needs equal parts rejects it at most once.
+type baseContent struct {
+	io.Reader
+	estimate int64
+	read     atomic.Int64
+}
+
+var _ store.Estimated = (*baseContent)(nil)
+
+// EstimatedSize implements store.Estimated.
+func (c *baseContent) EstimatedSize() int64 { return c.estimate }
+
+// Read implements io.Reader.
+func (c *baseContent) Read(b []byte) (int, error) {
+	n, err := c.Reader.Read(b)
+	c.read.Add(int64(n))
+	return n, err
 }
 
 // writeBase writes a snapshot followed by its checksum. It encrypts both if encryption keys are

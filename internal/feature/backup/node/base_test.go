@@ -144,7 +144,7 @@ func TestInterruptedBaseOfUnknownSizeLeavesNoFile(t *testing.T) {
 	dir := t.TempDir()
 	s, err := store.Open(t.Context(), target.Target{Directory: dir})
 	require.NoError(t, err)
-	w := &writer{store: s}
+	w := &writer{a: New(Config{}), job: &job{}, store: s}
 	require.Error(t, w.stream(t.Context(), "base/file", -1, func(_ context.Context, out io.Writer) error {
 		_, err := io.WriteString(out, "half")
 		return cmp.Or(err, io.EOF)
