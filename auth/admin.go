@@ -163,7 +163,7 @@ func (s *Service) Authenticate(ctx context.Context, name, password string) (stri
 		if !rules.state.Enabled() {
 			return "", rpctypes.ErrGRPCAuthNotEnabled
 		}
-		ok, err := s.hasher.matches(wait, passwordHash(rules.state, name), password)
+		ok, err := s.hasher.matches(wait, s.passwordHash(rules.state, name), password)
 		if err != nil {
 			return "", s.clientError(ctx, err)
 		}
@@ -192,19 +192,11 @@ func (s *Service) authenticateLocally(ctx context.Context, name, password string
 	if _, simple := s.tokens.(*simpleTokens); !simple || !state.Enabled() {
 		return "", rpctypes.ErrGRPCNoLeader
 	}
-	switch ok, err := s.hasher.matches(ctx, passwordHash(state, name), password); {
+	switch ok, err := s.hasher.matches(ctx, s.passwordHash(state, name), password); {
 	case err != nil:
 		return "", err
 	case !ok:
 		return "", rpctypes.ErrGRPCAuthFailed
 	}
 	return s.tokens.assign(state, name)
-}
-
-// passwordHash returns nil if the user does not exist or has no password.
-func passwordHash(state *authstate.State, name string) []byte {
-	if u := state.User(name); u != nil && !u.NoPassword && len(u.PasswordHash) > 0 {
-		return u.PasswordHash
-	}
-	return nil
 }

@@ -7,9 +7,13 @@ import (
 	"sync"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"go.uber.org/zap"
 	"golang.org/x/crypto/bcrypt"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	"github.com/kvd-io/kvd/internal/base/passwordhash"
+	"github.com/kvd-io/kvd/placement/authstate"
 )
 
 // maxPendingHashes limits the number of password hashes that are running or queued.
@@ -54,42 +58,84 @@ var (
 
 // turn runs f, which computes a password hash, once both this hasher's concurrency limit and the
 // process-wide CPU limit allow it. It fails immediately if too many hashes are already queued.
-func (h *hasher) turn(ctx context.Context, f func()) error {
+//
+// f can call yield to queue for a core again behind the other tenants. It must return if yield
+// fails.
+func (h *hasher) turn(ctx context.Context, f func(yield func() error) error) error {
 	select {
 	case h.waiting <- struct{}{}:
 		defer func() { <-h.waiting }()
 	default:
 		return rpctypes.ErrGRPCRequestTooManyRequests
 	}
-	for _, line := range []chan struct{}{h.slots, cores} {
-		select {
-		case line <- struct{}{}:
-			defer func() { <-line }()
-		case <-ctx.Done():
-			return ctx.Err()
-		}
+	if err := acquire(ctx, h.slots); err != nil {
+		return err
 	}
-	f()
-	return nil
+	defer func() { <-h.slots }()
+	lost := acquire(ctx, cores)
+	if lost != nil {
+		return lost
+	}
+	defer func() {
+		if lost == nil {
+			<-cores
+		}
+	}()
+	return f(func() error {
+		<-cores
+		lost = acquire(ctx, cores)
+		return lost
+	})
+}
+
+func acquire(ctx context.Context, semaphore chan struct{}) error {
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	select {
+	case semaphore <- struct{}{}:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
 }
 
 // hash returns the hash of a password.
 func (h *hasher) hash(ctx context.Context, password string) (hash []byte, err error) {
-	if terr := h.turn(ctx, func() { hash, err = bcrypt.GenerateFromPassword([]byte(password), h.cost) }); terr != nil {
-		return nil, terr
-	}
+	err = h.turn(ctx, func(func() error) (err error) {
+		hash, err = bcrypt.GenerateFromPassword([]byte(password), h.cost)
+		return err
+	})
 	if errors.Is(err, bcrypt.ErrPasswordTooLong) {
 		return nil, status.Error(codes.InvalidArgument, err.Error())
 	}
 	return hash, err
 }
 
-// matches reports whether a password matches a hash. A nil hash matches nothing.
+// matches reports whether a password matches a hash. A nil hash matches nothing. An imported hash
+// may cost more than this member's own, but it never holds a core for longer at a time.
 func (h *hasher) matches(ctx context.Context, hash []byte, password string) (ok bool, err error) {
 	compared := hash
 	if hash == nil {
 		compared = h.decoy
 	}
-	err = h.turn(ctx, func() { ok = bcrypt.CompareHashAndPassword(compared, []byte(password)) == nil })
+	err = h.turn(ctx, func(yield func() error) (err error) {
+		ok, err = passwordhash.Matches(compared, password, h.cost, yield)
+		return err
+	})
 	return ok && hash != nil, err
+}
+
+// passwordHash returns nil if the user does not exist, or has no password that can be checked.
+func (s *Service) passwordHash(state *authstate.State, name string) []byte {
+	u := state.User(name)
+	if u == nil || u.NoPassword || len(u.PasswordHash) == 0 {
+		return nil
+	}
+	if cost, limit := passwordhash.Cost(u.PasswordHash), passwordhash.MaxCost(s.hasher.cost); cost > limit {
+		s.log.Warn("rejected a login, because the user's password hash takes too long to check: set the password again",
+			zap.String("user", name), zap.Int("bcrypt-cost", cost), zap.Int("max-bcrypt-cost", limit))
+		return nil
+	}
+	return u.PasswordHash
 }

@@ -1,6 +1,7 @@
 package auth
 
 import (
+	"slices"
 	"sync"
 
 	"github.com/kvd-io/kvd/placement/authstate"
@@ -42,7 +43,8 @@ func (r *Rules) permissionsOf(name string) *permissions {
 func (r *Rules) compile(u *kvdpb.AuthUser) *permissions {
 	p := &permissions{root: authstate.HasRole(u, authstate.Root)}
 	var read, write []interval
-	for _, name := range u.Roles {
+	// An earlier release may have imported a user that lists a role any number of times.
+	for _, name := range slices.Compact(slices.Sorted(slices.Values(u.Roles))) {
 		for _, granted := range r.state.Role(name).GetPermissions() {
 			i := intervalOf(granted.Key, granted.RangeEnd)
 			if granted.Type != kvdpb.AuthPermission_WRITE {

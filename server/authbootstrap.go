@@ -11,6 +11,7 @@ import (
 	"golang.org/x/crypto/bcrypt"
 
 	"github.com/kvd-io/kvd/internal/base/passwordfile"
+	"github.com/kvd-io/kvd/internal/base/passwordhash"
 	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/placement/authstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -68,7 +69,9 @@ func (m *Member) bootstrapAuth(ctx context.Context) error {
 func nextAuthStep(state *authstate.State, password string, cost int) (cmd *kvdpb.AuthCommand, err error) {
 	cmd = &kvdpb.AuthCommand{Id: binary.LittleEndian.Uint64(randomBytes(8))}
 	root, wanted := state.User(authstate.Root), &kvdpb.AuthPutUser{Name: authstate.Root, NoPassword: password == ""}
-	outdated := password != "" && bcrypt.CompareHashAndPassword(root.GetPasswordHash(), []byte(password)) != nil
+	hash := root.GetPasswordHash()
+	outdated := password != "" &&
+		(passwordhash.Cost(hash) > passwordhash.MaxCost(cost) || bcrypt.CompareHashAndPassword(hash, []byte(password)) != nil)
 	if outdated {
 		if wanted.PasswordHash, err = bcrypt.GenerateFromPassword([]byte(password), cost); err != nil {
 			return nil, err
