@@ -43,7 +43,8 @@ type Auth struct {
 	Roles    []*authpb.Role
 }
 
-// maxTTL is the largest TTL that etcd grants, in seconds.
+// maxTTL is the largest TTL that etcd grants, in seconds. Earlier releases of kvd could import a
+// larger one, which has the same effect, so it is lowered instead of rejected.
 const maxTTL = 9_000_000_000
 
 // maxAuth limits the total size of a snapshot's users and roles in bytes, because they are held in
@@ -173,9 +174,10 @@ func (r *Reader) Leases(ctx context.Context, fn func(Lease) error) error {
 		if err != nil {
 			return err
 		}
-		if len(key) != 8 || int64(binary.BigEndian.Uint64(key)) != l.ID || l.ID == 0 || l.TTL < 0 || l.TTL > maxTTL || l.Remaining < 0 {
+		if len(key) != 8 || int64(binary.BigEndian.Uint64(key)) != l.ID || l.ID == 0 || l.TTL < 0 || l.Remaining < 0 {
 			return corruptf("lease %x of %d s", short(key), l.TTL)
 		}
+		l.TTL = min(l.TTL, maxTTL)
 		return fn(l)
 	})
 }

@@ -50,7 +50,7 @@ func writeSample(t testing.TB, n int, bare bool) string {
 		require.NoError(t, w.Row(AppendRevision(nil, rev), AppendKeyValue(nil, &kv)))
 	}
 	for i := range int64(3) {
-		require.NoError(t, w.Lease(Lease{ID: 3 - i, TTL: 60, Remaining: i}))
+		require.NoError(t, w.Lease(Lease{ID: 3 - i, TTL: 60 + i/2*2*maxTTL, Remaining: i}))
 	}
 	require.NoError(t, w.Finish(sample()))
 	size, err := w.Size()
@@ -134,7 +134,7 @@ func TestSnapshotMetadataAndLeasesRoundTrip(t *testing.T) {
 		leases = append(leases, l)
 		return nil
 	}))
-	require.Equal(t, []Lease{{1, 60, 2}, {2, 60, 1}, {3, 60, 0}}, leases)
+	require.Equal(t, []Lease{{1, maxTTL, 2}, {2, 60, 1}, {3, 60, 0}}, leases)
 }
 
 func TestWriterRejectsOutOfOrderRows(t *testing.T) {

@@ -81,7 +81,7 @@ type Lease struct {
 
 func appendLease(dst []byte, l *Lease) []byte {
 	dst = appendNumber(dst, 1, l.ID)
-	dst = appendNumber(dst, 2, l.TTL)
+	dst = appendNumber(dst, 2, min(l.TTL, maxTTL))
 	return appendNumber(dst, 3, l.Remaining)
 }
 

@@ -13,6 +13,7 @@ import (
 
 	"github.com/kvd-io/kvd/backup/archive"
 	"github.com/kvd-io/kvd/backup/etcdfile"
+	"github.com/kvd-io/kvd/lease"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -61,8 +62,8 @@ func (j *job) load(ctx context.Context, from *archive.Replay, ranges []*keyRange
 	}
 	for some := range slices.Chunk(leases, leasesPerCall) {
 		batch := &kvdpb.RestoreBatch{Session: j.session.Load()}
-		for _, lease := range some {
-			batch.Leases = append(batch.Leases, &kvdpb.StandbyLease{Id: lease.ID, Ttl: lease.TTL})
+		for _, one := range some {
+			batch.Leases = append(batch.Leases, &kvdpb.StandbyLease{Id: one.ID, Ttl: min(one.TTL, lease.MaxTTL)})
 		}
 		if err := j.retry(ctx, func() error { return j.send(ctx, []*kvdpb.RestoreBatch{batch}) }); err != nil {
 			return err
