@@ -10,10 +10,12 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/tap"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/kvd-io/kvd/api/codec"
 	"github.com/kvd-io/kvd/internal/admission"
 	"github.com/kvd-io/kvd/internal/admission/memlimit"
+	"github.com/kvd-io/kvd/internal/base/protosize"
 	"github.com/kvd-io/kvd/internal/feature"
 	"github.com/kvd-io/kvd/internal/net/clientport"
 )
@@ -162,13 +164,32 @@ func (c *unaryCall) receive(req any) error {
 	if err := c.Charge(c.ctx, bytes, use); err != nil {
 		return err
 	}
-	if err := c.decode(req); err != nil {
+	if err := c.decodeBounded(req); err != nil {
 		return err
 	}
 	if ttl, _ := req.(*pb.LeaseTimeToLiveRequest); c.holds == feature.HoldsList && (ttl == nil || ttl.Keys) {
 		return c.ReserveResponse(c.ctx, listBytes)
 	}
 	return c.AwaitUnread(c.ctx)
+}
+
+// decodeBounded is like decode. If the request can be much larger in memory than on the wire, it
+// charges the difference before it decodes the request.
+func (c *unaryCall) decodeBounded(req any) error {
+	m, ok := req.(proto.Message)
+	if !ok || !protosize.Expands(m) {
+		return c.decode(req)
+	}
+	var encoded protosize.Encoded
+	if err := c.decode(encoded.Target()); err != nil {
+		return err
+	}
+	if more := encoded.Overhead(m); more > smallBytes {
+		if err := c.Charge(c.ctx, more, memlimit.ForCall); err != nil {
+			return err
+		}
+	}
+	return encoded.Decode(m)
 }
 
 // decode receives and decodes the request. The request's size is not known in advance, so decode

@@ -26,6 +26,7 @@ import (
 
 	"github.com/kvd-io/kvd/internal/admission"
 	"github.com/kvd-io/kvd/internal/admission/memlimit"
+	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/router"
 )
 
@@ -207,4 +208,17 @@ func TestJSONGatewayBuffersCountAgainstTenantMemoryBudget(t *testing.T) {
 
 func withConn(ctx context.Context, c *trackedConn) context.Context {
 	return peer.NewContext(ctx, &peer.Peer{LocalAddr: trackedAddr{conn: c}})
+}
+
+func TestRequestIsChargedForItsDecodedSize(t *testing.T) {
+	f, _, conn := smallTenant(t, func(c *Config) { c.Features, c.Standby = nil, kvdpb.UnimplementedStandbyAdminServer{} })
+	send := func(users int) error {
+		req := &kvdpb.StandbyUsersRequest{Users: &kvdpb.AuthState{Users: make([]*kvdpb.AuthUser, users)}}
+		_, err := kvdpb.NewStandbyAdminClient(conn).Users(t.Context(), req)
+		return err
+	}
+	require.ErrorContains(t, send(1000), "not implemented")
+	require.ErrorIs(t, send(400_000), memlimit.ErrExhausted, "800 KB on the wire")
+	require.NoError(t, conn.Close())
+	f.awaitMemory("everything is released", isZero)
 }

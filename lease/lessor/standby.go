@@ -69,6 +69,10 @@ func (s *Lessor) take(ctx context.Context, c *kvdpb.LeaseTake) error {
 				return nil, nil
 			case record != nil && record.Ttl == c.Ttl && !record.Revoking:
 				return record, nil
+			case record == nil && !c.Exempt:
+				if err := s.admit(); err != nil {
+					return nil, err
+				}
 			}
 			// Register the whole user key space in the lease's record. A migration attaches keys to
 			// the lease without registering their key ranges, so the keys could be anywhere.

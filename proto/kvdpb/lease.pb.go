@@ -615,7 +615,10 @@ type LeaseTake struct {
 	// ttl is the granted TTL in seconds, or 0 if the lease no longer exists.
 	Ttl int64 `protobuf:"varint,2,opt,name=ttl,proto3" json:"ttl,omitempty"`
 	// auth is the auth version of the standby's session.
-	Auth          uint64 `protobuf:"varint,3,opt,name=auth,proto3" json:"auth,omitempty"`
+	Auth uint64 `protobuf:"varint,3,opt,name=auth,proto3" json:"auth,omitempty"`
+	// exempt admits the lease even if a tenant's memory budget is used up. It is set for the host
+	// cluster's administrators. Older releases ignore it, and admit every lease.
+	Exempt        bool `protobuf:"varint,4,opt,name=exempt,proto3" json:"exempt,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -669,6 +672,13 @@ func (x *LeaseTake) GetAuth() uint64 {
 		return x.Auth
 	}
 	return 0
+}
+
+func (x *LeaseTake) GetExempt() bool {
+	if x != nil {
+		return x.Exempt
+	}
+	return false
 }
 
 // LeaseList requests one page of the shard's leases, in the order of their record keys.
@@ -1028,11 +1038,12 @@ const file_kvdpb_lease_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\x03R\x02id\x12\x10\n" +
 	"\x03ttl\x18\x02 \x01(\x03R\x03ttl\x12\x14\n" +
 	"\x05nonce\x18\x03 \x01(\x04R\x05nonce\x12\x1b\n" +
-	"\tclient_id\x18\x04 \x01(\bR\bclientId\"A\n" +
+	"\tclient_id\x18\x04 \x01(\bR\bclientId\"Y\n" +
 	"\tLeaseTake\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x03R\x02id\x12\x10\n" +
 	"\x03ttl\x18\x02 \x01(\x03R\x03ttl\x12\x12\n" +
-	"\x04auth\x18\x03 \x01(\x04R\x04auth\"!\n" +
+	"\x04auth\x18\x03 \x01(\x04R\x04auth\x12\x16\n" +
+	"\x06exempt\x18\x04 \x01(\bR\x06exempt\"!\n" +
 	"\tLeaseList\x12\x14\n" +
 	"\x05after\x18\x01 \x01(\fR\x05after\"E\n" +
 	"\rLeaseRegister\x12\x0e\n" +

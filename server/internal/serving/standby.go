@@ -7,6 +7,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/kvd-io/kvd/internal/admission"
 	"github.com/kvd-io/kvd/internal/feature"
 	migratenode "github.com/kvd-io/kvd/internal/feature/migrate/node"
 	migrateservice "github.com/kvd-io/kvd/internal/feature/migrate/service"
@@ -32,6 +33,8 @@ func (c *Server) standby(r role) feature.Feature {
 			_, err := rand.Read(secret)
 			return secret, err
 		},
+		Admission: &admission.Control{Tenant: r.tenancy.Bulk, Memory: r.tenancy.Memory}, AdmitUsers: c.tenant.admitUsers,
+		BcryptCost: int(c.Config.BcryptCost), StreamRange: c.Router.RangeStream,
 		CheckAuthDisable: r.tenancy.CheckAuthDisable, Logger: c.Log.Named("standby"),
 	})
 	f := migrateservice.New(standbyService{service, c})

@@ -63,14 +63,25 @@ func (s *tenant) admitWatch() error {
 // and which do not count toward the quota.
 const maxAuthBytes = 8 << 20
 
-// authCopies is the memory that users and roles take, as a multiple of their encoded size.
-const authCopies = 4
+// Users and roles take authCopies times their encoded size in memory, but at least authEntryBytes
+// for each user, role and permission.
+const authCopies, authEntryBytes = 4, 96
+
+// measureAuth returns the encoded size of users and roles, and the memory that they take.
+func measureAuth(users *kvdpb.AuthState) (bytes int, memory int64) {
+	bytes = proto.Size(users)
+	entries := len(users.Users) + len(users.Roles)
+	for _, r := range users.Roles {
+		entries += len(r.Permissions)
+	}
+	return bytes, int64(max(authCopies*bytes, authEntryBytes*entries))
+}
 
 // chargeAuth charges the current size of the tenant's users and roles to its memory budget, and
 // returns their encoded size.
-func (s *tenant) chargeAuth() (bytes int) {
-	bytes = proto.Size(s.Placement.Auth().Proto())
-	s.authMemory.Set(authCopies * int64(bytes))
+func (s *tenant) chargeAuth() int {
+	bytes, memory := measureAuth(s.Placement.Auth().Proto())
+	s.authMemory.Set(memory)
 	return bytes
 }
 
@@ -90,6 +101,21 @@ func (s *tenant) admitAuth() error {
 			"kvd: the tenant's users, roles and permissions have reached the limit of %d MiB: delete some first", maxAuthBytes>>20)
 	}
 	return nil
+}
+
+// admitUsers returns an error unless the tenant may replace its users and roles with imported ones.
+func (s *tenant) admitUsers(users *kvdpb.AuthState) error {
+	bytes, memory := measureAuth(users)
+	if bytes > maxAuthBytes {
+		return status.Errorf(codes.FailedPrecondition,
+			"kvd: cannot import %d bytes of users, roles and permissions: a tenant's limit is %d MiB", bytes, maxAuthBytes>>20)
+	}
+	_, present := measureAuth(s.Placement.Auth().Proto())
+	s.authMemory.Set(present)
+	if memory <= max(present, authCopies*smallAuthBytes) {
+		return nil
+	}
+	return s.authMemory.Grow(memory-present, memlimit.ForState)
 }
 
 // split splits a shard at key, unless the tenant has reached its limit on the number of shards.

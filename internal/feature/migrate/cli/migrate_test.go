@@ -93,6 +93,7 @@ func TestMigrationStatusSuggestsNextCommand(t *testing.T) {
 		"lags": {&kvdpb.StandbyStatus{Standby: &kvdpb.Standby{Progress: &kvdpb.StandbyProgress{Phase: "lagging", ElapsedMs: 90_000, AtMs: now}},
 			Reached: 7}, false, "following", "catch up"},
 		"closed":   {&kvdpb.StandbyStatus{Standby: &kvdpb.Standby{Progress: current}, Reached: 7}, true, "following", "abort"},
+		"odd name": {&kvdpb.StandbyStatus{Origin: &kvdpb.StandbyOrigin{Name: "http://old/;id", Revision: 9}}, true, "switched", "--to 'http://old/;id'"},
 		"switched": {&kvdpb.StandbyStatus{Origin: &kvdpb.StandbyOrigin{Name: "http://old:2379", Revision: 9}}, true, "switched", "back --to http://old:2379"},
 	} {
 		c.status.NowMs = now

@@ -234,7 +234,7 @@ func (s *moveStatus) askSource(ctx context.Context, client *clientv3.Client, id 
 // advise sets Next to the step that the operator should take next.
 func (s *moveStatus) advise(now *kvdpb.StandbyStatus) {
 	step := func(name string) string { return s.cluster.Command("migrate %s", name) }
-	back := step("back --to " + s.Source + s.from.credentialFlags("to"))
+	back := step("back --to " + output.ShellWord(s.Source) + s.from.credentialFlags("to"))
 	switch {
 	case s.migratedOn:
 		s.Next = "leave this cluster fenced: it is the source of a later migration; check the migration status of that destination"

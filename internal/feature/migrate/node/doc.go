@@ -46,6 +46,13 @@
 // compaction revision and the users, and ends standby mode. All sessions of a restore write the
 // same data, so a late write of an earlier session has no effect.
 //
+// # Imports are client input
+//
+// A tenant's root user may restore and migrate into the tenant, and the hosts do not trust that
+// user. An import therefore gets the checks (checks.go), the memory budget (intake.go), the quota
+// and the turns of ordinary requests. An administrator of the host cluster is exempt from the
+// limits that could keep a tenant's backup from being restored.
+//
 // # What it must never do
 //
 //   - Report a revision as reached while a shard is missing it.

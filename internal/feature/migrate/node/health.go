@@ -67,7 +67,7 @@ func (h *Health) Problem(cluster suggest.Cluster) *kvdpb.Problem {
 		}
 	case h.diverged():
 		p.Kind, p.Advice = kvdpb.Problem_STANDBY_DIVERGED, "do not cut over to this cluster; for the next step, run"
-		if p.What = "the standby has diverged from its source: " + h.standby.Comparison.GetDifference(); h.standby.Incomplete {
+		if p.What = "the standby has diverged from its source: " + printable(h.standby.Comparison.GetDifference()); h.standby.Incomplete {
 			p.What = "the standby may be missing data, because it was recovered with --force-new-cluster"
 		}
 	case h.silence >= maxLag:

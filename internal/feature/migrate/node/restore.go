@@ -1,8 +1,9 @@
 package node
 
 import (
+	"bytes"
+	"cmp"
 	"context"
-	"errors"
 	"io"
 	"math"
 	"time"
@@ -32,8 +33,12 @@ type Restorer struct {
 
 // Begin implements kvdpb.RestoreAdminServer.
 func (r *Restorer) Begin(ctx context.Context, req *kvdpb.RestoreBeginRequest) (*kvdpb.StandbyStatus, error) {
-	if req.Restore == nil && !req.DryRun || len(req.Name)+len(req.Restore.GetTimeline()) > maxText {
-		return nil, status.Errorf(codes.InvalidArgument, "kvd: the request must identify a backup in at most %d bytes", maxText)
+	if req.Restore == nil && !req.DryRun {
+		return nil, invalid("the request identifies no backup")
+	}
+	if err := cmp.Or(checkName("the backup's name", req.Name+req.Restore.GetTimeline()),
+		r.Standby.checkRevision(ctx, req.Restore.GetRevision(), req.Options.GetBump())); err != nil {
+		return nil, err
 	}
 	now, err := r.Standby.Status(ctx, nil)
 	if err == nil {
@@ -95,55 +100,65 @@ func request(v *clusterstate.View, keys *kvdpb.RestoreRange) *kvdpb.HistoryReque
 
 // Import implements kvdpb.RestoreAdminServer.
 func (r *Restorer) Import(stream grpc.ClientStreamingServer[kvdpb.RestoreBatch, kvdpb.RestoreRangeStatus]) error {
-	ctx, s := stream.Context(), r.Standby
-	batch, err := stream.Recv()
-	if err != nil {
-		return err
-	}
-	if err := r.checkSession(ctx, batch.Session); err != nil {
-		return err
-	}
-	size, err := receiveRest(stream, batch)
-	if err != nil {
-		return err
-	}
-	last := s.cfg.Placement.View().Standby().GetRestore().GetRevision()
-	for _, e := range batch.Events {
-		if e.Revision > last { // the shard would reject the clients' first writes
-			return status.Errorf(codes.InvalidArgument, "kvd: revision %d is not part of the restore of revision %d", e.Revision, last)
-		}
-	}
-	if err := s.cfg.Room(ctx, size); err != nil {
-		return err
-	}
-	if err = s.takeLeases(ctx, batch.Session, batch.Leases); err == nil && len(batch.Events) > 0 {
-		err = s.retry(ctx, batch.Session, func(ctx context.Context, v *clusterstate.View) error {
-			req := request(v, batch.Range)
-			req.Events = batch.Events
-			_, err := r.Send(ctx, req)
-			return err
-		})
+	in := r.Standby.openIntake(stream)
+	defer in.close()
+	batch, size, err := r.receive(in)
+	if err == nil {
+		in.writing()
+		err = r.write(in.ctx, batch, size)
 	}
 	if err != nil {
-		return err
+		return in.finish(err)
 	}
 	return stream.SendAndClose(&kvdpb.RestoreRangeStatus{})
 }
 
-// receiveRest adds the stream's remaining messages to batch, and returns the total size.
-func receiveRest(stream kvdpb.RestoreAdmin_ImportServer, batch *kvdpb.RestoreBatch) (int, error) {
-	for size := proto.Size(batch); size <= maxHeldBytes; {
-		part, err := stream.Recv()
-		if errors.Is(err, io.EOF) {
-			return size, nil
+// receive checks the stream's messages and joins them. size is their total encoded size.
+func (r *Restorer) receive(in *intake) (batch *kvdpb.RestoreBatch, size int, err error) {
+	var order eventOrder
+	for {
+		part := &kvdpb.RestoreBatch{}
+		switch err := in.next(part); {
+		case err == io.EOF && batch == nil:
+			return nil, 0, invalid("the call has no batch")
+		case err == io.EOF:
+			return batch, size, nil
+		case err != nil:
+			return nil, 0, err
+		case batch == nil:
+			if err := r.checkSession(in.ctx, part.Session); err != nil {
+				return nil, 0, err
+			}
+			batch = &kvdpb.RestoreBatch{Session: part.Session, Range: part.Range}
 		}
-		if err != nil {
-			return 0, err
+		if err := cmp.Or(order.check(part.Events), checkLeases(part.Leases)); err != nil {
+			return nil, 0, err
+		}
+		// After a later revision, the shard would reject the clients' first writes.
+		if last := r.Standby.cfg.Placement.View().Standby().GetRestore().GetRevision(); order.revision > last {
+			return nil, 0, invalid("revision %d is not part of the restore of revision %d", order.revision, last)
+		}
+		start, end := batch.Range.GetStart(), batch.Range.GetEnd()
+		for _, e := range part.Events {
+			if bytes.Compare(e.Key, start) < 0 || len(end) > 0 && bytes.Compare(e.Key, end) >= 0 {
+				return nil, 0, invalid("key %.100q is outside the batch's range", e.Key)
+			}
 		}
 		size += proto.Size(part)
 		batch.Events, batch.Leases = append(batch.Events, part.Events...), append(batch.Leases, part.Leases...)
 	}
-	return 0, status.Errorf(codes.InvalidArgument, "kvd: the batch is larger than %d bytes", maxHeldBytes)
+}
+
+func (r *Restorer) write(ctx context.Context, batch *kvdpb.RestoreBatch, size int) error {
+	if err := r.Standby.takeLeases(ctx, batch.Session, batch.Leases); err != nil || len(batch.Events) == 0 {
+		return err
+	}
+	return r.Standby.writeEvents(ctx, batch.Session, size, func(ctx context.Context, v *clusterstate.View) error {
+		req := request(v, batch.Range)
+		req.Events = batch.Events
+		_, err := r.Send(ctx, req)
+		return err
+	})
 }
 
 // Inspect implements kvdpb.RestoreAdminServer. It has no timeout, because it may hash large shards.
@@ -153,6 +168,9 @@ func (r *Restorer) Inspect(ctx context.Context, req *kvdpb.RestoreInspectRequest
 	}
 	if h := req.Hash; h != nil && (h.From < 0 || h.To < h.From) {
 		return nil, status.Errorf(codes.InvalidArgument, "kvd: cannot hash the history from revision %d to %d", h.From, h.To)
+	}
+	if start, end := req.Range.GetStart(), req.Range.GetEnd(); len(end) > 0 && bytes.Compare(start, end) >= 0 {
+		return nil, invalid("the range is empty")
 	}
 	query := request(r.Standby.cfg.Placement.View(), req.Range)
 	query.Hash = req.Hash
@@ -171,17 +189,17 @@ func (r *Restorer) Inspect(ctx context.Context, req *kvdpb.RestoreInspectRequest
 }
 
 // Finish implements kvdpb.RestoreAdminServer.
-func (r *Restorer) Finish(ctx context.Context, req *kvdpb.RestoreFinishRequest) (_ *kvdpb.StandbyStatus, err error) {
+func (r *Restorer) Finish(ctx context.Context, req *kvdpb.RestoreFinishRequest) (*kvdpb.StandbyStatus, error) {
 	s := r.Standby
 	if err := r.checkSession(ctx, req.Session); err != nil {
 		return nil, err
 	}
+	v := s.cfg.Placement.View()
+	if err := cmp.Or(s.checkRevision(ctx, v.Standby().GetRestore().GetRevision(), req.Bump), s.admitUsers(ctx, req.Users)); err != nil {
+		return nil, err
+	}
 	finish := &kvdpb.StandbyFinish{Users: req.Users, Bump: req.Bump, AtMs: time.Now().UnixMilli()}
-	if req.Users.GetEnabled() {
-		if finish.Users.Secret, err = s.cfg.Secret(); err != nil {
-			return nil, status.Errorf(codes.Internal, "kvd: generate the token secret: %v", err)
-		}
-	} else if s.cfg.Placement.View().Auth.Enabled() {
+	if !req.Users.GetEnabled() && v.Auth.Enabled() {
 		finish.Users = nil // a restore never disables authentication
 	}
 	now, err := s.change(ctx, &kvdpb.StandbyCommand{Session: req.Session, Step: &kvdpb.StandbyCommand_Finish{Finish: finish}})

@@ -1,9 +1,11 @@
 package node
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
+	"sync"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -13,6 +15,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/kvd-io/kvd/auth"
+	"github.com/kvd-io/kvd/internal/admission"
+	"github.com/kvd-io/kvd/internal/admission/memlimit"
 	"github.com/kvd-io/kvd/internal/base/protocheck"
 	"github.com/kvd-io/kvd/placement"
 	"github.com/kvd-io/kvd/placement/clusterstate"
@@ -48,19 +52,40 @@ type Config struct {
 	Secret func() ([]byte, error)
 	// CheckAuthDisable, if set, returns an error if the cluster must keep authentication enabled.
 	CheckAuthDisable func() error
-	Logger           *zap.Logger
+	// Admission has a tenant's memory budget and concurrency limits. AdmitUsers returns an error if
+	// users and roles exceed a tenant's limits. Both may be nil.
+	Admission  *admission.Control
+	AdmitUsers func(*kvdpb.AuthState) error
+	// BcryptCost is the member's --bcrypt-cost.
+	BcryptCost int
+	// StreamRange reads a range in chunks. The default is one call of Router.Range.
+	StreamRange admission.RangeReader
+	Logger      *zap.Logger
 }
 
 // Service implements kvdpb.StandbyAdminServer.
 type Service struct {
 	kvdpb.UnimplementedStandbyAdminServer
 	cfg Config
+	// trustedMemory returns the memory budget for imports by the host cluster or its
+	// administrators.
+	trustedMemory func() *memlimit.Share
 }
 
 // New returns a service.
 func New(cfg Config) *Service {
 	cfg.Logger = cmp.Or(cfg.Logger, zap.NewNop())
-	return &Service{cfg: cfg}
+	cfg.Admission = cmp.Or(cfg.Admission, &admission.Control{})
+	if cfg.StreamRange == nil {
+		cfg.StreamRange = func(ctx context.Context, req *pb.RangeRequest, send func(*pb.RangeResponse) error) error {
+			resp, err := cfg.Router.Range(ctx, req)
+			if err != nil {
+				return err
+			}
+			return send(resp)
+		}
+	}
+	return &Service{cfg: cfg, trustedMemory: sync.OnceValue(func() *memlimit.Share { return memlimit.New(0).Share() })}
 }
 
 const (
@@ -68,11 +93,9 @@ const (
 	// write a batch of the source's history.
 	updateTimeout = 10 * time.Second
 	roundTimeout  = 10 * time.Second
-	// maxKeysPerPage is the maximum number of keys in one response of Keys.
+	// A response of Keys ends after maxKeysPerPage keys, or once it has maxPageBytes.
 	maxKeysPerPage = 10000
-	// maxText is the maximum length, in bytes, of a text that the migration tool stores in the
-	// standby's record, such as the source's name.
-	maxText = 4096
+	maxPageBytes   = 1 << 20
 )
 
 // change applies a standby command in the placement group, and returns the resulting status.
@@ -114,7 +137,7 @@ func refusal(err error) error {
 	case rejected.Rejection == kvdpb.PlacementResult_STALE:
 		return status.Error(codes.Aborted, "kvd: "+rejected.Reason)
 	}
-	return status.Error(codes.FailedPrecondition, "kvd: "+rejected.Reason)
+	return status.Error(codes.FailedPrecondition, "kvd: "+printable(rejected.Reason))
 }
 
 // now returns the standby's status from this member's local view.
@@ -130,10 +153,10 @@ func (s *Service) now() *kvdpb.StandbyStatus {
 
 // Follow implements kvdpb.StandbyAdminServer.
 func (s *Service) Follow(ctx context.Context, req *kvdpb.StandbyFollow) (*kvdpb.StandbyStatus, error) {
-	if len(req.Name) > maxText {
-		return nil, status.Errorf(codes.InvalidArgument, "kvd: the source's name is longer than %d bytes", maxText)
+	if err := checkName("the source's name", req.Name); err != nil {
+		return nil, err
 	}
-	if req.Restore != nil {
+	if req.Restore != nil || req.RestoreOptions != nil {
 		return nil, status.Error(codes.InvalidArgument, "kvd: a restore begins with RestoreAdmin.Begin")
 	}
 	// Below level 7, a member may run an older release, which would exit at a newer field.
@@ -150,6 +173,9 @@ func (s *Service) Follow(ctx context.Context, req *kvdpb.StandbyFollow) (*kvdpb.
 
 // Copy implements kvdpb.StandbyAdminServer.
 func (s *Service) Copy(ctx context.Context, req *kvdpb.StandbyCopyRequest) (*kvdpb.StandbyStatus, error) {
+	if err := s.checkRevision(ctx, req.Exact, 0); err != nil {
+		return nil, err
+	}
 	// First wait for the writes of earlier replication sessions, so that none of them is applied
 	// after the copy has begun.
 	if _, err := s.drainSessions(ctx, req.Session); err != nil {
@@ -164,13 +190,10 @@ func (s *Service) Users(ctx context.Context, req *kvdpb.StandbyUsersRequest) (*k
 	if users == nil {
 		return nil, status.Error(codes.InvalidArgument, "kvd: the request contains no users")
 	}
-	if users.Enabled {
-		secret, err := s.cfg.Secret()
-		if err != nil {
-			return nil, status.Errorf(codes.Internal, "kvd: generate the token secret: %v", err)
-		}
-		users.Secret = secret
-	} else if keep, err := s.keepsUsers(ctx, req); err != nil {
+	if err := s.admitUsers(ctx, users); err != nil {
+		return nil, err
+	}
+	if keep, err := s.keepsUsers(ctx, req); err != nil {
 		return nil, err
 	} else if keep {
 		return s.change(ctx, &kvdpb.StandbyCommand{Session: req.Session, Step: &kvdpb.StandbyCommand_KeepUsers{KeepUsers: true}})
@@ -181,6 +204,9 @@ func (s *Service) Users(ctx context.Context, req *kvdpb.StandbyUsersRequest) (*k
 // keepsUsers reports whether the standby keeps its users instead of copying those of a source
 // without authentication. It fails if the standby must keep them but the caller cannot handle that.
 func (s *Service) keepsUsers(ctx context.Context, req *kvdpb.StandbyUsersRequest) (bool, error) {
+	if req.Users.Enabled {
+		return false, nil
+	}
 	if _, err := s.Status(ctx, nil); err != nil { // the view must include the latest tenants
 		return false, err
 	}
@@ -204,19 +230,21 @@ func (s *Service) keepsUsers(ctx context.Context, req *kvdpb.StandbyUsersRequest
 // Tell implements kvdpb.StandbyAdminServer.
 func (s *Service) Tell(ctx context.Context, req *kvdpb.StandbyTellRequest) (*kvdpb.StandbyStatus, error) {
 	cmd := &kvdpb.StandbyCommand{Session: req.Session}
-	var text string
+	var err error
 	switch p, c := req.Progress, req.Comparison; {
 	case p != nil && c == nil:
-		p.AtMs, text = time.Now().UnixMilli(), p.Feeder+p.Phase
+		p.AtMs, err = time.Now().UnixMilli(), checkName("the progress report", p.Feeder+p.Phase)
 		cmd.Step = &kvdpb.StandbyCommand_Progress{Progress: p}
 	case c != nil && p == nil:
-		c.AtMs, text = time.Now().UnixMilli(), c.Difference
+		if c.AtMs = time.Now().UnixMilli(); len(c.Difference) > maxText {
+			err = invalid("the difference is longer than %d bytes", maxText)
+		}
 		cmd.Step = &kvdpb.StandbyCommand_Comparison{Comparison: c}
 	default:
 		return nil, status.Error(codes.InvalidArgument, "kvd: the request must contain either progress or a comparison")
 	}
-	if len(text) > maxText {
-		return nil, status.Errorf(codes.InvalidArgument, "kvd: a text is longer than %d bytes", maxText)
+	if err != nil {
+		return nil, err
 	}
 	return s.change(ctx, cmd)
 }
@@ -241,16 +269,26 @@ func (s *Service) Keys(ctx context.Context, req *kvdpb.StandbyKeysRequest) (*kvd
 	if len(req.After) > 0 {
 		from = append(append(from[:0], req.After...), 0)
 	}
-	found, err := s.cfg.Router.Range(auth.Exempt(ctx), &pb.RangeRequest{Key: from, RangeEnd: []byte{0}, KeysOnly: true, Limit: maxKeysPerPage})
-	if err != nil {
+	resp, size, full := &kvdpb.StandbyKeysResponse{}, 0, false
+	query := &pb.RangeRequest{Key: from, RangeEnd: []byte{0}, KeysOnly: true, Limit: maxKeysPerPage}
+	err := s.cfg.StreamRange(auth.Exempt(ctx), query, func(chunk *pb.RangeResponse) error {
+		for _, kv := range chunk.Kvs {
+			if full = size >= maxPageBytes; full {
+				return errPageFull
+			}
+			resp.Keys, size = append(resp.Keys, bytes.Clone(kv.Key)), size+len(kv.Key)
+		}
+		resp.More = chunk.More
+		return nil
+	})
+	if err != nil && !full {
 		return nil, err
 	}
-	resp := &kvdpb.StandbyKeysResponse{More: found.More}
-	for _, kv := range found.Kvs {
-		resp.Keys = append(resp.Keys, kv.Key)
-	}
+	resp.More = resp.More || full
 	return resp, nil
 }
+
+var errPageFull = errors.New("the page of keys is full")
 
 // checkSession returns an error unless session is the standby's current replication session. If
 // this member does not know the session yet, it catches up first, because the session may have just

@@ -1,10 +1,11 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
-	"io"
 	"slices"
+	"sort"
 	"time"
 
 	"go.uber.org/zap"
@@ -15,7 +16,10 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/kvd-io/kvd/auth"
+	"github.com/kvd-io/kvd/internal/admission"
+	"github.com/kvd-io/kvd/internal/admission/memlimit"
 	"github.com/kvd-io/kvd/internal/base/backoff"
+	"github.com/kvd-io/kvd/internal/base/protosize"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/router"
@@ -24,12 +28,9 @@ import (
 const (
 	// Incoming messages are collected into batches, called rounds. roundBytes is the size at which
 	// a round is written even if more messages are waiting; a large revision may exceed it.
-	// waitingParts limits the messages that are buffered for the next round.
-	roundBytes   = 1 << 20
-	waitingParts = 64
-	// maxHeldBytes limits the buffered events of revisions that have not been received completely.
-	// Only a deletion of many keys can make a revision that large.
-	maxHeldBytes = 1 << 30
+	roundBytes = 1 << 20
+	// leaseBytes is the approximate stored size of a lease.
+	leaseBytes = 64
 	// maxConcurrentLeases limits how many leases are written concurrently.
 	maxConcurrentLeases = 64
 
@@ -40,54 +41,42 @@ const (
 // Write implements kvdpb.StandbyAdminServer. It writes the source's history to the standby in
 // batches (rounds), and receives the messages of the next batch while it writes the current one.
 func (s *Service) Write(stream grpc.BidiStreamingServer[kvdpb.StandbyWrite, kvdpb.StandbyStatus]) error {
-	ctx, cancel := context.WithCancel(stream.Context())
-	defer cancel()
-	parts, ended := make(chan *kvdpb.StandbyWrite, waitingParts), make(chan error, 1)
-	go func() {
-		defer close(parts)
-		for {
-			m, err := stream.Recv()
-			if err != nil {
-				ended <- err
-				return
-			}
-			select {
-			case parts <- m:
-			case <-ctx.Done():
-				ended <- ctx.Err()
-				return
-			}
-		}
-	}()
+	in := s.openIntake(stream)
+	defer in.close()
+	return in.finish(s.write(in, stream.Send))
+}
+
+func (s *Service) write(in *intake, report func(*kvdpb.StandbyStatus) error) error {
+	ctx := in.ctx
 	var r *feed
-	for m := range parts {
-		if r == nil {
-			var err error
-			if r, err = s.begin(ctx, m); err != nil {
-				return err
-			}
+	for {
+		m := &kvdpb.StandbyWrite{}
+		err := in.next(m)
+		if err == nil && r == nil {
+			r, err = s.begin(ctx, m)
 		}
-		if err := r.take(m); err != nil {
+		if err == nil {
+			err = r.take(ctx, m)
+		}
+		if err != nil {
 			return err
 		}
 		r.compact(ctx, m.Compacted)
-		if r.size < roundBytes && len(parts) > 0 {
-			continue
+		leases := len(r.granted) + len(r.gone)
+		if (r.upto > r.reached || leases > 0) && (r.size+leases*leaseBytes >= roundBytes || !in.waiting()) {
+			if r.complete() >= len(r.events)/2 { // otherwise most of the memory still waits for the client
+				in.writing()
+			}
+			if err := r.round(ctx); err != nil {
+				return err
+			}
+			in.keep(r.memory())
+			if err := report(&kvdpb.StandbyStatus{Standby: s.cfg.Placement.View().Standby(), Reached: r.reached}); err != nil {
+				return err
+			}
 		}
-		if r.upto <= r.reached && len(r.granted)+len(r.gone) == 0 {
-			continue
-		}
-		if err := r.round(ctx); err != nil {
-			return err
-		}
-		if err := stream.Send(&kvdpb.StandbyStatus{Standby: s.cfg.Placement.View().Standby(), Reached: r.reached}); err != nil {
-			return err
-		}
+		in.keep(r.memory())
 	}
-	if err := <-ended; !errors.Is(err, io.EOF) {
-		return err
-	}
-	return nil
 }
 
 // feed holds the state of one Write stream.
@@ -101,8 +90,20 @@ type feed struct {
 	// field reached). size is their total size in bytes.
 	events []*kvdpb.HistoryEvent
 	size   int
+	order  eventOrder
 	// granted and gone hold the leases to grant and to revoke with the next batch.
 	granted, gone []*kvdpb.StandbyLease
+}
+
+// memory returns the decoded size of the events and leases that have not been written.
+func (r *feed) memory() int64 {
+	return int64(r.size) + int64(len(r.events))*protosize.Fixed(&kvdpb.HistoryEvent{}) +
+		int64(len(r.granted)+len(r.gone))*(leaseBytes+protosize.Fixed(&kvdpb.StandbyLease{}))
+}
+
+// complete returns how many of the events belong to revisions that have been received completely.
+func (r *feed) complete() int {
+	return sort.Search(len(r.events), func(i int) bool { return r.events[i].Revision > r.upto })
 }
 
 // begin checks the first message of a stream against the standby's session and revision, and
@@ -125,9 +126,15 @@ func (s *Service) begin(ctx context.Context, m *kvdpb.StandbyWrite) (*feed, erro
 }
 
 // take validates a message and adds its events and leases to the next batch.
-func (r *feed) take(m *kvdpb.StandbyWrite) error {
+func (r *feed) take(ctx context.Context, m *kvdpb.StandbyWrite) error {
 	if m.Session != r.session {
 		return status.Error(codes.InvalidArgument, "kvd: one call belongs to one session")
+	}
+	if err := cmp.Or(r.order.check(m.Events), checkLeases(m.Leases)); err != nil {
+		return err
+	}
+	if err := r.s.checkRevision(ctx, max(m.Upto, r.order.revision), 0); err != nil {
+		return err
 	}
 	for _, e := range m.Events {
 		if e.GetRevision() <= r.upto {
@@ -145,14 +152,12 @@ func (r *feed) take(m *kvdpb.StandbyWrite) error {
 		r.upto = m.Upto
 	}
 	for _, l := range m.Leases {
+		l.ProtoReflect().SetUnknown(nil) // feed.memory does not count unknown fields
 		if l.GetTtl() > 0 {
 			r.granted = append(r.granted, l)
 		} else {
 			r.gone = append(r.gone, l)
 		}
-	}
-	if r.size > maxHeldBytes {
-		return status.Errorf(codes.ResourceExhausted, "kvd: more than %d bytes without a whole revision", maxHeldBytes)
 	}
 	return nil
 }
@@ -179,15 +184,9 @@ func (r *feed) round(ctx context.Context) error {
 		return err
 	}
 	r.granted = nil
-	whole, _ := slices.BinarySearchFunc(r.events, r.upto+1, func(e *kvdpb.HistoryEvent, revision int64) int {
-		return int(min(max(e.Revision-revision, -1), 1))
-	})
-	if whole > 0 {
-		if err := r.s.cfg.Room(ctx, r.size); err != nil {
-			return err
-		}
+	if whole := r.complete(); whole > 0 {
 		events := r.events[:whole]
-		err := r.s.retry(ctx, r.session, func(ctx context.Context, v *clusterstate.View) error {
+		err := r.s.writeEvents(ctx, r.session, r.size, func(ctx context.Context, v *clusterstate.View) error {
 			_, err := r.s.cfg.Router.WriteHistory(ctx, &router.History{Auth: v.Auth.Version(), Exact: v.Standby().Exact, Events: events})
 			return err
 		})
@@ -222,14 +221,46 @@ func (s *Service) advance(ctx context.Context, session uint64, from, to int64) e
 	return refusal(err)
 }
 
+// writeEvents checks the quota for events of the given size, and calls write until it succeeds. In
+// a tenant, a large batch waits for its turn like any other large write.
+func (s *Service) writeEvents(ctx context.Context, session uint64, size int, write func(context.Context, *clusterstate.View) error) error {
+	if err := s.cfg.Room(ctx, size); err != nil {
+		return err
+	}
+	return s.retry(ctx, session, func(ctx context.Context, v *clusterstate.View) error {
+		if size >= admission.LargeMessage {
+			turn, err := s.cfg.Admission.Tenant.Await(ctx, admission.LargeWrite, int64(size))
+			if err != nil {
+				return err
+			}
+			defer turn.Release()
+		}
+		return write(ctx, v)
+	})
+}
+
+// errTooManyLeases is permanent, because a retry would hold back the ends of other leases.
+var errTooManyLeases = status.Error(codes.FailedPrecondition,
+	"kvd: cannot import more leases: the tenant has used up its share of a member's memory. "+
+		"Revoke leases at the source, or ask an administrator of the host cluster to run the command with kvctl --tenant")
+
 // takeLeases applies the source's lease changes concurrently.
 func (s *Service) takeLeases(ctx context.Context, session uint64, some []*kvdpb.StandbyLease) error {
+	if slices.ContainsFunc(some, func(l *kvdpb.StandbyLease) bool { return l.Ttl > 0 }) {
+		if err := s.cfg.Room(ctx, len(some)*leaseBytes); err != nil {
+			return err
+		}
+	}
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(maxConcurrentLeases)
 	for _, l := range some {
 		group.Go(func() error {
 			return s.retry(ctx, session, func(ctx context.Context, v *clusterstate.View) error {
-				return s.cfg.Take(ctx, l.Id, l.Ttl, v.Auth.Version())
+				err := s.cfg.Take(ctx, l.Id, l.Ttl, v.Auth.Version())
+				if errors.Is(err, memlimit.ErrExhausted) {
+					return errTooManyLeases
+				}
+				return err
 			})
 		})
 	}
@@ -240,7 +271,7 @@ func (s *Service) takeLeases(ctx context.Context, session uint64, some []*kvdpb.
 func (s *Service) retry(ctx context.Context, session uint64, do func(ctx context.Context, v *clusterstate.View) error) error {
 	delay := backoff.New(retryFirst, retryMax)
 	for {
-		if err := s.checkSession(ctx, session); err != nil {
+		if err := cmp.Or(status.FromContextError(ctx.Err()).Err(), s.checkSession(ctx, session)); err != nil {
 			return err
 		}
 		try, cancel := context.WithTimeout(ctx, roundTimeout)

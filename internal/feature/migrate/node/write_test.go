@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/kvd-io/kvd/placement"
 	"github.com/kvd-io/kvd/placement/clusterstate"
@@ -108,12 +109,26 @@ type call struct {
 func (c *call) Context() context.Context { return c.ctx }
 
 func (c *call) Recv() (*kvdpb.StandbyWrite, error) {
+	m := &kvdpb.StandbyWrite{}
+	return m, c.RecvMsg(m)
+}
+
+func (c *call) RecvMsg(m any) error {
 	if len(c.parts) == 0 {
-		return nil, io.EOF
+		return io.EOF
 	}
-	m := c.parts[0]
+	part := c.parts[0]
 	c.parts = c.parts[1:]
-	return m, nil
+	return transfer(part, m)
+}
+
+// transfer passes a message through its encoding, as gRPC does.
+func transfer(from proto.Message, to any) error {
+	b, err := proto.Marshal(from)
+	if err != nil {
+		return err
+	}
+	return proto.Unmarshal(b, to.(proto.Message))
 }
 
 func (c *call) Send(s *kvdpb.StandbyStatus) error {
@@ -122,8 +137,8 @@ func (c *call) Send(s *kvdpb.StandbyStatus) error {
 }
 
 func at(revisions ...int64) (events []*kvdpb.HistoryEvent) {
-	for _, r := range revisions {
-		events = append(events, &kvdpb.HistoryEvent{Revision: r, Key: []byte("k")})
+	for i, r := range revisions {
+		events = append(events, &kvdpb.HistoryEvent{Revision: r, Sub: int64(i), Key: []byte("k")})
 	}
 	return events
 }

@@ -1,0 +1,93 @@
+package protosize
+
+import (
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/encoding/protowire"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/types/known/emptypb"
+)
+
+const (
+	// A decoded message takes messageBytes, including the pointer to it, plus fieldBytes for each
+	// field of its type. A string or byte slice in a list takes headerBytes besides its contents.
+	messageBytes = 56
+	fieldBytes   = 16
+	headerBytes  = 24
+	// maxDepth limits the recursion. Each byte below that depth counts as one message.
+	maxDepth = 32
+)
+
+// Encoded receives a message of any type without decoding it. Pass its Target to gRPC.
+type Encoded struct{ empty emptypb.Empty }
+
+// Target returns the message to receive into. It keeps all fields as unknown fields.
+func (e *Encoded) Target() proto.Message { return &e.empty }
+
+func (e *Encoded) bytes() []byte { return e.empty.ProtoReflect().GetUnknown() }
+
+// Len returns the encoded size.
+func (e *Encoded) Len() int64 { return int64(len(e.bytes())) }
+
+// Overhead returns how much more memory than Len the message takes if it is decoded into m.
+func (e *Encoded) Overhead(m proto.Message) int64 {
+	return overhead(e.bytes(), m.ProtoReflect().Descriptor(), 0)
+}
+
+// Decode decodes the message into m. Its error has the code that gRPC uses for a malformed request.
+func (e *Encoded) Decode(m proto.Message) error {
+	if err := proto.Unmarshal(e.bytes(), m); err != nil {
+		return status.Errorf(codes.Internal, "kvd: cannot decode the request: %v", err)
+	}
+	return nil
+}
+
+// Fixed returns the memory of an empty message of m's type.
+func Fixed(m proto.Message) int64 { return fixed(m.ProtoReflect().Descriptor()) }
+
+func fixed(d protoreflect.MessageDescriptor) int64 {
+	return messageBytes + fieldBytes*int64(d.Fields().Len())
+}
+
+// overhead stops at a malformed field, as decoding does.
+func overhead(b []byte, d protoreflect.MessageDescriptor, depth int) (total int64) {
+	if depth > maxDepth {
+		return int64(len(b)) * fixed(d)
+	}
+	for len(b) > 0 {
+		number, kind, tag := protowire.ConsumeTag(b)
+		if tag < 0 {
+			break
+		}
+		n := protowire.ConsumeFieldValue(number, kind, b[tag:])
+		if n < 0 {
+			break
+		}
+		switch f := d.Fields().ByNumber(number); {
+		case f == nil:
+		case f.Message() != nil && kind == protowire.BytesType:
+			nested, _ := protowire.ConsumeBytes(b[tag:])
+			total += fixed(f.Message()) + overhead(nested, f.Message(), depth+1)
+		case !f.IsList():
+		case f.Kind() == protoreflect.StringKind || f.Kind() == protoreflect.BytesKind:
+			total += headerBytes
+		default: // each byte can be a number of 8 bytes
+			total += 8 * int64(n)
+		}
+		b = b[tag+n:]
+	}
+	return total
+}
+
+// Expands reports whether m's type has fields that are messages or lists. Without them, the
+// decoded size is close to the encoded size.
+func Expands(m proto.Message) bool {
+	fields := m.ProtoReflect().Descriptor().Fields()
+	for i := range fields.Len() {
+		if f := fields.Get(i); f.IsList() || f.Message() != nil {
+			return true
+		}
+	}
+	return false
+}
