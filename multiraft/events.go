@@ -134,6 +134,7 @@ type systemListener struct{ h *Host }
 var _ raftio.ISystemEventListener = (*systemListener)(nil)
 
 func (l *systemListener) replica(kind ReplicaEventKind, shard, replica uint64) {
+	l.h.neighbors.refresh()
 	if l.h.runs(shard, replica) {
 		l.h.events.pushReplica(ReplicaEvent{Kind: kind, Shard: shard, Replica: replica})
 	}

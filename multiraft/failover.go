@@ -4,7 +4,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/lni/dragonboat/v4"
 	"github.com/lni/dragonboat/v4/raftpb"
 
 	"github.com/kvd-io/kvd/internal/base/notify"
@@ -171,18 +170,11 @@ func (r *replica) timeoutTicks() []raftpb.Message {
 
 // orphans lists the local voters whose leader is on the given member.
 func (f *failover) orphans(member uint64) []orphan {
-	if f.h.enter() != nil {
-		return nil
-	}
-	info := f.h.nh.GetNodeHostInfo(dragonboat.NodeHostInfoOption{SkipLogInfo: true})
-	f.h.leave()
-	if info == nil {
-		return nil
-	}
+	groups := f.h.groups()
 	var all []orphan
 	gone, here := address(member), address(f.h.cfg.MemberID)
-	for i := range info.ShardInfoList {
-		g := &info.ShardInfoList[i]
+	for i := range groups {
+		g := &groups[i]
 		leader, term, known := f.h.Leader(g.ShardID)
 		// Skip the group unless the local replica is a voter and the leader is on the unreachable
 		// member. A replica that is still joining, or was removed, does not find itself in

@@ -41,6 +41,7 @@ type Host struct {
 	// compactor limits the size of the logs.
 	compactor *compactor
 	failover  *failover
+	neighbors *neighbors
 	restarts  restartQueue
 	// ctx is canceled when Close begins, which ends all blocking calls and background loops.
 	ctx    context.Context
@@ -92,7 +93,7 @@ func NewHost(cfg Config) (h *Host, err error) {
 	kvdpb.RegisterCopiesServer(cfg.Mesh.Registrar(), h.copier)
 	h.clock = &clock{h: h, began: time.Now()}
 	h.compactor = newCompactor(h)
-	h.failover = newFailover(h)
+	h.failover, h.neighbors = newFailover(h), newNeighbors(h)
 	h.filters = h.newFilters()
 	h.events = newDispatcher(h.noteLeader, h.cfg.OnLeader, h.cfg.OnReplica)
 	files := &retryingFS{FS: cfg.files, host: h}
@@ -104,7 +105,7 @@ func NewHost(cfg Config) (h *Host, err error) {
 		}
 		return nil, err
 	}
-	for _, loop := range []func(){h.clock.run, h.compactor.run, h.copier.run, h.failover.run, h.flushPeriodically} {
+	for _, loop := range []func(){h.clock.run, h.compactor.run, h.copier.run, h.failover.run, h.neighbors.run, h.flushPeriodically} {
 		h.loops.Go(loop)
 	}
 	for range scheduleWorkers {

@@ -101,6 +101,12 @@ func (t *transport) Start() error {
 			t.h.failover.connectionLost(member)
 		}
 	})
+	t.h.cfg.Mesh.NotifyAccepted(func(member uint64, ch peer.Channel) {
+		// The member shares a group with this one, but may have no vote in it.
+		if ch == peer.ChannelRaft {
+			t.h.cfg.Mesh.Keep(member)
+		}
+	})
 	t.injector.Go(t.injectDue)
 	return nil
 }

@@ -1,7 +1,6 @@
 package peer
 
 import (
-	"crypto/tls"
 	"fmt"
 	"net"
 	"net/netip"
@@ -26,54 +25,12 @@ type way struct {
 	// that handshake, unless it was a loopback address or the connection was relayed.
 	announced []string
 	from      netip.Addr
+	// moved is set if from has changed since the member last responded to a dial.
+	moved bool
 	// found is the URL at which the member last responded.
 	found string
-	// bulk is the raw connection that gRPC uses to reach the member. It is the connection below
-	// TLS, so closing it never blocks. bulkAt is the URL of that connection.
-	//
-	// The field turn is a counter that rotates the member's URLs. Until the member has responded at
-	// some URL, each gRPC dial starts with the next URL, because an unrelated process may be
-	// listening at any of them.
-	bulk   net.Conn
-	bulkAt string
-	turn   int
-	// bulkVia is the member that relays the gRPC connection, or 0 if the connection is direct.
-	bulkVia uint64
-}
-
-// reroute is called when a connection for frames has been established through the relay via, or
-// directly if via is 0. It closes the gRPC connection if that uses a different path, because gRPC
-// would need 20 seconds to notice a broken link. gRPC then redials automatically.
-func (w *way) reroute(via uint64) {
-	w.Lock()
-	bulk := w.bulk
-	if w.bulkVia == via {
-		bulk = nil
-	} else {
-		w.bulk = nil
-	}
-	w.Unlock()
-	if bulk != nil {
-		_ = bulk.Close()
-	}
-}
-
-// setBulk records a new gRPC connection.
-func (w *way) setBulk(conn net.Conn, at string, via uint64) {
-	w.Lock()
-	defer w.Unlock()
-	w.bulk, w.bulkAt, w.bulkVia = belowTLS(conn), at, via
-}
-
-// belowTLS unwraps all TLS layers of conn and returns the raw connection, whose Close never blocks.
-func belowTLS(conn net.Conn) net.Conn {
-	for {
-		secure, ok := conn.(*tls.Conn)
-		if !ok {
-			return conn
-		}
-		conn = secure.NetConn()
-	}
+	// names holds the addresses of the host names in the member's URLs.
+	names map[string]*hostName
 }
 
 // urls returns the URLs at which to dial a member, the most likely first. It returns none if the
@@ -123,56 +80,41 @@ func (w *way) rank(raw string) int {
 // recordAnnounced stores the URLs from a member's handshake, and redials if necessary.
 func (m *Mesh) recordAnnounced(r *remote, h hello, from net.Addr) {
 	r.way.Lock()
+	before := r.way.from
 	r.way.announced, r.way.from = h.urls, netip.Addr{}
 	// Record the source IP address, unless it is a loopback address. A loopback address does not
 	// identify a member, because members on one machine may connect from any loopback address.
 	if tcp, ok := from.(*net.TCPAddr); ok && !tcp.IP.IsLoopback() {
 		r.way.from = tcp.AddrPort().Addr().Unmap().WithZone("")
 	}
+	source := r.way.from
+	r.way.moved = r.way.moved || before.IsValid() && before != source
 	r.way.Unlock()
+	r.expectLinks()
 	best := m.urls(r.id)
 	for _, o := range r.out {
 		// Close the connection if it leads to an earlier incarnation of the member, because that
 		// process is gone.
 		o.dropIfStale(h.incarnation)
 		if len(best) > 0 {
-			o.prefer(best[0])
+			o.prefer(best[0], source)
 		}
 		// The peer is evidently running, so dial it without waiting for the backoff.
 		o.kickDial()
 	}
 }
 
-// recordFound stores the URL at which a member has responded.
-func (m *Mesh) recordFound(r *remote, at string) {
+// recordFound stores the URL and address at which a member has responded.
+func (m *Mesh) recordFound(r *remote, at route) {
 	r.way.Lock()
-	changed := r.way.found != at
-	r.way.found = at
-	if r.way.bulk != nil && r.way.bulkAt != at {
-		// Close the gRPC connection, because it was dialed at a different URL, which may lead to
-		// another process. gRPC redials automatically.
-		_ = r.way.bulk.Close()
-		r.way.bulk = nil
+	changed := r.way.found != at.url
+	r.way.found, r.way.moved = at.url, false
+	if at.ip.IsValid() {
+		r.way.nameLocked(hostNameOf(at.url)).worked = at.ip
 	}
 	r.way.Unlock()
-	if changed && !slices.Contains(m.cfg.Addresses(r.id), at) {
+	if changed && !slices.Contains(m.cfg.Addresses(r.id), at.url) {
 		m.log.Info("found a member at a peer URL that the member list does not have",
-			zap.String("member", fmt.Sprintf("%016x", r.id)), zap.String("url", at))
+			zap.String("member", fmt.Sprintf("%016x", r.id)), zap.String("url", at.url))
 	}
-}
-
-// bulkOrder returns a member's URLs in the order in which to dial them for gRPC. A gRPC dial cannot
-// detect that it has reached the wrong process, because a gRPC server does not identify itself. So
-// until a handshake has confirmed one of the URLs, each call of bulkOrder puts a different URL
-// first.
-func (m *Mesh) bulkOrder(r *remote) []string {
-	all := m.urls(r.id)
-	r.way.Lock()
-	defer r.way.Unlock()
-	if len(all) < 2 || r.way.found != "" {
-		return all
-	}
-	r.way.turn++
-	first := r.way.turn % len(all)
-	return slices.Concat(all[first:], all[:first])
 }

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
-	"google.golang.org/grpc"
 	"google.golang.org/grpc/health/grpc_health_v1"
 )
 
@@ -79,9 +78,8 @@ func TestMembersAreFoundAtAnyOfTheirURLs(t *testing.T) {
 	checkGRPC(t, a, b)
 }
 
-// A gRPC connection to the wrong member is closed once the mesh has found the right one at another
-// URL.
-func TestGRPCRedialsAfterReachingWrongMember(t *testing.T) {
+// gRPC never connects to a wrong member, and follows the mesh once that has found the right one.
+func TestGRPCConnectsOnlyWhereTheMemberWasIdentified(t *testing.T) {
 	n := newTestNet(t)
 	a, b, other := n.member(1, nil), n.member(2, nil), n.member(9, nil)
 	for _, m := range []*Mesh{b, other} {
@@ -93,16 +91,9 @@ func TestGRPCRedialsAfterReachingWrongMember(t *testing.T) {
 	}
 	right := n.addresses(2)[0]
 	n.set(2, n.addresses(9)...)
-	cc, err := a.Conn(2)
-	require.NoError(t, err)
-	ask := func() error {
-		_, err := grpc_health_v1.NewHealthClient(cc).Check(testContext(t), &grpc_health_v1.HealthCheckRequest{}, grpc.WaitForReady(true))
-		return err
-	}
-	require.ErrorContains(t, ask(), "this is member 0000000000000009")
+	require.Contains(t, callerSeenBy(t, a, 2), "is not connected: member 0000000000000009 refused the connection")
 	n.set(2, n.addresses(9)[0], right)
-	connect(t, a, b, ChannelRaft)
-	eventually(t, "gRPC leads to the member", func() bool { return strings.Contains(ask().Error(), "1 true") })
+	eventually(t, "gRPC leads to the member", func() bool { return callerSeenBy(t, a, 2) == "1 true" })
 }
 
 // If the member list has an outdated URL, a member is dialed at the URL that its handshake
@@ -143,8 +134,8 @@ func TestHangingDialIsCanceledWhenPeerIsFoundAtAnotherURL(t *testing.T) {
 	require.ErrorIs(t, a.Send(2, ChannelRaft, nil), ErrNotConnected)
 	<-taken
 	r := a.remote(2)
-	a.recordFound(r, right)
-	r.out[ChannelRaft].prefer(right)
+	a.recordFound(r, route{url: right})
+	r.out[ChannelRaft].prefer(right, netip.Addr{})
 	connect(t, a, b, ChannelRaft)
 	require.Empty(t, taken)
 	require.Zero(t, r.failures.Load(), "nothing has failed")

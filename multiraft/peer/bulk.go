@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/connectivity"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/keepalive"
@@ -138,19 +139,23 @@ func (b *bulk) conn(to uint64) (*grpc.ClientConn, error) {
 		ctx = metadata.AppendToOutgoingContext(ctx, id...)
 		return metadata.AppendToOutgoingContext(ctx, metaOrigin, string(appendOrigin(nil, b.m.origin())))
 	}
+	var c *grpc.ClientConn
+	dial := func(ctx context.Context, _ string) (net.Conn, error) {
+		// Calls wait for gRPC's first attempt to connect, but fail at once during the later ones.
+		return b.m.dialBulk(ctx, b.m.remote(to), c.GetState() != connectivity.TransientFailure)
+	}
 	c, err := grpc.NewClient("passthrough:///member-"+formatID(to),
 		// gRPC needs no TLS here, because dial sets it up with the same configuration as the mesh.
 		grpc.WithTransportCredentials(insecure.NewCredentials()),
-		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return b.m.dialBulk(ctx, to) }),
-		grpc.WithNoProxy(),
+		grpc.WithContextDialer(dial), grpc.WithIdleTimeout(0), grpc.WithNoProxy(),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(MaxFrame), grpc.MaxCallSendMsgSize(MaxFrame)),
 		grpc.WithInitialWindowSize(bulkWindow), grpc.WithInitialConnWindowSize(bulkConnWindow),
 		grpc.WithConnectParams(grpc.ConnectParams{
-			// Keep the maximum backoff short, because it cannot be reset when the member returns:
-			// ResetConnectBackoff has a data race on a map inside gRPC.
+			// The backoff is short, because dialBulk itself waits for the member to return.
 			Backoff:           backoff.Config{BaseDelay: 50 * time.Millisecond, Multiplier: 1.6, Jitter: 0.2, MaxDelay: bulkBackoff},
 			MinConnectTimeout: handshakeTimeout,
 		}),
+		// Keep-alives only cover the loss of this one connection, for example in a firewall.
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 10 * time.Second, Timeout: 10 * time.Second}),
 		grpc.WithChainUnaryInterceptor(func(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn,
 			invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
@@ -211,6 +216,7 @@ func (b *bulk) check(ctx context.Context) (from uint64, err error) {
 			allowed, reason = false, err.Error()
 		} else {
 			conn.member.Store(from)
+			b.m.remote(from).follower.accepted(conn.Conn)
 		}
 	}
 	if !allowed {

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/health/grpc_health_v1"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
 	"github.com/kvd-io/kvd/internal/testutil/testcert"
@@ -55,11 +56,21 @@ func TestPeerPortServesGRPCOnlyToMembersOfSameCluster(t *testing.T) {
 	checkGRPC(t, a, b)
 
 	stranger := n.member(5, func(c *Config) { c.ClusterID = 0xdd })
-	cc, err := stranger.Conn(2)
-	require.NoError(t, err)
-	_, err = grpc_health_v1.NewHealthClient(cc).Check(testContext(t), &grpc_health_v1.HealthCheckRequest{}, grpc.WaitForReady(true))
+	require.Contains(t, callerSeenBy(t, stranger, 2), "cluster ID mismatch")
+	err := callWithoutHandshake(t, stranger, 2)
 	require.Equal(t, codes.PermissionDenied, status.Code(err))
 	require.Contains(t, err.Error(), "cluster ID mismatch")
+}
+
+// callWithoutHandshake makes a gRPC call as older releases do, which dial without a route.
+func callWithoutHandshake(t *testing.T, from *Mesh, to uint64) error {
+	cc, err := Ask(from.cfg.Addresses(to)[0], from.cfg.ClientTLS)
+	require.NoError(t, err)
+	defer cc.Close()
+	ctx := metadata.AppendToOutgoingContext(testContext(t),
+		metaCluster, formatID(from.ClusterID()), metaFrom, formatID(from.MemberID()), metaTo, formatID(to))
+	_, err = grpc_health_v1.NewHealthClient(cc).Check(ctx, &grpc_health_v1.HealthCheckRequest{})
+	return err
 }
 
 // mutualTLS configures a mesh with a certificate from issuer, and to trust the given CA.

@@ -8,7 +8,6 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
-	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/status"
@@ -71,9 +70,7 @@ func TestCertificateOfAnotherMemberIsRejected(t *testing.T) {
 	for name, cert := range map[string]tls.Certificate{"impostor": own, "shared": shared} {
 		third := n.member(3, with(cert))
 		require.NoError(t, third.Start())
-		cc, err := third.Conn(2)
-		require.NoError(t, err)
-		_, err = grpc_health_v1.NewHealthClient(cc).Check(testContext(t), &grpc_health_v1.HealthCheckRequest{}, grpc.WaitForReady(true))
+		err := callWithoutHandshake(t, third, 2)
 		if name == "shared" {
 			require.Equal(t, "3 true", status.Convert(err).Message())
 			connect(t, third, b, ChannelRaft)

@@ -1,11 +1,13 @@
 package peer
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
 	"fmt"
 	"net"
+	"net/netip"
 	"net/url"
 	"time"
 
@@ -19,13 +21,26 @@ var errNoAddress = errors.New("no peer URL is known for the member")
 // same member ID.
 const nextURLAfter = 3 * rivalWait
 
+// dialTimeout limits the TCP and TLS handshakes with one address.
+func (c *Config) dialTimeout() time.Duration { return min(handshakeTimeout, c.DeadAfter) }
+
+// attempt is the step of a dial that is in progress.
+type attempt struct {
+	url string
+	// uncertain is set during a lookup, and while ip is an address that no current lookup has
+	// returned.
+	uncertain bool
+	ip        netip.Addr
+}
+
 // dialMesh connects one channel to a member, and registers the connection so that Close closes it.
 // It tries the member's URLs in order, because an unrelated process may be listening at any of
-// them. Before each attempt, it passes the URL to the callback named trying.
-func (m *Mesh) dialMesh(ctx context.Context, to uint64, ch Channel, trying func(url string)) (conn net.Conn, incarnation uint64, err error) {
+// them. It reports each step to the callback named trying. If the member itself rejects the
+// connection, the route is returned together with the error.
+func (m *Mesh) dialMesh(ctx context.Context, to uint64, ch Channel, trying func(attempt)) (net.Conn, route, error) {
 	urls := m.urls(to)
 	if len(urls) == 0 {
-		return nil, 0, errNoAddress
+		return nil, route{}, errNoAddress
 	}
 	limit := handshakeTimeout
 	if len(urls) > 1 {
@@ -33,33 +48,62 @@ func (m *Mesh) dialMesh(ctx context.Context, to uint64, ch Channel, trying func(
 	}
 	var errs []error
 	for _, u := range urls {
-		trying(u)
-		conn, incarnation, err = m.dialAt(ctx, u, limit, to, ch)
-		var refused *RefusedError
-		if itself := errors.As(err, &refused) && refused.Member == to; err == nil || itself {
-			m.recordFound(m.remote(to), u)
-			return conn, incarnation, err
+		conn, at, err := m.dialAddresses(ctx, u, limit, to, ch, trying)
+		if at.known() {
+			m.recordFound(m.remote(to), at)
 		}
-		if len(urls) == 1 {
-			return nil, 0, err
+		if at.known() || len(urls) == 1 {
+			return conn, at, err
 		}
 		errs = append(errs, fmt.Errorf("%s: %w", u, err))
 		if ctx.Err() != nil {
 			break
 		}
 	}
-	return nil, 0, errors.Join(errs...)
+	return nil, route{}, errors.Join(errs...)
 }
 
-// dialAt connects one channel to a member at the given URL, and performs the handshake. The
+// dialAddresses is like dialMesh, but tries the IP addresses of one URL (see names.go).
+func (m *Mesh) dialAddresses(
+	ctx context.Context, url string, limit time.Duration, to uint64, ch Channel, trying func(attempt),
+) (net.Conn, route, error) {
+	ips, named := []netip.Addr{{}}, 1
+	var lookupErr, dialErr error
+	if host := hostNameOf(url); host != "" {
+		trying(attempt{url: url, uncertain: true})
+		ips, named, lookupErr = m.resolve(ctx, m.remote(to), host)
+	}
+	for i, ip := range ips {
+		trying(attempt{url: url, uncertain: i >= named, ip: ip})
+		at := route{url: url, ip: ip}
+		conn, incarnation, err := m.dialAt(ctx, at, limit, to, ch)
+		refused, _ := errors.AsType[*RefusedError](err)
+		if err == nil || refused != nil && refused.Member == to {
+			at.incarnation = incarnation
+			return conn, at, err
+		}
+		if dialErr == nil || refused != nil {
+			dialErr = err
+		}
+		if ctx.Err() != nil {
+			break
+		}
+	}
+	if lookupErr != nil && dialErr != nil {
+		return nil, route{}, fmt.Errorf("%w; at the last known address: %w", lookupErr, dialErr)
+	}
+	return nil, route{}, cmp.Or(lookupErr, dialErr)
+}
+
+// dialAt connects one channel to a member at the given address, and performs the handshake. The
 // argument limit is the timeout for both steps together.
-func (m *Mesh) dialAt(ctx context.Context, url string, limit time.Duration, to uint64, ch Channel) (conn net.Conn, incarnation uint64, err error) {
+func (m *Mesh) dialAt(ctx context.Context, at route, limit time.Duration, to uint64, ch Channel) (conn net.Conn, incarnation uint64, err error) {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	if conn, err = m.dialURL(ctx, url); err != nil {
+	if conn, err = m.dialDirect(ctx, at); err != nil {
 		return nil, 0, err
 	}
-	return m.establish(ctx, conn, url, to, ch)
+	return m.establish(ctx, conn, at.url, to, ch)
 }
 
 // establish tracks a new connection and performs the handshake. It closes the connection on
@@ -70,7 +114,7 @@ func (m *Mesh) establish(ctx context.Context, conn net.Conn, url string, to uint
 	}
 	if incarnation, err = m.introduce(ctx, conn, url, to, ch); err != nil {
 		m.untrack(conn)
-		return nil, 0, err
+		return nil, incarnation, err
 	}
 	return conn, incarnation, nil
 }
@@ -90,7 +134,7 @@ func (m *Mesh) introduce(ctx context.Context, conn net.Conn, url string, to uint
 		return 0, err
 	}
 	if r.status != statusOK {
-		return 0, &RefusedError{Member: r.member, Reason: r.reason, status: r.status}
+		return r.incarnation, &RefusedError{Member: r.member, Reason: r.reason, status: r.status}
 	}
 	if r.member != to {
 		return 0, &RefusedError{Member: r.member, Reason: "another member answered", status: statusTarget}
@@ -129,45 +173,26 @@ func greet(ctx context.Context, conn net.Conn, h hello) (reply, error) {
 	return r, err
 }
 
-// dialBulk opens a connection for gRPC to one of the member's peer URLs, TLS included.
-func (m *Mesh) dialBulk(ctx context.Context, to uint64) (net.Conn, error) {
-	r := m.remote(to)
-	if via := r.via(); via != 0 {
-		return m.dialBulkThrough(ctx, via, r)
-	}
-	urls := m.bulkOrder(r)
-	if len(urls) == 0 {
-		return nil, errNoAddress
-	}
-	var errs []error
-	for _, u := range urls {
-		conn, err := m.dialURL(ctx, u)
-		if err == nil {
-			r.way.setBulk(conn, u, 0)
-			r.way.reroute(r.via()) // the path may have changed during the dial
-			return conn, nil
-		}
-		errs = append(errs, fmt.Errorf("%s: %w", u, err))
-		if ctx.Err() != nil {
-			break
-		}
-	}
-	return nil, errors.Join(errs...)
-}
-
-func (m *Mesh) dialURL(ctx context.Context, raw string) (net.Conn, error) {
-	ctx, cancel := context.WithTimeout(ctx, min(handshakeTimeout, m.cfg.DeadAfter))
+// dialDirect opens a connection to a route's address, TLS included.
+func (m *Mesh) dialDirect(ctx context.Context, at route) (net.Conn, error) {
+	ctx, cancel := context.WithTimeout(ctx, m.cfg.dialTimeout())
 	defer cancel()
-	return dialURL(ctx, raw, m.cfg.ClientTLS)
+	return dialURL(ctx, at.url, at.ip, m.cfg.ClientTLS)
 }
 
-func dialURL(ctx context.Context, raw string, cfg *tls.Config) (net.Conn, error) {
+// dialURL opens a connection to a peer URL, TLS included. If ip is valid, it is the address of the
+// URL's host.
+func dialURL(ctx context.Context, raw string, ip netip.Addr, cfg *tls.Config) (net.Conn, error) {
 	network, addr, secure, err := parseURL(raw, cfg != nil)
 	if err != nil {
 		return nil, err
 	}
+	target := addr
+	if _, port, err := net.SplitHostPort(addr); err == nil && ip.IsValid() {
+		target = net.JoinHostPort(ip.String(), port)
+	}
 	var d net.Dialer
-	conn, err := d.DialContext(ctx, network, addr)
+	conn, err := d.DialContext(ctx, network, target)
 	if err != nil {
 		return nil, err
 	}

@@ -41,6 +41,11 @@
 //   - A member is found at any of its peer URLs, regardless of what responds at the others. If the
 //     member list is out of date, it is also found at the URLs that it has announced itself
 //     (addresses.go).
+//   - If the lookup of a host name fails or is slow, the member is dialed at its last known
+//     addresses (names.go).
+//   - The gRPC connection to a member takes the same route as the frames, and ends with them
+//     (route.go). It detects neither addresses nor failed members itself.
+//   - Connections are opened on first use, or in advance by Keep.
 //   - If the link to a member is broken and a third member reaches both, all connections between
 //     the two are relayed through the third member, with end-to-end TLS (relay.go).
 //   - A gRPC call is admitted based on its header. A non-member can send only a small amount of
@@ -70,6 +75,6 @@
 //
 // # Lock order
 //
-// Mesh.mu comes before outgoing.mu, and that before the lineage table. Callbacks (handlers,
-// NotifyDown, NotifyAccepted and Config functions) run without locks.
+// Mesh.mu and the follower's lock come before outgoing.mu, and that before the lineage table.
+// Callbacks (handlers, NotifyDown, NotifyAccepted and Config functions) run without locks.
 package peer

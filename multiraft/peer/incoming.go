@@ -310,6 +310,7 @@ func (m *Mesh) serveIncoming(raw, conn net.Conn, h hello, from net.Addr) {
 		m.answer(conn, statusNotReady, "the previous connection is still being served")
 		return
 	}
+	defer r.incomingEnded()
 	defer slot.release()
 	m.notifyAccepted(h.from, h.channel)
 	if !m.welcome(conn) || m.sharesLineage(h.flags) && m.exchangeAsAcceptor(conn, h.from) != nil {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"net"
+	"net/netip"
 	"slices"
 	"sort"
 	"sync"
@@ -37,6 +38,8 @@ type Mesh struct {
 	remotes atomic.Pointer[map[uint64]*remote]
 	// maxPending is maxPendingBytes, unless a test overrides it.
 	maxPending int
+	// lookup resolves host names. Tests replace it.
+	lookup func(ctx context.Context, network, host string) ([]netip.Addr, error)
 	// unidentified is a semaphore that limits the connections that have not finished their
 	// handshake.
 	unidentified chan struct{}
@@ -58,7 +61,13 @@ type remote struct {
 	out [numChannels]*outgoing
 	in  [numChannels]incomingSlot
 	way way
-	rtt atomic.Int64
+	// follower ties the gRPC connections to the routes of out and in.
+	follower follower
+	// kept is set once Keep has been called for the member. linksDue is the time, from the function
+	// now, until which Missing waits for connections that are being established.
+	kept     atomic.Bool
+	linksDue atomic.Int64
+	rtt      atomic.Int64
 	// offered is the encoded [lineage.Table] (the write history of all members' Raft logs) that the
 	// member sent in a recent handshake, or nil. consultWitnesses compares it with other members'
 	// tables to detect a Raft log that was rolled back.
@@ -82,6 +91,7 @@ func New(cfg Config) (*Mesh, error) {
 		return nil, err
 	}
 	m := &Mesh{cfg: cfg, log: cfg.Logger, maxPending: maxPendingBytes, unidentified: make(chan struct{}, maxUnidentified)}
+	m.lookup = net.DefaultResolver.LookupNetIP
 	m.ctx, m.cancel = context.WithCancel(context.Background())
 	m.remotes.Store(&map[uint64]*remote{})
 	m.mu.conns = make(map[net.Conn]struct{})
@@ -252,7 +262,7 @@ func (m *Mesh) Disconnect(member uint64) {
 func (m *Mesh) Registrar() grpc.ServiceRegistrar { return m.bulk.server }
 
 // Conn returns the gRPC connection to a member, for bulk traffic. It is shared; callers do not
-// close it.
+// close it. Its calls fail with Unavailable when the member is found to be down or has restarted.
 func (m *Mesh) Conn(to uint64) (*grpc.ClientConn, error) { return m.bulk.conn(to) }
 
 // Alive reports whether a member is connected in both directions. It is cheaper than Peers.

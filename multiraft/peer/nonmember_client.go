@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"fmt"
 	"net"
+	"net/netip"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
@@ -21,7 +22,9 @@ func Ask(url string, clientTLS *tls.Config) (*grpc.ClientConn, error) {
 		// Disable gRPC's own TLS, because dialURL sets up TLS itself. Connections between members
 		// work the same way.
 		grpc.WithTransportCredentials(insecure.NewCredentials()),
-		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return dialURL(ctx, url, clientTLS) }),
+		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
+			return dialURL(ctx, url, netip.Addr{}, clientTLS)
+		}),
 		grpc.WithNoProxy(),
 	)
 	if err != nil {

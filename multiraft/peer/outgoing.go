@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net"
+	"net/netip"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -57,11 +58,9 @@ type outgoing struct {
 		// ended.
 		drained *sync.Cond
 		conn    net.Conn
-		// incarnation identifies the peer's process that conn leads to. It changes each time the
-		// peer restarts.
-		incarnation uint64
-		// via is the member that relays conn; 0 if conn is direct or nil.
-		via     uint64
+		// route is where conn leads. Without a connection it is zero, unless the member has
+		// responded that it does not serve this channel yet.
+		route   route
 		pending []byte
 		frames  int
 		idle    bool
@@ -73,12 +72,12 @@ type outgoing struct {
 		up      chan struct{}
 		running bool
 		// The field since is when the connection was last established or lost. The flag failed is
-		// set once a dial or a connection has failed.
-		since  time.Time
-		failed bool
-		err    error
-		// trying is the URL that is being dialed, and stop cancels that dial.
-		trying string
+		// set once a dial or a connection has failed, and dialFailed while the last dial has.
+		since              time.Time
+		failed, dialFailed bool
+		err                error
+		// trying describes the dial in progress, and stop cancels that dial.
+		trying attempt
 		stop   context.CancelCauseFunc
 	}
 }
@@ -175,14 +174,14 @@ func (o *outgoing) kickDial() {
 }
 
 var (
-	errOtherURL   = errors.New("another peer URL is likelier to lead to the member")
+	errOtherURL   = errors.New("another address is likelier to lead to the member")
 	errRelayFound = errors.New("a relay to the member was found")
 	errOutrun     = errors.New("the member has restarted")
 )
 
 // dial connects to the member, directly or through a relay. It abandons a dial in progress and
 // starts again if a more promising URL becomes known (see prefer), or if the search finds a relay.
-func (o *outgoing) dial(search *relaySearch) (conn net.Conn, incarnation, via uint64, err error) {
+func (o *outgoing) dial(search *relaySearch) (conn net.Conn, at route, err error) {
 	for {
 		ctx, stop := context.WithCancelCause(o.m.ctx)
 		o.mu.Lock()
@@ -190,31 +189,34 @@ func (o *outgoing) dial(search *relaySearch) (conn net.Conn, incarnation, via ui
 		o.mu.Unlock()
 		if t := search.take(); t != nil {
 			stop(nil)
-			conn, incarnation, err = o.m.dialThrough(t, o.r.id, o.ch)
-			return conn, incarnation, t.via, err
+			at = route{url: t.url, via: t.via}
+			conn, at.incarnation, err = o.m.dialThrough(t, o.r.id, o.ch)
+			return conn, at, err
 		}
-		conn, incarnation, err = o.m.dialMesh(ctx, o.r.id, o.ch, o.try)
-		o.try("")
+		conn, at, err = o.m.dialMesh(ctx, o.r.id, o.ch, o.try)
+		o.try(attempt{})
 		cause := context.Cause(ctx)
 		stop(nil)
 		if err == nil || !errors.Is(cause, errOtherURL) && !errors.Is(cause, errRelayFound) {
-			return conn, incarnation, 0, err
+			return conn, at, err
 		}
 	}
 }
 
-func (o *outgoing) try(url string) {
+func (o *outgoing) try(a attempt) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.mu.trying = url
+	o.mu.trying = a
 }
 
-// prefer cancels the dial in progress if that dial is to a URL other than the given one, so that
-// dialing starts over.
-func (o *outgoing) prefer(url string) {
+// prefer cancels the dial in progress, so that dialing starts over, if that dial is to a URL other
+// than the given one. It also does so if the dial is uncertain of the member's address, and the
+// member has just connected from another address (source).
+func (o *outgoing) prefer(url string, source netip.Addr) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if o.mu.trying != "" && o.mu.trying != url {
+	a := o.mu.trying
+	if a.url != "" && a.url != url || a.uncertain && source.IsValid() && a.ip != source {
 		o.mu.stop(errOtherURL)
 	}
 }
@@ -224,7 +226,7 @@ func (o *outgoing) prefer(url string) {
 // connection.
 func (o *outgoing) dropIfStale(incarnation uint64) {
 	o.mu.Lock()
-	ended := o.mu.conn != nil && o.mu.incarnation != incarnation
+	ended := o.mu.conn != nil && o.mu.route.incarnation != incarnation
 	o.mu.Unlock()
 	if ended {
 		o.breakConn(errOutrun)
@@ -295,16 +297,16 @@ func (o *outgoing) waitError(ctx context.Context) error {
 
 // link is the state of a channel's outgoing connection.
 type link struct {
-	up, failed bool
-	via        uint64
-	since      time.Time
-	err        error
+	up, failed, dialFailed bool
+	route
+	since time.Time
+	err   error
 }
 
 func (o *outgoing) link() link {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	return link{up: o.mu.conn != nil, via: o.mu.via, failed: o.mu.failed, since: o.mu.since, err: o.mu.err}
+	return link{up: o.mu.conn != nil, route: o.mu.route, failed: o.mu.failed, dialFailed: o.mu.dialFailed, since: o.mu.since, err: o.mu.err}
 }
 
 func (o *outgoing) breakConn(cause error) {
@@ -328,11 +330,12 @@ func (o *outgoing) run() {
 	defer func() { search.stop() }()
 	for o.m.ctx.Err() == nil {
 		began := time.Now()
-		conn, incarnation, via, err := o.dial(search)
-		if err == nil {
+		conn, at, err := o.dial(search)
+		dialed := err == nil
+		if dialed {
 			o.m.clearRefusal(o.r.id)
 			search.stop()
-			err = o.serve(conn, incarnation, via)
+			err = o.serve(conn, at)
 			search = o.searchRelay()
 			if time.Since(began) > maxBackoff {
 				delay.Reset()
@@ -342,6 +345,9 @@ func (o *outgoing) run() {
 			break
 		}
 		o.fail(err)
+		if !dialed {
+			o.recordFailedDial(at, err)
+		}
 		if !o.pause(delay.Next()) {
 			break
 		}
@@ -366,7 +372,7 @@ func (o *outgoing) stopIfUnlisted() bool {
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.mu.running, o.mu.failed = false, false
+	o.mu.running, o.mu.failed, o.mu.dialFailed = false, false, false
 	return true
 }
 
@@ -381,6 +387,18 @@ func (o *outgoing) pause(backoff time.Duration) bool {
 		return false
 	}
 	return true
+}
+
+// recordFailedDial updates the channel's route after a dial has failed. A member that is only not
+// ready for this channel has identified itself at that route, and already serves gRPC.
+func (o *outgoing) recordFailedDial(at route, err error) {
+	if refused, ok := errors.AsType[*RefusedError](err); !ok || refused.status != statusNotReady {
+		at = route{}
+	}
+	o.mu.Lock()
+	o.mu.route, o.mu.dialFailed = at, true
+	o.mu.Unlock()
+	o.r.routesChanged()
 }
 
 func (o *outgoing) fail(err error) {

@@ -3,6 +3,7 @@ package peer
 import (
 	"context"
 	"crypto/tls"
+	"net/netip"
 
 	"github.com/kvd-io/kvd/version"
 )
@@ -17,7 +18,7 @@ import (
 // Every member probes all other members at bootstrap. Probe does not use gRPC, because etcd's own
 // tests expect all of a member's HTTP/2 traffic to come from clients.
 func Probe(ctx context.Context, url string, clientTLS *tls.Config, cluster, from, to uint64) error {
-	conn, err := dialURL(ctx, url, clientTLS)
+	conn, err := dialURL(ctx, url, netip.Addr{}, clientTLS)
 	if err != nil {
 		return err
 	}

@@ -47,30 +47,28 @@ func (m *Mesh) Via(member uint64) uint64 {
 
 func (r *remote) via() uint64 {
 	for _, o := range r.out {
-		if via := o.link().via; via != 0 {
-			return via
+		if l := o.link(); l.up && l.via != 0 {
+			return l.via
 		}
 	}
 	return 0
 }
 
 // healthyLink reports whether a member supports relaying and has responded recently on a direct
-// connection. It returns the URL of that connection.
-func (m *Mesh) healthyLink(member uint64) (url string, ok bool) {
+// connection. It returns the route of that connection.
+func (m *Mesh) healthyLink(member uint64) (at route, ok bool) {
 	r := (*m.remotes.Load())[member]
 	if r == nil || r.via() != 0 {
-		return "", false
+		return route{}, false
 	}
 	for _, o := range r.out {
 		l := o.link()
 		silent := time.Duration(now() - o.progress.Load())
 		if l.up && o.receipts.Load() && time.Since(l.since) >= m.cfg.relayAfter() && silent < m.cfg.DeadAfter/2 {
-			r.way.Lock()
-			defer r.way.Unlock()
-			return r.way.found, true
+			return l.route, true
 		}
 	}
-	return "", false
+	return route{}, false
 }
 
 // serveRelay serves a connection on channelRelay until either side closes it.
@@ -83,7 +81,7 @@ func (m *Mesh) serveRelay(conn net.Conn) {
 		return // the dialer named no target, because it was only testing the link
 	}
 	to := binary.BigEndian.Uint64(id[:])
-	url, ok := m.healthyLink(to)
+	at, ok := m.healthyLink(to)
 	if !ok {
 		m.answer(conn, statusNotReady, "the relay has no healthy direct link to the target")
 		return
@@ -93,13 +91,13 @@ func (m *Mesh) serveRelay(conn net.Conn) {
 		m.answer(conn, statusNotReady, "the relay carries too many connections")
 		return
 	}
-	target, _, err := m.dialAt(m.ctx, url, handshakeTimeout, to, channelRelayed)
+	target, _, err := m.dialAt(m.ctx, at, handshakeTimeout, to, channelRelayed)
 	if err != nil {
 		m.answer(conn, statusNotReady, err.Error())
 		return
 	}
 	defer m.untrack(target)
-	if m.answer(conn, statusOK, url) && conn.SetDeadline(time.Time{}) == nil {
+	if m.answer(conn, statusOK, at.url) && conn.SetDeadline(time.Time{}) == nil {
 		splice(conn, target)
 	}
 }
@@ -159,18 +157,18 @@ type relayedConn struct {
 // openRelayed asks a relay for a stream to a target member. The last two arguments are the member
 // IDs of the relay and the target. The caller must close the stream.
 func (m *Mesh) openRelayed(ctx context.Context, via, to uint64) (*relayedConn, error) {
-	url, ok := m.healthyLink(via)
+	at, ok := m.healthyLink(via)
 	if !ok {
 		return nil, fmt.Errorf("no healthy direct link to relay %016x", via)
 	}
 	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
 	defer cancel()
-	conn, err := m.dialURL(ctx, url)
+	conn, err := m.dialDirect(ctx, at)
 	if err != nil {
 		return nil, err
 	}
 	t := &relayedConn{conn: conn, via: via}
-	if _, err = m.introduce(ctx, conn, url, via, channelRelay); err == nil {
+	if _, err = m.introduce(ctx, conn, at.url, via, channelRelay); err == nil {
 		t.url, err = requestRelay(ctx, conn, to)
 	}
 	if err == nil && !slices.Contains(m.urls(to), t.url) {
@@ -231,16 +229,13 @@ func (m *Mesh) dialThrough(t *relayedConn, to uint64, ch Channel) (conn net.Conn
 	return m.establish(ctx, conn, t.url, to, ch)
 }
 
-// dialBulkThrough opens a connection for gRPC to a member through the relay via. It is the relayed
-// counterpart of dialBulk.
-func (m *Mesh) dialBulkThrough(ctx context.Context, via uint64, r *remote) (net.Conn, error) {
-	t, err := m.openRelayed(ctx, via, r.id)
-	if err != nil {
-		return nil, err
+// belowTLS unwraps all TLS layers of conn and returns the raw connection, whose Close never blocks.
+func belowTLS(conn net.Conn) net.Conn {
+	for {
+		secure, ok := conn.(*tls.Conn)
+		if !ok {
+			return conn
+		}
+		conn = secure.NetConn()
 	}
-	conn, err := t.secure(ctx, m.cfg.ClientTLS)
-	if err == nil {
-		r.way.setBulk(conn, t.url, via)
-	}
-	return conn, err
 }

@@ -137,7 +137,7 @@ func (o *outgoing) awaitDirect(via uint64) (stop func()) {
 
 // reachesDirectly reports whether a handshake with a member succeeds without a relay.
 func (m *Mesh) reachesDirectly(ctx context.Context, member uint64) bool {
-	conn, _, err := m.dialMesh(ctx, member, channelRelay, func(string) {})
+	conn, _, err := m.dialMesh(ctx, member, channelRelay, func(attempt) {})
 	if err == nil {
 		m.untrack(conn)
 	}

@@ -13,12 +13,12 @@ import (
 )
 
 // serve writes to an established connection until it is lost, and returns why.
-func (o *outgoing) serve(conn net.Conn, incarnation, via uint64) error {
+func (o *outgoing) serve(conn net.Conn, at route) error {
 	defer o.m.untrack(conn)
 	o.receipts.Store(false)
 	o.progress.Store(now())
 	o.mu.Lock()
-	o.mu.conn, o.mu.incarnation, o.mu.via = conn, incarnation, via
+	o.mu.conn, o.mu.route, o.mu.dialFailed = conn, at, false
 	o.mu.sharesLineage, o.mu.lineageSent = o.dialedLineage, 0
 	o.mu.pending = o.mu.pending[:0]
 	o.mu.frames = 0
@@ -29,9 +29,9 @@ func (o *outgoing) serve(conn net.Conn, incarnation, via uint64) error {
 	o.mu.Unlock()
 	o.m.log.Debug("connected to peer", zap.String("member", fmt.Sprintf("%016x", o.r.id)), zap.Stringer("channel", o.ch))
 
-	o.r.way.reroute(via)
-	if via != 0 {
-		defer o.awaitDirect(via)()
+	o.r.routesChanged()
+	if at.via != 0 {
+		defer o.awaitDirect(at.via)()
 	}
 
 	lost := make(chan error, 1)
@@ -47,7 +47,7 @@ func (o *outgoing) serve(conn net.Conn, incarnation, via uint64) error {
 	if o.mu.err != nil {
 		err = o.mu.err
 	}
-	o.mu.conn, o.mu.via = nil, 0
+	o.mu.conn, o.mu.route = nil, route{}
 	o.mu.pending = nil
 	o.mu.frames = 0
 	o.mu.since = time.Now()
@@ -55,6 +55,7 @@ func (o *outgoing) serve(conn net.Conn, incarnation, via uint64) error {
 	o.mu.up = make(chan struct{})
 	o.mu.drained.Broadcast()
 	o.mu.Unlock()
+	o.r.routesChanged()
 	if o.m.ctx.Err() == nil {
 		o.m.log.Info("connection to peer lost", zap.String("member", fmt.Sprintf("%016x", o.r.id)),
 			zap.Stringer("channel", o.ch), zap.Error(err))
@@ -98,6 +99,9 @@ func (o *outgoing) write(conn net.Conn, lost <-chan error) error {
 		case <-ping.C:
 			pinging = true
 			ping.Reset(o.m.cfg.untilPing(time.Now()))
+			if o.ch == ChannelRequest && o.r.kept.Load() {
+				o.m.connectBulk(o.r)
+			}
 		case err := <-lost:
 			return err
 		case <-o.m.ctx.Done():

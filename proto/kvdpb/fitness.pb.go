@@ -79,8 +79,11 @@ type FitnessResponse struct {
 	// paused_for_space is a directory of the member whose disk is so full that some of its replicas
 	// take no writes. slow_disk is then set too. It is empty below level 8.
 	PausedForSpace string `protobuf:"bytes,8,opt,name=paused_for_space,json=pausedForSpace,proto3" json:"paused_for_space,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// missing lists the members that share a Raft group with this member, and to which a connection is
+	// missing. It includes members that are down. It is empty for tenants and older releases.
+	Missing       []*MissingLink `protobuf:"bytes,9,rep,name=missing,proto3" json:"missing,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *FitnessResponse) Reset() {
@@ -169,6 +172,66 @@ func (x *FitnessResponse) GetPausedForSpace() string {
 	return ""
 }
 
+func (x *FitnessResponse) GetMissing() []*MissingLink {
+	if x != nil {
+		return x.Missing
+	}
+	return nil
+}
+
+type MissingLink struct {
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	MemberId uint64                 `protobuf:"varint,1,opt,name=member_id,json=memberId,proto3" json:"member_id,omitempty"`
+	// reason is the last error of the connection.
+	Reason        string `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MissingLink) Reset() {
+	*x = MissingLink{}
+	mi := &file_kvdpb_fitness_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MissingLink) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MissingLink) ProtoMessage() {}
+
+func (x *MissingLink) ProtoReflect() protoreflect.Message {
+	mi := &file_kvdpb_fitness_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MissingLink.ProtoReflect.Descriptor instead.
+func (*MissingLink) Descriptor() ([]byte, []int) {
+	return file_kvdpb_fitness_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *MissingLink) GetMemberId() uint64 {
+	if x != nil {
+		return x.MemberId
+	}
+	return 0
+}
+
+func (x *MissingLink) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
 type RelayedLink struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	MemberId uint64                 `protobuf:"varint,1,opt,name=member_id,json=memberId,proto3" json:"member_id,omitempty"`
@@ -180,7 +243,7 @@ type RelayedLink struct {
 
 func (x *RelayedLink) Reset() {
 	*x = RelayedLink{}
-	mi := &file_kvdpb_fitness_proto_msgTypes[2]
+	mi := &file_kvdpb_fitness_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -192,7 +255,7 @@ func (x *RelayedLink) String() string {
 func (*RelayedLink) ProtoMessage() {}
 
 func (x *RelayedLink) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_fitness_proto_msgTypes[2]
+	mi := &file_kvdpb_fitness_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -205,7 +268,7 @@ func (x *RelayedLink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RelayedLink.ProtoReflect.Descriptor instead.
 func (*RelayedLink) Descriptor() ([]byte, []int) {
-	return file_kvdpb_fitness_proto_rawDescGZIP(), []int{2}
+	return file_kvdpb_fitness_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *RelayedLink) GetMemberId() uint64 {
@@ -227,7 +290,7 @@ var File_kvdpb_fitness_proto protoreflect.FileDescriptor
 const file_kvdpb_fitness_proto_rawDesc = "" +
 	"\n" +
 	"\x13kvdpb/fitness.proto\x12\x05kvdpb\"\x10\n" +
-	"\x0eFitnessRequest\"\xc6\x02\n" +
+	"\x0eFitnessRequest\"\xf4\x02\n" +
 	"\x0fFitnessResponse\x12!\n" +
 	"\fno_sequencer\x18\x01 \x01(\bR\vnoSequencer\x12\x1b\n" +
 	"\tslow_disk\x18\x02 \x01(\bR\bslowDisk\x12(\n" +
@@ -237,7 +300,11 @@ const file_kvdpb_fitness_proto_rawDesc = "" +
 	"\x11sequencer_relayed\x18\x06 \x01(\bR\x10sequencerRelayed\x12 \n" +
 	"\flow_on_space\x18\a \x01(\bR\n" +
 	"lowOnSpace\x12(\n" +
-	"\x10paused_for_space\x18\b \x01(\tR\x0epausedForSpace\"<\n" +
+	"\x10paused_for_space\x18\b \x01(\tR\x0epausedForSpace\x12,\n" +
+	"\amissing\x18\t \x03(\v2\x12.kvdpb.MissingLinkR\amissing\"B\n" +
+	"\vMissingLink\x12\x1b\n" +
+	"\tmember_id\x18\x01 \x01(\x04R\bmemberId\x12\x16\n" +
+	"\x06reason\x18\x02 \x01(\tR\x06reason\"<\n" +
 	"\vRelayedLink\x12\x1b\n" +
 	"\tmember_id\x18\x01 \x01(\x04R\bmemberId\x12\x10\n" +
 	"\x03via\x18\x02 \x01(\x04R\x03via2A\n" +
@@ -256,21 +323,23 @@ func file_kvdpb_fitness_proto_rawDescGZIP() []byte {
 	return file_kvdpb_fitness_proto_rawDescData
 }
 
-var file_kvdpb_fitness_proto_msgTypes = make([]protoimpl.MessageInfo, 3)
+var file_kvdpb_fitness_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
 var file_kvdpb_fitness_proto_goTypes = []any{
 	(*FitnessRequest)(nil),  // 0: kvdpb.FitnessRequest
 	(*FitnessResponse)(nil), // 1: kvdpb.FitnessResponse
-	(*RelayedLink)(nil),     // 2: kvdpb.RelayedLink
+	(*MissingLink)(nil),     // 2: kvdpb.MissingLink
+	(*RelayedLink)(nil),     // 3: kvdpb.RelayedLink
 }
 var file_kvdpb_fitness_proto_depIdxs = []int32{
-	2, // 0: kvdpb.FitnessResponse.relayed:type_name -> kvdpb.RelayedLink
-	0, // 1: kvdpb.Fitness.Check:input_type -> kvdpb.FitnessRequest
-	1, // 2: kvdpb.Fitness.Check:output_type -> kvdpb.FitnessResponse
-	2, // [2:3] is the sub-list for method output_type
-	1, // [1:2] is the sub-list for method input_type
-	1, // [1:1] is the sub-list for extension type_name
-	1, // [1:1] is the sub-list for extension extendee
-	0, // [0:1] is the sub-list for field type_name
+	3, // 0: kvdpb.FitnessResponse.relayed:type_name -> kvdpb.RelayedLink
+	2, // 1: kvdpb.FitnessResponse.missing:type_name -> kvdpb.MissingLink
+	0, // 2: kvdpb.Fitness.Check:input_type -> kvdpb.FitnessRequest
+	1, // 3: kvdpb.Fitness.Check:output_type -> kvdpb.FitnessResponse
+	3, // [3:4] is the sub-list for method output_type
+	2, // [2:3] is the sub-list for method input_type
+	2, // [2:2] is the sub-list for extension type_name
+	2, // [2:2] is the sub-list for extension extendee
+	0, // [0:2] is the sub-list for field type_name
 }
 
 func init() { file_kvdpb_fitness_proto_init() }
@@ -284,7 +353,7 @@ func file_kvdpb_fitness_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvdpb_fitness_proto_rawDesc), len(file_kvdpb_fitness_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   3,
+			NumMessages:   4,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -22,9 +22,19 @@ type Voter struct {
 	Standing Standing
 	// Moving is set while the replica is being added or removed, so it may or may not have a vote.
 	Moving bool
-	// relayed is set if the voter is up to date, but counts as Behind because it can reach another
-	// voter only through a relay.
+	// relayed is set if the voter is up to date, but counts as Behind because it has no direct link
+	// to another voter. If that is its only broken link, cutFrom is the other voter's member.
 	relayed bool
+	cutFrom uint64
+}
+
+// standingWithout returns the voter's standing once the given members are gone. A broken link to
+// one of them no longer matters then.
+func (v Voter) standingWithout(gone Members) Standing {
+	if v.relayed && gone[v.cutFrom] {
+		return Current
+	}
+	return v.Standing
 }
 
 // Group is a raft group: a shard, or the placement group.
@@ -48,7 +58,7 @@ func (g *Group) spares() bool { return g.Wanted > 2 }
 func (g *Group) holds(least Standing, without Members) bool {
 	voters, count, moving := 0, 0, 0
 	for _, v := range g.Voters {
-		ok := v.Standing >= least && !without[v.Member]
+		ok := v.standingWithout(without) >= least && !without[v.Member]
 		if v.Moving && ok {
 			// This healthy replica is being added or removed, so it may or may not have a vote.
 			// Assume that it has none. That is the worst case, because an additional healthy voter

@@ -10,15 +10,36 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// brokenLink is a pair of members that reach each other only through a relay. a is the lower id.
-type brokenLink struct{ a, b, via uint64 }
+// maxReason limits the characters of a connection's error in a message.
+const maxReason = 300
+
+// brokenLink is a pair of running members without a complete direct link. a is the lower id. Either
+// the member via relays between them, or via is 0 and a connection is missing.
+type brokenLink struct {
+	a, b, via uint64
+	// from is the member that lacks a connection to the other one, and reason is its error.
+	from   uint64
+	reason string
+}
 
 func (p *Picture) brokenLinks() (all []brokenLink) {
-	for _, member := range slices.Sorted(maps.Keys(p.fitness)) {
+	add := func(from, to, via uint64, reason string) {
+		l := brokenLink{a: min(from, to), b: max(from, to), via: via, from: from, reason: reason}
+		if !slices.ContainsFunc(all, func(known brokenLink) bool { return known.a == l.a && known.b == l.b }) {
+			all = append(all, l)
+		}
+	}
+	members := slices.Sorted(maps.Keys(p.fitness))
+	for _, member := range members {
 		for _, r := range p.fitness[member].GetRelayed() {
-			l := brokenLink{min(member, r.MemberId), max(member, r.MemberId), r.Via}
-			if !slices.ContainsFunc(all, func(known brokenLink) bool { return known.a == l.a && known.b == l.b }) {
-				all = append(all, l)
+			add(member, r.MemberId, r.Via, "")
+		}
+	}
+	for _, member := range members {
+		for _, m := range p.fitness[member].GetMissing() {
+			// A member that does not respond is reported as down instead.
+			if p.fitness[m.MemberId] != nil {
+				add(member, m.MemberId, 0, m.Reason)
 			}
 		}
 	}
@@ -39,29 +60,44 @@ func (p *Picture) discountFullDisks() {
 	}
 }
 
-// discountBrokenLinks handles pairs of voters that reach each other only through a relay. It lets
-// only one voter of each pair count toward a group's quorum, because the member that is about to
-// stop may be their only relay.
+// discountBrokenLinks handles pairs of voters without a direct link. It lets only one voter of each
+// pair count toward a group's quorum, because the member that is about to stop may be the only one
+// that both can reach.
 func (p *Picture) discountBrokenLinks() {
 	for _, l := range p.brokenLinks() {
 		for i := range p.Groups {
 			a, b := p.Groups[i].voter(l.a), p.Groups[i].voter(l.b)
-			if a != nil && b != nil && a.Standing == Current && b.Standing == Current {
-				b.Standing, b.relayed = Behind, true
+			switch {
+			case a == nil || b == nil:
+			case a.Standing == Current && b.Standing == Current:
+				b.Standing, b.relayed, b.cutFrom = Behind, true, a.Member
+			case (a.relayed || a.Standing == Current) && (b.relayed || b.Standing == Current):
+				a.cutFrom, b.cutFrom = 0, 0
 			}
 		}
 	}
 }
 
+// linkProblem describes a broken link for the status.
+func (p *Picture) linkProblem(l brokenLink) *kvdpb.Problem {
+	a, b := Name(p.View, l.a), Name(p.View, l.b)
+	problem := &kvdpb.Problem{Kind: kvdpb.Problem_LINK_BROKEN, MemberId: l.b}
+	if l.via != 0 {
+		via := Name(p.View, l.via)
+		problem.What = fmt.Sprintf("the link between %s and %s is broken; %s relays their traffic", a, b, via)
+		problem.Advice = fmt.Sprintf("check the network and firewalls between %s and %s, and keep %s running", a, b, via)
+		return problem
+	}
+	problem.What = fmt.Sprintf("the link between %s and %s is missing; %s cannot connect: %.*q", a, b, Name(p.View, l.from), maxReason, l.reason)
+	problem.Advice = fmt.Sprintf("check name resolution, peer certificates and firewalls between %s and %s, "+
+		"and keep the other members running until the link is back", a, b)
+	return problem
+}
+
 // Impairments lists the broken links and slow disks that the members report.
 func (p *Picture) Impairments() (all []*kvdpb.Problem) {
 	for _, l := range p.brokenLinks() {
-		a, b, via := Name(p.View, l.a), Name(p.View, l.b), Name(p.View, l.via)
-		all = append(all, &kvdpb.Problem{
-			Kind: kvdpb.Problem_LINK_BROKEN, MemberId: l.b,
-			What:   fmt.Sprintf("the link between %s and %s is broken; %s relays their traffic", a, b, via),
-			Advice: fmt.Sprintf("check the network and firewalls between %s and %s, and keep %s running", a, b, via),
-		})
+		all = append(all, p.linkProblem(l))
 	}
 	for _, member := range slices.Sorted(maps.Keys(p.fitness)) {
 		if p.fitness[member].GetOutOfInodes() != "" {

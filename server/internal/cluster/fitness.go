@@ -1,6 +1,8 @@
 package cluster
 
 import (
+	"context"
+
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/server/internal/fitness"
 )
@@ -9,7 +11,7 @@ import (
 func (c *Cluster) openFitness() {
 	c.Fitness = fitness.New(fitness.Config{
 		Election: c.Config.ElectionTimeout, Disk: &c.Host.Disks.Health, Link: c.sequencerLink, Relayed: c.relayedLinks,
-		Conn: c.Calls.To, Changed: c.replicas.wake,
+		Missing: c.missingLinks, Conn: c.Calls.To, Changed: c.replicas.wake,
 	})
 	c.hooks.accepts = c.Fitness.AcceptsNow
 	kvdpb.RegisterFitnessServer(c.Calls, c.Fitness)
@@ -42,4 +44,11 @@ func (c *Cluster) relayedLinks() (all []*kvdpb.RelayedLink) {
 		}
 	}
 	return all
+}
+
+func (c *Cluster) missingLinks(ctx context.Context) map[uint64]error {
+	if c.Tenant != nil { // tenants use the host cluster's connections
+		return nil
+	}
+	return c.Host.Mesh.Missing(ctx)
 }

@@ -2,6 +2,9 @@ package fitness
 
 import (
 	"context"
+	"maps"
+	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -37,7 +40,7 @@ const (
 	Missing
 )
 
-// Config holds the dependencies of a Member. All are required.
+// Config holds the dependencies of a Member. All but Missing are required.
 type Config struct {
 	Election time.Duration
 	Disk     *Disk
@@ -45,6 +48,9 @@ type Config struct {
 	// member's connections that go through a relay. Both must be cheap.
 	Link    func() Link
 	Relayed func() []*kvdpb.RelayedLink
+	// Missing returns the members to which a needed connection is missing, each with the reason. It
+	// may wait briefly for connections that are being established.
+	Missing func(context.Context) map[uint64]error
 	Conn    func(member uint64) grpc.ClientConnInterface
 	// Changed is called when a report of another member has arrived. It must not block.
 	Changed func()
@@ -117,14 +123,27 @@ func (m *Member) hasBadLink() bool {
 }
 
 // Check implements kvdpb.FitnessServer.
-func (m *Member) Check(context.Context, *kvdpb.FitnessRequest) (*kvdpb.FitnessResponse, error) {
+func (m *Member) Check(ctx context.Context, _ *kvdpb.FitnessRequest) (*kvdpb.FitnessResponse, error) {
+	missing := m.missingLinks(ctx)
 	slow, recent := m.cfg.Disk.State()
 	link, shortage := m.cfg.Link(), m.cfg.Disk.Shortage()
 	return &kvdpb.FitnessResponse{
 		NoSequencer: link != Direct, SlowDisk: slow, RecentSlowSync: recent, Relayed: m.cfg.Relayed(),
 		SequencerRelayed: link == Relayed, OutOfInodes: m.cfg.Disk.OutOfInodes(),
-		LowOnSpace: shortage.Low, PausedForSpace: shortage.PausedDir,
+		LowOnSpace: shortage.Low, PausedForSpace: shortage.PausedDir, Missing: missing,
 	}, nil
+}
+
+func (m *Member) missingLinks(ctx context.Context) (all []*kvdpb.MissingLink) {
+	if m.cfg.Missing == nil {
+		return nil
+	}
+	missing := m.cfg.Missing(ctx)
+	for _, member := range slices.Sorted(maps.Keys(missing)) {
+		// The error can quote another process, and protobuf rejects invalid UTF-8.
+		all = append(all, &kvdpb.MissingLink{MemberId: member, Reason: strings.ToValidUTF8(missing[member].Error(), "?")})
+	}
+	return all
 }
 
 // Ask requests the report of another member. It returns nil if the member does not respond.

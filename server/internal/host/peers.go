@@ -18,6 +18,11 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
+// maxFullMesh is the size up to which a cluster keeps all connections ready between all members,
+// because any member may have to call any shard's owner. In a larger cluster, only members that
+// share a Raft group do that (package multiraft).
+const maxFullMesh = 16
+
 // openMesh opens the peer port, but accepts no connections yet.
 func (h *Host) openMesh(context.Context) error {
 	opened, err := h.Config.ListenPeers()
@@ -80,6 +85,11 @@ func (h *Host) Listen(hostCluster tunnel.Receiver, tunnels *tunnel.Set) error {
 	// request was waiting on such a connection.
 	h.Mesh.NotifyDown(hostCluster.Down)
 	h.Mesh.NotifyAccepted(hostCluster.Accepted)
+	h.Mesh.NotifyAccepted(func(member uint64, _ peer.Channel) {
+		if h.Roster.peerCount() < maxFullMesh {
+			h.Mesh.Keep(member)
+		}
+	})
 	if err := h.Mesh.Start(); err != nil {
 		return fmt.Errorf("start peer port: %w", err)
 	}
