@@ -58,6 +58,7 @@ func (c *clock) run() {
 		case <-tick.C:
 		}
 		began, now := time.Now(), c.ticks.Add(1)
+		c.h.failover.checkSilence()
 		c.h.announceRestarts()
 		c.overload.Update(now, cfg.electionTicks(), active)
 		active = 0

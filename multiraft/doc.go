@@ -40,6 +40,8 @@
 //     an overloaded host, fewer ticks. clock.go delivers the ticks.
 //   - When a leader's process exits, its groups elect a new leader immediately (failover.go). A new
 //     group (campaign.go) and a restarted tenant (restart.go) do not wait for a timeout either.
+//   - When a leader's member goes silent, its groups elect a new leader after exactly one election
+//     timeout (silence.go), over connections that are already open (neighbors.go).
 //   - A leader never waits for its slowest follower. A member with a slow disk limits its own
 //     memory by dropping entries, which the leader sends again later (filter.Backlog).
 //

@@ -1,6 +1,7 @@
 package multiraft
 
 import (
+	"slices"
 	"sync"
 	"time"
 
@@ -16,7 +17,8 @@ import (
 // Followers need one to two election timeouts to tell a failed leader from a slow one. But when a
 // process exits, its connections close immediately. So if a member has lost all Raft connections to
 // another member and cannot reconnect, it expires the election timers of its replicas whose leader
-// was on that member.
+// was on that member. It does the same once a member has been silent for an election timeout, as a
+// frozen process or a dead machine is (silence.go).
 //
 //   - Safety does not depend on when elections happen. Read leases limit what a former owner can
 //     still serve (package shard/ownership).
@@ -31,8 +33,7 @@ import (
 //   - No replica campaigns while votes may be in flight, because it would discard them.
 //   - After an election timeout, Raft's own timers take over.
 //
-// A frozen member or a dead machine closes no connections, so Raft's own timers handle those
-// failures.
+// Only Raft's own timers replace a leader whose member still sends anything, such as pings.
 
 const (
 	// redialDivisor sets how long a member may take to reconnect before fast failover starts: the
@@ -45,20 +46,22 @@ const (
 
 // failover starts elections in the groups whose leader's member is unreachable.
 type failover struct {
-	h    *Host
-	wake chan struct{}
+	h       *Host
+	wake    chan struct{}
+	silence silence
 
 	mu struct {
 		sync.Mutex
-		// suspects holds the members to which a Raft connection was lost since the run loop last
-		// checked.
-		suspects map[uint64]struct{}
+		// suspects holds the outages that the run loop has not taken over yet, by member.
+		suspects map[uint64]*outage
 	}
 }
 
 // outage tracks the failover from one unreachable member: the elections in the Raft groups whose
 // leader was on that member.
 type outage struct {
+	// silent is set if the member is still connected, but sends nothing.
+	silent bool
 	turn   int
 	next   time.Time
 	groups []orphan
@@ -77,19 +80,48 @@ type orphan struct {
 
 func newFailover(h *Host) *failover {
 	f := &failover{h: h, wake: make(chan struct{}, 1)}
-	f.mu.suspects = make(map[uint64]struct{})
+	f.silence.h, f.silence.reported = h, make(map[uint64]bool)
+	f.mu.suspects = make(map[uint64]*outage)
 	return f
 }
 
 // connectionLost is called by the mesh when a raft connection has closed. It does not block.
 func (f *failover) connectionLost(member uint64) {
+	f.suspect(member, &outage{next: time.Now().Add(f.h.cfg.Election / redialDivisor)})
+}
+
+// checkSilence is called by the clock at each tick. It does not block.
+func (f *failover) checkSilence() {
+	f.silence.tick(func(member uint64, left time.Duration) {
+		f.suspect(member, &outage{silent: true, next: time.Now().Add(left)})
+	})
+}
+
+// suspect starts an outage, unless the member has recovered by the outage's first time slot.
+func (f *failover) suspect(member uint64, o *outage) {
 	if !f.h.cfg.PreVote {
 		return
 	}
 	f.mu.Lock()
-	f.mu.suspects[member] = struct{}{}
+	addOutage(f.mu.suspects, member, o)
 	f.mu.Unlock()
 	notify.Wake(f.wake)
+}
+
+// addOutage keeps one outage per member. A lost connection takes precedence over silence, because
+// it affects more groups.
+func addOutage(outages map[uint64]*outage, member uint64, o *outage) {
+	if known := outages[member]; known == nil || known.silent {
+		outages[member] = o
+	}
+}
+
+// lasts reports whether a member is still unreachable or silent.
+func (f *failover) lasts(member uint64, o *outage) bool {
+	if o.silent {
+		return f.silence.timedOut(member)
+	}
+	return f.h.cfg.Mesh.Lost(member, peer.ChannelRaft)
 }
 
 func (f *failover) run() {
@@ -105,17 +137,15 @@ func (f *failover) run() {
 		}
 		now := time.Now()
 		f.mu.Lock()
-		for member := range f.mu.suspects {
-			if outages[member] == nil {
-				outages[member] = &outage{next: now.Add(f.h.cfg.Election / redialDivisor)}
-			}
+		for member, o := range f.mu.suspects {
+			addOutage(outages, member, o)
 		}
 		clear(f.mu.suspects)
 		f.mu.Unlock()
 		var next time.Time
 		for member, o := range outages {
 			if !o.next.After(now) {
-				if o.turn == failoverTurns || !f.h.cfg.Mesh.Lost(member, peer.ChannelRaft) || !f.takeTurn(member, o) {
+				if o.turn == failoverTurns || !f.lasts(member, o) || !f.takeTurn(member, o) {
 					delete(outages, member)
 					continue
 				}
@@ -137,6 +167,9 @@ func (f *failover) run() {
 func (f *failover) takeTurn(member uint64, a *outage) bool {
 	if a.turn == 0 {
 		a.groups = f.orphans(member)
+		if a.silent {
+			a.groups = slices.DeleteFunc(a.groups, func(o orphan) bool { return f.silence.spares(o.shard) })
+		}
 	}
 	var ticks []raftpb.Message
 	pending := a.groups[:0]

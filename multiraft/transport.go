@@ -53,7 +53,7 @@ func (h *Host) newFilters() *filter.Chain {
 		Heartbeat: h.cfg.Heartbeat, Tick: h.cfg.tick(), Election: h.cfg.Election, IdleAfter: h.cfg.idleAfter, PreVote: h.cfg.PreVote,
 		Mesh: h.cfg.Mesh, Ticks: h.clock.ticks.Load, Tracker: h.tracker, Leader: h.Leader, Home: h.cfg.Home, OnTransfer: h.retryTransfer,
 		Log:         func() filter.Log { return h.logs.Load() },
-		OnForgotten: h.reportForgotten, Paused: h.cfg.Paused,
+		OnForgotten: h.reportForgotten, Paused: h.cfg.Paused, Silent: h.failover.silence.permitsVotes,
 		// The error is ignored, because Raft tolerates the loss of a message.
 		Deliver: func(m raftpb.Message) { _ = h.transport.inject(m) },
 		Replica: func(shard uint64) *filter.Replica {

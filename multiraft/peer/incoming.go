@@ -322,7 +322,7 @@ func (m *Mesh) serveIncoming(raw, conn net.Conn, h hello, from net.Addr) {
 	}
 	m.recordAnnounced(r, h, from)
 	m.clearRefusal(h.from)
-	err := m.readFrames(conn, h, &r.received, &slot.heard)
+	err := m.readFrames(conn, h, &r.heard, &r.received, &slot.heard)
 	_ = raw.Close()
 	if m.ctx.Err() == nil {
 		level := zap.InfoLevel
@@ -335,9 +335,9 @@ func (m *Mesh) serveIncoming(raw, conn net.Conn, h hello, from net.Addr) {
 	m.notifyDown(h.from, h.channel)
 }
 
-func (m *Mesh) readFrames(conn net.Conn, h hello, counts ...*atomic.Uint64) error {
+func (m *Mesh) readFrames(conn net.Conn, h hello, heard *atomic.Int64, counts ...*atomic.Uint64) error {
 	handle := *m.handlers[h.channel].Load()
-	p := &ponger{conn: conn, timeout: m.cfg.DeadAfter}
+	p := &ponger{conn: conn, timeout: m.cfg.DeadAfter, heard: heard}
 	fr := newFrameReader(&watchedReader{conn: conn, limit: m.cfg.DeadAfter, counts: counts, arrived: p.arrived}, MaxFrame)
 	for {
 		kind, payload, err := fr.next()
@@ -370,6 +370,8 @@ func (m *Mesh) readFrames(conn net.Conn, h hello, counts ...*atomic.Uint64) erro
 type ponger struct {
 	conn    net.Conn
 	timeout time.Duration
+	// heard is set to the time of each arrival.
+	heard *atomic.Int64
 	// last is when the last pong was sent; 0 before the first.
 	last int64
 	buf  []byte
@@ -388,7 +390,9 @@ func (p *ponger) pong(payload int64) error {
 }
 
 func (p *ponger) arrived() error {
-	if p.last != 0 && now()-p.last < int64(p.timeout/4) {
+	at := now()
+	p.heard.Store(at)
+	if p.last != 0 && at-p.last < int64(p.timeout/4) {
 		return nil
 	}
 	return p.pong(receipt)

@@ -68,6 +68,8 @@ type remote struct {
 	kept     atomic.Bool
 	linksDue atomic.Int64
 	rtt      atomic.Int64
+	// heard is when bytes last arrived on any of the member's channels, from the function now.
+	heard atomic.Int64
 	// offered is the encoded [lineage.Table] (the write history of all members' Raft logs) that the
 	// member sent in a recent handshake, or nil. consultWitnesses compares it with other members'
 	// tables to detect a Raft log that was rolled back.
@@ -238,6 +240,21 @@ func (m *Mesh) Lost(member uint64, ch Channel) bool {
 		return true
 	}
 	return !r.out[ch].link().up && !r.in[ch].connected()
+}
+
+// Silence returns how long ago the last bytes from a member arrived, on any channel and in either
+// direction. A running member is heard at least every 500 ms. Silence returns 0 if the member has
+// never been connected. It does not block.
+func (m *Mesh) Silence(member uint64) time.Duration {
+	r := (*m.remotes.Load())[member]
+	if r == nil {
+		return 0
+	}
+	heard := r.heard.Load()
+	if heard == 0 {
+		return 0
+	}
+	return time.Duration(now() - heard)
 }
 
 // Disconnect closes all connections with a member that has been removed from the cluster.

@@ -180,6 +180,7 @@ func (o *outgoing) readPongs(conn net.Conn) error {
 		}
 		at := now()
 		o.progress.Store(at)
+		o.r.heard.Store(at)
 		sent := int64(binary.BigEndian.Uint64(payload))
 		if sent == receipt {
 			o.receipts.Store(true)

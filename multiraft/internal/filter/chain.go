@@ -33,6 +33,9 @@ type Config struct {
 	// returns the member that hosts a replica (multiraft's Config.Home).
 	Leader func(shard uint64) (replica, term uint64, known bool)
 	Home   func(shard, replica uint64) (member uint64, known bool)
+	// Silent reports whether a member that is still connected has sent nothing for so long that
+	// another leader may be elected.
+	Silent func(member uint64) bool
 	// Paused is multiraft's Config.Paused. It may be nil.
 	Paused func(shard uint64) bool
 	// Deliver passes a message that a filter has withheld to its local replica.

@@ -33,6 +33,7 @@ func newTestHost(t *testing.T) *testHost {
 	h := &testHost{replica: Replica{ID: 1, Leading: func() bool { return true }}, down: map[uint64]bool{}}
 	h.Chain = NewChain(t.Context(), Config{
 		Heartbeat: tick, Tick: tick, Election: election, IdleAfter: election, PreVote: true, Mesh: h,
+		Silent:  func(uint64) bool { return false },
 		Log:     func() Log { return h },
 		Ticks:   func() uint64 { return 1 },
 		Tracker: func(uint64) *quiesce.Tracker { return &h.tracker },

@@ -9,8 +9,8 @@ import (
 )
 
 // allowFailoverVotes flags an incoming vote request as a leadership transfer if the current leader
-// is on an unreachable member. Raft then considers the request even though it has recently heard
-// from that leader. multiraft/failover.go explains why this is safe.
+// is on an unreachable or silent member. Raft then considers the request even though its election
+// timer has not expired. multiraft/failover.go explains why this is safe.
 func (c *Chain) allowFailoverVotes(b Batch) Batch {
 	for i := range b.Messages {
 		m := &b.Messages[i]
@@ -18,7 +18,7 @@ func (c *Chain) allowFailoverVotes(b Batch) Batch {
 			continue
 		}
 		if leader, _, known := c.cfg.Leader(m.ShardID); known {
-			if member, seen := c.MemberOf(m.ShardID, leader); seen && c.unreachable(member) {
+			if member, seen := c.MemberOf(m.ShardID, leader); seen && (c.unreachable(member) || c.cfg.Silent(member)) {
 				m.Hint = m.From
 			}
 		}

@@ -26,7 +26,8 @@ import (
 //     each member sends at least one message per tick, and silence indicates a stall. After
 //     silenceTicks of silence, the receiver delivers that member's last heartbeats and responses to
 //     its own replicas once more (a replay). Election timers then run as if nothing had been
-//     withheld, and expire at most silenceTicks+1 ticks late.
+//     withheld, and expire at most silenceTicks+1 ticks late. That does not delay the failover from
+//     a member that sends nothing at all, which multiraft/failover.go starts.
 //
 // kvd does not use Dragonboat's own quiescence, in which an idle group sends nothing. That mode has
 // three problems: followers do not detect a failed leader, a follower that wakes up deposes the

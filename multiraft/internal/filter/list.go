@@ -73,7 +73,7 @@ var filters = [...]filter{
 	// so that dropped entries do not count toward the backlog.
 	{send: (*Link).stayQuietWhilePaused, receive: (*Chain).dropAppendsWhilePaused},
 
-	// allowFailoverVotes permits an immediate election after the leader's process has exited. Raft
+	// allowFailoverVotes permits an immediate election after the leader's member has failed. Raft
 	// would otherwise reject candidates for an election timeout.
 	{receive: (*Chain).allowFailoverVotes},
 

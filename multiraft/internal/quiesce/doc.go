@@ -27,10 +27,10 @@
 //   - An idle or throttled leader sends a heartbeat every 3/5 of an election timeout, so even
 //     followers that get every tick do not time out. That includes followers on older releases.
 //   - Any request causes messages other than plain heartbeats, which make all replicas active.
-//   - A replica that hears nothing for longer than expected becomes active. Replacing a frozen
+//   - A replica that hears nothing for longer than expected becomes active. Replacing a stalled
 //     leader therefore takes one or two ticks longer if the group is idle, 3 seconds longer if it
-//     is asleep, and five times as long while the host is overloaded. A leader whose process has
-//     exited is replaced immediately in every state.
+//     is asleep, and five times as long while the host is overloaded. A leader whose connections
+//     have closed is replaced immediately in every state.
 //   - Without pre-votes all replicas stay active, because a replica that starts must hear from its
 //     leader in time.
 //
