@@ -131,6 +131,9 @@ type Config struct {
 	// does not fit, such a replica takes the snapshot without the files, which breaks it (see
 	// ErrBroken). MustVote may be nil.
 	MustVote func(shard uint64) bool
+	// StoreStall returns how long the disk of the state machines has completed no write, if the
+	// Raft log is on another disk. It may be nil, and must be cheap.
+	StoreStall func() time.Duration
 	// CopyRate returns the limit for the replica copies that this host sends, and for those that it
 	// receives, in bytes per second. Nil or 0 means no limit.
 	CopyRate func() int64

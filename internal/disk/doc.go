@@ -25,6 +25,7 @@
 //	Pebble's OnDiskFull   retries a write that found the disk full
 //	retryfs.quotaFS       reports an exhausted quota as a full disk
 //	retryfs.retryOpenFS   retries an open that found no free file descriptor
+//	stallfs               detects a hung data disk, if the write-ahead log has its own
 //
 // The retries are at the bottom, so that the wrappers above them see only lasting errors.
 // Dragonboat's own files use a different interface, and have one wrapper (multiraft/files.go).

@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 
 	"github.com/kvd-io/kvd/internal/disk/retryfs"
+	"github.com/kvd-io/kvd/internal/disk/stallfs"
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/multiraft/logstore"
 	"github.com/kvd-io/kvd/server/descriptors"
@@ -18,6 +19,9 @@ import (
 type Disks struct {
 	// wal is the path of --wal-dir, or empty.
 	wal string
+	// stores tracks the writes of the stores if wal is set. Otherwise a hung disk stalls the Raft
+	// log.
+	stores *stallfs.FS
 	// Dirs lists the data directory and, if set, the WAL directory. ballasts holds the ballast file
 	// that reserves disk space in each of them.
 	Dirs     []string
@@ -41,7 +45,7 @@ func (h *Host) openDisks(ctx context.Context) error {
 	}
 	d := &Disks{wal: wal, Dirs: []string{h.Config.DataDir}, Health: fitness.Disk{Election: h.Config.ElectionTimeout}}
 	if wal != "" {
-		d.Dirs = append(d.Dirs, wal)
+		d.Dirs, d.stores = append(d.Dirs, wal), stallfs.New()
 	}
 	for _, dir := range d.Dirs {
 		b := space.NewBallast(dir, h.Log.Named("space"))
@@ -110,18 +114,24 @@ func (d *Disks) Space() ([]space.Disk, error) {
 }
 
 // storeFS returns the file system of the stores.
-func (d *Disks) storeFS(files *descriptors.Budget) logstore.FS { return scarceFS(d.ballasts[0], files) }
+func (d *Disks) storeFS(files *descriptors.Budget) logstore.FS {
+	if d.stores == nil {
+		return scarceFS(nil, d.ballasts[0], files)
+	}
+	return scarceFS(d.stores, d.ballasts[0], files)
+}
 
 // logFS returns the file system of the Raft log, part of which may be on another disk.
 func (d *Disks) logFS(files *descriptors.Budget) logstore.FS {
 	if d.wal == "" {
 		return d.storeFS(files)
 	}
-	return retryfs.Within(d.wal, scarceFS(d.ballasts[1], files), d.storeFS(files))
+	return retryfs.Within(d.wal, scarceFS(nil, d.ballasts[1], files), d.storeFS(files))
 }
 
-func scarceFS(b *space.Ballast, files *descriptors.Budget) logstore.FS {
-	return retryfs.New(nil, retryfs.Relief{Full: b.Full, Free: b.Free, Crowded: files.Crowded})
+// scarceFS wraps fs, or the operating system's file system if fs is nil.
+func scarceFS(fs logstore.FS, b *space.Ballast, files *descriptors.Budget) logstore.FS {
+	return retryfs.New(fs, retryfs.Relief{Full: b.Full, Free: b.Free, Crowded: files.Crowded})
 }
 
 // logMemtableBytes returns the size limit for the Raft log's memtable.

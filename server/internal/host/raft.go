@@ -42,6 +42,9 @@ func (h *Host) openRaft(context.Context) (err error) {
 		return fmt.Errorf("open raft log: %w", err)
 	}
 	cfg.FS = files.log
+	if h.Disks.stores != nil {
+		cfg.StoreStall = h.Disks.stores.Stall
+	}
 	if h.Raft, err = multiraft.NewHost(cfg); err != nil {
 		return h.explain(fmt.Errorf("open raft log: %w", err))
 	}
