@@ -373,6 +373,20 @@ capacity: build ## Write 30 GB of pods to members with 3 to 5 GB disks, replace 
 test-capacity:
 	$(MAKE) capacity ARGS='-size 2GB -disk 500MB -rate 600'
 
+# The etcd of the benchmark's module.
+ETCD := .tools/etcd/etcd
+
+$(ETCD): tests/bench/go.mod tests/bench/go.sum
+	go -C tests/bench build -buildvcs=false -o ../../$@ go.etcd.io/etcd/server/v3
+	@touch $@
+
+.PHONY: failures test-failures
+failures: build $(ETCD) ## Measure outages after each kind of failure next to etcd (2 hours). Without ARGS, generates the table in docs/safety.md. Needs root.
+	$(MEASURE) failures -etcd $(ETCD) $(or $(ARGS),-page docs/safety.md)
+
+test-failures: build
+	$(MEASURE) failures -members 4 -targets leader -runs 1 -window 8s $(ARGS)
+
 .PHONY: operations
 operations: build ## Run splits, merges, transfers, moves and a rolling restart under load; fail on any error or wait above 1 s.
 	$(MEASURE) operations $(ARGS)

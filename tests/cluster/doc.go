@@ -2,10 +2,10 @@
 // benchmark.
 //
 // It owns the processes that it starts, their directories and their ports. Every member listens on
-// loopback only, and keeps its data and log in its own directory under one base directory. Members
-// exit with the program that started them, even if that program panics or is killed, because the
-// kernel sends them SIGKILL (see spawn). The package only terminates processes that it started, by
-// process ID.
+// loopback only, or in a private network (machines.go). It keeps its data and log in its own
+// directory under one base directory. Members exit with the program that started them, even if that
+// program panics or is killed, because the kernel sends them SIGKILL (see spawn). The package only
+// terminates processes that it started, by process ID.
 //
 // Members are configured with etcd's own flags and environment variables, so that the same suite
 // can run against etcd. If a test of shared behavior fails on etcd, the test is wrong.

@@ -11,6 +11,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -42,6 +43,8 @@ type Member struct {
 	ports           []*loopback.Port
 	firstTenantPort int
 	listenPeer      string // PeerURL, or the real listener behind the proxy at PeerURL
+	// launcher is the command that starts the binary on the member's Machine, if it has one.
+	launcher []string
 
 	mu struct {
 		sync.Mutex
@@ -123,7 +126,8 @@ func (m *Member) Start() error {
 	if err != nil {
 		return fmt.Errorf("starting member %s: %w", m.Name, err)
 	}
-	p, err := StartProcess(ProcessOptions{Path: m.binaryLocked(), Args: m.argsLocked(), Env: m.cluster.opts.Env, Dir: m.Dir, Log: log})
+	command := slices.Concat(m.launcher, []string{m.binaryLocked()}, m.argsLocked())
+	p, err := StartProcess(ProcessOptions{Path: command[0], Args: command[1:], Env: m.cluster.opts.Env, Dir: m.Dir, Log: log})
 	if err != nil {
 		return fmt.Errorf("starting member %s: %w", m.Name, err)
 	}

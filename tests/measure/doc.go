@@ -1,6 +1,6 @@
 // Command measure runs one measurement on a local cluster, prints the results, and exits with 1 if
-// a check fails. All traffic stays on loopback, and no files are left behind unless a flag asks for
-// them.
+// a check fails. All traffic stays on this machine, and no files are left behind unless a flag asks
+// for them.
 //
 //	go run ./tests/measure                  # list the measurements
 //	go run ./tests/measure splits -h        # list the flags of one
