@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"path"
 	"slices"
 	"strconv"
 	"strings"
@@ -17,6 +18,7 @@ import (
 	"github.com/kvd-io/kvd/backup/archive/store"
 	"github.com/kvd-io/kvd/backup/archive/target"
 	"github.com/kvd-io/kvd/internal/base/timeutil"
+	"github.com/kvd-io/kvd/internal/feature/backup/heartbeats"
 	"github.com/kvd-io/kvd/internal/feature/backup/timelines"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
@@ -79,13 +81,25 @@ func Open(ctx context.Context, where target.Target, s Selection) (*Backup, error
 		return nil, err
 	}
 	b, err := s.open(ctx, files, where)
-	if err == nil && archive.IsTenantTarget(where.String()) && len(b.tree.All()) > 1 {
-		// The operator may have only the tenant's directory, so a failure is ignored.
-		if files, err := store.Open(ctx, hostTarget(where)); err == nil {
-			b.inheritConflict(ctx, files)
-		}
+	if err != nil || !archive.IsTenantTarget(where.String()) || len(b.tree.All()) == 1 && where.Bucket == "" {
+		return b, err
 	}
-	return b, err
+	host, err := store.Open(ctx, hostTarget(where))
+	if err != nil {
+		return b, nil // the operator may have only the tenant's directory
+	}
+	if len(b.tree.All()) > 1 {
+		b.inheritConflict(ctx, host)
+	}
+	if where.Bucket != "" {
+		shared, err := heartbeats.Read(ctx, host, b.ID())
+		if err != nil {
+			return nil, err
+		}
+		dir := path.Join(path.Base(path.Dir(where.Prefix)), path.Base(where.Prefix))
+		b.Store = view{shared.Extend(ctx, dir, b.Lines, files, ""), "", s.LostState}
+	}
+	return b, nil
 }
 
 func (s Selection) open(ctx context.Context, files store.Store, where target.Target) (*Backup, error) {

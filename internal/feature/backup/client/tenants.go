@@ -14,13 +14,14 @@ import (
 	"github.com/kvd-io/kvd/backup/archive"
 	"github.com/kvd-io/kvd/backup/archive/store"
 	"github.com/kvd-io/kvd/backup/archive/target"
+	"github.com/kvd-io/kvd/internal/feature/backup/heartbeats"
 	"github.com/kvd-io/kvd/internal/feature/backup/timelines"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
 const (
 	// idleGrace is how far a healthy tenant's backup may lag behind its host cluster's backup. Some
-	// lag is normal, because an idle tenant stores only one backup file per minute.
+	// lag is normal, because an idle tenant stores only one heartbeat per minute.
 	idleGrace  = 75 * time.Second
 	timeFormat = "2006-01-02 15:04:05 MST"
 )
@@ -47,11 +48,16 @@ func (b *Backup) Tenants(ctx context.Context, name string) (all []*Tenant, err e
 	}
 	marked := markers{}
 	dirs, err := archive.FormerTenants(ctx, narrowed{b.Store, name, marked}, b.ID(), nil)
+	var shared heartbeats.Shared
+	if len(dirs) > 0 && b.Where.Bucket != "" {
+		shared, err = heartbeats.Read(ctx, b.Store, b.ID())
+	}
 	for dir, lines := range dirs {
 		if found, id, ok := parseTenantDir(dir); ok && cmp.Or(name, found) == found {
 			place := archive.Place{Store: view{b.Store, dir + "/", host.lostState}, Keys: b.Keys}
 			t := &Tenant{Backup{Place: place, Where: archive.TenantTarget(b.Where, found, id)}, found, id, b, marked}
 			if t.followHost(lines); len(t.Lines) > 0 {
+				t.Store = view{shared.Extend(ctx, dir, t.Lines, b.Store, dir+"/"), dir + "/", host.lostState}
 				all = append(all, t)
 			}
 		}

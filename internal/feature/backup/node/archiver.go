@@ -124,6 +124,10 @@ type Included struct {
 	Claim func(ctx context.Context, id uint64, lines uint32) (*kvdpb.NoteBackup, error)
 	// Register takes the place of Config.Register.
 	Register func(context.Context, *kvdpb.NoteBackup) (*kvdpb.NoteBackup, error)
+	// Share is [heartbeats.Sharer.Share] of the member, or nil. HostLines, which Share needs,
+	// returns the number of timelines that the host cluster has recorded.
+	Share     func(hostTarget, name string, content []byte, stored func()) bool
+	HostLines func() uint32
 }
 
 // Snapshot is a file of the whole store, in etcd's format without the checksum at its end.
@@ -157,6 +161,9 @@ type Archiver struct {
 	settings func() *kvdpb.ClusterSettings
 	// included writes a tenant's part of its host cluster's backup; nil in other clusters.
 	included *Archiver
+	// share and hostLines are Included.Share and Included.HostLines, in the included archiver only.
+	share     func(hostTarget, name string, content []byte, stored func()) bool
+	hostLines func() uint32
 	// leaseNews is signaled by LeasesChanged when a lease was granted or has ended on this member.
 	leaseNews chan struct{}
 
@@ -178,6 +185,7 @@ func New(cfg Config) *Archiver {
 		cfg.Register = in.Register
 		a.included = New(cfg)
 		a.included.settings, a.included.turn.included = in.Settings, true
+		a.included.share, a.included.hostLines = in.Share, in.HostLines
 	}
 	return a
 }
@@ -413,5 +421,6 @@ func (a *Archiver) session(ctx context.Context, j *job) error {
 		return err
 	}
 	w.to = to
+	w.beginSharing(t)
 	return w.run(ctx)
 }

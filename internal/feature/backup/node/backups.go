@@ -22,6 +22,7 @@ import (
 	"github.com/kvd-io/kvd/backup/archive/store"
 	"github.com/kvd-io/kvd/backup/archive/target"
 	"github.com/kvd-io/kvd/internal/disk/durable"
+	"github.com/kvd-io/kvd/internal/feature/backup/heartbeats"
 	"github.com/kvd-io/kvd/lease"
 	"github.com/kvd-io/kvd/placement"
 	"github.com/kvd-io/kvd/placement/clusterstate"
@@ -58,12 +59,16 @@ type Cluster struct {
 	FlushHost func(context.Context) error
 	// AwaitBase is Config.AwaitBase.
 	AwaitBase func(context.Context) (done func(), err error)
+	// ShareHeartbeat calls Share of the host cluster's Heartbeats.
+	ShareHeartbeat func(hostTarget, name string, content []byte, stored func()) bool
 }
 
 // Backups runs the continuous backup of one cluster on this member, and serves its API.
 type Backups struct {
 	Archiver *Archiver
-	c        Cluster
+	// Heartbeats stores the heartbeats of this member's idle tenants. It is nil in a tenant.
+	Heartbeats *heartbeats.Sharer
+	c          Cluster
 }
 
 // Open creates the archiver and registers its peer service. Call it before the cluster starts.
@@ -74,8 +79,14 @@ func Open(c Cluster) *Backups {
 	var hostIncarnation func() uint64
 	if b.c.Tenant != nil {
 		awaitBase = b.c.AwaitBase
-		included = &Included{Settings: b.includedSettings, Note: b.noteIncluded, Claim: b.claimIncluded, Register: b.fromLevel7(b.updateIncluded)}
+		included = &Included{
+			Settings: b.includedSettings, Note: b.noteIncluded, Claim: b.claimIncluded, Register: b.fromLevel7(b.updateIncluded),
+			Share: c.ShareHeartbeat, HostLines: func() uint32 { return b.c.HostCluster.View().BackupTimelines() },
+		}
 		hostIncarnation = func() uint64 { return b.c.HostCluster.View().Incarnation }
+	} else {
+		keep := func() time.Duration { return clusterstate.BackupKeep(b.c.Placement.View().Settings) }
+		b.Heartbeats = heartbeats.NewSharer(b.openArchive, keep, b.c.Log.Named("archiver"))
 	}
 	b.Archiver = New(Config{
 		Member: b.c.Member, View: b.c.Placement.View, Changed: b.c.Placement.Changed,

@@ -40,7 +40,8 @@
 //
 // A tenant has a second archiver, which writes the tenant's data to the host cluster's backup
 // ([Included]). It uses the host cluster's settings and backup ID. The ID lets the host cluster's
-// writer recognize the files of former tenants and remove them when they expire.
+// writer recognize the files of former tenants and remove them when they expire. In a bucket,
+// idle tenants share one file for their heartbeats (idle.go).
 //
 // # Reporting
 //

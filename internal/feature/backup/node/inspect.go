@@ -23,6 +23,8 @@ type inventory struct {
 	// corrupt is the set of names of corrupt files. stateFiles is the set of names of log files
 	// that have no revisions, but have changes to users, roles or leases.
 	corrupt, stateFiles map[string]bool
+	// shared is the last heartbeat that was stored in the member's shared file, if any.
+	shared archive.Log
 	// broken is the last time that a log file with only user, role or lease changes was found to be
 	// missing or corrupt. Such a file has no revisions, so its loss leaves no gap in the names of
 	// the other files. Only a later base snapshot repairs the loss.
@@ -46,6 +48,17 @@ func (v *inventory) usable() *archive.Catalog {
 	return v.files.Without(func(name string) bool { return v.corrupt[name] })
 }
 
+// restorable returns the usable files and the shared heartbeat.
+func (v *inventory) restorable() *archive.Catalog {
+	c := v.usable()
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	if !v.shared.Time.IsZero() && v.shared.Time.After(c.Latest()) {
+		return c.With([]archive.Log{v.shared}, nil)
+	}
+	return c
+}
+
 // isCorrupt reports whether a file is known to be corrupt.
 func (v *inventory) isCorrupt(name string) bool {
 	v.mu.Lock()
@@ -60,7 +73,7 @@ func (w *writer) record(fn func(v *inventory)) {
 	v.mu.Lock()
 	fn(v)
 	v.mu.Unlock()
-	w.a.listed(v.usable)
+	w.a.listed(v.restorable)
 }
 
 // foundCorrupt marks a backup file as corrupt, so that it no longer counts as restorable.
@@ -112,7 +125,7 @@ func (w *writer) inspect(before, listed *archive.Catalog) {
 	if before == nil || before.Line != listed.Line {
 		before = &archive.Catalog{Line: listed.Line}
 		w.record(func(v *inventory) {
-			v.files, v.corrupt, v.stateFiles = before, map[string]bool{}, map[string]bool{}
+			v.files, v.corrupt, v.stateFiles, v.shared = before, map[string]bool{}, map[string]bool{}, archive.Log{}
 		})
 	}
 	sizes, had := sizesOf(listed), sizesOf(before)

@@ -35,15 +35,19 @@ const (
 
 // maintain checks the storage periodically, merges small files and removes expired ones.
 func (w *writer) maintain(ctx context.Context) error {
-	replaced := map[archive.Log]time.Time{}
+	replaced, surveyed := map[archive.Log]time.Time{}, time.Now()
 	for tidied, delay := time.Now(), w.a.intervals.survey; ; delay = min(2*delay, w.a.intervals.survey) {
 		select {
 		case <-time.After(delay):
+			if w.sharing.idle.Load() && time.Since(surveyed) < idleEvery {
+				continue
+			}
 		case <-w.surveyNews:
 			delay = w.a.intervals.look // a conflict shows only after both clusters have stored a file
 		case <-ctx.Done():
 			return ctx.Err()
 		}
+		surveyed = time.Now()
 		lines, err := w.survey(ctx)
 		if errors.Is(err, errForeign) {
 			return err

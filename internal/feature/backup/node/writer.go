@@ -87,7 +87,8 @@ type writer struct {
 	// it is 0.
 	stateMs int64
 
-	hashes hashes
+	sharing sharing
+	hashes  hashes
 	// Only the maintain goroutine uses tenantsPruned and markers. markers maps the name of each
 	// corrupt file to the name of the marker file that flags it in the storage.
 	tenantsPruned time.Time
@@ -165,7 +166,7 @@ func (w *writer) log(ctx context.Context, portions <-chan portion) error {
 		if time.Since(began) < firstListTimeout && w.precedesFirstList(ctx) {
 			continue
 		}
-		if err := w.flush(ctx); err != nil {
+		if err := w.flush(ctx, len(requested) > 0); err != nil {
 			return err
 		}
 		for _, r := range requested {
@@ -230,12 +231,13 @@ func (w *writer) due() bool {
 	if w.file != nil {
 		return w.file.w.Size() >= fileBytes || time.Since(w.file.opened) >= fileAfter
 	}
-	idle := time.Since(w.stored)
-	return idle >= w.a.intervals.heartbeat || idle >= fileAfter && (w.upto >= w.from || w.observed() || len(w.configsDue(w.a.until(w.upto), false)) > 0)
+	return w.heartbeatDue() ||
+		time.Since(w.stored) >= fileAfter && (w.upto >= w.from || w.observed() || len(w.configsDue(w.a.until(w.upto), false)) > 0)
 }
 
-// flush writes all buffered changes to one log file, and returns once the file is stored.
-func (w *writer) flush(ctx context.Context) error {
+// flush writes all buffered changes to one log file, and returns once the file is stored. A
+// heartbeat that was not requested may be shared instead (idle.go).
+func (w *writer) flush(ctx context.Context, requested bool) error {
 	if err := w.open(); err != nil {
 		return err
 	}
@@ -243,15 +245,19 @@ func (w *writer) flush(ctx context.Context) error {
 	if err := w.finish(ctx, f); err != nil {
 		return err
 	}
-	if err := cmp.Or(w.checkHistory(), w.claimLate(ctx), w.checkCopies(ctx)); err != nil {
+	if err := cmp.Or(w.checkHistory(), w.claimLate(ctx)); err != nil {
 		return err
 	}
-	// Record the backup's progress in the cluster state even if the file is empty, for two reasons.
-	// First, success proves that the cluster had quorum at the file's timestamp. Second, the call
-	// updates the time of the last Raft log write. After a crash, the cluster uses that time as the
-	// timestamp of its last revisions.
-	if _, err := w.a.cfg.Note(ctx, w.from-1, f.log.To); err != nil {
-		return fmt.Errorf("note the backup's progress: %w", err)
+	if !requested && w.mayShare(f) {
+		if shared, err := w.shareHeartbeat(ctx, f); shared || err != nil {
+			return err
+		}
+	}
+	if err := w.checkCopies(ctx); err != nil {
+		return err
+	}
+	if err := w.noteProgress(ctx, f.log); err != nil {
+		return err
 	}
 	if err := w.put(ctx, w.line.Prefix()+f.log.Name(), f.content); err != nil {
 		return err
@@ -263,6 +269,7 @@ func (w *writer) flush(ctx context.Context) error {
 		}
 	})
 	w.a.stored(f.log)
+	w.storedOwn(f.log)
 	if w.heartbeat {
 		if err := w.store.Remove(ctx, w.line.Prefix()+w.last.Name()); err != nil {
 			w.a.log.Info("cannot remove a replaced file of the continuous backup", zap.Error(err))
@@ -283,6 +290,17 @@ func (w *writer) flush(ctx context.Context) error {
 	w.job.leases.stored(f.lastLease)
 	w.from, w.file, w.stored = f.log.To+1, nil, time.Now()
 	w.hashes.reach(f.log.To)
+	return nil
+}
+
+// noteProgress records in the cluster state that log file l is about to be stored. That matters
+// even if the file is empty, for two reasons. First, success proves that the cluster had quorum at
+// the file's timestamp. Second, the call updates the time of the last Raft log write. After a
+// crash, the cluster uses that time as the timestamp of its last revisions.
+func (w *writer) noteProgress(ctx context.Context, l archive.Log) error {
+	if _, err := w.a.cfg.Note(ctx, w.from-1, l.To); err != nil {
+		return fmt.Errorf("note the backup's progress: %w", err)
+	}
 	return nil
 }
 
