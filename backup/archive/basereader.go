@@ -157,15 +157,16 @@ func (r *baseReader) state(ctx context.Context, prefix []byte, revision int64, f
 	})
 }
 
-// byRevision is like rows, but always lists them in revision order. It may sort them on disk.
-func (r *baseReader) byRevision(ctx context.Context, prefix []byte, fn rowFunc) (err error) {
+// byRevision passes the rows that list reads from this snapshot to fn, in revision order. It may
+// sort them on disk.
+func (r *baseReader) byRevision(ctx context.Context, list func(context.Context, rowFunc) error, fn rowFunc) (err error) {
 	if !r.inKeyOrder() {
-		return r.rows(ctx, prefix, fn)
+		return list(ctx, fn)
 	}
 	sorter := extsort.New(extsort.Options{Dir: r.dir, Space: scratch.Dir(r.dir)})
 	defer func() { err = errors.Join(err, sorter.Close()) }()
 	var key, row []byte
-	if err := r.rows(ctx, prefix, func(rev etcdfile.Revision, kv *etcdfile.KeyValue) error {
+	if err := list(ctx, func(rev etcdfile.Revision, kv *etcdfile.KeyValue) error {
 		key, row = etcdfile.AppendRevision(key[:0], rev), appendRow(row[:0], rev, kv)
 		return sorter.Add(key, row)
 	}); err != nil {

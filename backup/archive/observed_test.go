@@ -31,7 +31,7 @@ func TestRestoreReadsAuthRecordsWithoutTimestampFromOldReleases(t *testing.T) {
 	check := func() {
 		for revision, want := range map[int64]uint64{2: 10, 5: 10, 6: 12, 9: 12} {
 			out := filepath.Join(t.TempDir(), "out.db")
-			_, err := Restore(t.Context(), Restoring{Wanted{From: Place{Store: s}, Catalog: only(t, s), Revision: revision}, out})
+			_, err := Restore(t.Context(), Restoring{Wanted: Wanted{From: Place{Store: s}, Catalog: only(t, s), Revision: revision}, Output: out})
 			require.NoError(t, err)
 			r, err := etcdfile.Open(out)
 			require.NoError(t, err)

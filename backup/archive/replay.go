@@ -23,15 +23,21 @@ type Replay struct {
 	plan   plan
 	base   *baseReader
 	leases *leases
+	// current is nil unless the history is left out.
+	current *current
 }
 
 // Replayed is the restored state other than the keys.
 type Replayed struct {
 	Auth   etcdfile.Auth
 	Leases []etcdfile.Lease
-	// SourceHash is the newest hash that the source recorded within the restored history, or nil.
-	SourceHash *kvdpb.ArchiveHash
-	// CompressedBytes is the size of the compressed files whose rows are all restored.
+	// SourceHash is the newest hash that the source recorded within the history that was read, or
+	// nil. After [Replay.WithoutHistory], DiscardedSum is the hash of the backup's keys at that
+	// revision.
+	SourceHash   *kvdpb.ArchiveHash
+	DiscardedSum uint32
+	// CompressedBytes is the size of the compressed files whose rows are all restored. Without
+	// history, it is the current versions' share of that size.
 	CompressedBytes int64
 	Warnings        []string
 }
@@ -52,24 +58,21 @@ func (w *Wanted) newReplay(p plan, base *baseReader) *Replay {
 
 // ReadBase calls row with the rows of the base snapshot.
 func (r *Replay) ReadBase(ctx context.Context, row func(etcdfile.Revision, *etcdfile.KeyValue) error) error {
-	if err := r.readLeases(ctx); err != nil {
+	r.leases = newLeases()
+	r.current.restart()
+	if err := r.base.leases(ctx, func(l etcdfile.Lease) error {
+		r.leases.known[l.ID] = &granted{ttl: l.TTL}
+		return nil
+	}); err != nil {
 		return err
 	}
 	return r.base.rows(ctx, r.wanted.Prefix, r.filter(r.KeyOrder, row))
 }
 
-// readLeases begins a pass with the leases of the base snapshot.
-func (r *Replay) readLeases(ctx context.Context) error {
-	r.leases = newLeases()
-	return r.base.leases(ctx, func(l etcdfile.Lease) error {
-		r.leases.known[l.ID] = &granted{ttl: l.TTL}
-		return nil
-	})
-}
-
 // filter returns a function that passes the wanted rows to row, and tracks their leases.
 func (r *Replay) filter(keyOrder bool, row rowFunc) rowFunc {
 	var last []byte
+	row = r.current.filter(keyOrder, row)
 	return func(rev etcdfile.Revision, kv *etcdfile.KeyValue) error {
 		if len(kv.Key) == 0 || !r.wanted.has(rev, kv) {
 			return nil
@@ -90,7 +93,7 @@ func (r *Replay) ReadLog(ctx context.Context, row func(etcdfile.Revision, *etcdf
 	tell := listener{row: r.filter(false, row), frame: func(l Log, frame *kvdpb.ArchiveFrame) error {
 		observed.frame(l, frame)
 		for _, h := range frame.GetBlock().GetHashes() {
-			if len(w.Prefix) == 0 && h.Revision >= max(r.Compacted, done.SourceHash.GetRevision(), 1) && h.Revision <= w.Revision {
+			if len(w.Prefix) == 0 && h.Revision >= max(r.base.contents.CompactRevision, done.SourceHash.GetRevision(), 1) && h.Revision <= w.Revision {
 				done.SourceHash = &kvdpb.ArchiveHash{Revision: h.Revision, Sum: h.Sum}
 			}
 		}
@@ -98,6 +101,10 @@ func (r *Replay) ReadLog(ctx context.Context, row func(etcdfile.Revision, *etcdf
 	}}
 	if err := follow(ctx, w.From, w.Catalog.Line, p.logs, p.base.Revision, w.Revision, tell); err != nil {
 		return nil, err
+	}
+	if c := r.current; c != nil {
+		done.DiscardedSum = c.sum
+		done.CompressedBytes = int64(float64(done.CompressedBytes) * float64(c.selected) / float64(max(c.read, 1)))
 	}
 	if err := w.From.lostState(observed.check()); err != nil {
 		return nil, err

@@ -21,6 +21,9 @@ type Restoring struct {
 	Wanted
 	// Output is the file to write. An existing file is replaced.
 	Output string
+	// DiscardHistory writes only the versions that are current at the revision, and marks all
+	// earlier revisions as compacted.
+	DiscardHistory bool
 }
 
 // Restored describes the snapshot file that Restore wrote.
@@ -47,7 +50,7 @@ func Restore(ctx context.Context, r Restoring) (_ Restored, err error) {
 	var done Restored
 	skipped, err := r.read(ctx, dir, func(p plan, base *baseReader) (err error) {
 		space := scratch.Dir(filepath.Dir(r.Output))
-		if len(r.Prefix) == 0 && p.base.Revision <= r.Revision {
+		if len(r.Prefix) == 0 && p.base.Revision <= r.Revision && !r.DiscardHistory {
 			if err := space.Allow(base.size()); err != nil {
 				return err
 			}
@@ -99,11 +102,14 @@ type restoredFile struct {
 }
 
 func (f *restoredFile) fill(ctx context.Context, p plan, reader *baseReader) (err error) {
-	contents, replay := reader.contents, f.newReplay(p, reader)
-	if err := replay.readLeases(ctx); err != nil {
-		return err
+	contents, replay := *reader.contents, f.newReplay(p, reader)
+	if f.DiscardHistory {
+		if replay, err = replay.WithoutHistory(ctx); err != nil {
+			return err
+		}
+		contents.CompactRevision = replay.Compacted
 	}
-	if err := reader.byRevision(ctx, f.Prefix, replay.filter(false, f.add)); err != nil {
+	if err := reader.byRevision(ctx, replay.ReadBase, f.add); err != nil {
 		return err
 	}
 	state, err := replay.ReadLog(ctx, f.add)
@@ -125,7 +131,7 @@ func (f *restoredFile) fill(ctx context.Context, p plan, reader *baseReader) (er
 	f.done.Revision, f.done.Compacted = f.Revision, max(contents.CompactRevision, 1)
 	contents.ConsistentIndex, contents.Term, contents.Alarms = uint64(f.Revision), 1, nil
 	contents.ClusterVersion = version.Cluster() // etcd does not start without a cluster version
-	return f.w.Finish(contents)
+	return f.w.Finish(&contents)
 }
 
 func (f *restoredFile) add(rev etcdfile.Revision, kv *etcdfile.KeyValue) error {

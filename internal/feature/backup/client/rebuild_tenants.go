@@ -252,7 +252,8 @@ func (r *Rebuild) readTenant(ctx context.Context, p *tenantPlan) (config *kvdpb.
 }
 
 // withSnapshot writes the tenant's state at the restore point to a temporary snapshot file, and
-// passes that file to the callback use.
+// passes that file to the callback use. The file has no history, which the restore's revision bump
+// would discard anyway.
 func (r *Rebuild) withSnapshot(ctx context.Context, p *tenantPlan, use func(file string, done archive.Restored) error) error {
 	dir, err := os.MkdirTemp(r.TempDir, "kvctl-")
 	if err != nil {
@@ -260,7 +261,7 @@ func (r *Rebuild) withSnapshot(ctx context.Context, p *tenantPlan, use func(file
 	}
 	defer os.RemoveAll(dir)
 	file := filepath.Join(dir, "tenant.db")
-	done, err := archive.Restore(ctx, archive.Restoring{Wanted: p.wanted, Output: file})
+	done, err := archive.Restore(ctx, archive.Restoring{Wanted: p.wanted, Output: file, DiscardHistory: true})
 	if err != nil {
 		return err
 	}

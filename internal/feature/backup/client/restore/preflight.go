@@ -59,19 +59,36 @@ func (j *job) checkSize(ctx context.Context, compressed int64, largest int) erro
 	if j.SkipSpaceCheck || j.before.Standby != nil {
 		return nil
 	}
-	var now *kvdpb.StatusResponse
-	if err := j.retry(ctx, func() (err error) { now, err = j.status(ctx); return err }); err != nil {
+	space, err := j.space(ctx)
+	if err != nil || !space.known || compressed <= space.free {
 		return err
 	}
-	free, known, advice := now.Capacity.GetFreeBytes(), now.Capacity != nil, "add members, disk space or quota, or lower the setting replicas"
+	advice := "add members, disk space or quota, or lower the setting replicas"
+	if space.quota {
+		advice = "raise its quota"
+	}
+	return fmt.Errorf("the destination is too small: it has space for %s, and the compressed backup alone has %s: %s. "+
+		"To try anyway, add --skip-space-check", size(space.free), size(compressed), advice)
+}
+
+// space is how much the destination can hold.
+type space struct {
+	free  int64
+	known bool
+	// quota is set if free is a quota. Otherwise it is the members' capacity.
+	quota bool
+}
+
+func (j *job) space(ctx context.Context) (s space, err error) {
+	var now *kvdpb.StatusResponse
+	if err := j.retry(ctx, func() (err error) { now, err = j.status(ctx); return err }); err != nil {
+		return s, err
+	}
+	s = space{free: now.Capacity.GetFreeBytes(), known: now.Capacity != nil}
 	for _, m := range now.Members {
-		if quota := m.Report.GetQuotaBytes(); now.Capacity == nil && !divided(now) && quota > 0 && (!known || quota < free) {
-			free, known, advice = quota, true, "raise its quota" // a tenant reports no capacity
+		if quota := m.Report.GetQuotaBytes(); now.Capacity == nil && !divided(now) && quota > 0 && (!s.known || quota < s.free) {
+			s = space{free: quota, known: true, quota: true} // a tenant reports no capacity
 		}
 	}
-	if known && compressed > free {
-		return fmt.Errorf("the destination is too small: it has space for %s, and the compressed backup alone has %s: %s. "+
-			"To try anyway, add --skip-space-check", size(free), size(compressed), advice)
-	}
-	return nil
+	return s, nil
 }

@@ -24,6 +24,7 @@ const (
 // The phases of a restore, as they are printed.
 const (
 	checking  = "Checking the backup"
+	selecting = "Finding the current version of each key"
 	splitting = "Splitting shards"
 	spreading = "Spreading the shards over the members"
 	importing = "Importing"

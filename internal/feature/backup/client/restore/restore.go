@@ -16,7 +16,6 @@ import (
 	"github.com/kvd-io/kvd/backup"
 	"github.com/kvd-io/kvd/backup/archive"
 	"github.com/kvd-io/kvd/backup/archive/store"
-	"github.com/kvd-io/kvd/backup/etcdfile"
 	"github.com/kvd-io/kvd/internal/base/activity"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
@@ -33,6 +32,9 @@ type Config struct {
 	// Bump, unless 0, is added to the revision, and all earlier revisions are compacted. If it is
 	// 0, an unfinished restore keeps its bump.
 	Bump int64
+	// DiscardHistory restores only the state at the restored revision, as a bump does. Otherwise the
+	// history is restored if it fits.
+	DiscardHistory bool
 	// ShardBytes is the uncompressed size of a shard. 0 chooses one that suits the cluster.
 	ShardBytes     int64
 	SkipSpaceCheck bool
@@ -169,27 +171,12 @@ func (j *job) inherit(w *archive.Wanted, earlier *kvdpb.RestoreOptions) {
 	}
 }
 
-// read is the first pass over the backup.
-func (j *job) read(ctx context.Context, from *archive.Replay) (*survey, *archive.Replayed, error) {
-	j.progress.enter(checking, 0)
-	s := newSurvey(from.Compacted)
-	add := func(rev etcdfile.Revision, kv *etcdfile.KeyValue) error {
-		s.add(rev, kv)
-		j.progress.done.Store(s.bytes)
-		return nil
-	}
-	if err := from.ReadBase(ctx, add); err != nil {
-		return nil, nil, err
-	}
-	state, err := from.ReadLog(ctx, add)
-	return s, state, err
-}
-
 func (j *job) restore(ctx context.Context, w *archive.Wanted, from *archive.Replay) error {
-	s, state, err := j.read(ctx, from)
+	c, err := j.choose(ctx, from)
 	if err != nil {
 		return err
 	}
+	from, s, state := c.from, c.survey, c.state
 	users, err := backup.AuthState(&state.Auth)
 	if err != nil {
 		return fmt.Errorf("the backup's users and roles: %w", err)
@@ -205,7 +192,7 @@ func (j *job) restore(ctx context.Context, w *archive.Wanted, from *archive.Repl
 		j.options.Bump = j.before.Restored.Bump
 		return nil
 	}
-	if err := j.checkSize(ctx, min(state.CompressedBytes, s.bytes), max(s.largest, proto.Size(users))); err != nil {
+	if err := j.checkSize(ctx, c.least(), max(s.largest, proto.Size(users))); err != nil {
 		return err
 	}
 	err = j.retry(ctx, func() error {
@@ -224,7 +211,11 @@ func (j *job) restore(ctx context.Context, w *archive.Wanted, from *archive.Repl
 		return err
 	}
 	j.progress.enter(importing, s.bytes)
-	j.Say("Importing %s of keys and history into %d shard(s).", size(s.bytes), len(ranges))
+	what := "keys and history"
+	if id.Compacted == id.Revision {
+		what = "keys"
+	}
+	j.Say("Importing %s of %s into %d shard(s).", size(s.bytes), what, len(ranges))
 	if err := j.load(ctx, from, ranges, state.Leases); err != nil {
 		return err
 	}

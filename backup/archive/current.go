@@ -1,0 +1,136 @@
+package archive
+
+import (
+	"bytes"
+	"context"
+	"math"
+
+	"github.com/kvd-io/kvd/backup/etcdfile"
+	"github.com/kvd-io/kvd/mvcc"
+	"github.com/kvd-io/kvd/mvcc/keyspace"
+)
+
+// WithoutHistory returns a Replay of only the versions that are current at the restored revision,
+// as after a compaction there. It reads the log files once to find them, and keeps an entry in
+// memory for each key of the base snapshot or the result that the log files change.
+func (r *Replay) WithoutHistory(ctx context.Context) (*Replay, error) {
+	if r.Compacted >= r.wanted.Revision || r.wanted.Revision <= 1 {
+		return r, nil
+	}
+	c := &current{changes: etcdfile.NewKeyMap[change](), keyOrder: r.KeyOrder}
+	if !r.KeyOrder {
+		if err := r.ReadBase(ctx, c.record); err != nil {
+			return nil, err
+		}
+	}
+	state, err := r.ReadLog(ctx, c.record)
+	if err != nil {
+		return nil, err
+	}
+	c.hashAt = state.SourceHash.GetRevision()
+	compacted := *r
+	compacted.Compacted, compacted.current = r.wanted.Revision, c
+	return &compacted, nil
+}
+
+// current selects the rows that are current at the restored revision. A nil *current selects all.
+//
+// The source's hash is usually of an earlier revision, which the restored cluster cannot compute
+// without history. So current computes it from the rows that pass by.
+type current struct {
+	// changes describes the rows that come in revision order. Those are the rows of the log files,
+	// and also those of the base snapshot unless keyOrder is set.
+	changes  *etcdfile.KeyMap[change]
+	keyOrder bool
+	hashAt   int64
+
+	// The remaining fields describe one pass. sum is the hash of the state at hashAt, and sums has
+	// the terms that a later row can replace.
+	sum            uint32
+	sums           *etcdfile.KeyMap[uint32]
+	read, selected int64
+}
+
+// change describes the rows of one key.
+type change struct {
+	// first is the revision that replaces the key's version in the base snapshot, or notInBase.
+	// last is the revision of the key's current version, or 0 if it is deleted.
+	first, last int64
+}
+
+const notInBase = math.MaxInt64
+
+func (c *current) record(rev etcdfile.Revision, kv *etcdfile.KeyValue) error {
+	ch, known := c.changes.Get(kv.Key)
+	if !known {
+		if ch.first = rev.Main; !c.keyOrder || !rev.Tombstone && kv.Version == 1 {
+			ch.first = notInBase
+		}
+	}
+	switch ch.last = rev.Main; {
+	case rev.Tombstone && ch.first == notInBase:
+		c.changes.Delete(kv.Key) // short-lived keys take no memory
+		return nil
+	case rev.Tombstone:
+		ch.last = 0
+	}
+	c.changes.Set(kv.Key, ch)
+	return nil
+}
+
+// restart begins a pass.
+func (c *current) restart() {
+	if c != nil {
+		c.sum, c.sums, c.read, c.selected = 0, etcdfile.NewKeyMap[uint32](), 0, 0
+	}
+}
+
+// filter returns a function that passes the current rows to row. With keyOrder, each key's newest
+// version must come first.
+func (c *current) filter(keyOrder bool, row rowFunc) rowFunc {
+	if c == nil {
+		return row
+	}
+	var key []byte
+	hashed := false
+	return func(rev etcdfile.Revision, kv *etcdfile.KeyValue) error {
+		ch, changed := c.changes.Get(kv.Key)
+		newest := ch.last == rev.Main
+		if keyOrder {
+			first := !bytes.Equal(key, kv.Key)
+			if newest = first && !changed; first {
+				key, hashed = append(key[:0], kv.Key...), false
+			}
+			if !hashed && rev.Main <= c.hashAt && (!changed || ch.first > c.hashAt) {
+				c.sum, hashed = c.sum+stateSum(rev, kv), true
+			}
+		} else if rev.Main <= c.hashAt {
+			c.replaceSum(kv.Key, stateSum(rev, kv))
+		}
+		size := int64(len(kv.Key) + len(kv.Value))
+		if c.read += size; !newest || rev.Tombstone {
+			return nil
+		}
+		c.selected += size
+		return row(rev, kv)
+	}
+}
+
+func (c *current) replaceSum(key []byte, sum uint32) {
+	old, _ := c.sums.Get(key)
+	if c.sum += sum - old; sum == 0 {
+		c.sums.Delete(key)
+	} else {
+		c.sums.Set(key, sum)
+	}
+}
+
+// stateSum returns a row's term in the hash of a state.
+func stateSum(rev etcdfile.Revision, kv *etcdfile.KeyValue) uint32 {
+	if rev.Tombstone {
+		return 0
+	}
+	return mvcc.StateSum(&mvcc.Version{
+		Key: keyspace.User(kv.Key), Value: kv.Value, Revision: rev.Main, Create: kv.Create, Version: kv.Version, Lease: kv.Lease,
+	})
+}

@@ -1,0 +1,118 @@
+package restore
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+
+	"github.com/kvd-io/kvd/backup/archive"
+	"github.com/kvd-io/kvd/backup/etcdfile"
+)
+
+// A backup holds every change since its daily base snapshot, although the source compacts its
+// history. That can be many times the source's size, so a restore may have to leave it out.
+
+const (
+	// History is restored only if everything takes at most maxFillPercent of the destination, or if
+	// leaving it out would save less than minSavingPercent.
+	maxFillPercent   = 75
+	minSavingPercent = 10
+	// storedPerCompressed is the assumed size on a member's disk of one byte in a backup. Members
+	// use a weaker compression and smaller blocks.
+	storedPerCompressed = 4
+)
+
+// contents is what a restore imports.
+type contents struct {
+	from   *archive.Replay
+	survey *survey
+	state  *archive.Replayed
+	// plainBase is the size of the rows in a base snapshot that is not compressed.
+	plainBase int64
+}
+
+// read is the first pass over the backup.
+func (j *job) read(ctx context.Context, from *archive.Replay) (c contents, err error) {
+	j.progress.enter(checking, 0)
+	c = contents{from: from, survey: newSurvey(from.Compacted)}
+	add := func(rev etcdfile.Revision, kv *etcdfile.KeyValue) error {
+		c.survey.add(rev, kv)
+		j.progress.done.Store(c.survey.bytes)
+		return nil
+	}
+	if err := from.ReadBase(ctx, add); err != nil {
+		return c, err
+	}
+	if !from.KeyOrder {
+		c.plainBase = c.survey.bytes
+	}
+	c.state, err = from.ReadLog(ctx, add)
+	return c, err
+}
+
+// readCurrent is like read, but leaves out the history.
+func (j *job) readCurrent(ctx context.Context, from *archive.Replay) (contents, error) {
+	j.progress.enter(selecting, 0)
+	from, err := from.WithoutHistory(ctx)
+	if err != nil {
+		return contents{}, err
+	}
+	c, err := j.read(ctx, from)
+	if err != nil {
+		return c, err
+	}
+	if h := c.state.SourceHash; h != nil && h.Revision < from.Compacted {
+		if c.state.DiscardedSum != h.Sum {
+			return c, fmt.Errorf("the source recorded the hash %d at revision %d, but the backup's keys have %d: run `backup verify`",
+				h.Sum, h.Revision, c.state.DiscardedSum)
+		}
+		j.Say("Verified: the backup matches the hash that the source recorded at revision %d.", h.Revision)
+		c.state.SourceHash = nil // the cluster will not have that revision
+	}
+	return c, nil
+}
+
+// choose reads the backup, and decides whether its history is imported.
+func (j *job) choose(ctx context.Context, from *archive.Replay) (contents, error) {
+	// The destination accepts only the data of an earlier run, so that run's choice stands.
+	earlier := cmp.Or(j.before.Standby.GetRestore(), j.before.Restored.GetRestore())
+	if earlier.GetCompacted() > from.Compacted || earlier == nil && (j.DiscardHistory || j.options.Bump > 0) {
+		return j.readCurrent(ctx, from)
+	}
+	if earlier != nil && j.DiscardHistory && j.before.Standby != nil {
+		j.Say("Warning: the interrupted run has begun to import the history, so --discard-history has no effect. " +
+			"To restore without history, start over with empty members.")
+	}
+	all, err := j.read(ctx, from)
+	if err != nil || earlier != nil || j.SkipSpaceCheck {
+		return all, err
+	}
+	space, err := j.space(ctx)
+	if err != nil || !space.known || all.estimate(space) <= space.free/100*maxFillPercent {
+		return all, err
+	}
+	current, err := j.readCurrent(ctx, from)
+	if err != nil {
+		return current, err
+	}
+	if current.survey.bytes > all.survey.bytes/100*(100-minSavingPercent) && all.least() <= space.free {
+		return all, nil
+	}
+	if current.least() <= space.free { // otherwise the restore is refused
+		j.Say("Warning: restoring only the state at revision %d, without earlier revisions. With them, the backup needs about %s, "+
+			"and the destination has space for %s. To try with them anyway, start over with --skip-space-check.",
+			current.from.Compacted, size(all.estimate(space)), size(space.free))
+	}
+	return current, nil
+}
+
+// least is a lower bound of the space that the contents need.
+func (c contents) least() int64 { return min(c.state.CompressedBytes, c.survey.bytes) }
+
+// estimate returns the space that the contents probably need.
+func (c contents) estimate(in space) int64 {
+	if in.quota || c.state.CompressedBytes == 0 {
+		return c.survey.bytes
+	}
+	return min(c.survey.bytes, c.plainBase+storedPerCompressed*c.state.CompressedBytes)
+}
