@@ -67,6 +67,8 @@ type backupStatus struct {
 	Members  []backupMember `json:"members"`
 	// Tenants is set if the backup includes all tenants.
 	Tenants bool `json:"tenants,omitempty"`
+	// OmittedTenants lists the cluster's tenants if the backup does not include them.
+	OmittedTenants []string `json:"omittedTenants,omitempty"`
 	// Paused is set while the cluster is the standby of a migration.
 	Paused bool `json:"paused,omitempty"`
 	// cluster identifies the queried cluster (the host cluster or a tenant) in the commands that
@@ -141,7 +143,14 @@ func askBackup(cmd *cobra.Command, global *command.GlobalFlags) (*backupStatus, 
 				b.add(output.MemberName(m.Name, m.MemberId), r)
 			}
 		}
-		if !b.own || !b.Tenants {
+		if !b.own {
+			return nil
+		}
+		if !b.Tenants {
+			if b.OmittedTenants, err = backupclient.TenantNames(cmd.Context(), client.ActiveConnection()); err != nil {
+				output.Note(cmd.ErrOrStderr(), "the backup includes no tenants, and kvctl cannot check whether the cluster has any: "+
+					output.OneLine(err.Error()))
+			}
 			return nil
 		}
 		b.TenantProblems = map[string]string{}
@@ -213,6 +222,10 @@ func (b *backupStatus) show(out io.Writer) error {
 	fmt.Fprintf(w, "Target\t%s\nKept\t%d days\n", output.OneLine(b.Target), b.KeepDays)
 	if b.Tenants {
 		fmt.Fprintln(w, "Tenants\tincluded; kvctl backup list shows what can be restored")
+	}
+	if len(b.OmittedTenants) > 0 {
+		fmt.Fprintf(w, "Tenants\tthe backup does NOT include %s. %s\n",
+			output.OneLine(backupclient.DescribeTenants(b.OmittedTenants)), backupclient.IncludeTenants)
 	}
 	if b.Included {
 		fmt.Fprintln(w, "Part of\tthe host cluster's backup")

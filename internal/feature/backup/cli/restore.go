@@ -33,6 +33,9 @@ With --into-cluster, it loads the backup into the running, empty cluster or tena
 larger than any member, and than this machine. The cluster rejects clients until the data is complete and verified. After an
 interruption, run the command again to resume.
 
+The result includes the history since the backup's base snapshot, which can be much larger than the source cluster was.
+--discard-history leaves it out. --into-cluster also leaves it out with --mark-compacted, or if it does not fit.
+
 kvctl reads the backup directly. For S3 it needs credentials that can read the bucket.
 With --tenant and the URL of the host cluster's backup, it restores the tenant that had the name at that time.
 
@@ -73,6 +76,7 @@ func newBackupRestoreCommand(global *command.GlobalFlags) *cobra.Command {
 	set.BoolVar(&f.intoCluster, "into-cluster", false, "restore into the running, empty cluster or tenant that kvctl connects to")
 	set.Int64Var(&f.cluster.Bump, "bump-revision", 0, "with --into-cluster, raise the revision by this much, as Kubernetes needs")
 	set.BoolVar(&f.markCompacted, "mark-compacted", false, "compact at the raised revision; required with --bump-revision")
+	set.BoolVar(&f.cluster.DiscardHistory, "discard-history", false, "restore only the keys as they were at that point, without earlier revisions")
 	set.Int64Var(&f.cluster.ShardBytes, "shard-bytes", 0, "with --into-cluster, the initial size of a shard before compression (default: automatic)")
 	set.BoolVar(&f.cluster.SkipSpaceCheck, "skip-space-check", false, "with --into-cluster, begin even if the destination seems too small")
 	f.from.Add(set)
@@ -129,9 +133,10 @@ func (f *restoreFlags) toFile(cmd *cobra.Command) error {
 		return err
 	}
 	activity.From(ctx).SetOutcome("The restore has stopped. Run the command again to start over.")
-	done, err := archive.Restore(ctx, archive.Restoring{Wanted: wanted, Output: f.output})
+	done, err := archive.Restore(ctx, archive.Restoring{Wanted: wanted, Output: f.output, DiscardHistory: f.cluster.DiscardHistory})
 	if scratch.IsFull(err) {
-		return fmt.Errorf("%w. Write the file to a larger disk, or use --into-cluster instead of -o to restore into an empty cluster", err)
+		return fmt.Errorf("%w. Write the file to a larger disk, leave out earlier revisions with --discard-history, "+
+			"or use --into-cluster instead of -o to restore into an empty cluster", err)
 	}
 	if err != nil {
 		return err
@@ -147,6 +152,7 @@ func (f *restoreFlags) toFile(cmd *cobra.Command) error {
 		if b.HasTenants(ctx) {
 			fmt.Fprintln(cmd.ErrOrStderr(), "The file holds the host cluster's own data. For a tenant's data, add --tenant NAME.")
 		}
+		b.WarnOmitsTenants(ctx, f.point.Time, output.LinePrinter(cmd.ErrOrStderr()))
 		fmt.Fprintln(cmd.ErrOrStderr(), "A cluster created from this file has no settings, tenants or backup until you run: kvctl backup rebuild")
 	}
 	_, err = fmt.Fprintf(cmd.OutOrStdout(), "Wrote the state at revision %d to %s (%s)\n",

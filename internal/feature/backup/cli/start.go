@@ -34,7 +34,7 @@ func newBackupStartCommand(global *command.GlobalFlags) *cobra.Command {
 
 One member writes the backup, and another takes over if it fails, so every member must be able to reach the target.
 A directory must already exist and be mounted on all members. The members check a new target first. If none can write
-to it, nothing changes.
+to it, nothing changes. Tenants are included only with --tenants.
 
 With --encrypt-to, members write files that they cannot read. Restore, verify and undo then need the private key, so keep
 it outside the cluster. "age-keygen -o key.txt" creates a private key and prints its public key.`,
@@ -63,7 +63,11 @@ it outside the cluster. "age-keygen -o key.txt" creates a private key and prints
 				req.Tenants = &tenants
 			}
 			return withCluster(cmd, global, func(f tenantclient.Fleet) error {
-				return backupclient.Start(cmd.Context(), f, cli.SelectedCluster(cmd), req, output.LinePrinter(cmd.OutOrStdout()))
+				err := backupclient.Start(cmd.Context(), f, cli.SelectedCluster(cmd), req, output.LinePrinter(cmd.OutOrStdout()))
+				if err == nil {
+					backupclient.WarnBackupOmitsTenants(cmd.Context(), f, output.LinePrinter(cmd.ErrOrStderr()))
+				}
+				return err
 			})
 		},
 	}
@@ -95,6 +99,7 @@ func snapshotBackup(cmd *cobra.Command, global *command.GlobalFlags) error {
 		resp, err := kvdpb.NewBackupAdminClient(f.Host).Snapshot(cmd.Context(), &kvdpb.BackupSnapshotRequest{})
 		if err == nil {
 			_, err = fmt.Fprintf(cmd.OutOrStdout(), "Stored a base snapshot of revision %d.\n", resp.Revision)
+			backupclient.WarnBackupOmitsTenants(cmd.Context(), f, output.LinePrinter(cmd.ErrOrStderr()))
 		}
 		return err
 	})

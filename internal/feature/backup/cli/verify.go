@@ -21,7 +21,8 @@ func newBackupVerifyCommand(global *command.GlobalFlags) *cobra.Command {
 		Use:   "verify [url]",
 		Short: "Reads the whole backup and checks that every point in time can be restored",
 		Long: `Reads the whole backup and replays it. It fails if a file is corrupt or missing, if a change does not follow from the
-previous one, or if the replayed state differs from a daily snapshot. It includes all present and former tenants.
+previous one, or if the replayed state differs from a daily snapshot. It includes all present and former tenants
+in the backup, and warns about tenants that the backup omits.
 It also fails if a copy of the cluster has written to the backup; see "backup prefer".
 
 Without a URL, it checks the cluster's own backup, and also compares the end of the backup with the live cluster.`,

@@ -65,7 +65,11 @@ func (v Verifier) Live(ctx context.Context, f tenantclient.Fleet, open func(url 
 	if line := now.host.GetLine(); b.chosen && line != "" && b.Lines[0].Line.String() != line {
 		now = &live{}
 	}
-	return v.all(ctx, b, now)
+	err = v.all(ctx, b, now)
+	if now.fleet.Host != nil && !s.Tenants {
+		WarnBackupOmitsTenants(ctx, f, v.Say)
+	}
+	return err
 }
 
 func (v Verifier) all(ctx context.Context, b *Backup, now *live) error {
@@ -111,6 +115,9 @@ func (v Verifier) all(ctx context.Context, b *Backup, now *live) error {
 				failures = append(failures, fmt.Errorf("tenant %s in %s: %w", t.Name, t.Where, err))
 			}
 		}
+	}
+	if now.fleet.Host == nil { // a running cluster has a more recent list
+		warnUnrecorded(v.Say, config)
 	}
 	return cmp.Or(ctx.Err(), errors.Join(failures...))
 }
