@@ -25,6 +25,8 @@ type local struct {
 	view     atomic.Pointer[clusterstate.View]
 	notifier viewNotifier
 	stats    sequencer.Counters
+	// announced is the latest claim that a sequencer has announced, or nil.
+	announced atomic.Pointer[announcedClaim]
 }
 
 // Changed returns a channel that is closed at the next change of members, descriptors, settings or
@@ -46,6 +48,9 @@ func (l *local) ClusterID() uint64 { return l.View().ClusterID }
 
 func (l *local) sequencer() (member, epoch uint64) {
 	own := &l.View().Ownership
+	if claim := l.announced.Load(); claim != nil && claim.epoch > own.Epoch {
+		return claim.member, claim.epoch
+	}
 	if own.Released {
 		return 0, own.Epoch
 	}

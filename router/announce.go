@@ -24,10 +24,12 @@ const (
 	writeGrace = time.Second
 	// maxAnnounced limits the claims in one message.
 	maxAnnounced = 4096
+	// placementGroup is the ID of the group whose owner is the sequencer.
+	placementGroup = 1
 )
 
-// Claimed announces that this member has claimed a shard. failed is the previous owner if it lost
-// the shard in a failover, and otherwise 0. Claimed does not block.
+// Claimed announces that this member has claimed a shard or the placement group. failed is the
+// previous owner if it lost its role in a failover, and otherwise 0. Claimed does not block.
 func (r *Router) Claimed(shard, epoch, failed uint64) {
 	claim := &kvdpb.AnnouncedClaim{Shard: shard, Epoch: epoch, Failed: failed}
 	r.announcer.queue(r.cfg.Member, claim)
@@ -152,6 +154,12 @@ func (a *announcer) learn(req *kvdpb.AnnounceRequest) {
 	sc.routes.learnClaims(req.Owner, req.Claims)
 	lost := map[uint64]map[uint64]bool{}
 	for _, c := range req.Claims {
+		if c.Shard == placementGroup {
+			if sc.cfg.SequencerClaimed(req.Owner, c.Epoch) {
+				sc.abandon(c.Failed, map[uint64]bool{link.NoShard: true})
+			}
+			continue
+		}
 		sc.cfg.Superseded(c.Shard, c.Epoch)
 		sc.waits.served(queue{shard: c.Shard})
 		if own, _, _ := sc.owner(c.Shard); c.Failed == 0 || own.member == c.Failed {

@@ -176,6 +176,9 @@ type Config struct {
 	// Superseded is called when a member has announced that it owns a shard in the given epoch. The
 	// local replica must then stop serving in any earlier epoch. It may be nil.
 	Superseded func(shard, epoch uint64)
+	// SequencerClaimed is called when a member has announced that it is the sequencer in the given
+	// epoch. It reports whether that replaces the known sequencer. It may be nil.
+	SequencerClaimed func(member, epoch uint64) (replaced bool)
 }
 
 func (c *Config) fill() error {
@@ -184,6 +187,9 @@ func (c *Config) fill() error {
 	}
 	if c.OwnerLearned == nil {
 		c.OwnerLearned = func(uint64) {}
+	}
+	if c.SequencerClaimed == nil {
+		c.SequencerClaimed = func(uint64, uint64) bool { return false }
 	}
 	if c.Superseded == nil {
 		c.Superseded = func(uint64, uint64) {}

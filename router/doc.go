@@ -40,6 +40,8 @@
 //  3. A planned handover ends no call, because the previous owner responds to all of them.
 //  4. The previous owner stops serving without waiting for its log (Config.Superseded).
 //  5. A member that connects is told the owners of the shards of which it has no replica.
+//  6. The sequencer's member announces its claim after a failover too, because a member whose disk
+//     hangs cannot apply that claim. Its transactions would block the shards of healthy owners.
 //
 // A lost announcement costs time and never correctness. Members of older releases send none.
 //

@@ -106,6 +106,9 @@ func (c *Cluster) Start() {
 		if own := v.Ownership; own.Member != sequencer {
 			if own.MustWait {
 				c.Router.SequencerFailed(sequencer)
+				if own.Member == c.Identity.Member && sequencer != 0 {
+					c.Router.Claimed(placement.Shard, own.Epoch, sequencer)
+				}
 			}
 			sequencer = own.Member
 		}

@@ -33,7 +33,7 @@ func (c *Cluster) openShards() (err error) {
 	c.openFitness()
 	c.Router, err = router.New(router.Config{
 		Member: self, Replicas: routerReplicas{&c.replicas, c}, Placement: c.Placement,
-		Sequencer: c.Placement, SequencerMember: c.Placement.SequencerMember,
+		Sequencer: c.Placement, SequencerMember: c.Placement.SequencerMember, SequencerClaimed: c.Placement.SequencerClaimed,
 		Mesh: c.Mesh, Ask: c.Ask, Connected: c.connected, Near: state.zoneReplicas, Fenced: c.Fenced,
 		Members: func() []*kvdpb.Member { return state.View().Members }, CPUShare: pressure.RecentCPUShare,
 		AuthOff: c.Auth.Off, NoRoom: capacity.localRefusal, Standby: state.standby, Level: c.Level,
