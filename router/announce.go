@@ -40,12 +40,6 @@ func (r *Router) Claimed(shard, epoch, failed uint64) {
 	}
 }
 
-// SequencerFailed ends the transactions that wait for a member that has lost the sequencer in a
-// failover.
-func (r *Router) SequencerFailed(member uint64) {
-	r.shardClient.abandon(member, map[uint64]bool{link.NoShard: true})
-}
-
 // Owner returns the last known owner of a shard, if that is another member and it is connected.
 // Otherwise it returns 0.
 func (r *Router) Owner(shard uint64) (member uint64) {
@@ -54,13 +48,6 @@ func (r *Router) Owner(shard uint64) (member uint64) {
 		return 0
 	}
 	return own.member
-}
-
-// abandon ends the calls that depend on a member's ownership of the given shards.
-func (sc *shardClient) abandon(member uint64, shards map[uint64]bool) {
-	if l := sc.links.All()[member]; l != nil {
-		l.Abandon(shards, timeutil.ScaleTimeout(writeGrace, sc.cfg.Election))
-	}
 }
 
 // announcer sends this member's claims to the members, and receives theirs. It implements
@@ -155,24 +142,23 @@ func (a *announcer) learn(req *kvdpb.AnnounceRequest) {
 	lost := map[uint64]map[uint64]bool{}
 	for _, c := range req.Claims {
 		if c.Shard == placementGroup {
-			if sc.cfg.SequencerClaimed(req.Owner, c.Epoch) {
-				sc.abandon(c.Failed, map[uint64]bool{link.NoShard: true})
+			sc.cfg.SequencerClaimed(req.Owner, c.Epoch)
+		} else {
+			sc.cfg.Superseded(c.Shard, c.Epoch)
+			sc.waits.served(queue{shard: c.Shard})
+		}
+		if own, _, _ := sc.owner(c.Shard); c.Failed != 0 && own.member != c.Failed {
+			if lost[c.Failed] == nil {
+				lost[c.Failed] = map[uint64]bool{}
 			}
-			continue
+			lost[c.Failed][c.Shard] = true
 		}
-		sc.cfg.Superseded(c.Shard, c.Epoch)
-		sc.waits.served(queue{shard: c.Shard})
-		if own, _, _ := sc.owner(c.Shard); c.Failed == 0 || own.member == c.Failed {
-			continue
-		}
-		if lost[c.Failed] == nil {
-			// Any owner coordinates transactions within its own shards.
-			coordinates := sc.cfg.SequencerMember != nil && sc.cfg.SequencerMember() == c.Failed
-			lost[c.Failed] = map[uint64]bool{link.NoShard: !coordinates}
-		}
-		lost[c.Failed][c.Shard] = true
 	}
 	for member, shards := range lost {
-		sc.abandon(member, shards)
+		// Transactions wait for the sequencer's member, or for the owner of all their shards.
+		shards[link.NoShard] = sc.cfg.SequencerMember == nil || sc.cfg.SequencerMember() != member
+		if l := sc.links.All()[member]; l != nil {
+			l.Abandon(shards, timeutil.ScaleTimeout(writeGrace, sc.cfg.Election))
+		}
 	}
 }

@@ -2,6 +2,7 @@ package router
 
 import (
 	"context"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -14,6 +15,7 @@ import (
 	"github.com/kvd-io/kvd/multiraft/peer"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/router/internal/link"
 	"github.com/kvd-io/kvd/shard"
 )
 
@@ -190,5 +192,24 @@ func TestLateAnnouncementIsIgnored(t *testing.T) {
 		close(hold)
 		require.NoError(t, <-done)
 		require.EqualValues(t, 3, h.gateway.router.Owner(100))
+	})
+}
+
+func TestSequencerFailoverEndsTransactionsThatWaitForIt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := newHungOwner(t)
+		var sequencer atomic.Uint64
+		sequencer.Store(1)
+		r := h.gateway.router
+		r.cfg.SequencerMember, r.cfg.SequencerClaimed = sequencer.Load, func(member, _ uint64) { sequencer.Store(member) }
+		done := start(func() error {
+			_, err := r.txns.sendToCoordinator(t.Context(), r.shardClient.takeFlight(), &op{kind: link.OpCrossTxn, write: true, txn: &pb.TxnRequest{}}, 1)
+			return err
+		})
+		h.takeOver(100, 1)
+		<-time.After(2 * writeGrace)
+		require.Empty(t, done, "the coordinator has only lost a shard")
+		h.member(3).router.Claimed(placementGroup, 2, 1)
+		require.ErrorIs(t, <-done, link.ErrOwnerFailed)
 	})
 }

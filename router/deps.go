@@ -177,8 +177,8 @@ type Config struct {
 	// local replica must then stop serving in any earlier epoch. It may be nil.
 	Superseded func(shard, epoch uint64)
 	// SequencerClaimed is called when a member has announced that it is the sequencer in the given
-	// epoch. It reports whether that replaces the known sequencer. It may be nil.
-	SequencerClaimed func(member, epoch uint64) (replaced bool)
+	// epoch. It may be nil.
+	SequencerClaimed func(member, epoch uint64)
 }
 
 func (c *Config) fill() error {
@@ -189,7 +189,7 @@ func (c *Config) fill() error {
 		c.OwnerLearned = func(uint64) {}
 	}
 	if c.SequencerClaimed == nil {
-		c.SequencerClaimed = func(uint64, uint64) bool { return false }
+		c.SequencerClaimed = func(uint64, uint64) {}
 	}
 	if c.Superseded == nil {
 		c.Superseded = func(uint64, uint64) {}

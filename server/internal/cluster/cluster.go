@@ -104,11 +104,8 @@ func (c *Cluster) Start() {
 		c.Hub.MapChanged()
 		c.Auth.Changed()
 		if own := v.Ownership; own.Member != sequencer {
-			if own.MustWait {
-				c.Router.SequencerFailed(sequencer)
-				if own.Member == c.Identity.Member && sequencer != 0 {
-					c.Router.Claimed(placement.Shard, own.Epoch, sequencer)
-				}
+			if own.MustWait && sequencer != 0 && own.Member == c.Identity.Member && own.Incarnation == c.Identity.Incarnation {
+				c.Router.Claimed(placement.Shard, own.Epoch, sequencer)
 			}
 			sequencer = own.Member
 		}
