@@ -48,7 +48,9 @@ type cluster struct {
 		stamps map[uint64]version.Level
 	}
 	// raiseTo is the Config.RaiseTo of members that start from now on.
-	raiseTo     version.Level
+	raiseTo version.Level
+	// connections gives the members that start from now on a Config.Alive.
+	connections bool
 	disks       map[uint64]*memStorage
 	incarnation uint64
 	wires       sync.WaitGroup
@@ -86,8 +88,13 @@ func (c *cluster) boot(id uint64) *Node {
 	}
 	all := zapcore.NewCore(zapcore.NewJSONEncoder(zapcore.EncoderConfig{}), zapcore.AddSync(io.Discard), zap.InfoLevel)
 	log := zap.New(zapcore.NewTee(zaptest.NewLogger(c.t, zaptest.Level(level)).Core(), zapcore.RegisterHooks(all, count)))
+	var alive func(uint64) bool
+	if c.connections {
+		alive = func(member uint64) bool { return c.node(member) != nil }
+	}
 	return c.log.attach(c.t, id, func(r Raft) *Node {
 		n, err := NewNode(Config{
+			Alive:  alive,
 			Member: id, Replica: id, Incarnation: c.incarnation,
 			Raft: r, Open: c.disks[id].open, Init: testInit(c.t, len(c.disks)),
 			Send:     func(to uint64, frame []byte) error { return c.send(id, to, frame) },

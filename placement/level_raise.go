@@ -2,7 +2,9 @@ package placement
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -29,19 +31,32 @@ import (
 //
 // A member that joins later learns the level before it writes anything, and is rejected if it does
 // not support that level. So no member is ever below the cluster's level.
+//
+// An initial member that has never joined the cluster is treated like a member that joins later:
+// it has served no client, and it learns and records the level when it starts. It holds the level
+// back only for lateMemberTimeout, so that a cluster can be bootstrapped with a mix of releases.
 
 // raiseEvery is how often the sequencer's member checks whether the cluster compatibility level can
 // rise. After a start, the interval begins at raiseFirst and grows to raiseEvery. The early checks
 // are frequent because a new cluster serves clients only after its level has risen.
 const raiseFirst, raiseEvery = 10 * time.Millisecond, time.Second
 
+// lateMemberTimeout is how long a new sequencer waits for initial members that have never joined.
+const lateMemberTimeout = 2 * time.Second
+
 const raiseOff = "the setting raise-level is off"
+
+// errNeverJoined is the MemberLevel.Err of an initial member that has never joined the cluster.
+var errNeverJoined = errors.New("the member has never joined the cluster")
 
 // raiser raises the cluster compatibility level once all members support a higher level. It also
 // responds to requests for the levels that this member supports.
 type raiser struct {
 	*local
 	updates *updater
+	// servingSince is when the loop in run first found this member to be the sequencer. It is zero
+	// while another member is the sequencer.
+	servingSince time.Time
 }
 
 // MemberLevel is a member's report of its kvd version and compatibility levels.
@@ -56,6 +71,8 @@ type MemberLevel struct {
 	// Err is set if the member did not respond.
 	Err error
 }
+
+func (m MemberLevel) neverJoined() bool { return errors.Is(m.Err, errNeverJoined) }
 
 // Levels describes the cluster's compatibility level and whether it can be raised.
 type Levels struct {
@@ -98,6 +115,8 @@ func nextLevel(v *clusterstate.View, limit version.Level, members []MemberLevel)
 		switch {
 		case m.Member.Name == "":
 			return v.Level(), fmt.Sprintf("member %s was never started", name)
+		case m.neverJoined():
+			continue
 		case m.Err != nil:
 			return v.Level(), fmt.Sprintf("member %s does not answer", name)
 		case m.Newest <= v.Level():
@@ -118,7 +137,10 @@ func (r *raiser) askLevels(ctx context.Context, v *clusterstate.View, stamp vers
 	var wg sync.WaitGroup
 	for i, id := range ids {
 		a := &answers[i]
-		a.Member = v.Peer(id)
+		if a.Member = v.Peer(id); r.neverJoined(v, a.Member) {
+			a.Err = errNeverJoined
+			continue
+		}
 		wg.Go(func() {
 			report, err := r.askLevel(ctx, a.Member, &kvdpb.LevelRequest{Stamp: uint32(stamp)})
 			a.Version, a.Err = report.GetVersion(), err
@@ -127,6 +149,14 @@ func (r *raiser) askLevels(ctx context.Context, v *clusterstate.View, stamp vers
 	}
 	wg.Wait()
 	return answers
+}
+
+// neverJoined reports whether m is an initial member that is not connected and has never joined the
+// cluster. Such a member has its name from the bootstrap entry, but has not published its client
+// URLs. In a cluster whose members advertise no client URLs, every member counts as having joined.
+func (l *local) neverJoined(v *clusterstate.View, m *kvdpb.Member) bool {
+	published := func(m *kvdpb.Member) bool { return len(m.ClientUrls) > 0 }
+	return m.Name != "" && !published(m) && !l.alive(m.Id) && slices.ContainsFunc(v.Members, published)
 }
 
 // askLevel asks one member which compatibility levels it supports. A member that runs kvd's first
@@ -176,7 +206,9 @@ func (r *raiser) run() {
 	// order to log why the level cannot rise.
 	due := func(v *clusterstate.View) bool {
 		if !r.Serving() {
-			held = ""
+			held, r.servingSince = "", time.Time{}
+		} else if r.servingSince.IsZero() {
+			r.servingSince = time.Now()
 		}
 		return v.Level() >= r.cfg.RaiseTo || r.Serving() && (held != raiseOff || clusterstate.RaisesLevel(v.Settings))
 	}
@@ -212,8 +244,12 @@ func (r *raiser) raise(ctx context.Context) (heldBack string, err error) {
 	if l.Next <= l.Level {
 		return l.HeldBack, nil
 	}
-	for _, m := range r.askLevels(ctx, v, l.Next) {
-		if m.Err != nil {
+	if i := slices.IndexFunc(l.Members, MemberLevel.neverJoined); i >= 0 && time.Since(r.servingSince) < lateMemberTimeout {
+		return fmt.Sprintf("member %s may still be starting", l.Members[i].Member.Name), nil
+	}
+	for i, m := range r.askLevels(ctx, v, l.Next) {
+		// Skip only a member that was absent in both steps, and has not connected since.
+		if m.Err != nil && !(l.Members[i].neverJoined() && m.neverJoined() && r.neverJoined(r.View(), m.Member)) {
 			return "", fmt.Errorf("have member %s mark its data directory with level %d: %w", m.Member.Name, l.Next, m.Err)
 		}
 	}

@@ -3,6 +3,7 @@ package placement
 import (
 	"context"
 	"errors"
+	"fmt"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -23,6 +24,8 @@ func TestNextLevelReportsWhyCompatibilityLevelCannotRise(t *testing.T) {
 	}
 	silent := knows("m2", 0)
 	silent.Err = errors.New("no answer")
+	missing := knows("m3", 0)
+	missing.Err = errNeverJoined
 	for _, c := range []struct {
 		name    string
 		level   version.Level
@@ -37,6 +40,8 @@ func TestNextLevelReportsWhyCompatibilityLevelCannotRise(t *testing.T) {
 		{"nothing is above", 1, 1, &off, []MemberLevel{knows("m1", 0)}, 1, ""},
 		{"an older member", 0, 1, nil, []MemberLevel{knows("m1", 1), knows("m2", 0)}, 0, "member m2 runs an older kvd"},
 		{"a silent one", 1, 2, nil, []MemberLevel{silent, knows("m1", 2)}, 1, "member m2 does not answer"},
+		{"an initial member is missing", 0, 5, nil, []MemberLevel{missing, knows("m1", 4)}, 4, ""},
+		{"a missing and an older member", 0, 5, nil, []MemberLevel{missing, knows("m1", 0)}, 0, "member m1 runs an older kvd"},
 		{"one without a first start", 0, 1, nil, []MemberLevel{knows("", 0)}, 0, "member a was never started"},
 		{"the setting", 0, 1, &off, []MemberLevel{knows("m1", 1)}, 0, "the setting raise-level is off"},
 	} {
@@ -107,6 +112,46 @@ func TestCompatibilityLevelRisesOnceAllMembersSupportIt(t *testing.T) {
 		require.Empty(t, l.HeldBack)
 		require.Len(t, l.Members, 3)
 	})
+}
+
+// An initial member of an older release holds the level back if it starts a little late, or has
+// joined before. A member that never starts does not.
+func TestOnlyMemberThatNeverJoinedIsLeftOutOfLevelRise(t *testing.T) {
+	for name, tc := range map[string]struct {
+		joined, late bool
+		want         version.Level
+	}{"never starts": {want: version.Level1}, "starts late": {late: true}, "has stopped": {joined: true}} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, 3, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
+				c.log.lead(1)
+				for id := range c.disks {
+					if id != 3 || tc.joined {
+						_, err := c.node(id).Publish(ctx, fmt.Sprint("m", id), []string{fmt.Sprint("http://m", id)}, "")
+						require.NoError(t, err)
+					}
+				}
+				c.raiseTo, c.connections = version.Level1, true
+				c.mu.Lock()
+				c.mu.old[3] = true
+				c.mu.Unlock()
+				for id := range c.disks {
+					c.kill(id)
+				}
+				c.boot(1)
+				c.boot(2)
+				c.log.lead(1)
+				c.current(ctx, 2)
+				if tc.late {
+					time.Sleep(lateMemberTimeout / 2)
+					c.boot(3)
+				}
+				c.node(2).AwaitFirstLevel(ctx)
+				require.Equal(t, tc.want, c.node(2).View().Level())
+				time.Sleep(2 * lateMemberTimeout)
+				require.Equal(t, tc.want, c.stamped(2))
+			})
+		})
+	}
 }
 
 // If a data directory records an older compatibility level, for example after a restore from a disk

@@ -15,6 +15,7 @@ import (
 	"github.com/kvd-io/kvd/multiraft/peer"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/server/config"
+	"github.com/kvd-io/kvd/server/internal/host"
 	"github.com/kvd-io/kvd/shard"
 	"github.com/kvd-io/kvd/version"
 )
@@ -31,14 +32,15 @@ func TestClusterRejectsOldMembersAfterCompatibilityLevelRises(t *testing.T) {
 		}
 	}()
 	raise := func(cfg *config.Config) { cfg.RaiseTo = version.Level1 }
-	c.startWith(t, raise, 0, 1)
+	c.startWith(t, func(cfg *config.Config) { cfg.RaiseTo = version.Level0 }, 0, 1)
 	set := func(value string) {
 		t.Helper()
 		_, err := c.members[1].cluster.Operations.ChangeSetting(t.Context(), "raise-level", value, false)
 		require.NoError(t, err)
 	}
 	set("off")
-	c.startWith(t, raise, 2)
+	c.stop(0, 1)
+	c.startWith(t, raise, 0, 1, 2)
 	levels := c.members[2].cluster.Placement.Levels(t.Context())
 	require.Equal(t, "the setting raise-level is off", levels.HeldBack)
 	for _, m := range levels.Members {
@@ -132,4 +134,25 @@ func TestNewClusterReachesCompatibilityLevelBeforeServing(t *testing.T) {
 	defer c.stop(0)
 	c.startWith(t, func(cfg *config.Config) { cfg.RaiseTo = version.Settled }, 0)
 	require.Equal(t, version.Settled, c.members[0].cluster.Level())
+}
+
+// An initial member that does not start must not keep the others from using newer features, and
+// must still be able to join later.
+func TestNewClusterReachesCompatibilityLevelWithoutMissingMember(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 5)
+	defer c.stop(0, 1, 2, 3, 4)
+	raise := func(cfg *config.Config) { cfg.RaiseTo = version.Settled }
+
+	// Member 4 gets a data directory, and stops before there is a quorum.
+	h, err := host.Open(t.Context(), c.config(t, 4), func(error) {})
+	require.NoError(t, err)
+	h.Close()
+
+	c.startWith(t, raise, 0, 1, 2)
+	require.Eventually(t, func() bool { return c.members[0].cluster.Level() == version.Settled }, time.Minute, 10*time.Millisecond)
+	c.startWith(t, raise, 3, 4)
+	for _, m := range c.members[3:] {
+		require.Equal(t, version.Settled, m.host.Dir.Level())
+	}
 }

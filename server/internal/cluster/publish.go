@@ -3,15 +3,26 @@ package cluster
 import (
 	"context"
 	"fmt"
+	"sync"
+	"time"
 
 	"go.uber.org/zap"
 
+	"github.com/kvd-io/kvd/internal/base/timeutil"
+	"github.com/kvd-io/kvd/server/internal/joining"
 	"github.com/kvd-io/kvd/version"
 )
 
 // Join returns once this member has caught up with the cluster and has published its name and
 // client URLs.
 func (c *Cluster) Join(ctx context.Context) error {
+	if c.Tenant == nil && c.Identity.Birth != nil {
+		waiting, joined := context.WithCancel(ctx)
+		var wg sync.WaitGroup
+		defer wg.Wait()
+		defer joined()
+		wg.Go(func() { c.recordMissedLevel(waiting) })
+	}
 	if _, err := c.Placement.Current(ctx); err != nil {
 		return fmt.Errorf("wait for the sequencer: %w", err)
 	}
@@ -24,6 +35,25 @@ func (c *Cluster) Join(ctx context.Context) error {
 		return fmt.Errorf("publish this member: %w", err)
 	}
 	return nil
+}
+
+// missedLevelInterval is how often an initial member that cannot join asks its peers whether they
+// have raised the compatibility level without it.
+const missedLevelInterval = time.Second
+
+// recordMissedLevel lets an initial member join a cluster whose level has risen before the member
+// first served (see joining.MissedLevel). It returns once that cannot apply, or when ctx ends.
+func (c *Cluster) recordMissedLevel(ctx context.Context) {
+	unused := func() bool {
+		stamp := c.Host.Dir.Stamp()
+		return stamp.Level < version.Level7 && len(stamp.PeerURLs) == 0 && !joining.HasServed(c.Placement.View().Peer(c.Identity.Member))
+	}
+	for unused() && timeutil.Sleep(ctx, missedLevelInterval) {
+		if level := joining.MissedLevel(ctx, c.Config, c.Identity.Birth, c.Identity.Member); level > c.LevelMark.Level() && unused() {
+			c.Log.Info("the cluster has started without this member; joining it at its level", zap.Uint32("cluster-level", uint32(level)))
+			c.LogError("mark the data directory with the cluster's level", c.LevelMark.Raise(level))
+		}
+	}
 }
 
 // publish stores this member's name, client URLs and zone in the member list. If the member is

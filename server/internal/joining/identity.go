@@ -11,6 +11,7 @@ import (
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/server/config"
+	"github.com/kvd-io/kvd/version"
 )
 
 // Identity holds the cluster and member IDs of a process or a tenant member.
@@ -219,7 +220,7 @@ func bootstrapIdentity(
 			return nil, nil, running.errBootstrapMismatch()
 		}
 	}
-	birth := births[0]
+	birth, level := births[0], version.Level0
 	for _, possible := range births {
 		expected, err := ProbePeers(ctx, cfg, possible.ID, possible.Member(cfg.Name).Id, PeersOf(possible.Members))
 		if errors.Is(err, ErrRemoved) {
@@ -230,12 +231,15 @@ func bootstrapIdentity(
 		}
 		if expected {
 			birth = possible
+			short, cancel := context.WithTimeout(ctx, probeTimeout)
+			level = MissedLevel(short, cfg, birth, birth.Member(cfg.Name).Id)
+			cancel()
 			break
 		}
 	}
 	me := birth.Member(cfg.Name)
 	return &Identity{Cluster: birth.ID, Member: me.Id, Birth: birth},
-		&datadir.Stamp{ClusterID: datadir.ID(birth.ID), MemberID: datadir.ID(me.Id), Name: cfg.Name}, nil
+		&datadir.Stamp{ClusterID: datadir.ID(birth.ID), MemberID: datadir.ID(me.Id), Name: cfg.Name, Level: level}, nil
 }
 
 // identity returns the identity, and the data directory's identity file (stamp), of a member that
