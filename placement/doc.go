@@ -22,7 +22,7 @@
 //     members.
 //   - updater (update.go, removal.go, members.go): handles the changes that members request from
 //     the owner.
-//   - groupKeeper (group.go): maintains the group's raft membership.
+//   - groupKeeper (group.go, extra_voters.go): maintains the group's raft membership.
 //   - leaving (leave.go) and leaderWatch (leader.go): track which members are shutting down, and
 //     whether the leader is reachable.
 //   - raiser, scheduler and historyKeeper: raise the compatibility level, start replica changes,

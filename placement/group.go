@@ -1,6 +1,7 @@
 package placement
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -15,10 +16,11 @@ import (
 
 // The placement group's raft membership follows the member list in the cluster state. Every member
 // has a replica, through which it receives the map of key ranges to shards. Package clusterstate
-// decides which replicas vote. A new replica starts as non-voting and is promoted only after it
-// reports that it has caught up, so no quorum counts a process that never started. A removed
-// member's placement replica is removed last, because the member needs the map until all its shard
-// replicas have moved away. Only a member that is down can lose it earlier (see nextListing).
+// decides which replicas vote, and repair adds more (see extra_voters.go). A new replica starts as
+// non-voting and is promoted only after it reports that it has caught up, so no quorum counts a
+// process that never started. A removed member's placement replica is removed last, because the
+// member needs the map until all its shard replicas have moved away. Only a member that is down can
+// lose it earlier (see nextListing).
 
 // groupAction is a kind of change to the placement group's membership.
 type groupAction string
@@ -27,6 +29,8 @@ const (
 	groupAdd     groupAction = "add"
 	groupPromote groupAction = "promote"
 	groupRemove  groupAction = "remove"
+	// groupAddExtraVoter promotes a replica that the cluster state has not chosen as a voter.
+	groupAddExtraVoter groupAction = "give an extra vote to"
 	// groupHandOver transfers the ownership of the placement group to another member, because this
 	// member is the owner and is being removed.
 	groupHandOver groupAction = "hand over"
@@ -110,6 +114,8 @@ type groupKeeper struct {
 	// dispensable records since when the cluster could do without each member that is being
 	// removed.
 	dispensable absences
+	// absent is [Node.Absences].
+	absent func() map[uint64]time.Time
 }
 
 // run reconciles the group's raft membership with the cluster state while this member is the
@@ -128,7 +134,7 @@ func (k *groupKeeper) run() {
 		}
 		again = nil
 		v := k.View()
-		if !k.Serving() || v.Map == done {
+		if !k.Serving() || v.Map == done && len(k.votersToAdd(v, k.raftVoters(), k.alive)) == 0 {
 			continue
 		}
 		acted, waiting, err := k.stepGroup(v)
@@ -161,6 +167,9 @@ func (k *groupKeeper) stepGroup(v *clusterstate.View) (acted, waiting bool, err 
 	if step == nil {
 		step, waiting = nextGroupStep(v, k.cfg.Member, g, func(m *kvdpb.Member) bool { return k.ready(ctx, m) })
 	}
+	if step == nil || step.action == groupRefuse {
+		step = cmp.Or(k.nextExtraVoter(ctx, v, g), step)
+	}
 	if step == nil {
 		return false, waiting || listLater, nil
 	}
@@ -170,6 +179,10 @@ func (k *groupKeeper) stepGroup(v *clusterstate.View) (acted, waiting bool, err 
 		err = k.cfg.Raft.AddNonVoting(ctx, m.Replica, m.Id, g.ConfigChangeID)
 	case groupPromote:
 		err = k.cfg.Raft.AddVoter(ctx, m.Replica, m.Id, g.ConfigChangeID)
+	case groupAddExtraVoter:
+		if err = k.cfg.Raft.AddVoter(ctx, m.Replica, m.Id, g.ConfigChangeID); err == nil {
+			k.cfg.Events.Record(extraVoterEvent(k.cfg.Events.Name(m.Id)))
+		}
 	case groupRemove:
 		err = k.cfg.Raft.Remove(ctx, m.Replica, g.ConfigChangeID)
 	case groupHandOver:

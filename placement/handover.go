@@ -29,8 +29,7 @@ func (n *Node) MoveSequencer(ctx context.Context, to uint64) error {
 	if !n.owns(n.View().Ownership) {
 		return rpctypes.ErrGRPCNotLeader
 	}
-	m := n.View().Member(to)
-	if m == nil || !m.Votes {
+	if !slices.ContainsFunc(n.voters(n.View()), func(m *kvdpb.Member) bool { return m.Id == to }) {
 		return rpctypes.ErrGRPCBadLeaderTransferee
 	}
 	if err := n.HandOver(ctx, to); err != nil {
@@ -123,7 +122,14 @@ func (c *claimant) release(ctx context.Context) error {
 // transferToSuccessor transfers raft leadership to a member that is not shutting down, so that the
 // remaining members do not have to wait for an election.
 func (c *claimant) transferToSuccessor(ctx context.Context) {
-	for _, m := range successors(c.Members(), func(id uint64) bool { return id != c.cfg.Member && !c.leaving.leaves(id) }) {
+	v := c.View()
+	stays := func(id uint64) bool { return id != c.cfg.Member && !c.leaving.leaves(id) }
+	running := func(id uint64) bool { return stays(id) && c.alive(id) }
+	all := successors(c.voters(v), running)
+	if len(all) == 0 {
+		all = successors(v.Members, stays)
+	}
+	for _, m := range all {
 		short, cancel := context.WithTimeout(ctx, c.cfg.Election)
 		err := c.transferLeadership(short, m)
 		cancel()

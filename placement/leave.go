@@ -83,20 +83,16 @@ func (l *leaving) alive(from, incarnation uint64) {
 
 // majorityStays reports whether a majority of the voters has not announced a shutdown.
 func (l *leaving) majorityStays() bool {
+	voters, stay := l.voters(l.View()), 0
 	l.Lock()
 	defer l.Unlock()
-	voters, stay := 0, 0
-	for _, m := range l.Members() {
-		if !m.Votes {
-			continue
-		}
-		voters++
+	for _, m := range voters {
 		_, leaves := l.others[m.Id]
 		if !leaves && (m.Id != l.cfg.Member || l.own == sequencer.Staying) {
 			stay++
 		}
 	}
-	return stay > voters/2
+	return stay > len(voters)/2
 }
 
 func (l *leaving) stage() sequencer.LeaveStage {

@@ -57,8 +57,8 @@ func NewNode(cfg Config) (*Node, error) {
 	n.claimant = &claimant{local: l, seq: n.sequencing.seq, leaving: n.leaving, checkOwnership: newWake(), checkYield: newWake(),
 		firstLease: n.sequencing.firstLease}
 	n.updates = &updater{local: l, removing: make(chan struct{}, 1)}
-	n.group = &groupKeeper{local: l, updates: n.updates, claimant: n.claimant, follow: newWake()}
-	n.scheduler = &scheduler{local: l, updates: n.updates, times: schedulerTimes{absences: absences{}}, lost: newWake()}
+	n.group = &groupKeeper{local: l, updates: n.updates, claimant: n.claimant, follow: newWake(), absent: n.Absences}
+	n.scheduler = &scheduler{local: l, updates: n.updates, checkVoters: n.group.follow, times: schedulerTimes{absences: absences{}}, lost: newWake()}
 	n.raiser = &raiser{local: l, updates: n.updates}
 	return n, nil
 }

@@ -60,6 +60,8 @@ type scheduler struct {
 	// lost is signaled when the connection to another member is lost, or held has changed.
 	lost wake
 	held atomic.Pointer[balance.Held]
+	// checkVoters wakes the groupKeeper, which makes up for voters that stay down.
+	checkVoters wake
 }
 
 // run runs the scheduler after each change of the cluster state and after each lost connection. It
@@ -110,6 +112,9 @@ func (s *scheduler) schedule(now time.Time, asked bool) (giveUps, changes []repl
 			recheck = scheduleEvery
 		}
 		return nil, nil, recheck
+	}
+	if len(gone) > 0 {
+		s.checkVoters.signal()
 	}
 	after := clusterstate.RepairAfter(v.Settings)
 	newPlan := func(fresh bool) *scheduling.Plan {
