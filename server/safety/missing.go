@@ -78,19 +78,24 @@ func (s *Safety) lacks(ctx context.Context) error {
 //   - Any member waits while one of its voters is rebuilt, or is so far behind that it receives a
 //     new copy.
 //   - The newest member also waits while a shard or tenant survives fewer failures than the member
-//     list suggests. That happens when the replica count rises, and when a dead member is removed
-//     after its successor has joined. All members may then be receiving copies. One unready member
-//     is enough to pause a tool, and the others stay available to load balancers.
+//     list suggests. That happens when the replica count rises, and when a dead member is removed.
+//     All members may then be receiving copies. One unready member is enough to pause a tool, and
+//     the others stay available to load balancers.
+//   - A tool may ignore the health of the member that it deletes next. The second newest member
+//     therefore waits too while a weakened shard would lose its quorum with the newest member.
 func (s *Safety) missing(starting bool) error {
 	v := s.cfg.Placement.View()
 	me, all := v.Member(s.cfg.Member), votingMembers(v)
 	if me == nil {
 		return nil
 	}
-	// With spare members, a repair does not depend on any particular member.
+	// With spare members, a repair does not depend on any particular member. It then delays only a
+	// tool that removes members.
 	spare := len(all) > Wanted(v)
 	own := starting || me.Learner || me.Promoting
-	newest := !me.Learner && (starting || !spare) && !slices.ContainsFunc(all, func(m *kvdpb.Member) bool { return m.Replica > me.Replica })
+	signals := !me.Learner && (starting || !spare || len(v.Departing)+len(v.RemovedMembers()) > 0)
+	newer := replication.NewerMembers(all, me)
+	newest, deputy := signals && len(newer) == 0, signals && len(newer) == 1
 	var shards []uint64
 	if own {
 		shards = slices.DeleteFunc(s.awaited(v), func(id uint64) bool {
@@ -104,9 +109,10 @@ func (s *Safety) missing(starting bool) error {
 		wanted, repairs := awaitedReplicas(v), clusterstate.OrDefault(v.Settings.Repair, true)
 		for _, d := range v.Map.Live() {
 			listed, unlisted := countVoters(v, d)
-			weak := newest && (repairs || unlisted > 0) && replication.Weaker(listed, wanted) && !lost(v, d)
+			reports := newest || deputy && replication.Tolerates(listed) == 0 && d.VoterOn(newer[0].Id) != nil
+			weak := reports && (repairs || unlisted > 0) && replication.Weaker(listed, wanted) && !lost(v, d)
 			lacking := d.VoterOn(me.Id) == nil
-			if weak && (allUp && s.elects(d) && !s.peerPaused(all) || !spare && lacking) || lacking && d.ReplicaOn(me.Id).GetRebuild() {
+			if weak && (allUp && s.elects(d) && !s.peerPaused(all) || newest && !spare && lacking) || lacking && d.ReplicaOn(me.Id).GetRebuild() {
 				shards = append(shards, d.Shard)
 			}
 		}
@@ -120,7 +126,7 @@ func (s *Safety) missing(starting bool) error {
 		}
 	}
 	if s.cfg.MissingTenants != nil {
-		return s.cfg.MissingTenants(own, newest && allUp)
+		return s.cfg.MissingTenants(own, (newest || deputy) && allUp)
 	}
 	return nil
 }

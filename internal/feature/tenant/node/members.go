@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/kvd-io/kvd/internal/store/replication"
 	"github.com/kvd-io/kvd/placement"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -61,6 +62,7 @@ func nextStep(t *kvdpb.Tenant, hosts, v *clusterstate.View, votes func(replica u
 			}
 			again = cmp.Or(again, id)
 		case seat.State == kvdpb.Seat_GONE:
+		case v.Removed(id) && hosts.Departs(seat.Host) && rebuilding(v):
 		case v.Removed(id), leaves && v.Peer(id) == nil:
 			return stepGone, id
 		case seat.State != kvdpb.Seat_JOINING || v.Departs(id):
@@ -83,6 +85,16 @@ func nextStep(t *kvdpb.Tenant, hosts, v *clusterstate.View, votes func(replica u
 		return stepRemove, again
 	}
 	return stepNone, 0
+}
+
+// rebuilding reports whether one of a tenant's shards is still short of the replicas that the
+// tenant's members can hold. The record keeps a member on a removed host until then, because other
+// hosts learn only from the record that the tenant is weakened (see tenantCopies.complete).
+func rebuilding(v *clusterstate.View) bool {
+	wanted := v.WantedReplicas()
+	return slices.ContainsFunc(v.Map.Live(), func(d *kvdpb.Descriptor) bool {
+		return replication.Weaker(replication.Voters(d, func(id uint64) bool { return v.Member(id) != nil }), wanted)
+	})
 }
 
 // take carries out the membership step for member id. It runs on the tenant's sequencer.

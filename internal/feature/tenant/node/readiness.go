@@ -62,7 +62,7 @@ func (t *Tenants) Missing(own, anywhere bool) error {
 	if len(v.Tenants()) == 0 || !own && !anywhere {
 		return nil
 	}
-	plan := k.cfg.plan(v)
+	plan, newer := k.cfg.plan(v), replication.NewerMembers(v.Members, v.Member(k.cfg.Host))
 	var names []string
 	for _, one := range v.Tenants() {
 		c := tenantCopies{hosts: v, tenant: one, wanted: plan.Voters(one)}
@@ -79,8 +79,13 @@ func (t *Tenants) Missing(own, anywhere bool) error {
 		case v.Member(k.cfg.Host).GetLearner():
 			missing = plan.ForLearners(one) && (!c.seat.GetAwaitsPromotion() || c.view == nil || len(c.view.Missing(c.member)) > 0)
 		case c.seat == nil && !k.cfg.mayHaveQuorum(one):
+		case own && c.missingHere():
+			missing = true
+		case !anywhere:
+		case len(newer) > 0:
+			missing = c.lostHost() && k.cfg.mayHaveQuorum(one) && c.weak() && c.needs(newer[0].Id)
 		default:
-			missing = own && c.missingHere() || anywhere && (own || c.lostHost()) && c.weak()
+			missing = (own || c.lostHost() && k.cfg.mayHaveQuorum(one)) && c.weak()
 		}
 		if missing {
 			names = append(names, one.Name)
@@ -145,20 +150,40 @@ func (c tenantCopies) missingHere() bool {
 
 // weak reports whether the tenant survives fewer failures than the list of hosts suggests.
 func (c tenantCopies) weak() bool {
-	listed := func(member uint64) bool {
-		host := c.hosts.Peer(clusterstate.SeatOf(c.tenant, member).GetHost())
-		return host != nil && !host.Unlisted
-	}
-	// A member that leaves a remaining host will soon be gone, whether or not it has a successor.
-	lasting := 0
+	return replication.Weaker(c.complete(), c.wanted) || c.anyShard(func(d *kvdpb.Descriptor, wanted int) bool {
+		return replication.Weaker(replication.Voters(d, c.listed), wanted)
+	})
+}
+
+// needs reports whether the tenant may lose its quorum if the host is deleted.
+func (c tenantCopies) needs(host uint64) bool {
+	_, seat := clusterstate.SeatOn(c.tenant, host)
+	return seat != nil && seat.State != kvdpb.Seat_JOINING && replication.Tolerates(c.complete()) == 0
+}
+
+// listed reports whether clients see the host of a tenant's member in the member list.
+func (c tenantCopies) listed(member uint64) bool {
+	host := c.hosts.Peer(clusterstate.SeatOf(c.tenant, member).GetHost())
+	return host != nil && !host.Unlisted
+}
+
+// complete returns how many of the tenant's members on listed hosts are known to have its data. It
+// uses only the tenant's record, so a host that runs no member of the tenant can tell too.
+func (c tenantCopies) complete() int {
+	lasting, replaced := 0, 0
 	for member, seat := range clusterstate.Seats(c.tenant) {
-		if listed(member) && (seat.State != kvdpb.Seat_LEAVING || c.hosts.Departs(seat.Host)) {
+		switch leaving := seat.State == kvdpb.Seat_LEAVING; {
+		case !c.listed(member):
+			// The record keeps this member while its successor receives copies (see rebuilding).
+			if leaving {
+				replaced++
+			}
+		// A member that leaves a remaining host will soon be gone, whether or not it has a successor.
+		case !leaving || c.hosts.Departs(seat.Host):
 			lasting++
 		}
 	}
-	return replication.Weaker(min(c.members(listed), lasting), c.wanted) || c.anyShard(func(d *kvdpb.Descriptor, wanted int) bool {
-		return replication.Weaker(replication.Voters(d, listed), wanted)
-	})
+	return min(c.members(c.listed), lasting-replaced)
 }
 
 // lostHost reports whether one of the tenant's hosts was ever removed.
