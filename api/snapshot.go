@@ -14,6 +14,7 @@ import (
 
 	"github.com/kvd-io/kvd/backup"
 	"github.com/kvd-io/kvd/backup/etcdfile"
+	"github.com/kvd-io/kvd/internal/store/crossshard"
 )
 
 // snapshotChunk is the number of data bytes in one snapshot message. It is larger than etcd's 32
@@ -37,6 +38,9 @@ func (s *maintenanceServer) Snapshot(_ *pb.SnapshotRequest, stream grpc.ServerSt
 		// next start.
 		_ = f.Close()
 	}()
+	if f.Gaps != nil {
+		stream.SetTrailer(crossshard.GapsTrailer(f.Gaps))
+	}
 	w.version, w.left = f.Version(), f.Size
 	if err := f.WriteTo(ctx, w); err != nil {
 		return snapshotError(err)

@@ -43,12 +43,16 @@ type survivor struct {
 	quorum   bool
 }
 
-func (s *survivor) View() *clusterstate.View                 { return s.view }
-func (s *survivor) Replica(id uint64) (*shard.Replica, bool) { return s.replicas[id], true }
-func (s *survivor) HasQuorum(uint64) bool                    { return s.quorum }
-func (s *survivor) Barrier(context.Context) error            { return context.DeadlineExceeded }
-func (s *survivor) Ledger() *crossshard.Ledger               { return s.ledger }
-func (s *survivor) ResolvedRevision(context.Context) int64   { return s.resolved }
+func (s *survivor) Replica(id uint64) (*shard.Replica, bool) {
+	r, ok := s.replicas[id]
+	return r, ok
+}
+
+func (s *survivor) View() *clusterstate.View               { return s.view }
+func (s *survivor) HasQuorum(uint64) bool                  { return s.quorum }
+func (s *survivor) Barrier(context.Context) error          { return context.DeadlineExceeded }
+func (s *survivor) Ledger() *crossshard.Ledger             { return s.ledger }
+func (s *survivor) ResolvedRevision(context.Context) int64 { return s.resolved }
 
 // newSurvivor returns a member that has the keys b and c at revision 2.
 func newSurvivor(t *testing.T) *survivor {
@@ -164,10 +168,14 @@ func (s *survivor) save() (*File, error) {
 }
 
 // saved saves a snapshot and lists its rows and leases.
-func (s *survivor) saved() (rows []string) {
-	t := s.t
+func (s *survivor) saved() []string {
 	f, err := s.save()
-	require.NoError(t, err)
+	require.NoError(s.t, err)
+	return listFile(s.t, f)
+}
+
+// listFile lists the rows and leases of a snapshot, and closes it.
+func listFile(t *testing.T, f *File) (rows []string) {
 	var file bytes.Buffer
 	require.NoError(t, f.WriteTo(t.Context(), &file))
 	require.NoError(t, f.Close())
@@ -212,6 +220,15 @@ func TestSaveWithoutQuorumKeepsTransactionsAtomic(t *testing.T) {
 				}
 				return s.saved()
 			}
+			apart := func(i, j int) []string {
+				a, b := newSurvivor(t), newSurvivor(t)
+				l, _ := logs(a)
+				_, r := logs(b)
+				for _, entry := range append(l[:i], r[:j]...) {
+					entry()
+				}
+				return listFile(t, connect(t, newSurvivor(t).only(), a.only(left), b.only(right)).mustSave())
+			}
 			l, r := logs(nil)
 			none, whole := after(0, 0), after(len(l), len(r))
 			require.Len(t, none, 2)
@@ -223,6 +240,7 @@ func TestSaveWithoutQuorumKeepsTransactionsAtomic(t *testing.T) {
 						want = none
 					}
 					require.Equal(t, want, after(i, j), "after %d left and %d right entries", i, j)
+					require.Equal(t, want, apart(i, j), "after %d left and %d right entries on different members", i, j)
 				}
 			}
 		})
@@ -316,8 +334,8 @@ func TestSnapshotUsesLocalReplicasIfOneShardLacksQuorum(t *testing.T) {
 func TestSnapshotStopsAtSlowestReplicaIfOlderCommitsAreUnknown(t *testing.T) {
 	record := &kvdpb.TxnRecord{Txn: txnID, Anchor: userKey("z"), Participants: anchorParticipants, Revision: 90}
 	x := decideTxns([]*shardTxns{{revision: 10}, {start: userKey("m"), revision: 99}}, []crossshard.Commit{{Record: record, First: 90}})
-	require.EqualValues(t, 89, x.completeUpTo(0, 10))
-	require.EqualValues(t, 10, x.completeUpTo(0, 50))
+	require.EqualValues(t, 89, x.completeUpTo(10))
+	require.EqualValues(t, 10, x.completeUpTo(50))
 }
 
 func TestSaveWithoutQuorumReportsIncompleteDataInVersionString(t *testing.T) {

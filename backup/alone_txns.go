@@ -2,11 +2,14 @@ package backup
 
 import (
 	"bytes"
+	"fmt"
+	"maps"
 	"math"
 	"slices"
 	"sort"
 
 	"github.com/kvd-io/kvd/internal/store/crossshard"
+	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard"
 	"github.com/kvd-io/kvd/shard/shardstate"
@@ -18,28 +21,82 @@ type shardTxns struct {
 	shardstate.TxnTable
 	start []byte
 	// revision is the last revision that the replica has applied, including transactions that only
-	// read from this shard. A shard applies revisions in order.
+	// read from this shard. A shard applies revisions in order, so the replica has all writes up to it.
 	revision int64
 }
 
-func loadTxns(pin *shard.Pinned) (*shardTxns, error) {
+// loadTxns reads the transactions of a pinned replica. It fails unless the replica stores the keys.
+func loadTxns(pin *shard.Pinned, keys keyspace.Span) (*shardTxns, error) {
 	sn := pin.NewSnapshot()
 	defer sn.Close()
-	progress, err := sn.GetLocal(shardstate.ProgressRecord)
-	if err != nil {
-		return nil, err
-	}
 	var state shardstate.State
-	if err := state.Load(nil, progress); err != nil {
+	if err := state.LoadFrom(sn); err != nil {
 		return nil, err
 	}
-	s := &shardTxns{start: pin.Span().Start, revision: max(state.LastRevision, pin.LastRevision())}
+	if stored := storedKeys(state.Desc, state.Pending); !stored.ContainsSpan(keys) {
+		return nil, fmt.Errorf("the replica has the keys %s, not %s", stored, keys)
+	}
+	s := &shardTxns{start: keys.Start, revision: max(state.LastRevision, pin.LastRevision())}
+	if !keys.Overlaps(state.Span) {
+		s.revision = state.PendingRevision // later writes to the frozen half went to the child
+	}
 	return s, s.Load(sn)
 }
 
-// localTxns determines which cross-shard transactions are committed, using only this member's
+// proto returns what another member needs to decide the transactions, without their writes.
+func (s *shardTxns) proto() *kvdpb.SurvivorState {
+	state := &kvdpb.SurvivorState{Revision: s.revision, Records: slices.Collect(maps.Values(s.Records))}
+	for _, p := range s.Prepared {
+		brief := &kvdpb.Prepared{Txn: p.Txn, Anchor: p.Anchor, Participants: p.Participants}
+		if p.Staged != nil {
+			brief.Staged = &kvdpb.StagedWrites{FirstRevision: p.Staged.FirstRevision, LastRevision: p.Staged.LastRevision}
+		}
+		state.Prepared = append(state.Prepared, brief)
+	}
+	return state
+}
+
+// survivorSource is a source that can be part of a snapshot without quorum. Its methods may be
+// called only if it was opened with pinRequest.survivor.
+type survivorSource interface {
+	source
+	transactions() *shardTxns
+	// settle makes read return the history from compact to upto, including the prepared writes of
+	// the committed transactions. It must be called before read.
+	settle(upto, compact int64, committed []*kvdpb.TxnDecision)
+}
+
+func (l *localSource) transactions() *shardTxns { return l.txns }
+
+func (l *localSource) settle(upto, _ int64, committed []*kvdpb.TxnDecision) {
+	l.request.revision = upto
+	for _, c := range committed {
+		if p := l.txns.Prepared[string(c.GetTxn())]; p != nil {
+			l.pending = append(l.pending, pendingPart{p, c.Revision})
+		}
+	}
+}
+
+func (r *remoteSource) transactions() *shardTxns {
+	state := r.head.Survivor
+	s := &shardTxns{start: r.head.Start, revision: state.Revision}
+	s.Prepared, s.Records = map[string]*kvdpb.Prepared{}, map[string]*kvdpb.TxnRecord{}
+	for _, p := range state.Prepared {
+		s.Prepared[string(p.Txn)] = p
+	}
+	for _, record := range state.Records {
+		s.Records[string(record.Txn)] = record
+	}
+	return s
+}
+
+func (r *remoteSource) settle(upto, compact int64, committed []*kvdpb.TxnDecision) {
+	r.resumption.Revision, r.resumption.CompactRevision, r.resumption.Committed = upto, compact, committed
+}
+
+// survivingTxns determines which cross-shard transactions are committed, using only the pinned
 // replicas.
-type localTxns struct {
+type survivingTxns struct {
 	// shards are in key order and cover the key space.
 	shards []*shardTxns
 	// commits holds the transactions that are known to be committed, by ID.
@@ -49,10 +106,10 @@ type localTxns struct {
 // decideTxns finds the cross-shard transactions that are known to be committed. A transaction is
 // committed if any of the following is true:
 //   - A replica has its commit record.
-//   - It is in ledger, the member's list of applied commits.
+//   - It is in ledger, the members' lists of applied commits.
 //   - It uses a parallel commit, and all participating shards have prepared their writes.
-func decideTxns(shards []*shardTxns, ledger []crossshard.Commit) *localTxns {
-	x := &localTxns{shards: shards, commits: map[string]crossshard.Commit{}}
+func decideTxns(shards []*shardTxns, ledger []crossshard.Commit) *survivingTxns {
+	x := &survivingTxns{shards: shards, commits: map[string]crossshard.Commit{}}
 	for _, s := range shards {
 		for id, r := range s.Records {
 			if r.Revision != 0 {
@@ -72,34 +129,33 @@ func decideTxns(shards []*shardTxns, ledger []crossshard.Commit) *localTxns {
 	return x
 }
 
-func (x *localTxns) shardOf(key []byte) *shardTxns {
+func (x *survivingTxns) shardOf(key []byte) *shardTxns {
 	after := sort.Search(len(x.shards), func(i int) bool { return bytes.Compare(x.shards[i].start, key) > 0 })
 	return x.shards[max(after-1, 0)]
 }
 
-// pending returns the writes that shard s has prepared for committed cross-shard transactions, but
-// has not applied yet.
-func (x *localTxns) pending(s *shardTxns) (parts []pendingPart) {
+// pending returns the committed cross-shard transactions that shard s has prepared, but has not
+// applied yet.
+func (x *survivingTxns) pending(s *shardTxns) (committed []*kvdpb.TxnDecision) {
 	for id, p := range s.Prepared {
 		if c, ok := x.commits[id]; ok {
-			parts = append(parts, pendingPart{p, c.Record.Revision})
+			committed = append(committed, &kvdpb.TxnDecision{Txn: p.Txn, Revision: c.Record.Revision})
 		}
 	}
-	return parts
+	return committed
 }
 
 // completeUpTo returns the last revision before the first committed cross-shard transaction whose
-// writes are missing from a local replica. It returns math.MaxInt64 if no writes are missing.
+// writes are missing from a replica. It returns math.MaxInt64 if no writes are missing.
 //
-// The parameter "resolved" is a revision up to which every replica is known to have all writes. The
-// parameter "dropped" is the revision up to which the member's list of commits (crossshard.Ledger)
-// may lack entries.
-func (x *localTxns) completeUpTo(resolved, dropped int64) int64 {
+// The parameter "dropped" is the revision up to which the members' lists of commits
+// (crossshard.Ledger) may lack entries.
+func (x *survivingTxns) completeUpTo(dropped int64) int64 {
 	limit := int64(math.MaxInt64)
 	for id, c := range x.commits {
 		for _, key := range c.Keys() {
 			s := x.shardOf(key)
-			switch applied := max(s.revision, resolved, 1); {
+			switch applied := max(s.revision, 1); {
 			case applied >= c.Record.Revision || s.Prepared[id] != nil:
 			case applied < dropped:
 				// This replica is so far behind that the member's list of recent commits may omit
@@ -115,14 +171,14 @@ func (x *localTxns) completeUpTo(resolved, dropped int64) int64 {
 }
 
 // checkedUpTo returns the last revision up to which incomplete cross-shard transactions can be
-// detected in the local replicas. Detection relies on the member's list of recent commits
+// detected in the replicas. Detection relies on the member's list of recent commits
 // (crossshard.Ledger), which may lack entries up to the revision "dropped". If any replica is below
 // that revision, the result is the lowest revision of such a replica. Otherwise the result is
 // math.MaxInt64.
-func (x *localTxns) checkedUpTo(resolved, dropped int64) int64 {
+func (x *survivingTxns) checkedUpTo(dropped int64) int64 {
 	limit := int64(math.MaxInt64)
 	for _, s := range x.shards {
-		if applied := max(s.revision, resolved, 1); applied < dropped {
+		if applied := max(s.revision, 1); applied < dropped {
 			limit = min(limit, applied)
 		}
 	}

@@ -44,8 +44,8 @@ type Config struct {
 	Dir      string
 	Cluster  Cluster
 	Replicas Replicas
-	// Alone reports whether this member has lost the quorum, in which case it saves only its own
-	// replicas. It may be nil.
+	// Alone reports whether this member has lost the quorum, in which case it saves the best
+	// surviving replicas. It may be nil.
 	Alone func() bool
 	// SpareBytes returns the disk space that temporary files may still use. Nil means no limit.
 	SpareBytes func() int64

@@ -38,13 +38,23 @@
 //
 // # Saving without quorum
 //
-// A member without quorum saves its own replicas. If these replicas show that a cross-shard
-// transaction is committed, the member includes the transaction's prepared writes. If a replica has
-// not received its writes for such a transaction, the rows of all shards end before that
-// transaction, because later writes may depend on it. The member can overlook such a transaction in
-// only one case: one local replica got it from a Raft snapshot or before a restart, and another
-// local replica is still catching up (see crossshard.Ledger). If the history before the transaction
-// is compacted, the member saves all rows and logs a warning.
+// If the cluster or one of its shards has no quorum, a member saves the best surviving replica of
+// each shard, from any member that responds:
+//
+//  1. If there is a sequencer, R is the current revision, and the owners of the shards that have a
+//     quorum confirm it as above. Otherwise R is the highest revision of any replica.
+//  2. The members list their replicas. The best replica has applied the most Raft entries. Entries
+//     that it has not applied are left out, because only a quorum could tell whether they are
+//     committed. Every shard without a confirmation is therefore reported as a gap (File.Gaps).
+//  3. The best replicas are pinned, and the members list the cross-shard commits that they know.
+//  4. If a transaction is committed, its prepared writes are included. If a replica has not
+//     received its writes for such a transaction, the rows of all shards end before that
+//     transaction, because later writes may depend on it. If the history before it is compacted,
+//     all rows are saved.
+//
+// A partial transaction can be overlooked only if a member no longer knows the commits that another
+// shard's replica has not reached (see crossshard.Ledger). The file's version names each of these
+// defects (crossshard.SnapshotDefect).
 //
 // # Restoring
 //

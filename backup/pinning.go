@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -16,6 +17,7 @@ import (
 	"github.com/kvd-io/kvd/internal/base/backoff"
 	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
+	"github.com/kvd-io/kvd/placement/authstate"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard"
@@ -40,8 +42,12 @@ type pinned struct {
 	sources  []source
 	requests []pinRequest
 	view     *clusterstate.View
-	// alone is set if only this member's replicas were used, because quorum is lost.
+	// auth holds the users and roles.
+	auth *authstate.State
+	// alone is set if the best surviving replicas were used, because quorum is lost. gaps then lists
+	// where they may lack writes.
 	alone bool
+	gaps  []*kvdpb.SnapshotGap
 	// defect describes how a snapshot without quorum may be incomplete (see
 	// crossshard.SnapshotDefect). It is empty if no problem is known.
 	defect string
@@ -61,7 +67,7 @@ func (s *Saver) pinAll(ctx context.Context) (*pinned, error) {
 	deadline := time.Now().Add(pinTimeout)
 	for delays := backoff.New(retryFirst, retryMax); ; {
 		if s.cfg.Alone != nil && s.cfg.Alone() {
-			return s.pinLocalReplicas(ctx)
+			return s.pinSurvivors(ctx)
 		}
 		p, err := s.tryPin(ctx)
 		if err == nil {
@@ -73,7 +79,7 @@ func (s *Saver) pinAll(ctx context.Context) (*pinned, error) {
 		delay := delays.Next()
 		if time.Now().Add(delay).After(deadline) {
 			if s.shardLacksQuorum() {
-				return s.pinLocalReplicas(ctx)
+				return s.pinSurvivors(ctx)
 			}
 			// Return a gRPC code that clients do not retry, because this function has already
 			// retried.
@@ -99,6 +105,7 @@ func (s *Saver) tryPin(ctx context.Context) (*pinned, error) {
 		return nil, fmt.Errorf("get the current revision: %w", err)
 	}
 	p := &pinned{revision: g.First, compact: g.Stamp.CompactRevision, view: s.cfg.Cluster.View()}
+	p.auth = p.view.Auth
 	live := p.view.Map.Live()
 	if p.requests, err = s.resolve(attempt, p.revision, live); err != nil {
 		return nil, err
@@ -128,28 +135,36 @@ func (s *Saver) tryPin(ctx context.Context) (*pinned, error) {
 // resolve asks each shard's owner for a Raft index at which all writes up to rev are applied. The
 // results are in the same order as the descriptors in live.
 func (s *Saver) resolve(ctx context.Context, rev int64, live []*kvdpb.Descriptor) ([]pinRequest, error) {
-	ids := make([]uint64, len(live))
+	answers := s.askOwners(ctx, rev, live)
+	wants := make([]pinRequest, len(live))
 	for i, d := range live {
+		r, ok := answers[d.Shard]
+		if !ok {
+			return nil, fmt.Errorf("no owner of shard %d responded", d.Shard)
+		}
+		wants[i] = pinRequest{shard: d.Shard, generation: r.Generation, applied: r.Applied, revision: rev}
+	}
+	return wants, nil
+}
+
+// askOwners returns, by shard, the responses of the owners that confirm all writes up to rev.
+func (s *Saver) askOwners(ctx context.Context, rev int64, shards []*kvdpb.Descriptor) map[uint64]shard.Resolved {
+	ids := make([]uint64, len(shards))
+	for i, d := range shards {
 		ids[i] = d.Shard
 	}
 	var mu sync.Mutex
-	answers := make(map[uint64]shard.Resolved, len(live))
+	answers := make(map[uint64]shard.Resolved, len(shards))
 	s.cfg.Cluster.Resolve(ctx, rev, ids, func(r shard.Resolved) {
 		mu.Lock()
 		defer mu.Unlock()
-		answers[r.Shard] = r
+		if r.Revision >= rev {
+			answers[r.Shard] = r
+		}
 	})
 	mu.Lock()
 	defer mu.Unlock()
-	wants := make([]pinRequest, len(live))
-	for i, id := range ids {
-		r, ok := answers[id]
-		if !ok || r.Revision < rev {
-			return nil, fmt.Errorf("no owner of shard %d responded", id)
-		}
-		wants[i] = pinRequest{shard: id, generation: r.Generation, applied: r.Applied, revision: rev}
-	}
-	return wants, nil
+	return maps.Clone(answers)
 }
 
 // open pins a replica of a shard and returns a source that reads it. It prefers the local replica.
@@ -175,7 +190,7 @@ func (s *Saver) open(ctx, attempt context.Context, d *kvdpb.Descriptor, w pinReq
 
 // openBounded is like openRemote, but takes two contexts: attempt limits this call, and ctx limits
 // the lifetime of the returned source.
-func (s *Saver) openBounded(ctx, attempt context.Context, member uint64, w pinRequest, start []byte) (source, error) {
+func (s *Saver) openBounded(ctx, attempt context.Context, member uint64, w pinRequest, start []byte) (survivorSource, error) {
 	life, cancel := context.WithCancel(ctx)
 	stop := context.AfterFunc(attempt, cancel)
 	src, err := s.openRemote(life, member, w, start)
@@ -194,12 +209,12 @@ func (s *Saver) openBounded(ctx, attempt context.Context, member uint64, w pinRe
 
 // cancelingSource is a source that cancels its context when it is closed.
 type cancelingSource struct {
-	source
+	survivorSource
 	cancel context.CancelFunc
 }
 
 func (c *cancelingSource) close() {
-	c.source.close()
+	c.survivorSource.close()
 	c.cancel()
 }
 

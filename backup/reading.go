@@ -143,7 +143,7 @@ func (r *storeReader) requestFor(ctx context.Context, d *kvdpb.Descriptor) (pinR
 	return requests[0], nil
 }
 
-func (s *Saver) openAt(ctx context.Context, member uint64, w pinRequest, start []byte) (source, error) {
+func (s *Saver) openAt(ctx context.Context, member uint64, w pinRequest, start []byte) (survivorSource, error) {
 	attempt, cancel := context.WithTimeout(ctx, attemptTimeout)
 	defer cancel()
 	if member == s.cfg.Member {

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvd-io/kvd/backup/etcdfile"
+	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
 // maxFiles limits the snapshots that are being built or sent. Only one is built at a time, because
@@ -44,8 +45,10 @@ type File struct {
 	Revision int64
 	// Size is in bytes, without the checksum.
 	Size int64
-	// Alone is set if the snapshot was saved without quorum, from this member's replicas only.
-	Alone   bool
+	// Alone is set if the snapshot was saved without quorum, from the best surviving replicas.
+	Alone bool
+	// Gaps lists the key ranges in which such a snapshot may lack writes. It is nil otherwise.
+	Gaps    *kvdpb.SnapshotGaps
 	defect  string
 	release func()
 
@@ -152,7 +155,7 @@ func (s *Saver) build(ctx context.Context, p *pinned) (*File, error) {
 		return nil, err
 	}
 	to := newSpool(s.cfg.Dir, spareSpace(s.cfg.SpareBytes), p.revision, p.compact)
-	f := &File{Revision: p.revision, Alone: p.alone, defect: p.defect, spool: to}
+	f := &File{Revision: p.revision, Alone: p.alone, Gaps: p.summarizeGaps(), defect: p.defect, spool: to}
 	r := storeReader{Saver: s, pinned: p, leases: to.leases, row: func(_ uint64, it *item) error { return to.add(it) }}
 	err := r.read(ctx)
 	if err == nil {
@@ -179,7 +182,7 @@ func (s *Saver) contents(p *pinned) *etcdfile.Contents {
 		CompactRevision: p.compact,
 		ConsistentIndex: uint64(p.revision), Term: 1,
 		ClusterVersion: s.cfg.ClusterVersion,
-		Auth:           AuthContents(p.view.Auth),
+		Auth:           AuthContents(p.auth),
 	}
 	for _, m := range p.view.Members {
 		c.Members = append(c.Members, etcdfile.Member{ID: m.Id, Name: m.Name, PeerURLs: m.PeerUrls, ClientURLs: m.ClientUrls, IsLearner: m.Learner})

@@ -12,7 +12,7 @@ import (
 type Scan struct {
 	Revision int64
 	Contents *etcdfile.Contents
-	// Alone is set if the view was taken without quorum, from this member's replicas only.
+	// Alone is set if the view was taken without quorum, from the best surviving replicas.
 	Alone bool
 	begun *Begun
 }

@@ -30,10 +30,11 @@ const (
 	maxServedPins = 4096
 )
 
-// Register registers the service through which other members read this member's replicas. It must
-// be served only on the peer port.
+// Register registers the services through which other members read this member's replicas. They
+// must be served only on the peer port.
 func (s *Saver) Register(r grpc.ServiceRegistrar) {
 	kvdpb.RegisterBackupServer(r, &rowServer{saver: s, slots: make(chan struct{}, maxServedPins)})
+	kvdpb.RegisterSurvivorsServer(r, survivorServer{saver: s})
 }
 
 type rowServer struct {
@@ -52,10 +53,10 @@ func (r *rowServer) Rows(req *kvdpb.RowsRequest, stream grpc.ServerStreamingServ
 		if !ok {
 			return status.Error(codes.Aborted, "kvd: the stream of rows has ended")
 		}
-		close(resume.(chan struct{}))
+		resume.(chan *kvdpb.RowsRequest) <- req
 		return nil
 	}
-	if req.Revision < 1 || (len(req.Start) > 0 && !keyspace.Valid(req.Start)) {
+	if (req.Revision < 1 && req.Survivor == nil) || (len(req.Start) > 0 && !keyspace.Valid(req.Start)) {
 		return status.Error(codes.InvalidArgument, "kvd: rows of no revision")
 	}
 	select {
@@ -65,15 +66,27 @@ func (r *rowServer) Rows(req *kvdpb.RowsRequest, stream grpc.ServerStreamingServ
 		return status.Error(codes.ResourceExhausted, "kvd: too many snapshots are being saved")
 	}
 	ctx := stream.Context()
-	src, err := r.saver.openLocal(ctx, pinRequest{shard: req.Shard, generation: req.Generation, applied: req.Applied, revision: req.Revision})
+	src, err := r.saver.openLocal(ctx, pinRequest{
+		shard: req.Shard, generation: req.Generation, applied: req.Applied, revision: req.Revision, survivor: req.Survivor,
+	})
 	if err != nil {
 		return status.Error(codes.Aborted, fmt.Sprintf("kvd: %v", err))
 	}
 	defer src.close()
-	if err := r.sendHead(src, req.Pause, stream); err != nil {
+	head := &kvdpb.RowsChunk{Start: src.span().Start, End: src.span().End, CompactRevision: src.compacted()}
+	if req.Survivor != nil {
+		head.Survivor = src.transactions().proto()
+	}
+	resumed, err := r.sendHead(head, req.Pause || req.Survivor != nil, stream)
+	if err != nil {
 		return err
 	}
-	return sendAll(ctx, src, req.Start, max(src.compacted(), min(req.CompactRevision, req.Revision)), func(c *kvdpb.RowsChunk) error {
+	history := req
+	if req.Survivor != nil {
+		history = resumed
+		src.settle(resumed.Revision, resumed.CompactRevision, resumed.Committed)
+	}
+	return sendAll(ctx, src, req.Start, max(src.compacted(), min(history.CompactRevision, history.Revision)), func(c *kvdpb.RowsChunk) error {
 		if req.Compress && len(c.Rows) <= maxCompressedChunk {
 			c.CompressedRows, c.Rows = s2.Encode(nil, c.Rows), nil
 		}
@@ -81,24 +94,24 @@ func (r *rowServer) Rows(req *kvdpb.RowsRequest, stream grpc.ServerStreamingServ
 	})
 }
 
-// sendHead sends the first chunk. If pause is set, it then waits until the stream is resumed.
-func (r *rowServer) sendHead(src source, pause bool, stream grpc.ServerStreamingServer[kvdpb.RowsChunk]) error {
-	head := &kvdpb.RowsChunk{Start: src.span().Start, End: src.span().End, CompactRevision: src.compacted()}
+// sendHead sends the first chunk. If pause is set, it then waits until the stream is resumed, and
+// returns the request that has resumed it.
+func (r *rowServer) sendHead(head *kvdpb.RowsChunk, pause bool, stream grpc.ServerStreamingServer[kvdpb.RowsChunk]) (*kvdpb.RowsRequest, error) {
 	if !pause {
-		return stream.Send(head)
+		return nil, stream.Send(head)
 	}
-	resume := make(chan struct{})
+	resume := make(chan *kvdpb.RowsRequest, 1)
 	head.Ticket = r.tickets.Add(1)
 	r.paused.Store(head.Ticket, resume)
 	defer r.paused.Delete(head.Ticket)
 	if err := stream.Send(head); err != nil {
-		return err
+		return nil, err
 	}
 	select {
-	case <-resume:
-		return nil
+	case req := <-resume:
+		return req, nil
 	case <-stream.Context().Done():
-		return stream.Context().Err()
+		return nil, stream.Context().Err()
 	}
 }
 

@@ -7,15 +7,18 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 
 	"github.com/klauspost/compress/s2"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard"
+	"github.com/kvd-io/kvd/shard/shardstate"
 )
 
 // source reads one shard for a snapshot. It is a fixed (pinned) view of a replica that has all
@@ -57,19 +60,24 @@ type pinRequest struct {
 	// compact is the oldest revision of history that remote replicas send, even if they still have
 	// older history.
 	compact int64
+	// survivor is set for a snapshot without quorum, which reads these keys of the replica as it is.
+	survivor *kvdpb.KeySpan
 }
 
 // localSource reads a replica of this member.
 type localSource struct {
 	pin     *shard.Pinned
 	request pinRequest
+	keys    keyspace.Span
+	// txns is set only for a snapshot without quorum.
+	txns *shardTxns
 	// pending holds the writes of committed cross-shard transactions that the replica has not
 	// applied yet. The snapshot includes these writes as if they were applied. The field is set
 	// only for a snapshot without quorum. Such a snapshot always reads a shard from its first key.
 	pending []pendingPart
 }
 
-func (s *Saver) openLocal(ctx context.Context, w pinRequest) (source, error) {
+func (s *Saver) openLocal(ctx context.Context, w pinRequest) (survivorSource, error) {
 	r, ok := s.cfg.Replicas.Replica(w.shard)
 	if !ok {
 		return nil, fmt.Errorf("no replica of shard %d on this member", w.shard)
@@ -78,17 +86,25 @@ func (s *Saver) openLocal(ctx context.Context, w pinRequest) (source, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &localSource{pin: pin, request: w}, nil
+	src := &localSource{pin: pin, request: w, keys: pin.Span()}
+	if w.survivor != nil {
+		src.keys = spanOf(w.survivor)
+		if src.txns, err = loadTxns(pin, src.keys); err != nil {
+			pin.Close()
+			return nil, fmt.Errorf("shard %d: %w", w.shard, err)
+		}
+	}
+	return src, nil
 }
 
-func (l *localSource) span() keyspace.Span { return l.pin.Span() }
+func (l *localSource) span() keyspace.Span { return l.keys }
 
 func (l *localSource) compacted() int64 { return l.pin.CompactRevision() }
 
 func (l *localSource) close() { l.pin.Close() }
 
 func (l *localSource) read(ctx context.Context, start []byte, compact int64, to *sink) error {
-	err := l.pin.Leases(to.lease)
+	err := l.leases(to.lease)
 	if err == nil && to.blocks && len(l.pending) == 0 {
 		err = l.rowsInBatches(ctx, start, compact, to)
 	} else if err == nil {
@@ -98,6 +114,18 @@ func (l *localSource) read(ctx context.Context, start []byte, compact int64, to 
 		return errors.Join(errSourceLost, err)
 	}
 	return err
+}
+
+func (l *localSource) leases(fn func(*kvdpb.LeaseRecord) error) error {
+	sn := l.pin.NewSnapshot()
+	defer sn.Close()
+	return shardstate.ScanLeases(sn, l.keys, func(_, b []byte) error {
+		record := &kvdpb.LeaseRecord{}
+		if err := proto.Unmarshal(b, record); err != nil {
+			return fmt.Errorf("decode lease: %w", err)
+		}
+		return fn(record)
+	})
 }
 
 // batchBytes is how much rowsInBatches reads at once. The versions of one key may extend a batch to
@@ -143,11 +171,12 @@ func (l *localSource) rowsInBatches(ctx context.Context, start []byte, compact i
 func (l *localSource) rows(ctx context.Context, start []byte, compact int64, to *sink) error {
 	sn := l.pin.NewSnapshot()
 	defer sn.Close()
-	span := l.pin.Span().Intersect(keyspace.Span{Start: start, End: keyspace.UserEnd()})
+	span := l.keys.Intersect(keyspace.Span{Start: start, End: keyspace.UserEnd()})
 	pending, err := pendingVersions(sn, l.pending, l.request.revision)
 	if err != nil {
 		return err
 	}
+	pending = slices.DeleteFunc(pending, func(v mvcc.Version) bool { return !span.Contains(v.Key) })
 	var it item
 	emit := func(v *mvcc.Version) error {
 		if !it.set(v) {
@@ -181,11 +210,13 @@ type remoteSource struct {
 	cancel context.CancelFunc
 	head   *kvdpb.RowsChunk
 	client kvdpb.BackupClient
+	// resumption is the request that resumes the stream.
+	resumption *kvdpb.RowsRequest
 }
 
 // openRemote opens a stream that reads another member's replica, beginning at the key start. It
 // returns once that member has pinned the replica.
-func (s *Saver) openRemote(ctx context.Context, member uint64, w pinRequest, start []byte) (source, error) {
+func (s *Saver) openRemote(ctx context.Context, member uint64, w pinRequest, start []byte) (survivorSource, error) {
 	conn, err := s.cfg.Cluster.Conn(member)
 	if err != nil {
 		return nil, err
@@ -196,21 +227,22 @@ func (s *Saver) openRemote(ctx context.Context, member uint64, w pinRequest, sta
 	client := kvdpb.NewBackupClient(conn)
 	stream, err := client.Rows(ctx, &kvdpb.RowsRequest{
 		Shard: w.shard, Generation: w.generation, Applied: w.applied, Revision: w.revision, Start: start, CompactRevision: w.compact,
-		Pause: true, Compress: true,
+		Pause: true, Compress: true, Survivor: w.survivor,
 	})
 	if err != nil {
 		cancel()
 		return nil, err
 	}
 	head, err := stream.Recv()
-	if err == nil && (len(head.Rows)+len(head.Leases) > 0 || head.CompactRevision < 0 || head.CompactRevision > w.revision) {
+	if err == nil && (len(head.Rows)+len(head.Leases) > 0 || head.CompactRevision < 0 ||
+		w.survivor == nil && head.CompactRevision > w.revision || w.survivor != nil && head.Survivor == nil) {
 		err = errBadRows
 	}
 	if err != nil {
 		cancel()
 		return nil, err
 	}
-	return &remoteSource{stream: stream, cancel: cancel, head: head, client: client}, nil
+	return &remoteSource{stream: stream, cancel: cancel, head: head, client: client, resumption: &kvdpb.RowsRequest{Resume: head.Ticket}}, nil
 }
 
 func (r *remoteSource) span() keyspace.Span {
@@ -271,7 +303,7 @@ func (r *remoteSource) resume(ctx context.Context) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, pinTimeout)
 	defer cancel()
-	call, err := r.client.Rows(ctx, &kvdpb.RowsRequest{Resume: r.head.Ticket})
+	call, err := r.client.Rows(ctx, r.resumption)
 	if err != nil {
 		return err
 	}

@@ -39,7 +39,13 @@ type RowsRequest struct {
 	Pause    bool `protobuf:"varint,7,opt,name=pause,proto3" json:"pause,omitempty"`
 	Compress bool `protobuf:"varint,8,opt,name=compress,proto3" json:"compress,omitempty"`
 	// resume continues the paused stream that has this ticket. The call itself returns no chunks.
-	Resume        uint64 `protobuf:"fixed64,9,opt,name=resume,proto3" json:"resume,omitempty"`
+	Resume uint64 `protobuf:"fixed64,9,opt,name=resume,proto3" json:"resume,omitempty"`
+	// survivor asks for these keys of the replica as it is now, for a snapshot without quorum. The
+	// stream then always pauses. The call that resumes it sets revision, compact_revision and
+	// committed. Only members that serve Survivors are asked.
+	Survivor *KeySpan `protobuf:"bytes,10,opt,name=survivor,proto3" json:"survivor,omitempty"`
+	// committed lists the replica's prepared transactions whose writes are sent too.
+	Committed     []*TxnDecision `protobuf:"bytes,11,rep,name=committed,proto3" json:"committed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -137,6 +143,20 @@ func (x *RowsRequest) GetResume() uint64 {
 	return 0
 }
 
+func (x *RowsRequest) GetSurvivor() *KeySpan {
+	if x != nil {
+		return x.Survivor
+	}
+	return nil
+}
+
+func (x *RowsRequest) GetCommitted() []*TxnDecision {
+	if x != nil {
+		return x.Committed
+	}
+	return nil
+}
+
 type RowsChunk struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The first chunk has no rows. It has the shard's span, and the revision from which its history
@@ -153,7 +173,9 @@ type RowsChunk struct {
 	// compressed_rows replaces rows, as one S2 block.
 	CompressedRows []byte `protobuf:"bytes,6,opt,name=compressed_rows,json=compressedRows,proto3" json:"compressed_rows,omitempty"`
 	// ticket is set in the first chunk if the stream is paused.
-	Ticket        uint64 `protobuf:"fixed64,7,opt,name=ticket,proto3" json:"ticket,omitempty"`
+	Ticket uint64 `protobuf:"fixed64,7,opt,name=ticket,proto3" json:"ticket,omitempty"`
+	// survivor is set in the first chunk if the request has it.
+	Survivor      *SurvivorState `protobuf:"bytes,8,opt,name=survivor,proto3" json:"survivor,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -237,6 +259,13 @@ func (x *RowsChunk) GetTicket() uint64 {
 	return 0
 }
 
+func (x *RowsChunk) GetSurvivor() *SurvivorState {
+	if x != nil {
+		return x.Survivor
+	}
+	return nil
+}
+
 // Birth is the bootstrap configuration that a restore stores in a member's data directory. It is
 // the same on all members that were restored from one file with the same flags.
 type Birth struct {
@@ -305,7 +334,7 @@ var File_kvdpb_backup_proto protoreflect.FileDescriptor
 
 const file_kvdpb_backup_proto_rawDesc = "" +
 	"\n" +
-	"\x12kvdpb/backup.proto\x12\x05kvdpb\x1a\x11kvdpb/lease.proto\x1a\x15kvdpb/placement.proto\"\x84\x02\n" +
+	"\x12kvdpb/backup.proto\x12\x05kvdpb\x1a\x11kvdpb/lease.proto\x1a\x15kvdpb/placement.proto\x1a\x15kvdpb/survivors.proto\x1a\x0fkvdpb/txn.proto\"\xe2\x02\n" +
 	"\vRowsRequest\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\x04R\x05shard\x12\x1e\n" +
 	"\n" +
@@ -317,7 +346,10 @@ const file_kvdpb_backup_proto_rawDesc = "" +
 	"\x10compact_revision\x18\x06 \x01(\x03R\x0fcompactRevision\x12\x14\n" +
 	"\x05pause\x18\a \x01(\bR\x05pause\x12\x1a\n" +
 	"\bcompress\x18\b \x01(\bR\bcompress\x12\x16\n" +
-	"\x06resume\x18\t \x01(\x06R\x06resume\"\xdf\x01\n" +
+	"\x06resume\x18\t \x01(\x06R\x06resume\x12*\n" +
+	"\bsurvivor\x18\n" +
+	" \x01(\v2\x0e.kvdpb.KeySpanR\bsurvivor\x120\n" +
+	"\tcommitted\x18\v \x03(\v2\x12.kvdpb.TxnDecisionR\tcommitted\"\x91\x02\n" +
 	"\tRowsChunk\x12\x14\n" +
 	"\x05start\x18\x01 \x01(\fR\x05start\x12\x10\n" +
 	"\x03end\x18\x02 \x01(\fR\x03end\x12)\n" +
@@ -325,7 +357,8 @@ const file_kvdpb_backup_proto_rawDesc = "" +
 	"\x06leases\x18\x05 \x03(\v2\x12.kvdpb.LeaseRecordR\x06leases\x12\x12\n" +
 	"\x04rows\x18\x04 \x01(\fR\x04rows\x12'\n" +
 	"\x0fcompressed_rows\x18\x06 \x01(\fR\x0ecompressedRows\x12\x16\n" +
-	"\x06ticket\x18\a \x01(\x06R\x06ticket\"s\n" +
+	"\x06ticket\x18\a \x01(\x06R\x06ticket\x120\n" +
+	"\bsurvivor\x18\b \x01(\v2\x14.kvdpb.SurvivorStateR\bsurvivor\"s\n" +
 	"\x05Birth\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x04R\tclusterId\x12(\n" +
@@ -351,19 +384,25 @@ var file_kvdpb_backup_proto_goTypes = []any{
 	(*RowsRequest)(nil),   // 0: kvdpb.RowsRequest
 	(*RowsChunk)(nil),     // 1: kvdpb.RowsChunk
 	(*Birth)(nil),         // 2: kvdpb.Birth
-	(*LeaseRecord)(nil),   // 3: kvdpb.LeaseRecord
-	(*PlacementInit)(nil), // 4: kvdpb.PlacementInit
+	(*KeySpan)(nil),       // 3: kvdpb.KeySpan
+	(*TxnDecision)(nil),   // 4: kvdpb.TxnDecision
+	(*LeaseRecord)(nil),   // 5: kvdpb.LeaseRecord
+	(*SurvivorState)(nil), // 6: kvdpb.SurvivorState
+	(*PlacementInit)(nil), // 7: kvdpb.PlacementInit
 }
 var file_kvdpb_backup_proto_depIdxs = []int32{
-	3, // 0: kvdpb.RowsChunk.leases:type_name -> kvdpb.LeaseRecord
-	4, // 1: kvdpb.Birth.init:type_name -> kvdpb.PlacementInit
-	0, // 2: kvdpb.Backup.Rows:input_type -> kvdpb.RowsRequest
-	1, // 3: kvdpb.Backup.Rows:output_type -> kvdpb.RowsChunk
-	3, // [3:4] is the sub-list for method output_type
-	2, // [2:3] is the sub-list for method input_type
-	2, // [2:2] is the sub-list for extension type_name
-	2, // [2:2] is the sub-list for extension extendee
-	0, // [0:2] is the sub-list for field type_name
+	3, // 0: kvdpb.RowsRequest.survivor:type_name -> kvdpb.KeySpan
+	4, // 1: kvdpb.RowsRequest.committed:type_name -> kvdpb.TxnDecision
+	5, // 2: kvdpb.RowsChunk.leases:type_name -> kvdpb.LeaseRecord
+	6, // 3: kvdpb.RowsChunk.survivor:type_name -> kvdpb.SurvivorState
+	7, // 4: kvdpb.Birth.init:type_name -> kvdpb.PlacementInit
+	0, // 5: kvdpb.Backup.Rows:input_type -> kvdpb.RowsRequest
+	1, // 6: kvdpb.Backup.Rows:output_type -> kvdpb.RowsChunk
+	6, // [6:7] is the sub-list for method output_type
+	5, // [5:6] is the sub-list for method input_type
+	5, // [5:5] is the sub-list for extension type_name
+	5, // [5:5] is the sub-list for extension extendee
+	0, // [0:5] is the sub-list for field type_name
 }
 
 func init() { file_kvdpb_backup_proto_init() }
@@ -373,6 +412,8 @@ func file_kvdpb_backup_proto_init() {
 	}
 	file_kvdpb_lease_proto_init()
 	file_kvdpb_placement_proto_init()
+	file_kvdpb_survivors_proto_init()
+	file_kvdpb_txn_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -3,6 +3,11 @@ package crossshard
 import (
 	"fmt"
 	"strings"
+
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
 // SnapshotDefect describes a flaw of a snapshot that was saved without quorum: after some revision,
@@ -32,4 +37,25 @@ func ParseSnapshotDefect(version string) (_ SnapshotDefect, revision int64) {
 		}
 	}
 	return "", 0
+}
+
+// gapsKey is the gRPC trailer that lists where a snapshot without quorum may lack writes.
+const gapsKey = "kvd-snapshot-gaps-bin"
+
+// GapsTrailer encodes a snapshot's gaps as the trailer of its stream.
+func GapsTrailer(gaps *kvdpb.SnapshotGaps) metadata.MD {
+	b, err := proto.Marshal(gaps)
+	if err != nil {
+		return nil
+	}
+	return metadata.Pairs(gapsKey, string(b))
+}
+
+// ParseGaps reverses GapsTrailer. It returns nil if the server has sent no valid list.
+func ParseGaps(trailer metadata.MD) *kvdpb.SnapshotGaps {
+	values, gaps := trailer.Get(gapsKey), &kvdpb.SnapshotGaps{}
+	if len(values) == 0 || proto.Unmarshal([]byte(values[0]), gaps) != nil {
+		return nil
+	}
+	return gaps
 }

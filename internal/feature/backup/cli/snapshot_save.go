@@ -22,6 +22,7 @@ import (
 	"github.com/kvd-io/kvd/internal/disk/durable"
 	"github.com/kvd-io/kvd/internal/disk/scratch"
 	migratecli "github.com/kvd-io/kvd/internal/feature/migrate/cli"
+	"github.com/kvd-io/kvd/internal/store/crossshard"
 )
 
 // save reimplements etcdctl's `snapshot save` with a progress line, endpoint selection, and
@@ -63,7 +64,7 @@ If the path is a directory, the file is named after the current time. With --kee
 			_, err = fmt.Fprintf(cmd.OutOrStdout(), "Server version %s\n", version)
 		}
 		if warning := snapshotWarning(version); warning != "" {
-			fmt.Fprintln(cmd.ErrOrStderr(), "Warning:", warning)
+			fmt.Fprint(cmd.ErrOrStderr(), "Warning: ", warning, "\n", describeGaps(crossshard.ParseGaps(stream.Trailer())))
 		}
 		if err == nil && target.keep > 0 {
 			err = removeOlder(path, target.keep, cmd.ErrOrStderr())

@@ -6,6 +6,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvd-io/kvd/internal/store/crossshard"
+	"github.com/kvd-io/kvd/mvcc/keyspace"
+	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
 func TestSnapshotSavedWithoutQuorumProducesWarning(t *testing.T) {
@@ -19,4 +21,18 @@ func TestSnapshotSavedWithoutQuorumProducesWarning(t *testing.T) {
 	} {
 		require.Contains(t, snapshotWarning("3.7.0"+label+"+one-member-without-majority"), want)
 	}
+}
+
+func TestSnapshotWarningListsRangesThatMayLackWrites(t *testing.T) {
+	key := keyspace.User([]byte("b\x1b"))
+	sent := &kvdpb.SnapshotGaps{Total: 3, Shards: 9, Gaps: []*kvdpb.SnapshotGap{
+		{Shard: 2, Keys: &kvdpb.KeySpan{Start: keyspace.Min(), End: key}, Revision: 7},
+		{Shard: 5, Keys: &kvdpb.KeySpan{Start: key, End: keyspace.Max()}, Revision: 8},
+	}}
+	require.Equal(t, `Shards that may lack acknowledged writes: 3 of 9
+  shard 2, (start) to "b\x1b": writes after revision 7
+  shard 5, "b\x1b" to (end): writes after revision 8
+  and 1 more, which the member's log lists
+`, describeGaps(crossshard.ParseGaps(crossshard.GapsTrailer(sent))))
+	require.Contains(t, describeGaps(crossshard.ParseGaps(nil)), "only this member's replicas")
 }
