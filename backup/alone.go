@@ -48,7 +48,7 @@ func (s *Saver) shardLacksQuorum() bool {
 }
 
 // pinSurvivors pins the best surviving replica of each shard, for a snapshot without quorum. These
-// replicas may be the only copy of the data. The snapshot therefore keeps every applied write,
+// replicas may be the only copy of the data. The snapshot therefore keeps every logged write,
 // unless that would leave a cross-shard transaction incomplete. As a result, some shards in the
 // snapshot may be more up to date than others.
 func (s *Saver) pinSurvivors(ctx context.Context) (*pinned, error) {
@@ -75,8 +75,8 @@ func (s *Saver) pinSurvivors(ctx context.Context) (*pinned, error) {
 type salvage struct {
 	*Saver
 	*pinned
-	// current is the sequencer's current revision, or 0 if there is no sequencer. confirmed holds the
-	// responses of the owners that have all writes up to it.
+	// current is the sequencer's current revision, or 0 if there is no sequencer. confirmed holds
+	// the responses of the owners that have all writes up to it.
 	current   int64
 	confirmed map[uint64]shard.Resolved
 	// parts has one element for each shard, in key order.
@@ -177,6 +177,7 @@ func (v *salvage) openAll(ctx context.Context) error {
 		part := &v.parts[i]
 		v.requests[i] = pinRequest{
 			shard: part.from.Shard, applied: part.from.Applied, survivor: &kvdpb.KeySpan{Start: part.shard.Start, End: part.shard.End},
+			wholeLog: !part.intact,
 		}
 		open.Go(func() (err error) {
 			if part.source, err = v.openAt(ctx, part.from.member, v.requests[i], nil); err != nil {
@@ -199,19 +200,16 @@ func (v *salvage) openAll(ctx context.Context) error {
 }
 
 // knownCommits returns the cross-shard commits that the members have listed after the replicas were
-// pinned. Commits up to the revision dropped may be missing. It also raises each shard's revision to
-// the highest one up to which the shard is known to be complete.
+// pinned. Commits up to the revision dropped may be missing. It also raises each shard's revision
+// to the highest one up to which the shard is known to be complete.
 func (v *salvage) knownCommits(all survivors) (commits []crossshard.Commit, dropped int64) {
 	for _, resp := range all {
-		for _, c := range resp.Commits {
-			if c.Record != nil {
-				commits = append(commits, crossshard.Commit{Record: c.Record, First: c.FirstRevision})
-			}
-		}
+		commits = append(commits, decodeCommits(resp.Commits)...)
 	}
 	replicas := all.byShard(v.cfg.Member)
 	for _, part := range v.parts {
-		dropped = max(dropped, all[part.from.member].ForgottenRevision)
+		commits = append(commits, part.txns.commits...)
+		dropped = max(dropped, all[part.from.member].ForgottenRevision, part.txns.forgotten)
 		complete := part.txns.revision
 		for _, r := range replicas[part.shard.Shard] {
 			switch {

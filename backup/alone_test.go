@@ -41,6 +41,11 @@ type survivor struct {
 	ledger   *crossshard.Ledger
 	resolved int64
 	quorum   bool
+	engine   *mvcc.Engine
+	// unapplied holds the end of each replica's log, and term is the term of all entries. Once
+	// unapplied is not nil, new entries are only added to it.
+	unapplied map[uint64][][]byte
+	term      uint64
 }
 
 func (s *survivor) Replica(id uint64) (*shard.Replica, bool) {
@@ -66,6 +71,7 @@ func newSurvivor(t *testing.T) *survivor {
 	}
 	engine, err := mvcc.NewEngine(mvcc.EngineOptions{NoBackground: true})
 	require.NoError(t, err)
+	s.engine, s.term = engine, 1
 	t.Cleanup(func() { require.NoError(t, engine.Close()) })
 	for id, d := range descs {
 		r, err := shard.New(shard.Config{
@@ -92,6 +98,10 @@ func creation(key string) mvcc.Effect {
 }
 
 func (s *survivor) apply(id uint64, cmd []byte) {
+	if s.unapplied != nil {
+		s.unapplied[id] = append(s.unapplied[id], cmd)
+		return
+	}
 	index, _ := s.replicas[id].Applied()
 	entries := []multiraft.Entry{{Index: index + 1, Cmd: cmd}}
 	require.NoError(s.t, s.replicas[id].Apply(entries))
@@ -221,7 +231,7 @@ func TestSaveWithoutQuorumKeepsTransactionsAtomic(t *testing.T) {
 				return s.saved()
 			}
 			apart := func(i, j int) []string {
-				a, b := newSurvivor(t), newSurvivor(t)
+				a, b := newSurvivor(t), newSurvivor(t).stopApplying()
 				l, _ := logs(a)
 				_, r := logs(b)
 				for _, entry := range append(l[:i], r[:j]...) {

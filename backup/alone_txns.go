@@ -21,8 +21,12 @@ type shardTxns struct {
 	shardstate.TxnTable
 	start []byte
 	// revision is the last revision that the replica has applied, including transactions that only
-	// read from this shard. A shard applies revisions in order, so the replica has all writes up to it.
+	// read from this shard. A shard applies revisions in order, so the replica has all writes up to
+	// it.
 	revision int64
+	// commits and forgotten are those of rafttail.Copy, if the pinned replica is such a copy.
+	commits   []crossshard.Commit
+	forgotten int64
 }
 
 // loadTxns reads the transactions of a pinned replica. It fails unless the replica stores the keys.
@@ -45,7 +49,9 @@ func loadTxns(pin *shard.Pinned, keys keyspace.Span) (*shardTxns, error) {
 
 // proto returns what another member needs to decide the transactions, without their writes.
 func (s *shardTxns) proto() *kvdpb.SurvivorState {
-	state := &kvdpb.SurvivorState{Revision: s.revision, Records: slices.Collect(maps.Values(s.Records))}
+	state := &kvdpb.SurvivorState{
+		Revision: s.revision, Records: slices.Collect(maps.Values(s.Records)), Commits: encodeCommits(s.commits), ForgottenRevision: s.forgotten,
+	}
 	for _, p := range s.Prepared {
 		brief := &kvdpb.Prepared{Txn: p.Txn, Anchor: p.Anchor, Participants: p.Participants}
 		if p.Staged != nil {
@@ -54,6 +60,22 @@ func (s *shardTxns) proto() *kvdpb.SurvivorState {
 		state.Prepared = append(state.Prepared, brief)
 	}
 	return state
+}
+
+func encodeCommits(commits []crossshard.Commit) (encoded []*kvdpb.SurvivingCommit) {
+	for _, c := range commits {
+		encoded = append(encoded, &kvdpb.SurvivingCommit{Record: c.Record, FirstRevision: c.First})
+	}
+	return encoded
+}
+
+func decodeCommits(encoded []*kvdpb.SurvivingCommit) (commits []crossshard.Commit) {
+	for _, c := range encoded {
+		if c.Record != nil {
+			commits = append(commits, crossshard.Commit{Record: c.Record, First: c.FirstRevision})
+		}
+	}
+	return commits
 }
 
 // survivorSource is a source that can be part of a snapshot without quorum. Its methods may be
@@ -79,7 +101,7 @@ func (l *localSource) settle(upto, _ int64, committed []*kvdpb.TxnDecision) {
 
 func (r *remoteSource) transactions() *shardTxns {
 	state := r.head.Survivor
-	s := &shardTxns{start: r.head.Start, revision: state.Revision}
+	s := &shardTxns{start: r.head.Start, revision: state.Revision, commits: decodeCommits(state.Commits), forgotten: state.ForgottenRevision}
 	s.Prepared, s.Records = map[string]*kvdpb.Prepared{}, map[string]*kvdpb.TxnRecord{}
 	for _, p := range state.Prepared {
 		s.Prepared[string(p.Txn)] = p

@@ -9,6 +9,7 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
 
+	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/shard"
 	"github.com/kvd-io/kvd/shard/ownership"
@@ -34,6 +35,17 @@ type Cluster interface {
 type Replicas interface {
 	// Replica returns the running replica of a shard; ok is false if there is none.
 	Replica(shard uint64) (r *shard.Replica, ok bool)
+}
+
+// RaftLogs is an optional extension of Replicas, for snapshots without quorum.
+//
+// Without it, such a snapshot has only the Raft entries that the replicas have applied.
+type RaftLogs interface {
+	// LogEnd and Unapplied are the methods of multiraft.Host, for the shards of this cluster.
+	LogEnd(shard, replica, applied uint64) (term, index uint64, _ error)
+	Unapplied(shard, replica, applied uint64, fn func(cmd []byte) error) error
+	// Engine returns the engine of the replicas' stores.
+	Engine() *mvcc.Engine
 }
 
 // Config configures a Saver.

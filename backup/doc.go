@@ -43,10 +43,11 @@
 //
 //  1. If there is a sequencer, R is the current revision, and the owners of the shards that have a
 //     quorum confirm it as above. Otherwise R is the highest revision of any replica.
-//  2. The members list their replicas. The best replica has applied the most Raft entries. Entries
-//     that it has not applied are left out, because only a quorum could tell whether they are
-//     committed. Every shard without a confirmation is therefore reported as a gap (File.Gaps).
-//  3. The best replicas are pinned, and the members list the cross-shard commits that they know.
+//  2. The members list their replicas. Without a confirmation, the best replica is the one that
+//     would win a Raft election. It may still lack acknowledged writes, so the shard is reported as
+//     a gap (File.Gaps).
+//  3. The best replicas are pinned, including the entries that they have not applied (see package
+//     rafttail). The members then list the cross-shard commits that they know.
 //  4. If a transaction is committed, its prepared writes are included. If a replica has not
 //     received its writes for such a transaction, the rows of all shards end before that
 //     transaction, because later writes may depend on it. If the history before it is compacted,

@@ -44,8 +44,8 @@ type pinned struct {
 	view     *clusterstate.View
 	// auth holds the users and roles.
 	auth *authstate.State
-	// alone is set if the best surviving replicas were used, because quorum is lost. gaps then lists
-	// where they may lack writes.
+	// alone is set if the best surviving replicas were used, because quorum is lost. gaps then
+	// lists where they may lack writes.
 	alone bool
 	gaps  []*kvdpb.SnapshotGap
 	// defect describes how a snapshot without quorum may be incomplete (see

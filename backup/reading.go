@@ -144,7 +144,11 @@ func (r *storeReader) requestFor(ctx context.Context, d *kvdpb.Descriptor) (pinR
 }
 
 func (s *Saver) openAt(ctx context.Context, member uint64, w pinRequest, start []byte) (survivorSource, error) {
-	attempt, cancel := context.WithTimeout(ctx, attemptTimeout)
+	timeout := attemptTimeout
+	if w.wholeLog {
+		timeout = pinTimeout // the member flushes and copies the replica
+	}
+	attempt, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	if member == s.cfg.Member {
 		return s.openLocal(attempt, w)

@@ -67,7 +67,8 @@ func (r *rowServer) Rows(req *kvdpb.RowsRequest, stream grpc.ServerStreamingServ
 	}
 	ctx := stream.Context()
 	src, err := r.saver.openLocal(ctx, pinRequest{
-		shard: req.Shard, generation: req.Generation, applied: req.Applied, revision: req.Revision, survivor: req.Survivor,
+		shard: req.Shard, generation: req.Generation, applied: req.Applied, revision: req.Revision,
+		survivor: req.Survivor, wholeLog: req.WholeLog && req.Survivor != nil,
 	})
 	if err != nil {
 		return status.Error(codes.Aborted, fmt.Sprintf("kvd: %v", err))

@@ -10,6 +10,7 @@ import (
 	"slices"
 
 	"github.com/klauspost/compress/s2"
+	"go.uber.org/zap"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
@@ -60,8 +61,10 @@ type pinRequest struct {
 	// compact is the oldest revision of history that remote replicas send, even if they still have
 	// older history.
 	compact int64
-	// survivor is set for a snapshot without quorum, which reads these keys of the replica as it is.
+	// survivor is set for a snapshot without quorum, which reads these keys of the replica as it
+	// is. wholeLog then includes the Raft entries that the replica has not applied.
 	survivor *kvdpb.KeySpan
+	wholeLog bool
 }
 
 // localSource reads a replica of this member.
@@ -71,6 +74,8 @@ type localSource struct {
 	keys    keyspace.Span
 	// txns is set only for a snapshot without quorum.
 	txns *shardTxns
+	// release, if set, deletes the temporary replica that is pinned.
+	release func()
 	// pending holds the writes of committed cross-shard transactions that the replica has not
 	// applied yet. The snapshot includes these writes as if they were applied. The field is set
 	// only for a snapshot without quorum. Such a snapshot always reads a shard from its first key.
@@ -82,6 +87,24 @@ func (s *Saver) openLocal(ctx context.Context, w pinRequest) (survivorSource, er
 	if !ok {
 		return nil, fmt.Errorf("no replica of shard %d on this member", w.shard)
 	}
+	if w.wholeLog {
+		src, err := s.openWholeLog(ctx, r, w)
+		if src != nil {
+			return src, nil
+		}
+		if err != nil {
+			s.cfg.Logger.Warn("cannot apply the end of a replica's Raft log; the snapshot has only the entries that the replica has applied",
+				zap.Uint64("shard", w.shard), zap.Error(err))
+		}
+	}
+	src, err := pinReplica(ctx, r, w)
+	if err != nil {
+		return nil, err
+	}
+	return src, nil
+}
+
+func pinReplica(ctx context.Context, r *shard.Replica, w pinRequest) (*localSource, error) {
 	pin, err := r.Pin(ctx, w.generation, w.applied, w.revision)
 	if err != nil {
 		return nil, err
@@ -101,7 +124,11 @@ func (l *localSource) span() keyspace.Span { return l.keys }
 
 func (l *localSource) compacted() int64 { return l.pin.CompactRevision() }
 
-func (l *localSource) close() { l.pin.Close() }
+func (l *localSource) close() {
+	if l.pin.Close(); l.release != nil {
+		l.release()
+	}
+}
 
 func (l *localSource) read(ctx context.Context, start []byte, compact int64, to *sink) error {
 	err := l.leases(to.lease)
@@ -227,7 +254,7 @@ func (s *Saver) openRemote(ctx context.Context, member uint64, w pinRequest, sta
 	client := kvdpb.NewBackupClient(conn)
 	stream, err := client.Rows(ctx, &kvdpb.RowsRequest{
 		Shard: w.shard, Generation: w.generation, Applied: w.applied, Revision: w.revision, Start: start, CompactRevision: w.compact,
-		Pause: true, Compress: true, Survivor: w.survivor,
+		Pause: true, Compress: true, Survivor: w.survivor, WholeLog: w.wholeLog,
 	})
 	if err != nil {
 		cancel()

@@ -3,12 +3,14 @@ package backup
 import (
 	"cmp"
 	"context"
+	"errors"
 	"maps"
 	"slices"
 	"sync"
 
 	"go.uber.org/zap"
 
+	"github.com/kvd-io/kvd/backup/internal/rafttail"
 	"github.com/kvd-io/kvd/internal/store/crossshard"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -34,10 +36,7 @@ func (s survivorServer) List(ctx context.Context, req *kvdpb.SurvivorsRequest) (
 	if member, ok := cfg.Replicas.(crossshard.Member); ok && req.Transactions {
 		resp.ResolvedRevision = member.ResolvedRevision(ctx)
 		commits, forgotten := member.Ledger().Observe(func() {})
-		resp.ForgottenRevision = forgotten
-		for _, c := range commits {
-			resp.Commits = append(resp.Commits, &kvdpb.SurvivingCommit{Record: c.Record, FirstRevision: c.First})
-		}
+		resp.Commits, resp.ForgottenRevision = encodeCommits(commits), forgotten
 	} else if req.Transactions {
 		cfg.Logger.Warn("the replicas do not report their cross-shard commits: the snapshot may contain only a part of a transaction")
 	}
@@ -47,14 +46,49 @@ func (s survivorServer) List(ctx context.Context, req *kvdpb.SurvivorsRequest) (
 			continue
 		}
 		if d := r.Descriptor(); d != nil {
-			applied, revision := r.Applied()
-			keys := storedKeys(d, r.Pending())
-			resp.Replicas = append(resp.Replicas, &kvdpb.SurvivingReplica{
-				Shard: id, Generation: d.Generation, Applied: applied, Revision: revision, Keys: &kvdpb.KeySpan{Start: keys.Start, End: keys.End},
-			})
+			resp.Replicas = append(resp.Replicas, s.describe(r, d))
 		}
 	}
 	return resp, nil
+}
+
+func (s survivorServer) describe(r *shard.Replica, d *kvdpb.Descriptor) *kvdpb.SurvivingReplica {
+	keys := storedKeys(d, r.Pending())
+	out := &kvdpb.SurvivingReplica{Shard: r.Shard(), Generation: d.Generation, Keys: &kvdpb.KeySpan{Start: keys.Start, End: keys.End}}
+	out.Applied, out.Revision = r.Applied()
+	if logs, ok := s.saver.cfg.Replicas.(RaftLogs); ok {
+		if term, index, err := logs.LogEnd(r.Shard(), r.ID(), out.Applied); err == nil {
+			out.LastTerm, out.LastIndex = term, index
+		}
+	}
+	return out
+}
+
+// openWholeLog pins a temporary copy of a replica that has applied the replica's whole log. It
+// returns nil if the replica itself has done so.
+func (s *Saver) openWholeLog(ctx context.Context, r *shard.Replica, w pinRequest) (*localSource, error) {
+	logs, ok := s.cfg.Replicas.(RaftLogs)
+	if !ok {
+		return nil, nil
+	}
+	if err := s.makeDir(); err != nil {
+		return nil, err
+	}
+	tail, err := rafttail.Apply(ctx, logs, r, s.cfg.Dir)
+	if tail == nil {
+		return nil, err
+	}
+	src, err := pinReplica(ctx, tail.Replica, w)
+	if err != nil {
+		return nil, errors.Join(err, tail.Close())
+	}
+	src.txns.commits, src.txns.forgotten = tail.Commits, tail.Forgotten
+	src.release = sync.OnceFunc(func() {
+		if err := tail.Close(); err != nil {
+			s.cfg.Logger.Warn("could not remove the temporary copy of a replica", zap.Uint64("shard", w.shard), zap.Error(err))
+		}
+	})
+	return src, nil
 }
 
 // storedKeys returns the keys in the store of a replica that has the descriptor d. child is the new
@@ -141,7 +175,10 @@ func (all survivors) byShard(self uint64) map[uint64][]survivingReplica {
 func bestReplica(d *kvdpb.Descriptor, replicas map[uint64][]survivingReplica, enough uint64) (best survivingReplica, ok bool) {
 	covers := func(r survivingReplica) bool { return spanOf(r.Keys).ContainsSpan(shardstate.SpanOf(d)) }
 	for _, r := range replicas[d.Shard] {
-		if covers(r) && (!ok || min(r.Applied, enough) > min(best.Applied, enough)) {
+		if covers(r) && r.Applied >= enough {
+			return r, true
+		}
+		if covers(r) && (!ok || compareLogs(r, best) > 0) {
 			best, ok = r, true
 		}
 	}
@@ -152,10 +189,19 @@ func bestReplica(d *kvdpb.Descriptor, replicas map[uint64][]survivingReplica, en
 	// keys. Each split raises the generation, so the highest one is closest to the shard.
 	for _, id := range slices.Sorted(maps.Keys(replicas)) {
 		for _, r := range replicas[id] {
-			if covers(r) && (!ok || cmp.Or(cmp.Compare(r.Generation, best.Generation), cmp.Compare(r.Applied, best.Applied)) > 0) {
+			if covers(r) && (!ok || cmp.Or(cmp.Compare(r.Generation, best.Generation), compareLogs(r, best)) > 0) {
 				best, ok = r, true
 			}
 		}
 	}
 	return best, ok
+}
+
+// compareLogs orders two replicas of a shard as a Raft election does: the log that ends in the
+// later term, and then the longer log, has every committed entry of the other.
+func compareLogs(a, b survivingReplica) int {
+	if a.LastTerm == 0 || b.LastTerm == 0 {
+		return cmp.Compare(a.Applied, b.Applied)
+	}
+	return cmp.Or(cmp.Compare(a.LastTerm, b.LastTerm), cmp.Compare(a.LastIndex, b.LastIndex), cmp.Compare(a.Applied, b.Applied))
 }

@@ -93,6 +93,27 @@ func (c *remains) mustSave() *File {
 	return f
 }
 
+func (s *survivor) Engine() *mvcc.Engine { return s.engine }
+
+func (s *survivor) LogEnd(id, _, applied uint64) (term, index uint64, _ error) {
+	return s.term, applied + uint64(len(s.unapplied[id])), nil
+}
+
+func (s *survivor) Unapplied(id, _, _ uint64, fn func([]byte) error) error {
+	for _, cmd := range s.unapplied[id] {
+		if err := fn(cmd); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// stopApplying makes later entries stay in the logs, as if they were not known to be committed.
+func (s *survivor) stopApplying() *survivor {
+	s.unapplied = map[uint64][][]byte{}
+	return s
+}
+
 // only hides the member's other replicas.
 func (s *survivor) only(shards ...uint64) *survivor {
 	maps.DeleteFunc(s.replicas, func(id uint64, _ *shard.Replica) bool { return !slices.Contains(shards, id) })
@@ -119,6 +140,18 @@ func TestSnapshotReadsBestSurvivorOfEachShard(t *testing.T) {
 		newSurvivor(t).put(right, 4, "x").put(right, 5, "y").only(right)).mustSave()
 	require.Equal(t, map[uint64]int64{left: 3, right: 5}, gapsOf(f))
 	require.Equal(t, all.saved(), listFile(t, f))
+}
+
+// The best log ends in the latest term, even if another one is longer or further applied.
+func TestSnapshotIncludesUnappliedEntriesOfBestLog(t *testing.T) {
+	deposed := newSurvivor(t).put(left, 3, "d").stopApplying().put(left, 4, "e").put(left, 5, "f")
+	best := newSurvivor(t).stopApplying().put(left, 3, "d").put(left, 6, "g").only(left)
+	best.term = 2
+	f := connect(t, deposed, best).mustSave()
+	require.Equal(t, map[uint64]int64{left: 6, right: 1}, gapsOf(f))
+	require.Equal(t, newSurvivor(t).put(left, 3, "d").put(left, 6, "g").saved(), listFile(t, f))
+	_, revision := best.replicas[left].Applied()
+	require.EqualValues(t, 2, revision, "the running replica is unchanged")
 }
 
 func TestSnapshotIsExactForShardsThatHaveQuorum(t *testing.T) {

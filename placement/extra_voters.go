@@ -77,8 +77,8 @@ func (k *groupKeeper) votersToAdd(v *clusterstate.View, inRaft map[uint64]uint64
 }
 
 // chooseExtraVoters returns the members that should become extra voters, in order. inRaft holds the
-// current voters by replica ID. gone reports whether a member has been down for too long, and usable
-// whether it may be promoted now.
+// current voters by replica ID. gone reports whether a member has been down for too long, and
+// usable whether it may be promoted now.
 //
 // It returns the shortest list that gives the best result. A group that survives the loss of any
 // one zone comes first, because a vote cannot be taken back when the other voters return.

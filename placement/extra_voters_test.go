@@ -10,8 +10,8 @@ import (
 )
 
 func TestExtraVotersRestoreFaultTolerance(t *testing.T) {
-	// Each letter of roles describes a member: v is a voter, e an extra voter, n a non-voter and l a
-	// learner. An upper-case letter means that the member has been down for too long. P is such a
+	// Each letter of roles describes a member: v is a voter, e an extra voter, n a non-voter and l
+	// a learner. An upper-case letter means that the member has been down for too long. P is such a
 	// member that the cluster state has chosen as a voter, but that Raft has not promoted.
 	for _, tc := range []struct {
 		name, roles, zones string

@@ -9,8 +9,9 @@ import (
 	"github.com/kvd-io/kvd/placement"
 )
 
-// Three of the five initial voters fail one after another. The placement group must keep its quorum,
-// as an etcd cluster of seven members would, and must take the voters back when they return.
+// Three of the five initial voters fail one after another. The placement group must keep its
+// quorum, as an etcd cluster of seven members would, and must take the voters back when they
+// return.
 func TestPlacementGroupSurvivesVotersThatFailOneByOne(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 7)

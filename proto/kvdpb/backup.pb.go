@@ -45,7 +45,10 @@ type RowsRequest struct {
 	// committed. Only members that serve Survivors are asked.
 	Survivor *KeySpan `protobuf:"bytes,10,opt,name=survivor,proto3" json:"survivor,omitempty"`
 	// committed lists the replica's prepared transactions whose writes are sent too.
-	Committed     []*TxnDecision `protobuf:"bytes,11,rep,name=committed,proto3" json:"committed,omitempty"`
+	Committed []*TxnDecision `protobuf:"bytes,11,rep,name=committed,proto3" json:"committed,omitempty"`
+	// whole_log asks, together with survivor, to include the Raft entries that the replica has not
+	// applied.
+	WholeLog      bool `protobuf:"varint,12,opt,name=whole_log,json=wholeLog,proto3" json:"whole_log,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -155,6 +158,13 @@ func (x *RowsRequest) GetCommitted() []*TxnDecision {
 		return x.Committed
 	}
 	return nil
+}
+
+func (x *RowsRequest) GetWholeLog() bool {
+	if x != nil {
+		return x.WholeLog
+	}
+	return false
 }
 
 type RowsChunk struct {
@@ -334,7 +344,7 @@ var File_kvdpb_backup_proto protoreflect.FileDescriptor
 
 const file_kvdpb_backup_proto_rawDesc = "" +
 	"\n" +
-	"\x12kvdpb/backup.proto\x12\x05kvdpb\x1a\x11kvdpb/lease.proto\x1a\x15kvdpb/placement.proto\x1a\x15kvdpb/survivors.proto\x1a\x0fkvdpb/txn.proto\"\xe2\x02\n" +
+	"\x12kvdpb/backup.proto\x12\x05kvdpb\x1a\x11kvdpb/lease.proto\x1a\x15kvdpb/placement.proto\x1a\x15kvdpb/survivors.proto\x1a\x0fkvdpb/txn.proto\"\xff\x02\n" +
 	"\vRowsRequest\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\x04R\x05shard\x12\x1e\n" +
 	"\n" +
@@ -349,7 +359,8 @@ const file_kvdpb_backup_proto_rawDesc = "" +
 	"\x06resume\x18\t \x01(\x06R\x06resume\x12*\n" +
 	"\bsurvivor\x18\n" +
 	" \x01(\v2\x0e.kvdpb.KeySpanR\bsurvivor\x120\n" +
-	"\tcommitted\x18\v \x03(\v2\x12.kvdpb.TxnDecisionR\tcommitted\"\x91\x02\n" +
+	"\tcommitted\x18\v \x03(\v2\x12.kvdpb.TxnDecisionR\tcommitted\x12\x1b\n" +
+	"\twhole_log\x18\f \x01(\bR\bwholeLog\"\x91\x02\n" +
 	"\tRowsChunk\x12\x14\n" +
 	"\x05start\x18\x01 \x01(\fR\x05start\x12\x10\n" +
 	"\x03end\x18\x02 \x01(\fR\x03end\x12)\n" +

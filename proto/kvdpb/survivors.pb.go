@@ -180,7 +180,10 @@ type SurvivingReplica struct {
 	Applied  uint64 `protobuf:"varint,3,opt,name=applied,proto3" json:"applied,omitempty"`
 	Revision int64  `protobuf:"varint,4,opt,name=revision,proto3" json:"revision,omitempty"`
 	// keys is what the replica stores, including the half that an unfinished split has frozen.
-	Keys          *KeySpan `protobuf:"bytes,5,opt,name=keys,proto3" json:"keys,omitempty"`
+	Keys *KeySpan `protobuf:"bytes,5,opt,name=keys,proto3" json:"keys,omitempty"`
+	// last_term and last_index locate the end of the replica's Raft log. They are 0 if it is unknown.
+	LastTerm      uint64 `protobuf:"varint,6,opt,name=last_term,json=lastTerm,proto3" json:"last_term,omitempty"`
+	LastIndex     uint64 `protobuf:"varint,7,opt,name=last_index,json=lastIndex,proto3" json:"last_index,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -250,6 +253,20 @@ func (x *SurvivingReplica) GetKeys() *KeySpan {
 	return nil
 }
 
+func (x *SurvivingReplica) GetLastTerm() uint64 {
+	if x != nil {
+		return x.LastTerm
+	}
+	return 0
+}
+
+func (x *SurvivingReplica) GetLastIndex() uint64 {
+	if x != nil {
+		return x.LastIndex
+	}
+	return 0
+}
+
 type SurvivingCommit struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Record *TxnRecord             `protobuf:"bytes,1,opt,name=record,proto3" json:"record,omitempty"`
@@ -309,10 +326,14 @@ type SurvivorState struct {
 	// revision is the last revision that the replica has applied to the requested keys.
 	Revision int64 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
 	// prepared omits the writes.
-	Prepared      []*Prepared  `protobuf:"bytes,2,rep,name=prepared,proto3" json:"prepared,omitempty"`
-	Records       []*TxnRecord `protobuf:"bytes,3,rep,name=records,proto3" json:"records,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Prepared []*Prepared  `protobuf:"bytes,2,rep,name=prepared,proto3" json:"prepared,omitempty"`
+	Records  []*TxnRecord `protobuf:"bytes,3,rep,name=records,proto3" json:"records,omitempty"`
+	// commits and forgotten_revision add to those of SurvivorsResponse. They cover the log entries
+	// that the replica had not applied.
+	Commits           []*SurvivingCommit `protobuf:"bytes,4,rep,name=commits,proto3" json:"commits,omitempty"`
+	ForgottenRevision int64              `protobuf:"varint,5,opt,name=forgotten_revision,json=forgottenRevision,proto3" json:"forgotten_revision,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *SurvivorState) Reset() {
@@ -364,6 +385,20 @@ func (x *SurvivorState) GetRecords() []*TxnRecord {
 		return x.Records
 	}
 	return nil
+}
+
+func (x *SurvivorState) GetCommits() []*SurvivingCommit {
+	if x != nil {
+		return x.Commits
+	}
+	return nil
+}
+
+func (x *SurvivorState) GetForgottenRevision() int64 {
+	if x != nil {
+		return x.ForgottenRevision
+	}
+	return 0
 }
 
 // SnapshotGaps lists the key ranges in which a snapshot without quorum may lack acknowledged
@@ -509,7 +544,7 @@ const file_kvdpb_survivors_proto_rawDesc = "" +
 	"\x04auth\x18\x04 \x01(\v2\x10.kvdpb.AuthStateR\x04auth\x120\n" +
 	"\acommits\x18\x05 \x03(\v2\x16.kvdpb.SurvivingCommitR\acommits\x12-\n" +
 	"\x12forgotten_revision\x18\x06 \x01(\x03R\x11forgottenRevision\x12+\n" +
-	"\x11resolved_revision\x18\a \x01(\x03R\x10resolvedRevision\"\xa2\x01\n" +
+	"\x11resolved_revision\x18\a \x01(\x03R\x10resolvedRevision\"\xde\x01\n" +
 	"\x10SurvivingReplica\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\x04R\x05shard\x12\x1e\n" +
 	"\n" +
@@ -517,14 +552,19 @@ const file_kvdpb_survivors_proto_rawDesc = "" +
 	"generation\x12\x18\n" +
 	"\aapplied\x18\x03 \x01(\x04R\aapplied\x12\x1a\n" +
 	"\brevision\x18\x04 \x01(\x03R\brevision\x12\"\n" +
-	"\x04keys\x18\x05 \x01(\v2\x0e.kvdpb.KeySpanR\x04keys\"b\n" +
+	"\x04keys\x18\x05 \x01(\v2\x0e.kvdpb.KeySpanR\x04keys\x12\x1b\n" +
+	"\tlast_term\x18\x06 \x01(\x04R\blastTerm\x12\x1d\n" +
+	"\n" +
+	"last_index\x18\a \x01(\x04R\tlastIndex\"b\n" +
 	"\x0fSurvivingCommit\x12(\n" +
 	"\x06record\x18\x01 \x01(\v2\x10.kvdpb.TxnRecordR\x06record\x12%\n" +
-	"\x0efirst_revision\x18\x02 \x01(\x03R\rfirstRevision\"\x84\x01\n" +
+	"\x0efirst_revision\x18\x02 \x01(\x03R\rfirstRevision\"\xe5\x01\n" +
 	"\rSurvivorState\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x03R\brevision\x12+\n" +
 	"\bprepared\x18\x02 \x03(\v2\x0f.kvdpb.PreparedR\bprepared\x12*\n" +
-	"\arecords\x18\x03 \x03(\v2\x10.kvdpb.TxnRecordR\arecords\"d\n" +
+	"\arecords\x18\x03 \x03(\v2\x10.kvdpb.TxnRecordR\arecords\x120\n" +
+	"\acommits\x18\x04 \x03(\v2\x16.kvdpb.SurvivingCommitR\acommits\x12-\n" +
+	"\x12forgotten_revision\x18\x05 \x01(\x03R\x11forgottenRevision\"d\n" +
 	"\fSnapshotGaps\x12&\n" +
 	"\x04gaps\x18\x01 \x03(\v2\x12.kvdpb.SnapshotGapR\x04gaps\x12\x14\n" +
 	"\x05total\x18\x02 \x01(\rR\x05total\x12\x16\n" +
@@ -572,15 +612,16 @@ var file_kvdpb_survivors_proto_depIdxs = []int32{
 	10, // 5: kvdpb.SurvivingCommit.record:type_name -> kvdpb.TxnRecord
 	11, // 6: kvdpb.SurvivorState.prepared:type_name -> kvdpb.Prepared
 	10, // 7: kvdpb.SurvivorState.records:type_name -> kvdpb.TxnRecord
-	6,  // 8: kvdpb.SnapshotGaps.gaps:type_name -> kvdpb.SnapshotGap
-	9,  // 9: kvdpb.SnapshotGap.keys:type_name -> kvdpb.KeySpan
-	0,  // 10: kvdpb.Survivors.List:input_type -> kvdpb.SurvivorsRequest
-	1,  // 11: kvdpb.Survivors.List:output_type -> kvdpb.SurvivorsResponse
-	11, // [11:12] is the sub-list for method output_type
-	10, // [10:11] is the sub-list for method input_type
-	10, // [10:10] is the sub-list for extension type_name
-	10, // [10:10] is the sub-list for extension extendee
-	0,  // [0:10] is the sub-list for field type_name
+	3,  // 8: kvdpb.SurvivorState.commits:type_name -> kvdpb.SurvivingCommit
+	6,  // 9: kvdpb.SnapshotGaps.gaps:type_name -> kvdpb.SnapshotGap
+	9,  // 10: kvdpb.SnapshotGap.keys:type_name -> kvdpb.KeySpan
+	0,  // 11: kvdpb.Survivors.List:input_type -> kvdpb.SurvivorsRequest
+	1,  // 12: kvdpb.Survivors.List:output_type -> kvdpb.SurvivorsResponse
+	12, // [12:13] is the sub-list for method output_type
+	11, // [11:12] is the sub-list for method input_type
+	11, // [11:11] is the sub-list for extension type_name
+	11, // [11:11] is the sub-list for extension extendee
+	0,  // [0:11] is the sub-list for field type_name
 }
 
 func init() { file_kvdpb_survivors_proto_init() }

@@ -178,7 +178,8 @@ func (c tenantCopies) complete() int {
 			if leaving {
 				replaced++
 			}
-		// A member that leaves a remaining host will soon be gone, whether or not it has a successor.
+		// A member that leaves a remaining host will soon be gone, whether or not it has a
+		// successor.
 		case !leaving || c.hosts.Departs(seat.Host):
 			lasting++
 		}
