@@ -21,6 +21,7 @@ import (
 	"github.com/kvd-io/kvd/internal/cli/output"
 	"github.com/kvd-io/kvd/internal/disk/durable"
 	"github.com/kvd-io/kvd/internal/disk/scratch"
+	backupclient "github.com/kvd-io/kvd/internal/feature/backup/client"
 	migratecli "github.com/kvd-io/kvd/internal/feature/migrate/cli"
 	"github.com/kvd-io/kvd/internal/store/crossshard"
 )
@@ -30,7 +31,7 @@ import (
 func save(cmd *cobra.Command, global *command.GlobalFlags) {
 	keep := 0
 	cmd.Use = "save <filename or directory>"
-	cmd.Long = `Saves a snapshot of the whole store to a file. With several endpoints, the command prefers a healthy, up-to-date follower and prints its choice.
+	cmd.Long = `Saves a snapshot of the whole store to a file. A snapshot of the host cluster holds no tenants, and the command warns if there are any. With several endpoints, the command prefers a healthy, up-to-date follower and prints its choice.
 
 If the path is a directory, the file is named after the current time. With --keep N, the command then deletes all but the newest N snapshots that it has saved there. It never deletes other files.`
 	cmd.Flags().IntVar(&keep, "keep", 0, "number of snapshots to keep in the directory; 0 keeps all")
@@ -66,6 +67,7 @@ If the path is a directory, the file is named after the current time. With --kee
 		if warning := snapshotWarning(version); warning != "" {
 			fmt.Fprint(cmd.ErrOrStderr(), "Warning: ", warning, "\n", describeGaps(crossshard.ParseGaps(stream.Trailer())))
 		}
+		backupclient.WarnSnapshotOmitsTenants(cmd.Context(), client.ActiveConnection(), output.LinePrinter(cmd.ErrOrStderr()))
 		if err == nil && target.keep > 0 {
 			err = removeOlder(path, target.keep, cmd.ErrOrStderr())
 		}
