@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"net"
 	"slices"
@@ -43,6 +44,11 @@ const (
 	// Headers and requests of up to smallBytes are not charged separately, because the fixed charge
 	// per call (callBytes) covers them.
 	smallBytes = 4 << 10
+	// usualTxnBytes covers the decoded operations of a transaction with the default --max-txn-ops,
+	// which are not charged separately either.
+	usualTxnBytes = 128 << 10
+	// maxExpansion is the most memory that one byte of an encoded transaction can take.
+	maxExpansion = 128
 )
 
 const (
@@ -176,6 +182,9 @@ func (c *unaryCall) receive(req any) error {
 // decodeBounded is like decode. If the request can be much larger in memory than on the wire, it
 // charges the difference before it decodes the request.
 func (c *unaryCall) decodeBounded(req any) error {
+	if kv, ok := req.(*codec.Request); ok {
+		return c.decodeKV(kv)
+	}
 	m, ok := req.(proto.Message)
 	if !ok || !protosize.Expands(m) {
 		return c.decode(req)
@@ -190,6 +199,24 @@ func (c *unaryCall) decodeBounded(req any) error {
 		}
 	}
 	return encoded.Decode(m)
+}
+
+// decodeKV implements decodeBounded for the KV service, without copying the request.
+func (c *unaryCall) decodeKV(req *codec.Request) error {
+	if _, txn := req.Message.(*pb.TxnRequest); !txn {
+		return c.decode(req)
+	}
+	var rejected error
+	req.Admit = func() bool {
+		if len(req.Raw) < usualTxnBytes/maxExpansion {
+			return true
+		}
+		if more := protosize.Overhead(req.Raw, req.Message); more > usualTxnBytes {
+			rejected = c.Charge(c.ctx, more, memlimit.ForCall)
+		}
+		return rejected == nil
+	}
+	return cmp.Or(c.decode(req), rejected)
 }
 
 // decode receives and decodes the request. The request's size is not known in advance, so decode

@@ -6,10 +6,12 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/kvd-io/kvd/api/codec"
 	"github.com/kvd-io/kvd/internal/admission"
 	"github.com/kvd-io/kvd/internal/admission/memlimit"
+	"github.com/kvd-io/kvd/internal/base/protosize"
 	"github.com/kvd-io/kvd/internal/feature"
 )
 
@@ -70,15 +72,30 @@ type chargedStream struct {
 
 func (s *chargedStream) RecvMsg(m any) error {
 	s.request.Set(0)
-	if err := s.ServerStream.RecvMsg(m); err != nil {
+	// A message with lists can be much larger in memory, so it is charged before it is decoded.
+	var encoded protosize.Encoded
+	target := m
+	request, expands := m.(proto.Message)
+	if expands = expands && protosize.Expands(request); expands {
+		target = encoded.Target()
+	}
+	if err := s.ServerStream.RecvMsg(target); err != nil {
 		return err
 	}
-	ctx, size := s.Context(), int64(messageSize(m))
+	ctx, size := s.Context(), int64(messageSize(target))
 	if call := httpCallOf(ctx); call != nil {
 		call.consumed(size)
 	}
+	if expands {
+		size += encoded.Overhead(request)
+	}
 	if size > smallBytes {
 		if err := s.request.Grow(size, memlimit.ForCall); err != nil {
+			return err
+		}
+	}
+	if expands {
+		if err := encoded.Decode(request); err != nil {
 			return err
 		}
 	}

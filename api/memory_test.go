@@ -219,6 +219,8 @@ func TestRequestIsChargedForItsDecodedSize(t *testing.T) {
 	}
 	require.ErrorContains(t, send(1000), "not implemented")
 	require.ErrorIs(t, send(400_000), memlimit.ErrExhausted, "800 KB on the wire")
+	_, err := pb.NewKVClient(conn).Txn(t.Context(), &pb.TxnRequest{Compare: make([]*pb.Compare, 400_000)})
+	require.ErrorIs(t, err, memlimit.ErrExhausted)
 	require.NoError(t, conn.Close())
 	f.awaitMemory("everything is released", isZero)
 }

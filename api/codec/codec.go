@@ -33,6 +33,8 @@ type Request struct {
 	// Message is set by the handler to an empty message of the method's type.
 	Message proto.Message
 	Raw     []byte
+	// Admit, if set, is called once Raw is set. If it returns false, Message stays empty.
+	Admit func() bool
 }
 
 // Reply is a KV response. It consists of Header and either Message, whose own header is ignored, or
@@ -216,7 +218,9 @@ func (c Codec) Unmarshal(data mem.BufferSlice, v any) error {
 	}
 	switch m := v.(type) {
 	case *Request:
-		m.Raw = own(data)
+		if m.Raw = own(data); m.Admit != nil && !m.Admit() {
+			return nil
+		}
 		return wire.Unmarshal(m.Raw, m.Message)
 	case *pb.RangeRequest, *pb.PutRequest, *pb.DeleteRangeRequest, *pb.TxnRequest, *pb.RangeResponse:
 		return wire.Unmarshal(own(data), v.(proto.Message))

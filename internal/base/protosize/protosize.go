@@ -15,8 +15,6 @@ const (
 	messageBytes = 56
 	fieldBytes   = 16
 	headerBytes  = 24
-	// maxDepth limits the recursion. Each byte below that depth counts as one message.
-	maxDepth = 32
 )
 
 // Encoded receives a message of any type without decoding it. Pass its Target to gRPC.
@@ -30,9 +28,12 @@ func (e *Encoded) bytes() []byte { return e.empty.ProtoReflect().GetUnknown() }
 // Len returns the encoded size.
 func (e *Encoded) Len() int64 { return int64(len(e.bytes())) }
 
-// Overhead returns how much more memory than Len the message takes if it is decoded into m.
-func (e *Encoded) Overhead(m proto.Message) int64 {
-	return overhead(e.bytes(), m.ProtoReflect().Descriptor(), 0)
+// Overhead calls the function Overhead for this message.
+func (e *Encoded) Overhead(m proto.Message) int64 { return Overhead(e.bytes(), m) }
+
+// Overhead returns how much more memory than len(encoded) a message takes if it is decoded into m.
+func Overhead(encoded []byte, m proto.Message) int64 {
+	return overhead(encoded, m.ProtoReflect().Descriptor(), 0)
 }
 
 // Decode decodes the message into m. Its error has the code that gRPC uses for a malformed request.
@@ -50,12 +51,9 @@ func fixed(d protoreflect.MessageDescriptor) int64 {
 	return messageBytes + fieldBytes*int64(d.Fields().Len())
 }
 
-// overhead stops at a malformed field, as decoding does.
+// overhead stops at a malformed field and at the recursion limit, as decoding does.
 func overhead(b []byte, d protoreflect.MessageDescriptor, depth int) (total int64) {
-	if depth > maxDepth {
-		return int64(len(b)) * fixed(d)
-	}
-	for len(b) > 0 {
+	for len(b) > 0 && depth <= protowire.DefaultRecursionLimit {
 		number, kind, tag := protowire.ConsumeTag(b)
 		if tag < 0 {
 			break
