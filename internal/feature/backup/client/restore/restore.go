@@ -32,8 +32,8 @@ type Config struct {
 	// Bump, unless 0, is added to the revision, and all earlier revisions are compacted. If it is
 	// 0, an unfinished restore keeps its bump.
 	Bump int64
-	// DiscardHistory restores only the state at the restored revision, as a bump does. Otherwise the
-	// history is restored if it fits.
+	// DiscardHistory restores only the state at the restored revision, as a bump does. Otherwise
+	// the history is restored if it fits.
 	DiscardHistory bool
 	// ShardBytes is the uncompressed size of a shard. 0 chooses one that suits the cluster.
 	ShardBytes     int64
