@@ -153,19 +153,41 @@ func TestFailoverLeavesCallsForOtherShardsAlone(t *testing.T) {
 
 // While the new owner waits for read leases to expire, retries go to the other replicas too.
 func TestRetriesAvoidFailedOwner(t *testing.T) {
+	// For member 2, the failed owner is the only other replica besides the new owner.
+	for _, gateway := range []uint64{4, 2} {
+		synctest.Test(t, func(t *testing.T) {
+			h := newHungOwner(t)
+			h.gateway = h.member(gateway)
+			h.gateway.keepFrames(func(to uint64, _ []byte) bool { return to == 1 })
+			serves := time.Now().Add(400 * time.Millisecond)
+			h.edit(100, func(s *fakeShard) {
+				s.fail = func(uint64, *shard.Request) error {
+					if time.Now().Before(serves) {
+						return &shard.NotOwnerError{Shard: 100, Owner: 3, Epoch: s.epoch}
+					}
+					return nil
+				}
+			})
+			h.takeOver(100, 1)
+			require.NoError(t, <-h.do(t, &pb.PutRequest{Key: []byte("a")}))
+		})
+	}
+}
+
+func TestFailedCoordinatorLosesItsReservations(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newHungOwner(t)
-		serves := time.Now().Add(400 * time.Millisecond)
-		h.edit(100, func(s *fakeShard) {
-			s.fail = func(uint64, *shard.Request) error {
-				if time.Now().Before(serves) {
-					return &shard.NotOwnerError{Shard: 100, Owner: 3, Epoch: s.epoch}
-				}
-				return nil
-			}
-		})
+		var sequencer atomic.Uint64
+		sequencer.Store(1)
+		r := h.gateway.router
+		r.cfg.SequencerMember, r.cfg.SequencerClaimed = sequencer.Load, func(member, _ uint64) { sequencer.Store(member) }
+		session, err := r.shardClient.links.All()[1].Begin(1, &link.Context{})
+		require.NoError(t, err)
 		h.takeOver(100, 1)
-		require.NoError(t, <-h.do(t, &pb.PutRequest{Key: []byte("a")}))
+		require.NoError(t, session.Err(), "the coordinator has only lost a shard")
+		h.member(3).router.Claimed(placementGroup, 2, 1)
+		synctest.Wait()
+		require.Error(t, session.Err())
 	})
 }
 

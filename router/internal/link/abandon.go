@@ -48,6 +48,9 @@ func (l *Link) Track(ctx context.Context, shard uint64) (_ context.Context, done
 //
 // A call that must not be repeated fails only after grace. A peer that still works responds by
 // then, and reports whether the call had an effect.
+//
+// With NoShard, Abandon also ends the peer's session, which releases the shards that the peer has
+// reserved here as a coordinator.
 func (l *Link) Abandon(shards map[uint64]bool, grace time.Duration) {
 	var now, later []uint64
 	var others []*tracked
@@ -65,6 +68,10 @@ func (l *Link) Abandon(shards map[uint64]bool, grace time.Duration) {
 		if shards[t.shard] {
 			others = append(others, t)
 		}
+	}
+	if shards[NoShard] {
+		defer l.mu.hangUp()
+		l.mu.session, l.mu.hangUp = context.WithCancel(context.Background())
 	}
 	l.mu.Unlock()
 	for _, t := range others {

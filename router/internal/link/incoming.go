@@ -15,7 +15,8 @@ import (
 const lateReplyTimeout = 5 * time.Second
 
 // Begin registers a request of the peer. The link cancels ctx if the peer cancels the request or a
-// connection is lost. The returned session ends only when a connection is lost.
+// connection is lost. The returned session ends only when a connection is lost, or the peer has
+// failed as a coordinator (see Abandon).
 //
 // After an error, the caller must reply with that error and must not execute the request. Otherwise
 // it must call End.
