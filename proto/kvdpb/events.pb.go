@@ -36,6 +36,8 @@ const (
 	// SHARD: a shard operation ended, whether the scheduler or an operator had started it.
 	ClusterEvent_SHARD  ClusterEvent_Kind = 6
 	ClusterEvent_TENANT ClusterEvent_Kind = 7
+	// PROBLEM: a problem of the status began, spread to more shards or ended.
+	ClusterEvent_PROBLEM ClusterEvent_Kind = 8
 )
 
 // Enum value maps for ClusterEvent_Kind.
@@ -49,6 +51,7 @@ var (
 		5: "SCHEDULER",
 		6: "SHARD",
 		7: "TENANT",
+		8: "PROBLEM",
 	}
 	ClusterEvent_Kind_value = map[string]int32{
 		"UNKNOWN":   0,
@@ -59,6 +62,7 @@ var (
 		"SCHEDULER": 5,
 		"SHARD":     6,
 		"TENANT":    7,
+		"PROBLEM":   8,
 	}
 )
 
@@ -171,7 +175,9 @@ type ClusterEvent struct {
 	// reachable is set if the leader has lost or regained contact with member_id.
 	Reachable *bool `protobuf:"varint,12,opt,name=reachable,proto3,oneof" json:"reachable,omitempty"`
 	// running is set if the process of member_id starts (true) or ends (false).
-	Running       *bool `protobuf:"varint,13,opt,name=running,proto3,oneof" json:"running,omitempty"`
+	Running *bool `protobuf:"varint,13,opt,name=running,proto3,oneof" json:"running,omitempty"`
+	// problem is set for the kind PROBLEM.
+	Problem       *ProblemChange `protobuf:"bytes,14,opt,name=problem,proto3" json:"problem,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -297,6 +303,93 @@ func (x *ClusterEvent) GetRunning() bool {
 	return false
 }
 
+func (x *ClusterEvent) GetProblem() *ProblemChange {
+	if x != nil {
+		return x.Problem
+	}
+	return nil
+}
+
+// ProblemChange links the events of one problem. They have the same kind, subject and member.
+type ProblemChange struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Kind  Problem_Kind           `protobuf:"varint,1,opt,name=kind,proto3,enum=kvdpb.Problem_Kind" json:"kind,omitempty"`
+	// subject tells apart problems of one kind and member, such as those of two certificates.
+	Subject uint64 `protobuf:"fixed64,2,opt,name=subject,proto3" json:"subject,omitempty"`
+	// sequence orders the events, which members with different clocks may have recorded.
+	Sequence uint64 `protobuf:"varint,3,opt,name=sequence,proto3" json:"sequence,omitempty"`
+	Ended    bool   `protobuf:"varint,4,opt,name=ended,proto3" json:"ended,omitempty"`
+	// shard_count is the number of affected shards. The event lists only the first few.
+	ShardCount    uint32 `protobuf:"varint,5,opt,name=shard_count,json=shardCount,proto3" json:"shard_count,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ProblemChange) Reset() {
+	*x = ProblemChange{}
+	mi := &file_kvdpb_events_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ProblemChange) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ProblemChange) ProtoMessage() {}
+
+func (x *ProblemChange) ProtoReflect() protoreflect.Message {
+	mi := &file_kvdpb_events_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ProblemChange.ProtoReflect.Descriptor instead.
+func (*ProblemChange) Descriptor() ([]byte, []int) {
+	return file_kvdpb_events_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *ProblemChange) GetKind() Problem_Kind {
+	if x != nil {
+		return x.Kind
+	}
+	return Problem_UNKNOWN
+}
+
+func (x *ProblemChange) GetSubject() uint64 {
+	if x != nil {
+		return x.Subject
+	}
+	return 0
+}
+
+func (x *ProblemChange) GetSequence() uint64 {
+	if x != nil {
+		return x.Sequence
+	}
+	return 0
+}
+
+func (x *ProblemChange) GetEnded() bool {
+	if x != nil {
+		return x.Ended
+	}
+	return false
+}
+
+func (x *ProblemChange) GetShardCount() uint32 {
+	if x != nil {
+		return x.ShardCount
+	}
+	return 0
+}
+
 type EventListRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// limit is the maximum number of events (default 100, maximum 2000). The newest are returned.
@@ -313,7 +406,7 @@ type EventListRequest struct {
 
 func (x *EventListRequest) Reset() {
 	*x = EventListRequest{}
-	mi := &file_kvdpb_events_proto_msgTypes[1]
+	mi := &file_kvdpb_events_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -325,7 +418,7 @@ func (x *EventListRequest) String() string {
 func (*EventListRequest) ProtoMessage() {}
 
 func (x *EventListRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_events_proto_msgTypes[1]
+	mi := &file_kvdpb_events_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -338,7 +431,7 @@ func (x *EventListRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EventListRequest.ProtoReflect.Descriptor instead.
 func (*EventListRequest) Descriptor() ([]byte, []int) {
-	return file_kvdpb_events_proto_rawDescGZIP(), []int{1}
+	return file_kvdpb_events_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *EventListRequest) GetLimit() uint32 {
@@ -397,7 +490,7 @@ type EventListResponse struct {
 
 func (x *EventListResponse) Reset() {
 	*x = EventListResponse{}
-	mi := &file_kvdpb_events_proto_msgTypes[2]
+	mi := &file_kvdpb_events_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -409,7 +502,7 @@ func (x *EventListResponse) String() string {
 func (*EventListResponse) ProtoMessage() {}
 
 func (x *EventListResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_events_proto_msgTypes[2]
+	mi := &file_kvdpb_events_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -422,7 +515,7 @@ func (x *EventListResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EventListResponse.ProtoReflect.Descriptor instead.
 func (*EventListResponse) Descriptor() ([]byte, []int) {
-	return file_kvdpb_events_proto_rawDescGZIP(), []int{2}
+	return file_kvdpb_events_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *EventListResponse) GetEvents() []*ClusterEvent {
@@ -455,7 +548,7 @@ type EventAddRequest struct {
 
 func (x *EventAddRequest) Reset() {
 	*x = EventAddRequest{}
-	mi := &file_kvdpb_events_proto_msgTypes[3]
+	mi := &file_kvdpb_events_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -467,7 +560,7 @@ func (x *EventAddRequest) String() string {
 func (*EventAddRequest) ProtoMessage() {}
 
 func (x *EventAddRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_events_proto_msgTypes[3]
+	mi := &file_kvdpb_events_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -480,7 +573,7 @@ func (x *EventAddRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EventAddRequest.ProtoReflect.Descriptor instead.
 func (*EventAddRequest) Descriptor() ([]byte, []int) {
-	return file_kvdpb_events_proto_rawDescGZIP(), []int{3}
+	return file_kvdpb_events_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *EventAddRequest) GetEvents() []*ClusterEvent {
@@ -498,7 +591,7 @@ type EventAddResponse struct {
 
 func (x *EventAddResponse) Reset() {
 	*x = EventAddResponse{}
-	mi := &file_kvdpb_events_proto_msgTypes[4]
+	mi := &file_kvdpb_events_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -510,7 +603,7 @@ func (x *EventAddResponse) String() string {
 func (*EventAddResponse) ProtoMessage() {}
 
 func (x *EventAddResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_events_proto_msgTypes[4]
+	mi := &file_kvdpb_events_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -523,14 +616,14 @@ func (x *EventAddResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EventAddResponse.ProtoReflect.Descriptor instead.
 func (*EventAddResponse) Descriptor() ([]byte, []int) {
-	return file_kvdpb_events_proto_rawDescGZIP(), []int{4}
+	return file_kvdpb_events_proto_rawDescGZIP(), []int{5}
 }
 
 var File_kvdpb_events_proto protoreflect.FileDescriptor
 
 const file_kvdpb_events_proto_rawDesc = "" +
 	"\n" +
-	"\x12kvdpb/events.proto\x12\x05kvdpb\x1a\x11kvdpb/space.proto\"\xe6\x04\n" +
+	"\x12kvdpb/events.proto\x12\x05kvdpb\x1a\x11kvdpb/space.proto\x1a\x12kvdpb/status.proto\"\xa3\x05\n" +
 	"\fClusterEvent\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x06R\x02id\x12\x1f\n" +
 	"\vunix_micros\x18\x02 \x01(\x03R\n" +
@@ -547,7 +640,8 @@ const file_kvdpb_events_proto_rawDesc = "" +
 	" \x03(\x04R\x06shards\x12\x1b\n" +
 	"\tmember_id\x18\v \x01(\x04R\bmemberId\x12!\n" +
 	"\treachable\x18\f \x01(\bH\x00R\treachable\x88\x01\x01\x12\x1d\n" +
-	"\arunning\x18\r \x01(\bH\x01R\arunning\x88\x01\x01\"i\n" +
+	"\arunning\x18\r \x01(\bH\x01R\arunning\x88\x01\x01\x12.\n" +
+	"\aproblem\x18\x0e \x01(\v2\x14.kvdpb.ProblemChangeR\aproblem\"v\n" +
 	"\x04Kind\x12\v\n" +
 	"\aUNKNOWN\x10\x00\x12\n" +
 	"\n" +
@@ -559,7 +653,8 @@ const file_kvdpb_events_proto_rawDesc = "" +
 	"\tSCHEDULER\x10\x05\x12\t\n" +
 	"\x05SHARD\x10\x06\x12\n" +
 	"\n" +
-	"\x06TENANT\x10\a\"D\n" +
+	"\x06TENANT\x10\a\x12\v\n" +
+	"\aPROBLEM\x10\b\"D\n" +
 	"\x06Result\x12\b\n" +
 	"\x04NONE\x10\x00\x12\v\n" +
 	"\aSTARTED\x10\x01\x12\b\n" +
@@ -570,7 +665,14 @@ const file_kvdpb_events_proto_rawDesc = "" +
 	"\n" +
 	"_reachableB\n" +
 	"\n" +
-	"\b_running\"\xeb\x01\n" +
+	"\b_running\"\xa5\x01\n" +
+	"\rProblemChange\x12'\n" +
+	"\x04kind\x18\x01 \x01(\x0e2\x13.kvdpb.Problem.KindR\x04kind\x12\x18\n" +
+	"\asubject\x18\x02 \x01(\x06R\asubject\x12\x1a\n" +
+	"\bsequence\x18\x03 \x01(\x04R\bsequence\x12\x14\n" +
+	"\x05ended\x18\x04 \x01(\bR\x05ended\x12\x1f\n" +
+	"\vshard_count\x18\x05 \x01(\rR\n" +
+	"shardCount\"\xeb\x01\n" +
 	"\x10EventListRequest\x12\x14\n" +
 	"\x05limit\x18\x01 \x01(\rR\x05limit\x12*\n" +
 	"\x11since_unix_micros\x18\x02 \x01(\x03R\x0fsinceUnixMicros\x12*\n" +
@@ -605,35 +707,39 @@ func file_kvdpb_events_proto_rawDescGZIP() []byte {
 }
 
 var file_kvdpb_events_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_kvdpb_events_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
+var file_kvdpb_events_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
 var file_kvdpb_events_proto_goTypes = []any{
 	(ClusterEvent_Kind)(0),    // 0: kvdpb.ClusterEvent.Kind
 	(ClusterEvent_Result)(0),  // 1: kvdpb.ClusterEvent.Result
 	(*ClusterEvent)(nil),      // 2: kvdpb.ClusterEvent
-	(*EventListRequest)(nil),  // 3: kvdpb.EventListRequest
-	(*EventListResponse)(nil), // 4: kvdpb.EventListResponse
-	(*EventAddRequest)(nil),   // 5: kvdpb.EventAddRequest
-	(*EventAddResponse)(nil),  // 6: kvdpb.EventAddResponse
-	(*SilentMember)(nil),      // 7: kvdpb.SilentMember
+	(*ProblemChange)(nil),     // 3: kvdpb.ProblemChange
+	(*EventListRequest)(nil),  // 4: kvdpb.EventListRequest
+	(*EventListResponse)(nil), // 5: kvdpb.EventListResponse
+	(*EventAddRequest)(nil),   // 6: kvdpb.EventAddRequest
+	(*EventAddResponse)(nil),  // 7: kvdpb.EventAddResponse
+	(Problem_Kind)(0),         // 8: kvdpb.Problem.Kind
+	(*SilentMember)(nil),      // 9: kvdpb.SilentMember
 }
 var file_kvdpb_events_proto_depIdxs = []int32{
-	0, // 0: kvdpb.ClusterEvent.kind:type_name -> kvdpb.ClusterEvent.Kind
-	1, // 1: kvdpb.ClusterEvent.result:type_name -> kvdpb.ClusterEvent.Result
-	0, // 2: kvdpb.EventListRequest.kinds:type_name -> kvdpb.ClusterEvent.Kind
-	2, // 3: kvdpb.EventListResponse.events:type_name -> kvdpb.ClusterEvent
-	7, // 4: kvdpb.EventListResponse.silent:type_name -> kvdpb.SilentMember
-	2, // 5: kvdpb.EventAddRequest.events:type_name -> kvdpb.ClusterEvent
-	3, // 6: kvdpb.EventAdmin.List:input_type -> kvdpb.EventListRequest
-	3, // 7: kvdpb.EventLogs.Read:input_type -> kvdpb.EventListRequest
-	5, // 8: kvdpb.EventLogs.Add:input_type -> kvdpb.EventAddRequest
-	4, // 9: kvdpb.EventAdmin.List:output_type -> kvdpb.EventListResponse
-	4, // 10: kvdpb.EventLogs.Read:output_type -> kvdpb.EventListResponse
-	6, // 11: kvdpb.EventLogs.Add:output_type -> kvdpb.EventAddResponse
-	9, // [9:12] is the sub-list for method output_type
-	6, // [6:9] is the sub-list for method input_type
-	6, // [6:6] is the sub-list for extension type_name
-	6, // [6:6] is the sub-list for extension extendee
-	0, // [0:6] is the sub-list for field type_name
+	0,  // 0: kvdpb.ClusterEvent.kind:type_name -> kvdpb.ClusterEvent.Kind
+	1,  // 1: kvdpb.ClusterEvent.result:type_name -> kvdpb.ClusterEvent.Result
+	3,  // 2: kvdpb.ClusterEvent.problem:type_name -> kvdpb.ProblemChange
+	8,  // 3: kvdpb.ProblemChange.kind:type_name -> kvdpb.Problem.Kind
+	0,  // 4: kvdpb.EventListRequest.kinds:type_name -> kvdpb.ClusterEvent.Kind
+	2,  // 5: kvdpb.EventListResponse.events:type_name -> kvdpb.ClusterEvent
+	9,  // 6: kvdpb.EventListResponse.silent:type_name -> kvdpb.SilentMember
+	2,  // 7: kvdpb.EventAddRequest.events:type_name -> kvdpb.ClusterEvent
+	4,  // 8: kvdpb.EventAdmin.List:input_type -> kvdpb.EventListRequest
+	4,  // 9: kvdpb.EventLogs.Read:input_type -> kvdpb.EventListRequest
+	6,  // 10: kvdpb.EventLogs.Add:input_type -> kvdpb.EventAddRequest
+	5,  // 11: kvdpb.EventAdmin.List:output_type -> kvdpb.EventListResponse
+	5,  // 12: kvdpb.EventLogs.Read:output_type -> kvdpb.EventListResponse
+	7,  // 13: kvdpb.EventLogs.Add:output_type -> kvdpb.EventAddResponse
+	11, // [11:14] is the sub-list for method output_type
+	8,  // [8:11] is the sub-list for method input_type
+	8,  // [8:8] is the sub-list for extension type_name
+	8,  // [8:8] is the sub-list for extension extendee
+	0,  // [0:8] is the sub-list for field type_name
 }
 
 func init() { file_kvdpb_events_proto_init() }
@@ -642,6 +748,7 @@ func file_kvdpb_events_proto_init() {
 		return
 	}
 	file_kvdpb_space_proto_init()
+	file_kvdpb_status_proto_init()
 	file_kvdpb_events_proto_msgTypes[0].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -649,7 +756,7 @@ func file_kvdpb_events_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvdpb_events_proto_rawDesc), len(file_kvdpb_events_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   5,
+			NumMessages:   6,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

@@ -68,8 +68,13 @@ const (
 	Problem_TENANT_IN_TROUBLE Problem_Kind = 17
 	// LINK_BROKEN: two members reach each other only through a third member.
 	Problem_LINK_BROKEN Problem_Kind = 30
-	// DISK_SLOW: the member's raft log syncs slowly.
+	// DISK_SLOW: the member's raft log syncs slowly, or its disk hangs.
 	Problem_DISK_SLOW Problem_Kind = 31
+	// ROUTE_FAILING: the member's requests to an owner, to the leases or for a watch feed get no
+	// response.
+	Problem_ROUTE_FAILING Problem_Kind = 32
+	// ALL_MEMBERS_DOWN appears only in the event log, after the outage.
+	Problem_ALL_MEMBERS_DOWN Problem_Kind = 33
 	// OPERATION_STALLED: a member removal, shard operation, replica copy, tenant move or restore
 	// makes no progress.
 	Problem_OPERATION_STALLED Problem_Kind = 40
@@ -116,6 +121,8 @@ var (
 		17:  "TENANT_IN_TROUBLE",
 		30:  "LINK_BROKEN",
 		31:  "DISK_SLOW",
+		32:  "ROUTE_FAILING",
+		33:  "ALL_MEMBERS_DOWN",
 		40:  "OPERATION_STALLED",
 		41:  "TENANTS_NOT_ISOLATED",
 		90:  "PEER_PORT_ACCEPTS_CLIENTS",
@@ -148,6 +155,8 @@ var (
 		"TENANT_IN_TROUBLE":           17,
 		"LINK_BROKEN":                 30,
 		"DISK_SLOW":                   31,
+		"ROUTE_FAILING":               32,
+		"ALL_MEMBERS_DOWN":            33,
 		"OPERATION_STALLED":           40,
 		"TENANTS_NOT_ISOLATED":        41,
 		"PEER_PORT_ACCEPTS_CLIENTS":   90,
@@ -242,7 +251,10 @@ type ReportRequest struct {
 	// busiest is the maximum number of prefixes and clients to list.
 	Busiest uint32 `protobuf:"varint,1,opt,name=busiest,proto3" json:"busiest,omitempty"`
 	// with_surplus requests MemberReport.surplus_bytes, for which the member must list its files.
-	WithSurplus   bool `protobuf:"varint,2,opt,name=with_surplus,json=withSurplus,proto3" json:"with_surplus,omitempty"`
+	WithSurplus bool `protobuf:"varint,2,opt,name=with_surplus,json=withSurplus,proto3" json:"with_surplus,omitempty"`
+	// for_operator means that a client has requested the status. The leader then soon records the
+	// problems that the client may have seen.
+	ForOperator   bool `protobuf:"varint,3,opt,name=for_operator,json=forOperator,proto3" json:"for_operator,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -287,6 +299,13 @@ func (x *ReportRequest) GetBusiest() uint32 {
 func (x *ReportRequest) GetWithSurplus() bool {
 	if x != nil {
 		return x.WithSurplus
+	}
+	return false
+}
+
+func (x *ReportRequest) GetForOperator() bool {
+	if x != nil {
+		return x.ForOperator
 	}
 	return false
 }
@@ -336,7 +355,10 @@ type MemberReport struct {
 	// surplus_bytes estimates the disk space that the member's replicas will free automatically, such
 	// as other shards' values that arrived with a copy. It omits the copies in progress. It is 0
 	// unless it was requested, and from older releases.
-	SurplusBytes  int64 `protobuf:"varint,90,opt,name=surplus_bytes,json=surplusBytes,proto3" json:"surplus_bytes,omitempty"`
+	SurplusBytes int64 `protobuf:"varint,90,opt,name=surplus_bytes,json=surplusBytes,proto3" json:"surplus_bytes,omitempty"`
+	// first_epoch is the leader's epoch in which the process began to serve clients, or 0 if it has not
+	// yet. It is missing from older releases.
+	FirstEpoch    *uint64 `protobuf:"varint,100,opt,name=first_epoch,json=firstEpoch,proto3,oneof" json:"first_epoch,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -521,6 +543,13 @@ func (x *MemberReport) GetBottlenecks() []string {
 func (x *MemberReport) GetSurplusBytes() int64 {
 	if x != nil {
 		return x.SurplusBytes
+	}
+	return 0
+}
+
+func (x *MemberReport) GetFirstEpoch() uint64 {
+	if x != nil && x.FirstEpoch != nil {
+		return *x.FirstEpoch
 	}
 	return 0
 }
@@ -2467,10 +2496,11 @@ const file_kvdpb_status_proto_rawDesc = "" +
 	"\x12kvdpb/status.proto\x12\x05kvdpb\x1a\x11kvdpb/alarm.proto\x1a\x13kvdpb/archive.proto\x1a\x13kvdpb/history.proto\"7\n" +
 	"\aTraffic\x12\x14\n" +
 	"\x05reads\x18\x01 \x01(\x01R\x05reads\x12\x16\n" +
-	"\x06writes\x18\x02 \x01(\x01R\x06writes\"L\n" +
+	"\x06writes\x18\x02 \x01(\x01R\x06writes\"o\n" +
 	"\rReportRequest\x12\x18\n" +
 	"\abusiest\x18\x01 \x01(\rR\abusiest\x12!\n" +
-	"\fwith_surplus\x18\x02 \x01(\bR\vwithSurplus\"\xb6\a\n" +
+	"\fwith_surplus\x18\x02 \x01(\bR\vwithSurplus\x12!\n" +
+	"\ffor_operator\x18\x03 \x01(\bR\vforOperator\"\xec\a\n" +
 	"\fMemberReport\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x12%\n" +
 	"\x0euptime_seconds\x18\x02 \x01(\x03R\ruptimeSeconds\x12%\n" +
@@ -2497,8 +2527,11 @@ const file_kvdpb_status_proto_rawDesc = "" +
 	"\x06copies\x18= \x03(\v2\x12.kvdpb.ReplicaCopyR\x06copies\x12)\n" +
 	"\x10unchecked_shards\x18F \x03(\x04R\x0funcheckedShards\x12 \n" +
 	"\vbottlenecks\x18P \x03(\tR\vbottlenecks\x12#\n" +
-	"\rsurplus_bytes\x18Z \x01(\x03R\fsurplusBytesB\x10\n" +
-	"\x0e_history_bytes\"\xd3\x02\n" +
+	"\rsurplus_bytes\x18Z \x01(\x03R\fsurplusBytes\x12$\n" +
+	"\vfirst_epoch\x18d \x01(\x04H\x01R\n" +
+	"firstEpoch\x88\x01\x01B\x10\n" +
+	"\x0e_history_bytesB\x0e\n" +
+	"\f_first_epoch\"\xd3\x02\n" +
 	"\vReplicaCopy\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\x04R\x05shard\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x16\n" +
@@ -2665,7 +2698,7 @@ const file_kvdpb_status_proto_rawDesc = "" +
 	"\fend_internal\x18\x05 \x01(\bR\vendInternal\x12&\n" +
 	"\x0fowner_member_id\x18\x06 \x01(\x04R\rownerMemberId\x12*\n" +
 	"\x11owner_member_name\x18\a \x01(\tR\x0fownerMemberName\x12(\n" +
-	"\atraffic\x18\b \x01(\v2\x0e.kvdpb.TrafficR\atraffic\"\xc5\x06\n" +
+	"\atraffic\x18\b \x01(\v2\x0e.kvdpb.TrafficR\atraffic\"\xee\x06\n" +
 	"\aProblem\x12'\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x13.kvdpb.Problem.KindR\x04kind\x12\x1b\n" +
 	"\tmember_id\x18\x02 \x01(\x04R\bmemberId\x12\x16\n" +
@@ -2674,7 +2707,7 @@ const file_kvdpb_status_proto_rawDesc = "" +
 	"shardCount\x12\x12\n" +
 	"\x04what\x18\x05 \x01(\tR\x04what\x12\x16\n" +
 	"\x06advice\x18\x06 \x01(\tR\x06advice\x12\x18\n" +
-	"\acommand\x18\a \x01(\tR\acommand\"\xf4\x04\n" +
+	"\acommand\x18\a \x01(\tR\acommand\"\x9d\x05\n" +
 	"\x04Kind\x12\v\n" +
 	"\aUNKNOWN\x10\x00\x12\x0f\n" +
 	"\vNO_MAJORITY\x10\x01\x12\r\n" +
@@ -2701,7 +2734,9 @@ const file_kvdpb_status_proto_rawDesc = "" +
 	"\x10STANDBY_DIVERGED\x10\xa1\x01\x12\x15\n" +
 	"\x11TENANT_IN_TROUBLE\x10\x11\x12\x0f\n" +
 	"\vLINK_BROKEN\x10\x1e\x12\r\n" +
-	"\tDISK_SLOW\x10\x1f\x12\x15\n" +
+	"\tDISK_SLOW\x10\x1f\x12\x11\n" +
+	"\rROUTE_FAILING\x10 \x12\x14\n" +
+	"\x10ALL_MEMBERS_DOWN\x10!\x12\x15\n" +
 	"\x11OPERATION_STALLED\x10(\x12\x18\n" +
 	"\x14TENANTS_NOT_ISOLATED\x10)\x12\x1d\n" +
 	"\x19PEER_PORT_ACCEPTS_CLIENTS\x10Z\x12\x11\n" +

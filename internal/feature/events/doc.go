@@ -4,6 +4,8 @@
 // Only one member records each event, so that the combined logs contain it once:
 //
 //   - The leader records changes of the cluster state, and lost and returned members.
+//   - The leader also records when the problems of the status begin and end, whatever their kind.
+//     Without a leader, the connected member with the lowest ID does.
 //   - A scheduler or a shard's owner records its own decisions.
 //   - Each member records its own start, shutdown and loss of quorum.
 //

@@ -46,6 +46,8 @@ type Node struct {
 	cfg    Config
 	peers  poll.Members[kvdpb.EventLogsClient]
 	unsent unsent
+	// unconfirmed holds the changes that only the last call of RecordProblems has seen.
+	unconfirmed map[problemChange]bool
 }
 
 // New returns a Node. The caller registers it as the peer service EventLogs.

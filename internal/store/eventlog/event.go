@@ -24,7 +24,10 @@ func compare(a, b *kvdpb.ClusterEvent) int {
 // Select returns the newest distinct events that match a request. It overwrites the slice.
 func Select(events []*kvdpb.ClusterEvent, req *kvdpb.EventListRequest) *kvdpb.EventListResponse {
 	events = slices.DeleteFunc(events, func(e *kvdpb.ClusterEvent) bool { return !matches(e, req) })
-	slices.SortFunc(events, func(a, b *kvdpb.ClusterEvent) int { return compare(b, a) })
+	slices.SortFunc(events, func(a, b *kvdpb.ClusterEvent) int {
+		// An older release drops the field Problem from its copy, so a complete copy comes first.
+		return cmp.Or(compare(b, a), cmp.Compare(b.Problem.GetSequence(), a.Problem.GetSequence()))
+	})
 	events = slices.CompactFunc(events, func(a, b *kvdpb.ClusterEvent) bool { return compare(a, b) == 0 })
 	n := min(len(events), int(req.Limit))
 	return &kvdpb.EventListResponse{Events: events[:n], More: n < len(events)}

@@ -97,7 +97,18 @@ func (l *Log) Record(e *kvdpb.ClusterEvent) {
 		now = l.last + 1 // keeps the order of events within one microsecond
 	}
 	l.last = now
-	e.Id, e.UnixMicros, e.RecordedBy = rand.Uint64(), now, l.cfg.Member
+	l.recordLocked(now, e)
+}
+
+// RecordAt is like Record, for something that happened earlier.
+func (l *Log) RecordAt(at time.Time, e *kvdpb.ClusterEvent) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.recordLocked(at.UnixMicro(), e)
+}
+
+func (l *Log) recordLocked(unixMicros int64, e *kvdpb.ClusterEvent) {
+	e.Id, e.UnixMicros, e.RecordedBy = rand.Uint64(), unixMicros, l.cfg.Member
 	if !l.repeatsFailure(e) && l.insert(e) {
 		l.unsaved.push(e)
 		l.unshared.push(e)
@@ -132,7 +143,7 @@ func (l *Log) Merge(events []*kvdpb.ClusterEvent) {
 
 func (l *Log) classOf(e *kvdpb.ClusterEvent) *[]*kvdpb.ClusterEvent {
 	switch e.Kind {
-	case kvdpb.ClusterEvent_LEADER, kvdpb.ClusterEvent_MEMBER, kvdpb.ClusterEvent_ALARM, kvdpb.ClusterEvent_SETTING:
+	case kvdpb.ClusterEvent_LEADER, kvdpb.ClusterEvent_MEMBER, kvdpb.ClusterEvent_ALARM, kvdpb.ClusterEvent_SETTING, kvdpb.ClusterEvent_PROBLEM:
 		return &l.major
 	}
 	return &l.routine
@@ -148,6 +159,9 @@ func (l *Log) insert(e *kvdpb.ClusterEvent) bool {
 	e.Message, e.Reason, e.Error = truncate(e.Message), truncate(e.Reason), truncate(e.Error)
 	e.Shards = slices.Clone(e.Shards[:min(len(e.Shards), maxShards)])
 	e.ProtoReflect().SetUnknown(nil)
+	if e.Problem != nil {
+		e.Problem.ProtoReflect().SetUnknown(nil)
+	}
 	*class = slices.Insert(*class, at, e)
 	drop := l.surplus(*class, e)
 	if drop >= 0 {
@@ -160,7 +174,7 @@ func (l *Log) insert(e *kvdpb.ClusterEvent) bool {
 func (l *Log) surplus(class []*kvdpb.ClusterEvent, added *kvdpb.ClusterEvent) int {
 	var repeats []int
 	for i, e := range class {
-		if e.Message == added.Message && e.Reason == added.Reason {
+		if repeated(e, added) {
 			repeats = append(repeats, i)
 		}
 	}
@@ -179,6 +193,14 @@ func (l *Log) surplus(class []*kvdpb.ClusterEvent, added *kvdpb.ClusterEvent) in
 		return last
 	}
 	return 0
+}
+
+// repeated reports whether two events have the same text, or belong to the same problem.
+func repeated(a, b *kvdpb.ClusterEvent) bool {
+	if a.Problem != nil && b.Problem != nil {
+		return a.Problem.Kind == b.Problem.Kind && a.Problem.Subject == b.Problem.Subject && a.MemberId == b.MemberId
+	}
+	return a.Message == b.Message && a.Reason == b.Reason
 }
 
 func truncate(text string) string {

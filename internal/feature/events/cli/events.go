@@ -22,7 +22,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-const kindNames = "leader, member, alarm, setting, scheduler, shard or tenant"
+const kindNames = "problem, leader, member, alarm, setting, scheduler, shard or tenant"
 
 type filters struct {
 	limit        int
@@ -37,11 +37,13 @@ func NewCommand(global *command.GlobalFlags) *cobra.Command {
 	var f filters
 	cmd := &cobra.Command{
 		Use:   "events",
-		Short: "Lists leader changes, lost members, alarms and automatic operations",
-		Long: `Lists what has happened in the cluster, oldest first: leader changes, lost and returned members,
-alarms, setting changes, and the scheduler's decisions with their reasons and results. Warnings are
-marked with "!". The command works on a member that has lost quorum. A member that has started without
-quorum serves no clients yet: read kvd-events.jsonl in its data directory instead.
+		Short: "Lists problems, leader changes, lost members, alarms and automatic operations",
+		Long: `Lists what has happened in the cluster, oldest first: the start and end of every problem that
+"kvctl status" reports, leader changes, lost and returned members, alarms, setting changes, and the
+scheduler's decisions with their reasons and results. Warnings are marked with "!".
+
+The command works on a member that has lost quorum. A member that has started without quorum serves
+no clients yet: read kvd-events.jsonl in its data directory instead.
 
 ` + parse.TimeHelp + `
 
