@@ -109,6 +109,21 @@ func (h *Host) Stands() (what string, long time.Duration) {
 	return what, long
 }
 
+// DiskStall returns how long a hung disk has been holding up this host: a write to the Raft log, or
+// a call of Apply while the state machines' disk completes no write. It is cheap on a healthy host.
+func (h *Host) DiskStall() (long time.Duration) {
+	if logs := h.logs.Load(); logs != nil {
+		long = logs.Stands()
+	}
+	if h.cfg.StoreStall != nil {
+		if stores := h.cfg.StoreStall(); stores >= h.cfg.Election {
+			_, blocked := h.Stands()
+			long = max(long, min(stores, blocked))
+		}
+	}
+	return long
+}
+
 func (h *Host) uptime() time.Duration { return time.Since(h.clock.began) }
 
 // settle counts the outcome of a proposal.

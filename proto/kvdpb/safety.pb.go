@@ -21,13 +21,70 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+type FailedRoute_Kind int32
+
+const (
+	FailedRoute_UNKNOWN FailedRoute_Kind = 0
+	// OWNER: reads and writes.
+	FailedRoute_OWNER FailedRoute_Kind = 1
+	// LEASES: grants and keep-alives.
+	FailedRoute_LEASES FailedRoute_Kind = 2
+	// FEED: the events for watches on a member without a replica.
+	FailedRoute_FEED FailedRoute_Kind = 3
+)
+
+// Enum value maps for FailedRoute_Kind.
+var (
+	FailedRoute_Kind_name = map[int32]string{
+		0: "UNKNOWN",
+		1: "OWNER",
+		2: "LEASES",
+		3: "FEED",
+	}
+	FailedRoute_Kind_value = map[string]int32{
+		"UNKNOWN": 0,
+		"OWNER":   1,
+		"LEASES":  2,
+		"FEED":    3,
+	}
+)
+
+func (x FailedRoute_Kind) Enum() *FailedRoute_Kind {
+	p := new(FailedRoute_Kind)
+	*p = x
+	return p
+}
+
+func (x FailedRoute_Kind) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (FailedRoute_Kind) Descriptor() protoreflect.EnumDescriptor {
+	return file_kvdpb_safety_proto_enumTypes[0].Descriptor()
+}
+
+func (FailedRoute_Kind) Type() protoreflect.EnumType {
+	return &file_kvdpb_safety_proto_enumTypes[0]
+}
+
+func (x FailedRoute_Kind) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use FailedRoute_Kind.Descriptor instead.
+func (FailedRoute_Kind) EnumDescriptor() ([]byte, []int) {
+	return file_kvdpb_safety_proto_rawDescGZIP(), []int{2, 0}
+}
+
 // ReachedRequest has one Raft index per group.
 type ReachedRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Groups  []uint64               `protobuf:"varint,1,rep,packed,name=groups,proto3" json:"groups,omitempty"`
 	Indexes []uint64               `protobuf:"varint,2,rep,packed,name=indexes,proto3" json:"indexes,omitempty"`
 	// check_sync asks for not_in_sync. Older releases ignore it.
-	CheckSync     bool `protobuf:"varint,3,opt,name=check_sync,json=checkSync,proto3" json:"check_sync,omitempty"`
+	CheckSync bool `protobuf:"varint,3,opt,name=check_sync,json=checkSync,proto3" json:"check_sync,omitempty"`
+	// try_shards asks the member to try its routes to these shards. Older releases ignore it.
+	TryShards     []uint64 `protobuf:"varint,4,rep,packed,name=try_shards,json=tryShards,proto3" json:"try_shards,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -83,6 +140,13 @@ func (x *ReachedRequest) GetCheckSync() bool {
 	return false
 }
 
+func (x *ReachedRequest) GetTryShards() []uint64 {
+	if x != nil {
+		return x.TryShards
+	}
+	return nil
+}
+
 type ReachedResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// behind lists the groups whose local replica is running but has not reached the index.
@@ -92,7 +156,15 @@ type ReachedResponse struct {
 	// ready means that the member reports itself as ready.
 	Ready bool `protobuf:"varint,3,opt,name=ready,proto3" json:"ready,omitempty"`
 	// not_in_sync describes the data that the member still has to receive. It is empty if there is none.
-	NotInSync     string `protobuf:"bytes,4,opt,name=not_in_sync,json=notInSync,proto3" json:"not_in_sync,omitempty"`
+	NotInSync string `protobuf:"bytes,4,opt,name=not_in_sync,json=notInSync,proto3" json:"not_in_sync,omitempty"`
+	// tried means that the member has tried its routes. A member that is not ready does not.
+	Tried        bool           `protobuf:"varint,5,opt,name=tried,proto3" json:"tried,omitempty"`
+	FailedRoutes []*FailedRoute `protobuf:"bytes,6,rep,name=failed_routes,json=failedRoutes,proto3" json:"failed_routes,omitempty"`
+	// hung_millis is how long a write to the member's disk has been blocked, or 0 if the disk does not
+	// hang. All groups are then unsound.
+	HungMillis int64 `protobuf:"varint,7,opt,name=hung_millis,json=hungMillis,proto3" json:"hung_millis,omitempty"`
+	// slow_syncs means that the member's syncs take too long for it to win or to decide an election.
+	SlowSyncs     bool `protobuf:"varint,8,opt,name=slow_syncs,json=slowSyncs,proto3" json:"slow_syncs,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -155,6 +227,96 @@ func (x *ReachedResponse) GetNotInSync() string {
 	return ""
 }
 
+func (x *ReachedResponse) GetTried() bool {
+	if x != nil {
+		return x.Tried
+	}
+	return false
+}
+
+func (x *ReachedResponse) GetFailedRoutes() []*FailedRoute {
+	if x != nil {
+		return x.FailedRoutes
+	}
+	return nil
+}
+
+func (x *ReachedResponse) GetHungMillis() int64 {
+	if x != nil {
+		return x.HungMillis
+	}
+	return 0
+}
+
+func (x *ReachedResponse) GetSlowSyncs() bool {
+	if x != nil {
+		return x.SlowSyncs
+	}
+	return false
+}
+
+// FailedRoute is a way that clients' requests take from a member, and on which no response came.
+type FailedRoute struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Kind  FailedRoute_Kind       `protobuf:"varint,1,opt,name=kind,proto3,enum=kvdpb.FailedRoute_Kind" json:"kind,omitempty"`
+	Shard uint64                 `protobuf:"varint,2,opt,name=shard,proto3" json:"shard,omitempty"`
+	// source is the member that should have sent a feed, or 0 if that is unknown.
+	Source        uint64 `protobuf:"varint,3,opt,name=source,proto3" json:"source,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FailedRoute) Reset() {
+	*x = FailedRoute{}
+	mi := &file_kvdpb_safety_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FailedRoute) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FailedRoute) ProtoMessage() {}
+
+func (x *FailedRoute) ProtoReflect() protoreflect.Message {
+	mi := &file_kvdpb_safety_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FailedRoute.ProtoReflect.Descriptor instead.
+func (*FailedRoute) Descriptor() ([]byte, []int) {
+	return file_kvdpb_safety_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *FailedRoute) GetKind() FailedRoute_Kind {
+	if x != nil {
+		return x.Kind
+	}
+	return FailedRoute_UNKNOWN
+}
+
+func (x *FailedRoute) GetShard() uint64 {
+	if x != nil {
+		return x.Shard
+	}
+	return 0
+}
+
+func (x *FailedRoute) GetSource() uint64 {
+	if x != nil {
+		return x.Source
+	}
+	return 0
+}
+
 type SafeToStopRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// members lists the members that would stop together. Each is a name or a hexadecimal member ID.
@@ -167,7 +329,7 @@ type SafeToStopRequest struct {
 
 func (x *SafeToStopRequest) Reset() {
 	*x = SafeToStopRequest{}
-	mi := &file_kvdpb_safety_proto_msgTypes[2]
+	mi := &file_kvdpb_safety_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -179,7 +341,7 @@ func (x *SafeToStopRequest) String() string {
 func (*SafeToStopRequest) ProtoMessage() {}
 
 func (x *SafeToStopRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_safety_proto_msgTypes[2]
+	mi := &file_kvdpb_safety_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -192,7 +354,7 @@ func (x *SafeToStopRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SafeToStopRequest.ProtoReflect.Descriptor instead.
 func (*SafeToStopRequest) Descriptor() ([]byte, []int) {
-	return file_kvdpb_safety_proto_rawDescGZIP(), []int{2}
+	return file_kvdpb_safety_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *SafeToStopRequest) GetMembers() []string {
@@ -229,7 +391,7 @@ type SafeToStopResponse struct {
 
 func (x *SafeToStopResponse) Reset() {
 	*x = SafeToStopResponse{}
-	mi := &file_kvdpb_safety_proto_msgTypes[3]
+	mi := &file_kvdpb_safety_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -241,7 +403,7 @@ func (x *SafeToStopResponse) String() string {
 func (*SafeToStopResponse) ProtoMessage() {}
 
 func (x *SafeToStopResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_safety_proto_msgTypes[3]
+	mi := &file_kvdpb_safety_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -254,7 +416,7 @@ func (x *SafeToStopResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SafeToStopResponse.ProtoReflect.Descriptor instead.
 func (*SafeToStopResponse) Descriptor() ([]byte, []int) {
-	return file_kvdpb_safety_proto_rawDescGZIP(), []int{3}
+	return file_kvdpb_safety_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *SafeToStopResponse) GetSafe() bool {
@@ -317,7 +479,7 @@ type RemoveMemberRequest struct {
 
 func (x *RemoveMemberRequest) Reset() {
 	*x = RemoveMemberRequest{}
-	mi := &file_kvdpb_safety_proto_msgTypes[4]
+	mi := &file_kvdpb_safety_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -329,7 +491,7 @@ func (x *RemoveMemberRequest) String() string {
 func (*RemoveMemberRequest) ProtoMessage() {}
 
 func (x *RemoveMemberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_safety_proto_msgTypes[4]
+	mi := &file_kvdpb_safety_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -342,7 +504,7 @@ func (x *RemoveMemberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMemberRequest.ProtoReflect.Descriptor instead.
 func (*RemoveMemberRequest) Descriptor() ([]byte, []int) {
-	return file_kvdpb_safety_proto_rawDescGZIP(), []int{4}
+	return file_kvdpb_safety_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *RemoveMemberRequest) GetMemberId() uint64 {
@@ -368,7 +530,7 @@ type RemoveMemberResponse struct {
 
 func (x *RemoveMemberResponse) Reset() {
 	*x = RemoveMemberResponse{}
-	mi := &file_kvdpb_safety_proto_msgTypes[5]
+	mi := &file_kvdpb_safety_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -380,7 +542,7 @@ func (x *RemoveMemberResponse) String() string {
 func (*RemoveMemberResponse) ProtoMessage() {}
 
 func (x *RemoveMemberResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_safety_proto_msgTypes[5]
+	mi := &file_kvdpb_safety_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -393,7 +555,7 @@ func (x *RemoveMemberResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMemberResponse.ProtoReflect.Descriptor instead.
 func (*RemoveMemberResponse) Descriptor() ([]byte, []int) {
-	return file_kvdpb_safety_proto_rawDescGZIP(), []int{5}
+	return file_kvdpb_safety_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *RemoveMemberResponse) GetClusterId() uint64 {
@@ -407,17 +569,35 @@ var File_kvdpb_safety_proto protoreflect.FileDescriptor
 
 const file_kvdpb_safety_proto_rawDesc = "" +
 	"\n" +
-	"\x12kvdpb/safety.proto\x12\x05kvdpb\"a\n" +
+	"\x12kvdpb/safety.proto\x12\x05kvdpb\"\x80\x01\n" +
 	"\x0eReachedRequest\x12\x16\n" +
 	"\x06groups\x18\x01 \x03(\x04R\x06groups\x12\x18\n" +
 	"\aindexes\x18\x02 \x03(\x04R\aindexes\x12\x1d\n" +
 	"\n" +
-	"check_sync\x18\x03 \x01(\bR\tcheckSync\"y\n" +
+	"check_sync\x18\x03 \x01(\bR\tcheckSync\x12\x1d\n" +
+	"\n" +
+	"try_shards\x18\x04 \x03(\x04R\ttryShards\"\x88\x02\n" +
 	"\x0fReachedResponse\x12\x16\n" +
 	"\x06behind\x18\x01 \x03(\x04R\x06behind\x12\x18\n" +
 	"\aunsound\x18\x02 \x03(\x04R\aunsound\x12\x14\n" +
 	"\x05ready\x18\x03 \x01(\bR\x05ready\x12\x1e\n" +
-	"\vnot_in_sync\x18\x04 \x01(\tR\tnotInSync\"H\n" +
+	"\vnot_in_sync\x18\x04 \x01(\tR\tnotInSync\x12\x14\n" +
+	"\x05tried\x18\x05 \x01(\bR\x05tried\x127\n" +
+	"\rfailed_routes\x18\x06 \x03(\v2\x12.kvdpb.FailedRouteR\ffailedRoutes\x12\x1f\n" +
+	"\vhung_millis\x18\a \x01(\x03R\n" +
+	"hungMillis\x12\x1d\n" +
+	"\n" +
+	"slow_syncs\x18\b \x01(\bR\tslowSyncs\"\x9e\x01\n" +
+	"\vFailedRoute\x12+\n" +
+	"\x04kind\x18\x01 \x01(\x0e2\x17.kvdpb.FailedRoute.KindR\x04kind\x12\x14\n" +
+	"\x05shard\x18\x02 \x01(\x04R\x05shard\x12\x16\n" +
+	"\x06source\x18\x03 \x01(\x04R\x06source\"4\n" +
+	"\x04Kind\x12\v\n" +
+	"\aUNKNOWN\x10\x00\x12\t\n" +
+	"\x05OWNER\x10\x01\x12\n" +
+	"\n" +
+	"\x06LEASES\x10\x02\x12\b\n" +
+	"\x04FEED\x10\x03\"H\n" +
 	"\x11SafeToStopRequest\x12\x18\n" +
 	"\amembers\x18\x01 \x03(\tR\amembers\x12\x19\n" +
 	"\bfor_good\x18\x02 \x01(\bR\aforGood\"\xca\x01\n" +
@@ -452,23 +632,28 @@ func file_kvdpb_safety_proto_rawDescGZIP() []byte {
 	return file_kvdpb_safety_proto_rawDescData
 }
 
-var file_kvdpb_safety_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
+var file_kvdpb_safety_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
+var file_kvdpb_safety_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
 var file_kvdpb_safety_proto_goTypes = []any{
-	(*ReachedRequest)(nil),       // 0: kvdpb.ReachedRequest
-	(*ReachedResponse)(nil),      // 1: kvdpb.ReachedResponse
-	(*SafeToStopRequest)(nil),    // 2: kvdpb.SafeToStopRequest
-	(*SafeToStopResponse)(nil),   // 3: kvdpb.SafeToStopResponse
-	(*RemoveMemberRequest)(nil),  // 4: kvdpb.RemoveMemberRequest
-	(*RemoveMemberResponse)(nil), // 5: kvdpb.RemoveMemberResponse
+	(FailedRoute_Kind)(0),        // 0: kvdpb.FailedRoute.Kind
+	(*ReachedRequest)(nil),       // 1: kvdpb.ReachedRequest
+	(*ReachedResponse)(nil),      // 2: kvdpb.ReachedResponse
+	(*FailedRoute)(nil),          // 3: kvdpb.FailedRoute
+	(*SafeToStopRequest)(nil),    // 4: kvdpb.SafeToStopRequest
+	(*SafeToStopResponse)(nil),   // 5: kvdpb.SafeToStopResponse
+	(*RemoveMemberRequest)(nil),  // 6: kvdpb.RemoveMemberRequest
+	(*RemoveMemberResponse)(nil), // 7: kvdpb.RemoveMemberResponse
 }
 var file_kvdpb_safety_proto_depIdxs = []int32{
-	0, // 0: kvdpb.Safety.Reached:input_type -> kvdpb.ReachedRequest
-	1, // 1: kvdpb.Safety.Reached:output_type -> kvdpb.ReachedResponse
-	1, // [1:2] is the sub-list for method output_type
-	0, // [0:1] is the sub-list for method input_type
-	0, // [0:0] is the sub-list for extension type_name
-	0, // [0:0] is the sub-list for extension extendee
-	0, // [0:0] is the sub-list for field type_name
+	3, // 0: kvdpb.ReachedResponse.failed_routes:type_name -> kvdpb.FailedRoute
+	0, // 1: kvdpb.FailedRoute.kind:type_name -> kvdpb.FailedRoute.Kind
+	1, // 2: kvdpb.Safety.Reached:input_type -> kvdpb.ReachedRequest
+	2, // 3: kvdpb.Safety.Reached:output_type -> kvdpb.ReachedResponse
+	3, // [3:4] is the sub-list for method output_type
+	2, // [2:3] is the sub-list for method input_type
+	2, // [2:2] is the sub-list for extension type_name
+	2, // [2:2] is the sub-list for extension extendee
+	0, // [0:2] is the sub-list for field type_name
 }
 
 func init() { file_kvdpb_safety_proto_init() }
@@ -481,13 +666,14 @@ func file_kvdpb_safety_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvdpb_safety_proto_rawDesc), len(file_kvdpb_safety_proto_rawDesc)),
-			NumEnums:      0,
-			NumMessages:   6,
+			NumEnums:      1,
+			NumMessages:   7,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
 		GoTypes:           file_kvdpb_safety_proto_goTypes,
 		DependencyIndexes: file_kvdpb_safety_proto_depIdxs,
+		EnumInfos:         file_kvdpb_safety_proto_enumTypes,
 		MessageInfos:      file_kvdpb_safety_proto_msgTypes,
 	}.Build()
 	File_kvdpb_safety_proto = out.File

@@ -2,6 +2,8 @@ package safety
 
 import (
 	"context"
+	"sync"
+	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -17,7 +19,7 @@ func (s *Safety) Reached(ctx context.Context, req *kvdpb.ReachedRequest) (*kvdpb
 		return nil, status.Errorf(codes.InvalidArgument, "kvd: the request has %d groups but %d indexes",
 			len(req.Groups), len(req.Indexes))
 	}
-	resp := &kvdpb.ReachedResponse{Ready: s.CaughtUp() == nil}
+	resp := &kvdpb.ReachedResponse{Ready: s.CaughtUp() == nil, SlowSyncs: s.cfg.SlowSyncs != nil && s.cfg.SlowSyncs()}
 	if req.CheckSync {
 		if err := s.lacks(ctx); err != nil {
 			resp.NotInSync = err.Error()
@@ -25,12 +27,21 @@ func (s *Safety) Reached(ctx context.Context, req *kvdpb.ReachedRequest) (*kvdpb
 			s.ready.why.Store(nil)
 		}
 	}
-	ctx, cancel := context.WithTimeout(ctx, catchUpTimeout)
+	if hung := s.hung(); hung > 0 {
+		resp.HungMillis, resp.Unsound = hung.Milliseconds(), req.Groups
+		return resp, nil
+	}
+	var trying sync.WaitGroup
+	defer trying.Wait()
+	if resp.Tried = resp.Ready && len(req.TryShards) > 0; resp.Tried {
+		trying.Go(func() { resp.FailedRoutes = s.try(ctx, req.TryShards) })
+	}
+	reached, cancel := context.WithTimeout(ctx, catchUpTimeout)
 	defer cancel()
 	// Waiting for the groups one at a time is enough: the replicas catch up concurrently, and all
 	// waits share one deadline.
 	for i, id := range req.Groups {
-		switch s.reaches(ctx, id, req.Indexes[i]) {
+		switch s.reaches(reached, id, req.Indexes[i]) {
 		case Absent:
 			resp.Unsound = append(resp.Unsound, id)
 		case Behind:
@@ -70,3 +81,10 @@ func (s *Safety) placementReaches(ctx context.Context, index uint64) Standing {
 }
 
 func (s *Safety) paused(shard uint64) bool { return s.cfg.Paused != nil && s.cfg.Paused(shard) }
+
+func (s *Safety) hung() time.Duration {
+	if s.cfg.Hung == nil {
+		return 0
+	}
+	return s.cfg.Hung()
+}

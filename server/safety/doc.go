@@ -16,7 +16,14 @@
 //
 // A member counts only if it responds in time. A member that is connected but unresponsive, such as
 // a paused process, does not count. Replicas that are damaged, being rebuilt, paused by a full
-// disk or not yet voting do not count either.
+// disk, on a hung or very slow disk or not yet voting do not count either.
+//
+// # Routes
+//
+// A quorum does not prove that a member can serve its clients. So each member also tries the routes
+// of its clients' requests for a sample of the shards: to the owner, to the leases and for a watch
+// feed. A failed route is a problem of the status. It fails the member's readiness only if another
+// member has no failed route ([Safety.Outdone]), so failed routes never make all members unready.
 //
 // # Invariants
 //

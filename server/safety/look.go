@@ -58,10 +58,19 @@ type Tenants interface {
 	Lacks() error
 }
 
-// Config configures a Safety. Tenants, MissingTenants, Receiving, Paused, PeerPaused, Fitness and
-// Election are optional.
+// Config configures a Safety. Tenants, MissingTenants, Receiving, Paused, PeerPaused, Fitness,
+// TryRoutes, Hung, SlowSyncs and Election are optional.
 type Config struct {
 	Tenants Tenants
+	// TryRoutes sends requests that write nothing to the given shards, in the ways that clients'
+	// requests take. It returns the routes that have not responded when ctx ends.
+	TryRoutes func(ctx context.Context, shards []uint64) []*kvdpb.FailedRoute
+	// Hung returns how long a write to this member's disk has been blocked, or 0 if the disk does
+	// not hang. It must not block.
+	Hung func() time.Duration
+	// SlowSyncs reports whether this member's syncs take too long for it to win or to decide an
+	// election. It must not block.
+	SlowSyncs func() bool
 	// MissingTenants returns an error while tenants wait for copies: for copies to this host if own
 	// is set, and for copies to any host if anywhere is set. A local voter that receives a copy
 	// always counts. It contacts no other member.
@@ -101,7 +110,7 @@ type Safety struct {
 	kvdpb.UnimplementedSafetyServer
 	cfg   Config
 	ready readiness
-	// fragile is the number of groups that cannot tolerate another failure, as counted by Watch.
+	// fragile is the number of groups that cannot tolerate another failure, as last counted.
 	fragile atomic.Int64
 }
 
@@ -124,6 +133,8 @@ type Picture struct {
 	answers   map[uint64]*answer
 	connected Members
 	fitness   map[uint64]*kvdpb.FitnessResponse
+	// owners maps the shards whose routes the members have tried to their owners.
+	owners map[uint64]uint64
 }
 
 // answer is a member's report on its replicas.
@@ -131,23 +142,43 @@ type answer struct {
 	standings map[uint64]Standing
 	ready     bool
 	notInSync string
+	// tried is set if the member has tried its routes, and failed lists those that did not respond.
+	tried  bool
+	failed []*kvdpb.FailedRoute
+	// hung is how long the member's disk has been hanging, or 0.
+	hung      time.Duration
+	slowSyncs bool
 }
+
+// depth selects the optional parts of a Picture.
+type depth struct{ tenants, routes bool }
 
 // Look queries all members and returns how up to date each voter of each Raft group is. It uses the
 // newest cluster state.
-func (s *Safety) Look(ctx context.Context) *Picture {
+func (s *Safety) Look(ctx context.Context) *Picture { return s.look(ctx, depth{tenants: true}) }
+
+func (s *Safety) look(ctx context.Context, d depth) *Picture {
 	fresh, cancel := context.WithTimeout(ctx, timeutil.ScaleTimeout(barrierTimeout, s.cfg.Election))
 	defer cancel()
 	// Without quorum the barrier fails, and the local state is the best available.
 	_ = s.cfg.Placement.Barrier(fresh)
 	// This fails if there is no range map yet, in which case there are no shards to report.
 	infos, _, _ := s.cfg.Shards(ctx)
-	return s.LookAt(ctx, infos)
+	return s.lookAt(ctx, infos, d)
 }
 
 // LookAt is like Look, but takes a list of shards that the caller has just fetched. It does not
-// wait for the newest cluster state.
+// wait for the newest cluster state. The members also try their routes (see Picture.Faults).
 func (s *Safety) LookAt(ctx context.Context, infos []router.ShardInfo) *Picture {
+	return s.lookAt(ctx, infos, depth{tenants: true, routes: true})
+}
+
+// LookWithoutTenants is like LookAt, but omits the groups of the tenants, and so wakes none.
+func (s *Safety) LookWithoutTenants(ctx context.Context, infos []router.ShardInfo) *Picture {
+	return s.lookAt(ctx, infos, depth{routes: true})
+}
+
+func (s *Safety) lookAt(ctx context.Context, infos []router.ShardInfo, d depth) *Picture {
 	v := s.cfg.Placement.View()
 	p := &Picture{View: v, answers: map[uint64]*answer{}, connected: Members{}}
 	for _, id := range v.Everybody() {
@@ -157,6 +188,12 @@ func (s *Safety) LookAt(ctx context.Context, infos []router.ShardInfo) *Picture 
 	for _, id := range v.Everybody() {
 		// Every member has a replica of the placement group.
 		questions[id] = &kvdpb.ReachedRequest{Groups: []uint64{placement.Shard}, Indexes: []uint64{v.Index}}
+	}
+	if d.routes {
+		p.owners = s.sample(infos)
+		for _, m := range v.Members {
+			questions[m.Id].TryShards = slices.Sorted(maps.Keys(p.owners))
+		}
 	}
 	for _, i := range infos {
 		for _, r := range i.Descriptor.Replicas {
@@ -185,12 +222,51 @@ func (s *Safety) LookAt(ctx context.Context, infos []router.ShardInfo) *Picture 
 	for _, i := range infos {
 		p.Groups = append(p.Groups, p.shard(i))
 	}
-	if s.cfg.Tenants != nil {
-		p.Groups = append(p.Groups, s.cfg.Tenants.Groups(ctx, Of(slices.Collect(maps.Keys(p.answers))...))...)
+	if s.cfg.Tenants != nil && d.tenants {
+		p.Groups = append(p.Groups, s.cfg.Tenants.Groups(ctx, p.working())...)
 	}
+	p.discountSlowSyncs()
 	p.discountFullDisks()
 	p.discountBrokenLinks()
+	if d.tenants {
+		s.fragile.Store(int64(len(Fragile(p.Groups))))
+	}
 	return p
+}
+
+// Fragile returns the number of Raft groups that could not tolerate a failure at the last check. It
+// returns 0 unless this member is the sequencer, so that one member reports each group.
+func (s *Safety) Fragile() int {
+	if !s.cfg.Leads() {
+		return 0
+	}
+	return int(s.fragile.Load())
+}
+
+// discountSlowSyncs keeps members with very slow syncs from counting toward a quorum. Such a member
+// keeps up with an idle shard, but an election that needs its vote times out.
+func (p *Picture) discountSlowSyncs() {
+	for member, a := range p.answers {
+		if !a.slowSyncs {
+			continue
+		}
+		for i := range p.Groups {
+			if v := p.Groups[i].voter(member); v != nil && v.Standing == Current {
+				v.Standing = Behind
+			}
+		}
+	}
+}
+
+// working returns the members that have responded and whose disks do not hang.
+func (p *Picture) working() Members {
+	working := Members{}
+	for id, a := range p.answers {
+		if a.hung == 0 {
+			working[id] = true
+		}
+	}
+	return working
 }
 
 // standing returns the state of a member's replica, or Absent if the member did not respond.
@@ -284,6 +360,8 @@ func (s *Safety) ask(ctx context.Context, member uint64, q *kvdpb.ReachedRequest
 
 func answerOf(q *kvdpb.ReachedRequest, r *kvdpb.ReachedResponse) *answer {
 	a := &answer{standings: make(map[uint64]Standing, len(q.Groups)), ready: r.GetReady(), notInSync: r.GetNotInSync()}
+	a.tried, a.failed, a.hung = r.GetTried(), r.GetFailedRoutes(), time.Duration(r.GetHungMillis())*time.Millisecond
+	a.slowSyncs = r.GetSlowSyncs()
 	for _, id := range q.Groups {
 		a.standings[id] = Current
 	}

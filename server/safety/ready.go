@@ -34,10 +34,13 @@ var errLooking = errors.New("the member has just started and is checking whether
 
 var errPaused = errors.New("the member's disk is full, so its replicas are paused until it has space again")
 
+var errHung = errors.New("the member's disk hangs, so its replicas store no writes until the disk responds")
+
 // readiness tracks whether this member is ready, which means that a rolling restart may continue
 // with the next member. Once it has caught up, a member stays ready even if its log lags later,
 // because lag is no reason to send its clients to other members. SafeToStop reports such lag
-// instead. Only paused or missing replicas make it unready again (see Safety.missing).
+// instead. Only a hung disk, or paused or missing replicas (see Safety.missing), make it unready
+// again.
 type readiness struct {
 	// why is the result of the last check. It is nil once the member has caught up.
 	why atomic.Pointer[error]
@@ -57,6 +60,9 @@ func (s *Safety) Ready() error {
 
 // CaughtUp is like Ready, but makes no exception if no other member is ready.
 func (s *Safety) CaughtUp() error {
+	if s.hung() > 0 {
+		return errHung
+	}
 	if slices.ContainsFunc(s.cfg.Placement.View().Map.Live(), func(d *kvdpb.Descriptor) bool { return s.paused(d.Shard) }) {
 		return errPaused
 	}
@@ -122,9 +128,10 @@ func (s *Safety) WatchLastResort(ctx context.Context) {
 }
 
 // isLastResort reports whether this member has been unready for lastResortAfter, a majority of the
-// members has responded, none of them has caught up, and this member is the oldest among them.
+// members has responded, none of them has caught up, and this member is the oldest among them whose
+// disk does not hang.
 func (s *Safety) isLastResort(ctx context.Context, unreadySince time.Time) bool {
-	if time.Since(unreadySince) < timeutil.ScaleTimeout(lastResortAfter, s.cfg.Election) {
+	if time.Since(unreadySince) < timeutil.ScaleTimeout(lastResortAfter, s.cfg.Election) || s.hung() > 0 {
 		return false
 	}
 	v := s.cfg.Placement.View()
@@ -139,7 +146,7 @@ func (s *Safety) isLastResort(ctx context.Context, unreadySince time.Time) bool 
 		wg.Go(func() {
 			if a, err := s.ask(ctx, m.Id, &kvdpb.ReachedRequest{}); err == nil {
 				responded.Add(1)
-				better.CompareAndSwap(false, a.ready || m.Replica < me.Replica)
+				better.CompareAndSwap(false, a.ready || m.Replica < me.Replica && a.hung == 0)
 			}
 		})
 	}

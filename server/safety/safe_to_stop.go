@@ -33,7 +33,7 @@ func (s *Safety) SafeToStop(ctx context.Context, req *kvdpb.SafeToStopRequest) (
 			return nil, err
 		}
 	}
-	p := s.Look(ctx)
+	p := s.look(ctx, depth{tenants: true, routes: !req.ForGood})
 	if err := ctx.Err(); err != nil {
 		return nil, status.FromContextError(err).Err()
 	}
@@ -54,6 +54,10 @@ func (s *Safety) SafeToStop(ctx context.Context, req *kvdpb.SafeToStopRequest) (
 		}
 	}
 	who := p.names(ids)
+	if why := p.stranded(gone); resp.Safe && why != "" {
+		resp.Safe, resp.Why = false, fmt.Sprintf("the clients of %s could not move to every other member: %s", who, why)
+		return resp, nil
+	}
 	if resp.Safe {
 		resp.Why = fmt.Sprintf("%s may stop now: every shard keeps its quorum", who)
 		if req.ForGood {
@@ -207,15 +211,19 @@ func counted(kind string, names []string) []string {
 
 // because explains why a group would lose quorum without the members in gone.
 func (p *Picture) because(g *Group, gone Members, least Standing) string {
-	var down, silent, full, unsound, behind, relayed, good []string
+	var down, silent, hung, slow, full, unsound, behind, relayed, good []string
 	for _, v := range g.Voters {
 		name := Name(p.View, v.Member)
 		switch {
 		case gone[v.Member]:
 		case v.Standing >= least:
 			good = append(good, name)
+		case p.answers[v.Member] != nil && p.answers[v.Member].hung > 0:
+			hung = append(hung, name)
 		case p.fitness[v.Member].GetPausedForSpace() != "":
 			full = append(full, name)
+		case p.answers[v.Member] != nil && p.answers[v.Member].slowSyncs:
+			slow = append(slow, name)
 		case v.relayed:
 			relayed = append(relayed, name)
 		case v.Standing == Behind:
@@ -241,6 +249,8 @@ func (p *Picture) because(g *Group, gone Members, least Standing) string {
 	}
 	say(down, "is down", "are down")
 	say(silent, "does not answer", "do not answer")
+	say(hung, "has a hung disk", "have hung disks")
+	say(slow, "has a slow disk", "have slow disks")
 	say(full, "has a full disk", "have full disks")
 	say(unsound, "has no whole replica", "have no whole replicas")
 	say(relayed, "has a broken link to another voter", "have broken links to other voters")

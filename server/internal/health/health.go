@@ -37,6 +37,7 @@ type Health struct {
 	c         *cluster.Cluster
 	sources   Sources
 	condition *healthnode.Condition
+	syncs     recentSyncs
 }
 
 // Open creates the health checks. It must be called before the cluster starts.
@@ -44,12 +45,14 @@ func Open(c *cluster.Cluster, s Sources) *Health {
 	h := &Health{c: c, sources: s}
 	h.Health = healthnode.NewHealth(healthnode.Cluster{
 		Member: c.Identity.Member, Number: c.Groups.Cluster, Config: c.Config, Log: c.Log,
-		Placement: c.Placement, Router: c.Router, Manager: c.Manager, Raft: c.Host.Raft, Alive: c.Alive,
+		Placement: c.Placement, Router: c.Router, Hub: c.Hub, Manager: c.Manager, Raft: c.Host.Raft, Alive: c.Alive,
 		GroupID: c.Groups.ID, SplitGroup: groups.Split, WaitsForSpace: c.Host.Disks.Waiting, PausedReplicas: c.Host.Disks.Health.PausedReplicas,
 		Tenants: s.Tenants, Tenant: c.Tenant, HostAlarms: s.HostAlarms,
+		Events: c.Events, Fresh: c.Identity.Fresh, LastWrite: c.Host.Disks.LastWrite.At(),
 	}, safety.Config{
 		Voters: func() (map[uint64]uint64, error) { return c.Groups.KnownVoters(placement.Shard) },
 		Conn:   c.Ask, Fitness: h.askFitness, Paused: c.Paused, PeerPaused: c.Fitness.Paused,
+		Hung: h.hung, SlowSyncs: h.slowSyncs,
 	}, healthnode.Config{
 		Conn: c.Conn, Peers: c.Mesh.Peers, Decisions: c.Operations.Decisions, Bottlenecks: c.Operations.Bottlenecks,
 		Space: s.Storage.Guard, Dirs: c.Host.Disks.Dirs, Size: s.Storage.LiveBytes, HistoryShare: s.Storage.HistoryShare,

@@ -13,6 +13,9 @@ type LastWrite struct {
 	taken sync.Map
 }
 
+// At returns the time of the previous process's last Raft log write, or zero.
+func (l *LastWrite) At() time.Time { return l.at }
+
 // Take returns the time of the previous process's last Raft log write, but only the first time that
 // a cluster starts in this process. Later calls return zero, because the cluster may have written
 // since.

@@ -83,14 +83,15 @@ func TestEventsSurviveLostQuorumAndRestart(t *testing.T) {
 	o.awaitEvents(t, m3, "", history...)
 
 	require.NoError(t, m1.Stop(testcluster.Context(t)))
-	o.awaitEvents(t, m3, "--warnings", "m1 is unreachable: it was shut down")
+	o.awaitEvents(t, m3, "--warnings", "m1 is unreachable: it was shut down", "problem ! +m1 is down")
 	require.NoError(t, m2.Kill())
 	history = append(history, "m3 has lost quorum: it has no leader, and cannot reach m1, m2")
 	o.awaitEvents(t, m3, "", append(history[1:], "m1 is not included")...)
 
 	require.NoError(t, m3.Stop(testcluster.Context(t)))
 	require.NoError(t, o.StartAll(testcluster.Context(t)))
-	out := o.awaitEvents(t, m1, "", append(history, "m1 is shutting down", "m1 is reachable again")...)
+	out := o.awaitEvents(t, m1, "", append(history, "m1 is shutting down", "m1 is reachable again",
+		"ended: m1 is down", "(?s)! +all members are down.*ended: all members are down")...)
 	require.Equal(t, 1, strings.Count(out, "history-seconds"), "replaying the Raft log must not repeat an event:\n%s", out)
 	require.NotContains(t, o.run(t, "events", "--kind=shard,alarm", "--since=1h"), "history-seconds")
 	require.Contains(t, o.run(t, "events", "--until=1h"), "no events match")
@@ -155,7 +156,8 @@ func TestFailedStartDoesNotHideACrash(t *testing.T) {
 	})
 	require.NoError(t, taken.Close())
 	require.NoError(t, m.Start())
-	o.awaitEvents(t, m, "--warnings", "(?s)without a recorded shutdown.*address already in use")
+	out := o.awaitEvents(t, m, "--warnings", "(?s)without a recorded shutdown.*address already in use")
+	require.NotContains(t, out, "all members are down")
 	awaitSavedEvent(t, o.Members[1], "without a recorded shutdown")
 }
 

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"slices"
 	"sync"
-	"time"
 
 	"github.com/dustin/go-humanize"
 	"github.com/prometheus/client_golang/prometheus"
@@ -28,8 +27,6 @@ const (
 	// comes earlier, but not before adviseEarliestAt, where replicas begin to move for space.
 	workingBytes     = 4 * 2 * 16 << 20
 	adviseEarliestAt = 0.5
-	// capacityEvery is how often the leader updates the capacity metrics.
-	capacityEvery = 20 * time.Second
 )
 
 // measureData returns the sizes that the members' reports lack: those of the tenants, and those of
@@ -121,25 +118,6 @@ func capacityAdvice(status *kvdpb.StatusResponse, replicas int) (advice string, 
 		return "add a member to the zone with the least space, " + otherwise, true
 	}
 	return "add a member, " + otherwise, true
-}
-
-// watchCapacity measures the capacity while this member is the leader, so that a metrics scrape
-// need not query the whole cluster. The last result stays while a member does not respond.
-func (h *Health) watchCapacity(ctx context.Context) {
-	for range timeutil.EveryAfter(ctx, capacityEvery) {
-		if !h.c.Placement.Serving() {
-			h.capacity.Store(nil)
-			continue
-		}
-		s := h.measureData(ctx)
-		reports, _ := h.Condition.reports(ctx, 0)
-		for member, report := range reports {
-			s.AddReport(member, report)
-		}
-		if c := capacityOf(h.c.Placement.View().Capacity(s)); c != nil {
-			h.capacity.Store(c)
-		}
-	}
 }
 
 func (h *Health) capacityMetrics() []prometheus.Collector {

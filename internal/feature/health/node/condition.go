@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
@@ -94,6 +95,12 @@ type Condition struct {
 	kvdpb.UnimplementedConditionsServer
 	cfg   Config
 	began time.Time
+	// firstEpoch is the leader's epoch in which this process began to serve clients, or 0.
+	firstEpoch atomic.Uint64
+	// asked is signaled when a client has requested the status from any member.
+	asked chan struct{}
+	// reporting holds a token for each report in progress.
+	reporting chan struct{}
 
 	size struct {
 		sync.Mutex
@@ -116,7 +123,9 @@ func (c *Condition) storeBytes() int64 {
 }
 
 // New returns a Condition. Call Register so that other members can query it.
-func New(cfg Config) *Condition { return &Condition{cfg: cfg, began: time.Now()} }
+func New(cfg Config) *Condition {
+	return &Condition{cfg: cfg, began: time.Now(), asked: make(chan struct{}, 1), reporting: make(chan struct{}, maxReports)}
+}
 
 // Register registers the gRPC service through which other members request this member's report.
 func (c *Condition) Register(r grpc.ServiceRegistrar) { kvdpb.RegisterConditionsServer(r, c) }

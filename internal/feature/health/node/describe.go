@@ -86,6 +86,7 @@ func (c *Condition) describe(g *gathered, busiest int) *kvdpb.StatusResponse {
 	out.BusiestShards = busiestShards(g.shards, busiest, n.of)
 	out.BusiestPrefixes, out.BusiestClients = busiestOf(g.reports, busiest)
 	out.Problems = withImpairments(findProblems(out, k, n.of), g.safety.Impairments())
+	out.Problems = withFaults(out.Problems, g.safety.Faults(suggest.Cluster(out.Tenant)))
 	out.Warnings = uncheckedShards(out)
 	standby := migratenode.HealthOf(v, time.Now())
 	if p := standby.Problem(suggest.Cluster(out.Tenant)); p != nil {
@@ -116,6 +117,27 @@ func withImpairments(problems, impairments []*kvdpb.Problem) []*kvdpb.Problem {
 		}
 	}
 	return append(problems, impairments...)
+}
+
+// withFaults adds the hung disks and failed routes to the problems. They come before the problems
+// of lesser urgency, and a hung disk replaces the problems that are only its symptoms.
+func withFaults(problems, faults []*kvdpb.Problem) []*kvdpb.Problem {
+	symptoms := []kvdpb.Problem_Kind{kvdpb.Problem_DISK_SLOW, kvdpb.Problem_MEMBER_NOT_READY, kvdpb.Problem_MEMBER_SILENT}
+	for _, cause := range faults {
+		if cause.Kind == kvdpb.Problem_DISK_SLOW {
+			problems = slices.DeleteFunc(problems, func(p *kvdpb.Problem) bool {
+				return p.MemberId == cause.MemberId && slices.Contains(symptoms, p.Kind)
+			})
+		}
+	}
+	worse := []kvdpb.Problem_Kind{
+		kvdpb.Problem_NO_MAJORITY, kvdpb.Problem_NO_LEADER, kvdpb.Problem_SHARDS_LOST, kvdpb.Problem_SHARDS_ELECTING, kvdpb.Problem_SHARDS_BLOCKED,
+	}
+	at := 0
+	for at < len(problems) && slices.Contains(worse, problems[at].Kind) {
+		at++
+	}
+	return slices.Insert(problems, at, faults...)
 }
 
 // names maps member IDs to display names.

@@ -37,24 +37,31 @@ type gathered struct {
 
 // Status reports the cluster's health.
 func (c *Condition) Status(ctx context.Context, req *kvdpb.StatusRequest) (*kvdpb.StatusResponse, error) {
+	return c.status(ctx, &kvdpb.ReportRequest{Busiest: req.Busiest, ForOperator: true}, c.cfg.Safety)
+}
+
+// looker computes the state of the voters (see Config.Safety).
+type looker = func(ctx context.Context, infos []router.ShardInfo) *safety.Picture
+
+func (c *Condition) status(ctx context.Context, req *kvdpb.ReportRequest, look looker) (*kvdpb.StatusResponse, error) {
 	if req.Busiest > maxBusiest {
 		return nil, status.Errorf(codes.InvalidArgument, "kvd: cannot list the %d busiest entries: the maximum is %d",
 			req.Busiest, maxBusiest)
 	}
-	g := c.gather(ctx, req.Busiest)
+	g := c.gather(ctx, req, look)
 	if err := ctx.Err(); err != nil {
 		return nil, status.FromContextError(err).Err()
 	}
 	return c.describe(g, int(req.Busiest)), nil
 }
 
-func (c *Condition) gather(ctx context.Context, busiest uint32) *gathered {
+func (c *Condition) gather(ctx context.Context, req *kvdpb.ReportRequest, look looker) *gathered {
 	ctx, cancel := context.WithTimeout(ctx, gatherTimeout)
 	defer cancel()
 	g := &gathered{}
 	timeout := timeutil.ScaleTimeout(reportTimeout, c.cfg.Election)
 	var wg sync.WaitGroup
-	wg.Go(func() { g.reports, g.silent = c.reports(ctx, busiest) })
+	wg.Go(func() { g.reports, g.silent = c.reports(ctx, req) })
 	wg.Go(func() {
 		limited, cancel := context.WithTimeout(ctx, timeout)
 		defer cancel()
@@ -64,7 +71,7 @@ func (c *Condition) gather(ctx context.Context, busiest uint32) *gathered {
 		// Ignore the error: Shards fails until the cluster has its first shard map, and the status
 		// then lists no shards.
 		g.shards, _, _ = c.cfg.Shards(ctx)
-		g.safety = c.cfg.Safety(ctx, g.shards)
+		g.safety = look(ctx, g.shards)
 	})
 	wg.Wait()
 	return g
@@ -73,7 +80,7 @@ func (c *Condition) gather(ctx context.Context, busiest uint32) *gathered {
 const olderRelease = "it runs an older release that does not report its status"
 
 // reports queries all members. silent has the reason for each missing report.
-func (c *Condition) reports(ctx context.Context, busiest uint32) (reports map[uint64]*kvdpb.MemberReport, silent map[uint64]string) {
+func (c *Condition) reports(ctx context.Context, req *kvdpb.ReportRequest) (reports map[uint64]*kvdpb.MemberReport, silent map[uint64]string) {
 	reports, silent = map[uint64]*kvdpb.MemberReport{}, map[uint64]string{}
 	members := poll.Members[kvdpb.ConditionsClient]{
 		Self: c.cfg.Member, Alive: c.cfg.Alive, Conn: c.cfg.Conn, Client: kvdpb.NewConditionsClient,
@@ -81,7 +88,7 @@ func (c *Condition) reports(ctx context.Context, busiest uint32) (reports map[ui
 	}
 	// After the timeout, use the responses that have arrived.
 	missing, _ := poll.All(ctx, c.cfg.Placement.View().Members, func(member uint64) (*kvdpb.MemberReport, error) {
-		return poll.Ask(ctx, members, member, &kvdpb.ReportRequest{Busiest: busiest}, c.Report, kvdpb.ConditionsClient.Report)
+		return poll.Ask(ctx, members, member, req, c.Report, kvdpb.ConditionsClient.Report)
 	}, func(m *kvdpb.Member, report *kvdpb.MemberReport) { reports[m.Id] = report })
 	for _, m := range missing {
 		if silent[m.MemberId] = m.Why; m.OlderRelease {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/kvd-io/kvd/internal/base/debounce"
 	"github.com/kvd-io/kvd/internal/feature"
+	"github.com/kvd-io/kvd/internal/feature/events"
 	healthservice "github.com/kvd-io/kvd/internal/feature/health/service"
 	tenantnode "github.com/kvd-io/kvd/internal/feature/tenant/node"
 	"github.com/kvd-io/kvd/internal/net/certfile"
@@ -23,6 +24,7 @@ import (
 	"github.com/kvd-io/kvd/server/config"
 	"github.com/kvd-io/kvd/server/safety"
 	"github.com/kvd-io/kvd/shard/manager"
+	"github.com/kvd-io/kvd/watch"
 )
 
 // Cluster holds the parts of a running cluster that Health observes.
@@ -35,6 +37,7 @@ type Cluster struct {
 
 	Placement *placement.Node
 	Router    *router.Router
+	Hub       *watch.Hub
 	Manager   *manager.Manager
 	Raft      *multiraft.Host
 	// Alive reports whether a member is connected to this member.
@@ -47,8 +50,14 @@ type Cluster struct {
 	// PausedReplicas counts the host's replicas that take no writes because its disk is full.
 	PausedReplicas func() int64
 
-	// Tenants is set only for the host cluster.
+	// Tenants is set only for the host cluster, and only the host cluster uses the next fields.
 	Tenants *tenantnode.Tenants
+	Events  *events.Node
+	// Fresh is set if this is the member's first start. LastWrite is when its previous run last
+	// wrote to the Raft log.
+	Fresh     bool
+	LastWrite time.Time
+
 	// Tenant and HostAlarms are set only for a tenant. They return its record, and the host
 	// cluster's alarms that also apply to it.
 	Tenant     func() *kvdpb.Tenant
@@ -60,21 +69,26 @@ type Health struct {
 	Safety    *safety.Safety
 	Condition *Condition
 	c         Cluster
+	hung      func() time.Duration
 	// pending records how long each operation has been at its current step.
 	pending debounce.Set[pendingStep]
 	// shardCheck lets concurrent health checks share one query of all shards.
 	shardCheck singleflight.Group
-	// capacity is the last result of watchCapacity.
+	// capacity is the last result of observe.
 	capacity atomic.Pointer[kvdpb.StoreCapacity]
 }
 
 // NewHealth creates the health checks. It fills in the fields of both configurations that follow
 // from c. The caller registers the services of Safety and Condition.
 func NewHealth(c Cluster, quorum safety.Config, report Config) *Health {
-	h := &Health{c: c}
+	h := &Health{c: c, hung: quorum.Hung}
 	quorum.Member, quorum.Placement, quorum.Replicas, quorum.Alive = c.Member, c.Placement, c.Manager, c.Alive
 	quorum.Shards, quorum.Receiving, quorum.Leads = h.settledShards, h.receiving, c.Placement.Serving
 	quorum.Election, quorum.Logger = c.Config.ElectionTimeout, c.Log.Named("safety")
+	quorum.TryRoutes = routes{
+		shard:   func(id uint64) *kvdpb.Descriptor { return c.Placement.Map().ByID(id) },
+		resolve: c.Router.Resolve, lease: c.Router.Lease, feed: c.Hub.TryFeed,
+	}.try
 	if c.Tenants != nil {
 		quorum.Tenants, quorum.MissingTenants = c.Tenants, h.missingTenants
 	}
@@ -93,18 +107,21 @@ func NewHealth(c Cluster, quorum safety.Config, report Config) *Health {
 // member.
 func (h *Health) Feature() feature.Feature {
 	live := &liveness{replicas: h.c.Manager, raft: h.c.Raft, waitsForSpace: h.c.WaitsForSpace}
+	routes := &sharedCheck{run: h.outdone}
 	if h.c.Tenant != nil {
 		// A tenant gets fewer checks and background loops. It must not see details of the host
 		// process, and package seat already runs its readiness check.
 		f := healthservice.New(healthservice.Sources{Status: h.tenantStatus, Versions: h.c.Placement.Levels, Ready: h.Safety.Ready})
 		f.Liveness = map[string]feature.Check{"serializable_read": live.checkRead, "progress": func(context.Context) error { return nil }}
+		f.Readiness["shard_routes"] = routes.check
 		f.Periodic = []feature.Loop{h.Safety.WatchLastResort}
 		return f
 	}
 	f := healthservice.New(healthservice.Sources{Status: h.hostStatus, Versions: h.c.Placement.Levels, Ready: h.Safety.Ready, SafeToStop: h.Safety.SafeToStop})
 	f.Liveness = map[string]feature.Check{"serializable_read": live.checkRead, "progress": live.checkProgress}
+	f.Readiness["shard_routes"] = routes.check
 	f.Metrics = append(copyMetrics(h.c.Raft.Copies()), h.capacityMetrics()...)
-	f.Periodic = []feature.Loop{h.Safety.Watch, h.Safety.WatchLastResort, h.watchOperations, h.watchCapacity}
+	f.Periodic = []feature.Loop{h.Safety.WatchLastResort, h.watchOperations, h.observe}
 	return f
 }
 

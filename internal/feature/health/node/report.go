@@ -5,9 +5,13 @@ import (
 	"time"
 
 	"go.uber.org/zap"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"github.com/kvd-io/kvd/internal/admission/pressure"
+	"github.com/kvd-io/kvd/internal/base/notify"
 	"github.com/kvd-io/kvd/internal/base/process"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/internal/disk/fsid"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/version"
@@ -16,10 +20,40 @@ import (
 // maxBusiest limits the prefixes, clients and shards that a report lists.
 const maxBusiest = 1000
 
-// Report implements kvdpb.ConditionsServer.
+// maxReports limits the reports in progress, each of which can block a thread on a hung disk.
+const maxReports = 16
+
+var errReportLate = status.Error(codes.DeadlineExceeded, "kvd: the member could not read the state of its disk in time")
+
+// Report implements kvdpb.ConditionsServer. It returns in time even if the disk hangs.
 func (c *Condition) Report(ctx context.Context, req *kvdpb.ReportRequest) (*kvdpb.MemberReport, error) {
+	if req.ForOperator {
+		notify.Wake(c.asked)
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeutil.ScaleTimeout(2*reportTimeout, c.cfg.Election))
+	defer cancel()
+	select {
+	case c.reporting <- struct{}{}:
+	case <-ctx.Done():
+		return nil, errReportLate
+	}
+	done := make(chan *kvdpb.MemberReport, 1)
+	go func() {
+		defer func() { <-c.reporting }()
+		done <- c.report(ctx, req)
+	}()
+	select {
+	case r := <-done:
+		return r, nil
+	case <-ctx.Done():
+		return nil, errReportLate
+	}
+}
+
+func (c *Condition) report(ctx context.Context, req *kvdpb.ReportRequest) *kvdpb.MemberReport {
 	r := &kvdpb.MemberReport{
-		Version: version.Version, UptimeSeconds: int64(time.Since(c.began).Seconds()),
+		FirstEpoch: new(c.firstEpoch.Load()),
+		Version:    version.Version, UptimeSeconds: int64(time.Since(c.began).Seconds()),
 		StoreBytes: c.storeBytes(), QuotaBytes: c.cfg.Space.Quota(),
 		Certificates: c.cfg.Certificates(), DamagedReplicas: uint32(c.cfg.Damaged()), Decisions: c.cfg.Decisions(),
 	}
@@ -69,5 +103,5 @@ func (c *Condition) Report(ctx context.Context, req *kvdpb.ReportRequest) (*kvdp
 	}
 	c.reportQuota(ctx, r)
 	r.ClockUnixMillis = time.Now().UnixMilli()
-	return r, nil
+	return r
 }

@@ -18,9 +18,12 @@ const healthRetry = 100 * time.Millisecond
 var errCopying = errors.New("the cluster rejects reads until its restore or migration has copied all data; run `kvctl status`")
 
 // CheckShards checks that the shards accept clients' reads, that every shard has a serving owner
-// that this member can reach, and that the local replicas keep up. A check costs one message per
-// member regardless of the number of shards, and concurrent checks share it.
+// that this member can reach, and that the local replicas keep up. The number of messages does not
+// grow with the number of shards, and concurrent checks share them.
 func (h *Health) CheckShards(ctx context.Context) error {
+	if long := h.hung(); long > 0 {
+		return fmt.Errorf("this member's disk hangs: a write has not finished for %v", long.Round(time.Second))
+	}
 	// The probes' own reads bypass access control, which rejects the reads of clients.
 	if standby := h.c.Placement.View().Auth.Standby(); standby != nil && standby.Copying {
 		return errCopying
@@ -45,9 +48,13 @@ func (h *Health) awaitShards() error {
 			return verdict // the timeout interrupted this query, so use the previous result
 		}
 		if verdict = err; err == nil {
-			if verdict = unserved(slices.Clone(infos), h.c.Alive); verdict == nil {
-				return h.awaitApplied(ctx, infos)
-			}
+			verdict = unserved(slices.Clone(infos), h.c.Alive)
+		}
+		if verdict == nil {
+			verdict = h.Safety.Routes(ctx, infos)
+		}
+		if verdict == nil {
+			return h.awaitApplied(ctx, infos)
 		}
 		if !timeutil.Sleep(ctx, healthRetry) {
 			return verdict

@@ -16,24 +16,41 @@ import (
 
 // hostStatus returns the host cluster's status, followed by the problems of its tenants.
 func (h *Health) hostStatus(ctx context.Context, req *kvdpb.StatusRequest) (*kvdpb.StatusResponse, error) {
+	return h.hostStatusOf(ctx, req, scope{})
+}
+
+// scope describes a status that no client has requested.
+type scope struct {
+	background bool
+	// quick omits the capacity and the tenants' Raft groups.
+	quick bool
+}
+
+func (h *Health) hostStatusOf(ctx context.Context, req *kvdpb.StatusRequest, of scope) (*kvdpb.StatusResponse, error) {
 	var ofTenants, warnings []*kvdpb.Problem
 	var copies map[uint64]bool
 	var asking sync.WaitGroup
 	asking.Go(func() { ofTenants, warnings, copies = h.c.Tenants.Problems(ctx) })
 	var space *replication.Space
-	asking.Go(func() { space = h.measureData(ctx) })
-	resp, err := h.Condition.Status(ctx, req)
+	look := h.Safety.LookWithoutTenants
+	if !of.quick {
+		look = h.Safety.LookAt
+		asking.Go(func() { space = h.measureData(ctx) })
+	}
+	resp, err := h.Condition.status(ctx, &kvdpb.ReportRequest{Busiest: req.Busiest, ForOperator: !of.background}, look)
 	asking.Wait()
 	if err != nil {
 		return nil, err
 	}
-	for _, m := range resp.Members {
-		if m.Report != nil {
-			space.AddReport(m.MemberId, m.Report)
+	if space != nil {
+		for _, m := range resp.Members {
+			if m.Report != nil {
+				space.AddReport(m.MemberId, m.Report)
+			}
 		}
+		v := h.c.Placement.View()
+		describeCapacity(resp, v.Capacity(space), v.WantedReplicas())
 	}
-	v := h.c.Placement.View()
-	describeCapacity(resp, v.Capacity(space), v.WantedReplicas())
 	explainInodeAlarms(resp.Problems)
 	resp.Problems = slices.Concat(resp.Problems, stalledCopies(resp), h.stalledOperations(pendingSteps, resp, copies), ofTenants)
 	resp.Warnings = slices.Concat(resp.Warnings, warnings, h.c.Tenants.Warnings(), h.accessWarnings(resp.Members))
