@@ -237,6 +237,7 @@ type ShardInfo struct {
 	// phase is the shard's current activity. The owner serves requests in "serving", "splitting" and
 	// "merging", and is taking over in "claiming" and "waiting". "following", "unfed" and "broken"
 	// describe a replica that does not own the shard. "unknown" means that no replica responded.
+	// "blocked" means that writes wait for the outcome of a cross-shard transaction.
 	Phase string `protobuf:"bytes,13,opt,name=phase,proto3" json:"phase,omitempty"`
 	// applied_index is the raft index that the owner has applied.
 	AppliedIndex uint64 `protobuf:"varint,14,opt,name=applied_index,json=appliedIndex,proto3" json:"applied_index,omitempty"`

@@ -8,6 +8,9 @@ import (
 	"github.com/kvd-io/kvd/shard"
 )
 
+// phaseBlocked replaces the phase of an owner whose writes wait for another shard.
+const phaseBlocked = "blocked"
+
 // phaseDescriptions explain what each phase means for clients.
 var phaseDescriptions = map[shard.Phase]string{
 	shard.PhaseClaiming:  "a replica is taking over ownership; requests wait",
@@ -17,6 +20,7 @@ var phaseDescriptions = map[shard.Phase]string{
 	shard.PhaseFollowing: "no owner responds; the replicas are electing one, and requests wait",
 	shard.PhaseUnfed:     "a replica is missing data and is about to be replaced; no owner responds",
 	shard.PhaseBroken:    "the only replica that responds has lost data",
+	phaseBlocked:         "writes wait for another shard to report the outcome of a cross-shard transaction",
 	"unknown":            "no member with a replica responds",
 }
 

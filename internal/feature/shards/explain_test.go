@@ -52,3 +52,12 @@ func TestShardInfoDescribesOperationInProgress(t *testing.T) {
 	d.Replicas[0].Leaving = true
 	require.Equal(t, "remove five: leaving", s.info(router.ShardInfo{Descriptor: d, Operation: "remove"}).Operation)
 }
+
+func TestBlockedShardIsNotListedAsServing(t *testing.T) {
+	s := &server{Config: Config{Cluster: twoMembers{}}}
+	i := s.info(router.ShardInfo{
+		Descriptor: &kvdpb.Descriptor{Shard: 4}, Status: &kvdpb.ReplicaStatus{Phase: "serving", AwaitedKeys: [][]byte{{1}}},
+	})
+	require.Equal(t, "blocked", i.Phase)
+	require.Contains(t, i.Explanation, "cross-shard transaction")
+}

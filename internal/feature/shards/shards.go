@@ -134,6 +134,9 @@ func (s *server) info(i router.ShardInfo) *kvdpb.ShardInfo {
 		out.OwnerMemberId, out.OwnerMemberName, out.Epoch = st.OwnerMember, s.name(st.OwnerMember), st.Epoch
 		out.SizeBytes, out.Keys, out.AppliedIndex, out.Revision = st.SizeBytes, st.Keys, st.AppliedIndex, st.Revision
 		out.Phase = cmp.Or(st.Phase, out.Phase)
+		if len(st.AwaitedKeys) > 0 {
+			out.Phase = phaseBlocked
+		}
 		out.Traffic = st.Traffic
 	}
 	out.Explanation = s.explain(out)
