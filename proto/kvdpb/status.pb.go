@@ -66,7 +66,8 @@ const (
 	Problem_STANDBY_DIVERGED Problem_Kind = 161
 	// TENANT_IN_TROUBLE: a tenant is unhealthy.
 	Problem_TENANT_IN_TROUBLE Problem_Kind = 17
-	// LINK_BROKEN: two members reach each other only through a third member.
+	// LINK_BROKEN: two running members lack a connection, or reach each other only through a third
+	// member.
 	Problem_LINK_BROKEN Problem_Kind = 30
 	// DISK_SLOW: the member's raft log syncs slowly, or its disk hangs.
 	Problem_DISK_SLOW Problem_Kind = 31

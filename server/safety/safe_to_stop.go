@@ -211,12 +211,12 @@ func counted(kind string, names []string) []string {
 
 // because explains why a group would lose quorum without the members in gone.
 func (p *Picture) because(g *Group, gone Members, least Standing) string {
-	var down, silent, hung, slow, full, unsound, behind, relayed, good []string
+	var down, silent, hung, slow, full, unsound, behind, relayed, links, good []string
 	for _, v := range g.Voters {
 		name := Name(p.View, v.Member)
 		switch {
 		case gone[v.Member]:
-		case v.Standing >= least:
+		case v.standingWithout(gone) >= least:
 			good = append(good, name)
 		case p.answers[v.Member] != nil && p.answers[v.Member].hung > 0:
 			hung = append(hung, name)
@@ -224,6 +224,8 @@ func (p *Picture) because(g *Group, gone Members, least Standing) string {
 			full = append(full, name)
 		case p.answers[v.Member] != nil && p.answers[v.Member].slowSyncs:
 			slow = append(slow, name)
+		case v.relayed && v.cutFrom != 0:
+			links = append(links, name+" has no direct link to "+Name(p.View, v.cutFrom))
 		case v.relayed:
 			relayed = append(relayed, name)
 		case v.Standing == Behind:
@@ -255,7 +257,7 @@ func (p *Picture) because(g *Group, gone Members, least Standing) string {
 	say(unsound, "has no whole replica", "have no whole replicas")
 	say(relayed, "has a broken link to another voter", "have broken links to other voters")
 	say(behind, "has not caught up", "have not caught up")
-	if len(texts) > 0 {
+	if texts = append(texts, links...); len(texts) > 0 {
 		return enumerate(texts)
 	}
 	slices.Sort(good)
