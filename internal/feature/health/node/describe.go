@@ -46,7 +46,7 @@ func (c *Condition) describe(g *gathered, busiest int) *kvdpb.StatusResponse {
 	}
 	n := names{slices.Concat(v.Members, v.Departing)}
 	k := count(g.shards, up, safety.Wanted(v), n.of)
-	k.shortage = g.safety.Shortage()
+	k.shortage, k.loss = g.safety.Shortage(), lossOf(v, g.safety.Groups, up)
 	costs := g.safety.Costs()
 	out.Groups, out.Zones = uint32(len(g.safety.Groups)), zones(g.safety, suggest.Cluster(out.Tenant))
 	out.FaultTolerance = tolerance(g.safety, suggest.Cluster(out.Tenant))

@@ -63,14 +63,14 @@ func (j *problemFinder) leaveToHosts(p *kvdpb.Problem) {
 func (j *problemFinder) cluster() {
 	switch {
 	case !j.majority:
-		j.found(&kvdpb.Problem{
+		p := &kvdpb.Problem{
 			Kind: kvdpb.Problem_NO_MAJORITY, MemberId: j.s.MemberId,
 			What: fmt.Sprintf("quorum is lost: %s reaches %d of %d voting members, which is no majority; "+
 				"writes fail and reads can only return stale data",
 				j.name(j.s.MemberId), j.s.VotersUp, j.s.Voters),
-			Advice: "start the members that are down, and the cluster recovers automatically; " +
-				"first, save a snapshot of this member's data", Command: j.to.Command("snapshot save kvd.db"),
-		})
+		}
+		j.adviseOnLostCluster(p)
+		j.found(p)
 	case j.s.LeaderMemberId == 0:
 		j.found(&kvdpb.Problem{
 			Kind: kvdpb.Problem_NO_LEADER, What: "no leader: an election is in progress, and writes wait until it finishes",
@@ -106,9 +106,14 @@ func (j *problemFinder) shards() {
 		}
 	}
 	if j.majority { // without a majority, the loss of quorum has already been reported
-		shards(kvdpb.Problem_SHARDS_LOST, j.k.lost,
-			"without a majority of running replicas: quorum is lost, so the affected keys cannot be read or written",
-			"start the members that are down; to see which members hold the replicas, run", j.to.Command("shard list"))
+		if l := j.k.lost; l.count > 0 {
+			p := &kvdpb.Problem{
+				Kind: kvdpb.Problem_SHARDS_LOST, Shards: l.ids, ShardCount: l.count,
+				What: plural(l, "without a majority of running replicas: quorum is lost, so the affected keys cannot be read or written"),
+			}
+			j.adviseOnLostShards(p)
+			j.found(p)
+		}
 		shards(kvdpb.Problem_SHARDS_ELECTING, j.k.electing, "without a serving owner: requests for the affected keys are waiting",
 			j.electionAdvice("electing an owner takes a few seconds"), j.to.Command("shard list"))
 		j.blocked()
@@ -126,9 +131,12 @@ func (j *problemFinder) shortage() {
 			What: short.What, Advice: "do not stop any member or remove a member that holds data; " +
 				"to wait until a member is safe to stop, run", Command: j.to.Command("member safe-to-stop --wait %s", short.Member),
 		}
-		if short.Member == "" {
+		switch {
+		case j.k.loss.ofTenants && j.k.lost.count == 0: // no other problem leads to the recovery
+			j.adviseOnLostShards(p)
+		case short.Member == "":
 			p.Command = j.to.Command("shard list")
-		} else {
+		default:
 			j.leaveToHosts(p)
 		}
 		j.found(p)

@@ -29,6 +29,8 @@ type census struct {
 	// shortage is set if no member is safe to stop, although the cluster has enough members to
 	// tolerate a failure.
 	shortage *safety.Shortage
+	// loss describes the ways out for the groups that have lost quorum.
+	loss quorumLoss
 	// needed maps the ID of each member that must not be removed to advice on what to do instead.
 	needed map[uint64]string
 	// revision is the highest revision that any shard has applied.

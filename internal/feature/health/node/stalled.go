@@ -122,6 +122,9 @@ func (step pendingStep) problem(v *clusterstate.View, to suggest.Cluster, age ti
 		if i := slices.IndexFunc(d.Replicas, func(r *kvdpb.Replica) bool { return !alive(r.Member) }); i >= 0 {
 			p.What += fmt.Sprintf(": %s is down", name(d.Replicas[i].Member))
 			p.Advice = "start that member; to see the state of each replica, run"
+			if isRemoved(v, d.Replicas[i].Member) {
+				p.Advice = "that member was removed, so the shard needs a quorum without it; to see the state of each replica, run"
+			}
 		}
 		return p
 	}
@@ -130,6 +133,10 @@ func (step pendingStep) problem(v *clusterstate.View, to suggest.Cluster, age ti
 	case replicas > 0 && !clusterstate.OrDefault(v.Settings.Repair, true):
 		p.What += fmt.Sprintf("it still holds %d shard replicas, and the setting repair is off", replicas)
 		p.Advice, p.Command = "keep its data, and turn repair on with", to.Command("cluster settings reset repair")
+	case replicas+seats > 0 && isRemoved(v, step.member) && !alive(step.member):
+		p.What += fmt.Sprintf("%d shard replicas and %d tenant members have not been replaced", replicas, seats)
+		p.Advice, p.Command = "a replacement needs quorum and disk space, so fix the other problems first; to find the shards, run",
+			to.Command("shard list")
 	case replicas > 0:
 		p.What += fmt.Sprintf("it still holds %d shard replicas", replicas)
 		p.Advice, p.Command = "keep its data and start any members that are down; to find the shards, run", to.Command("shard list")

@@ -61,7 +61,8 @@ func stalledProblem(s *kvdpb.TenantStatus, age time.Duration, copying bool) *kvd
 	joining := find(func(s *kvdpb.SeatStatus) bool { return s.State == kvdpb.Seat_JOINING })
 	switch {
 	case find(func(s *kvdpb.SeatStatus) bool { return s.Report.GetLeader() != 0 }) == nil:
-		p.What, p.Advice = p.What+"the tenant has lost quorum", "start the tenant's hosts, including removed ones; to list them, run"
+		p.What, p.Advice = p.What+"the tenant has lost quorum",
+			"start the tenant's hosts, or see docs/recovery.md if they are removed or lost; to list them, run"
 	case silent != nil:
 		p.What, p.Advice = p.What+silent.HostName+" does not respond", "start that host; for details, run"
 	case failed != nil:

@@ -1,0 +1,45 @@
+package node
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/kvd-io/kvd/placement/clusterstate"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/server/safety"
+)
+
+// Shard 7 is on m1, m2 and m3. Only m1 is running; m4, which has no replica, is down too.
+func TestLostQuorumLeadsToRecoveryAndNeverToARemovedMember(t *testing.T) {
+	for removed, advice := range []string{
+		"start the members that are down (m2, m3), and",
+		"start the members that are down (m3), and",
+		"quorum cannot return automatically, because it depends on removed members (m2, m3).",
+	} {
+		v := &clusterstate.View{}
+		for id := uint64(1); id <= 4; id++ {
+			if m := (&kvdpb.Member{Id: id, Name: name(id)}); id > 1 && int(id) <= 1+removed {
+				m.Unlisted, v.Departing = true, append(v.Departing, m)
+			} else {
+				v.Members = append(v.Members, m)
+			}
+		}
+		groups := []safety.Group{{ID: 7, Voters: []safety.Voter{{Member: 1}, {Member: 2}, {Member: 3}}}}
+		k := &census{loss: lossOf(v, groups, map[uint64]bool{1: true})}
+		k.lost.add(7)
+
+		s := well()
+		p := findProblems(s, k, name)[0]
+		require.Equal(t, "kvctl snapshot save kvd.db", p.Command)
+		require.Contains(t, p.Advice, advice)
+
+		s.VotersUp = 1
+		p = findProblems(s, k, name)[0]
+		require.Equal(t, "kvctl snapshot save kvd.db", p.Command)
+		require.Contains(t, p.Advice, advice)
+
+		s.Tenant = "team-a"
+		require.NotContains(t, findProblems(s, k, name)[0].Advice, "recover", "only the host cluster can be recovered")
+	}
+}
