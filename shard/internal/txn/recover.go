@@ -7,6 +7,7 @@ import (
 	"go.uber.org/zap"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/kvd-io/kvd/internal/base/backoff"
 	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
@@ -24,6 +25,9 @@ const (
 	recoverInterval = 250 * time.Millisecond
 	inquiryTimeout  = 2 * time.Second
 	recoverParallel = 16
+	// minInquiryDelay is the first delay before a query whose outcome is still unknown is repeated.
+	// The shard accepts no writes meanwhile.
+	minInquiryDelay = 25 * time.Millisecond
 )
 
 // Recover starts a goroutine that finishes the cross-shard transactions that their coordinators
@@ -39,11 +43,33 @@ func (x *Table) Recover() {
 		return
 	}
 	x.mu.recovering = true
+	// A new owner asks for the outcomes of its predecessor's parts right away.
+	asking := len(x.overdueLocked(time.Now())) > 0
 	x.env.Goroutines.Go(func() {
-		for timeutil.Sleep(x.env.Ctx, recoverInterval) && !x.recovered() {
-			x.recoverOnce()
+		delay := backoff.New(minInquiryDelay, recoverInterval)
+		for {
+			wait := recoverInterval
+			if asking {
+				wait = delay.Next()
+			} else {
+				delay.Reset()
+			}
+			if !timeutil.Sleep(x.env.Ctx, wait) || x.recovered() {
+				return
+			}
+			asking = x.recoverOnce()
 		}
 	})
+}
+
+// overdueLocked returns the prepared transactions whose coordinator is lost or late.
+func (x *Table) overdueLocked(now time.Time) (all []*kvdpb.Prepared) {
+	for _, p := range x.mu.byID {
+		if p.phase == partPrepared && !p.decided && (p.orphan || now.Sub(p.since) >= inquireAfter) {
+			all = append(all, p.prepared)
+		}
+	}
+	return all
 }
 
 // idleLocked reports whether the shard has no prepared transactions and no transaction records.
@@ -71,17 +97,13 @@ func (x *Table) recovered() bool {
 }
 
 // recoverOnce queries the outcomes of transactions that have been prepared for too long, and
-// resends old recorded outcomes to their participating shards.
-func (x *Table) recoverOnce() {
+// resends old recorded outcomes to their participating shards. It reports whether it has queried
+// any outcome.
+func (x *Table) recoverOnce() (asked bool) {
 	now := time.Now()
-	var questions []*kvdpb.Prepared
 	var records []*kvdpb.TxnRecord
 	x.mu.Lock()
-	for _, p := range x.mu.byID {
-		if p.phase == partPrepared && !p.decided && (p.orphan || now.Sub(p.since) >= inquireAfter) {
-			questions = append(questions, p.prepared)
-		}
-	}
+	questions := x.overdueLocked(now)
 	for _, s := range x.mu.records {
 		if now.Sub(s.since) >= settleDelay(s.record) {
 			records = append(records, s.record)
@@ -113,6 +135,7 @@ func (x *Table) recoverOnce() {
 	// Wake the pipeline, because queuing the removal of a transaction record (Forget) does not wake
 	// it.
 	x.env.Pipeline.Kick()
+	return len(questions) > 0
 }
 
 // inquire queries the outcome of a prepared transaction, and logs it if it is known. It queries the
