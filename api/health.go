@@ -131,8 +131,8 @@ func (s *Server) readCheck(serializable bool) feature.Check {
 }
 
 // firstKeyTimeout is how long readyCheck waits for its test read before it falls back to checking
-// that the cluster responds.
-const firstKeyTimeout = time.Second
+// that the cluster responds. It is well below 1 second, the default timeout of a Kubernetes probe.
+const firstKeyTimeout = 250 * time.Millisecond
 
 // readyCheck returns the read check of /readyz, which load balancers use. It reads the lowest key,
 // like readCheck, but tolerates a timeout. Otherwise, if that key's shard lost quorum, all members
