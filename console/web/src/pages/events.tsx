@@ -14,6 +14,7 @@ interface Filter { kinds?: string[], only_warnings?: boolean }
 const tabs: { show?: string, name: string, filter: Filter }[] = [
   { name: 'All', filter: {} },
   { show: 'warnings', name: 'Warnings', filter: { only_warnings: true } },
+  { show: 'problems', name: 'Problems', filter: { kinds: ['PROBLEM'] } },
   { show: 'members', name: 'Leader and members', filter: { kinds: ['LEADER', 'MEMBER'] } },
   { show: 'settings', name: 'Alarms and settings', filter: { kinds: ['ALARM', 'SETTING'] } },
   { show: 'scheduler', name: 'Scheduler and shards', filter: { kinds: ['SCHEDULER', 'SHARD'] } },
@@ -30,7 +31,7 @@ export function Events({ query }: { query: URLSearchParams }) {
     <>
       <Heading title="Events" polled={polled}>{until && <a href={href('events', { show })}>Newest events</a>}</Heading>
       <nav class="tabs" aria-label="What to show">
-        {tabs.filter(tab => tab.show !== 'tenants' || !inTenant()).map(tab => (
+        {tabs.filter(tab => (tab.show !== 'tenants' && tab.show !== 'problems') || !inTenant()).map(tab => (
           <a key={tab.name} href={href('events', { show: tab.show })} aria-current={tab.show === show ? 'true' : undefined}>{tab.name}</a>
         ))}
       </nav>
@@ -56,7 +57,7 @@ const dayMillis = 24 * 3600_000
 async function recent(signal: AbortSignal): Promise<ClusterEvent[]> {
   // Shard operations would soon displace a leader change.
   const request = { kinds: ['LEADER', 'MEMBER', 'ALARM', 'SETTING'], limit: recentCount }
-  const warnings = [['LEADER', 'ALARM', 'SETTING'], ['MEMBER']].map(kinds => (
+  const warnings = [['LEADER', 'ALARM', 'SETTING'], ['MEMBER'], ['PROBLEM']].map(kinds => (
     { ...request, kinds, only_warnings: true, since_unix_micros: String((Date.now() - dayMillis) * 1000) }
   ))
   const lists = await Promise.all([request, ...warnings].map(one => call<EventList>('eventadmin/list', one, signal)))
