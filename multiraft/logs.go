@@ -4,9 +4,10 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"math"
+	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"github.com/lni/dragonboat/v4/client"
 	"github.com/lni/dragonboat/v4/raftio"
@@ -15,8 +16,8 @@ import (
 	"github.com/kvd-io/kvd/multiraft/logstore"
 )
 
-// Logs gives offline access to a member's Raft logs, while no Host is running. It is used to force
-// a new cluster from one member after the other members are permanently lost.
+// Logs gives direct access to a member's Raft logs, for the recovery from a permanent loss of
+// quorum. The methods that change a log require that no Host is running.
 type Logs struct {
 	store *logstore.Store
 }
@@ -54,6 +55,20 @@ func OpenLogs(cfg Config) (*Logs, error) {
 	return &Logs{store: store}, nil
 }
 
+// Logs returns the logs of a running host, for reading until the host closes. The caller must not
+// close them. A read may fail if a replica truncates its log meanwhile.
+func (h *Host) Logs() *Logs { return &Logs{store: h.logs.Load()} }
+
+// Replicas returns the ID of the replica that was started last in each group.
+func (l *Logs) Replicas() (map[uint64]uint64, error) {
+	all, err := l.store.ListNodeInfo()
+	replicas := make(map[uint64]uint64, len(all))
+	for _, r := range all {
+		replicas[r.ShardID] = max(replicas[r.ShardID], r.ReplicaID)
+	}
+	return replicas, err
+}
+
 // Close closes the logs.
 func (l *Logs) Close() error { return l.store.Close() }
 
@@ -67,6 +82,13 @@ type Log struct {
 	Member bool
 	// Others is true if the group has more than one replica at the end of the log.
 	Others bool
+	// Commit is the saved commit index, and Term the highest term that the replica has seen.
+	Commit, Term uint64
+	// Terms maps the first index of each term from Commit on to that term.
+	Terms map[uint64]uint64
+	// Voters, NonVoting and Removed list replica IDs at the end of the log, and CommittedVoters at
+	// Commit.
+	Voters, NonVoting, Removed, CommittedVoters []uint64
 
 	group *group
 }
@@ -88,7 +110,13 @@ func (l *Logs) Log(shard, replica uint64) (*Log, error) {
 	if state.EntryCount > 0 {
 		log.Last = max(log.Last, state.FirstIndex+state.EntryCount-1)
 	}
+	log.Commit, log.Term = state.State.Commit, state.State.Term
+	log.Terms, log.CommittedVoters = map[uint64]uint64{log.Commit: snapshot.Term}, slices.Sorted(maps.Keys(log.group.voters))
+	term := snapshot.Term
 	err = l.scan(shard, replica, snapshot.Index, func(e *raftpb.Entry) error {
+		if e.Term != term {
+			term, log.Terms[max(e.Index, log.Commit)] = e.Term, e.Term
+		}
 		if e.Type != raftpb.ConfigChangeEntry {
 			return nil
 		}
@@ -96,12 +124,16 @@ func (l *Logs) Log(shard, replica uint64) (*Log, error) {
 		if err := cc.Unmarshal(e.Cmd); err != nil {
 			return fmt.Errorf("decode the change of membership: %w", err)
 		}
-		log.group.apply(&cc, e.Index)
+		if log.group.apply(&cc, e.Index); e.Index <= log.Commit {
+			log.CommittedVoters = slices.Sorted(maps.Keys(log.group.voters))
+		}
 		return nil
 	})
 	if err != nil {
 		return nil, err
 	}
+	log.Voters, log.NonVoting = slices.Sorted(maps.Keys(log.group.voters)), slices.Sorted(maps.Keys(log.group.nonVoting))
+	log.Removed = slices.Sorted(maps.Keys(log.group.removed))
 	_, votes := log.group.voters[replica]
 	_, follows := log.group.nonVoting[replica]
 	log.Member = votes || follows
@@ -120,6 +152,11 @@ var ErrUnrecovered = errors.New("multiraft: the replica has not installed the sn
 // The reason is that only commands advance the state machine's applied index. The entries of
 // elections and membership changes do not, but a snapshot removes them from the log too.
 func (l *Logs) Commands(shard, replica, applied uint64, fn func(cmd []byte) error) error {
+	return l.Entries(shard, replica, applied, func(e Entry) error { return fn(e.Cmd) })
+}
+
+// Entries is like Commands, but also passes each command's index.
+func (l *Logs) Entries(shard, replica, applied uint64, fn func(Entry) error) error {
 	snapshot, err := l.store.GetSnapshot(shard, replica)
 	if err != nil {
 		return err
@@ -138,20 +175,20 @@ func (l *Logs) Retained(shard, replica uint64, fn func(cmd []byte) error) error 
 	if err != nil {
 		return err
 	}
-	return l.commandsAfter(shard, replica, snapshot.Index, fn)
+	return l.commandsAfter(shard, replica, snapshot.Index, func(e Entry) error { return fn(e.Cmd) })
 }
 
-func (l *Logs) commandsAfter(shard, replica, after uint64, fn func(cmd []byte) error) error {
+func (l *Logs) commandsAfter(shard, replica, after uint64, fn func(Entry) error) error {
 	return l.scan(shard, replica, after, func(e *raftpb.Entry) error {
 		switch e.Type {
 		case raftpb.EncodedEntry:
 			if len(e.Cmd) == 0 || e.Cmd[0] != plainPayload {
 				return errors.New("a command of unknown encoding")
 			}
-			return fn(e.Cmd[1:])
+			return fn(Entry{Index: e.Index, Cmd: e.Cmd[1:]})
 		case raftpb.ApplicationEntry:
 			if len(e.Cmd) > 0 {
-				return fn(e.Cmd)
+				return fn(Entry{Index: e.Index, Cmd: e.Cmd})
 			}
 		}
 		return nil
@@ -173,7 +210,7 @@ func (l *Logs) scan(shard, replica, after uint64, fn func(*raftpb.Entry) error) 
 		return err
 	}
 	for next := after + 1; ; {
-		entries, _, err := l.store.IterateEntries(nil, 0, shard, replica, next, math.MaxUint64, scanBytes)
+		entries, err := l.store.Peek(shard, replica, next, scanBytes)
 		if err != nil {
 			return err
 		}
@@ -231,4 +268,25 @@ func (l *Logs) Survive(survivors []Survivor) error {
 		all = append(all, x)
 	}
 	return l.store.Extend(all)
+}
+
+// Reset makes a replica's log continue after a snapshot with the given index, term and membership.
+// The index must be beyond the log's end, and the state machine must durably hold the state of that
+// index. Repeating the call has no effect. Reset bypasses Raft, so every replica in the membership
+// must be reset in the same way before it runs again.
+func (l *Logs) Reset(shard, replica, index, term uint64, m Membership) error {
+	if snapshot, err := l.store.GetSnapshot(shard, replica); err != nil || snapshot.Index == index && snapshot.Term == term {
+		return err
+	}
+	g := newGroup(raftpb.Membership{ConfigChangeId: index})
+	for id, member := range m.Voters {
+		g.voters[id] = address(member)
+	}
+	for id, member := range m.NonVoting {
+		g.nonVoting[id] = address(member)
+	}
+	return l.store.BeginBehind(replica, raftpb.Snapshot{
+		ShardID: shard, Index: index, OnDiskIndex: index, Term: term, Type: raftpb.OnDiskStateMachine,
+		Dummy: true, Membership: g.membership(),
+	})
 }

@@ -97,6 +97,8 @@ type Engine struct {
 	}
 	// opening tracks the goroutines of OpenAhead.
 	opening sync.WaitGroup
+	// inspecting keeps Open from running while Inspect has opened a store.
+	inspecting sync.RWMutex
 }
 
 // NewEngine creates the shared resources and starts the background work.

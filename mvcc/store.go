@@ -1,9 +1,11 @@
 package mvcc
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"sync"
 	"sync/atomic"
 
@@ -62,10 +64,32 @@ const (
 // Open opens the store in dir, and creates it if necessary. It does not scan the data, so it takes
 // milliseconds regardless of the store's size.
 func (e *Engine) Open(dir string) (*Store, error) {
+	e.inspecting.RLock()
+	defer e.inspecting.RUnlock()
 	if s := e.takeAhead(dir); s != nil {
 		return s, nil
 	}
 	return e.open(dir)
+}
+
+// Inspect calls fn with the existing store in dir, whether or not a replica has it open. fn must
+// only read the store, and should return soon, because calls of Open may wait for it.
+func (e *Engine) Inspect(dir string, fn func(*Store) error) error {
+	e.inspecting.Lock()
+	defer e.inspecting.Unlock()
+	for _, s := range e.stores() {
+		if s.dir == dir {
+			return fn(s)
+		}
+	}
+	if exists, err := e.exists(dir); err != nil || !exists {
+		return diskError("inspect "+dir, cmp.Or(err, os.ErrNotExist))
+	}
+	s, err := e.open(dir)
+	if err != nil {
+		return err
+	}
+	return errors.Join(fn(s), s.Close())
 }
 
 func (e *Engine) open(dir string) (*Store, error) {

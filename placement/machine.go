@@ -194,8 +194,19 @@ func (m *Machine) RecoverFromSnapshot(r io.Reader, _ <-chan struct{}) error {
 	if err := m.markDirFor(state); err != nil {
 		return err
 	}
+	if err := Install(m.storage, state, index); err != nil {
+		return err
+	}
+	m.state = state
+	m.view = nil
+	m.publishView(index)
+	return nil
+}
+
+// Install durably replaces the contents of a replica's storage with the state at a Raft index.
+func Install(st clusterstate.Storage, state *clusterstate.State, index uint64) error {
 	var gone []clusterstate.Record
-	err = m.storage.Scan(func(name, _ []byte) error {
+	err := st.Scan(func(name, _ []byte) error {
 		gone = append(gone, clusterstate.Record{Name: append([]byte(nil), name...)})
 		return nil
 	})
@@ -207,15 +218,12 @@ func (m *Machine) RecoverFromSnapshot(r io.Reader, _ <-chan struct{}) error {
 	if err != nil {
 		return err
 	}
-	if err := m.storage.Write(index, append(gone, changes...)); err != nil {
+	if err := st.Write(index, append(gone, changes...)); err != nil {
 		return fmt.Errorf("write placement snapshot: %w", err)
 	}
-	if err := m.storage.Sync(); err != nil {
+	if err := st.Sync(); err != nil {
 		return fmt.Errorf("sync placement snapshot: %w", err)
 	}
-	m.state = state
-	m.view = nil
-	m.publishView(index)
 	return nil
 }
 

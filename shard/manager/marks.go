@@ -51,6 +51,23 @@ func WasStarted(dir string, shard, replica uint64) (bool, error) {
 	return (&disk{dir: dir}).marked(shard, replica, markStarted)
 }
 
+// Stored calls fn with each replica below Config.Dir that has a store and is not being removed.
+func Stored(dir string, fn func(shard, replica uint64)) error {
+	d := &disk{dir: dir}
+	found, err := d.stores()
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	for p := range found {
+		if removed, err := d.marked(p.shard, p.replica, markRemoved); err != nil {
+			return err
+		} else if !removed {
+			fn(p.shard, p.replica)
+		}
+	}
+	return err
+}
+
 // AnyStarted reports whether any replica below Config.Dir was ever started.
 func AnyStarted(dir string) (bool, error) {
 	marks, err := os.ReadDir((&disk{dir: dir}).marks())

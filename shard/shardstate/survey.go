@@ -11,7 +11,7 @@ import (
 )
 
 // Survey summarizes what a stopped replica's store and raft log show about its shard.
-// --force-new-cluster uses it.
+// The recovery from a loss of quorum uses it.
 type Survey struct {
 	// Begun is set if the store holds the shard's replicated state. Otherwise that state must be
 	// read from the raft log.
