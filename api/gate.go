@@ -2,7 +2,9 @@ package api
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
+	"net"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -16,6 +18,7 @@ import (
 
 	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/internal/feature"
+	"github.com/kvd-io/kvd/internal/net/clientport"
 )
 
 // leaderlessTicks is how many election timeouts without a leader count as loss of quorum, as in
@@ -54,6 +57,11 @@ type gate struct {
 	onQuorum []func(lost bool)
 	// lost is true once there has been no leader for leaderlessTicks election timeouts.
 	lost atomic.Bool
+	// restricted is set if the server has started before the member was ready. open closes ready
+	// once the member is ready.
+	restricted atomic.Bool
+	ready      chan struct{}
+	open       func()
 	// checks has the time of the last check for a leader, and the number of consecutive checks that
 	// found none.
 	checks struct {
@@ -80,7 +88,8 @@ type pendingCall struct {
 }
 
 func newGate(cluster Cluster, p policies, onQuorum ...func(lost bool)) *gate {
-	g := &gate{cluster: cluster, policies: p, onQuorum: onQuorum}
+	g := &gate{cluster: cluster, policies: p, onQuorum: onQuorum, ready: make(chan struct{})}
+	g.open = sync.OnceFunc(func() { close(g.ready) })
 	g.mu.calls = make(map[*pendingCall]struct{})
 	g.mu.watches = make(map[*pendingCall]struct{})
 	return g
@@ -93,6 +102,53 @@ func wantsLeader(ctx context.Context) bool {
 
 // alone reports whether this member has lost quorum.
 func (g *gate) alone() bool { return g.lost.Load() && g.cluster.SequencerMember() == 0 }
+
+// awaitReady holds back a call that needs a ready member. It fails if there is no leader, because
+// the member then cannot become ready. A member that has not caught up serves no keys, even
+// serializably.
+func (g *gate) awaitReady(ctx context.Context, method string) error {
+	if !g.restricted.Load() || isClosed(g.ready) {
+		return nil
+	}
+	service, _ := serviceOf(method)
+	if g.policies.of(method).Availability != feature.WithQuorum && !selfChecking[service] {
+		return nil
+	}
+	if g.cluster.SequencerMember() == 0 {
+		return errNoMajority
+	}
+	ctx, done := g.track(ctx, g.mu.calls, errNoMajority)
+	defer done()
+	select {
+	case <-g.ready:
+		return nil
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}
+
+// onceReady closes the connections that divert would pass to a tenant, until the member is ready.
+// The tenants have not started before, so their names would count as unknown.
+func (g *gate) onceReady(divert func(string) clientport.Destination) func(string) clientport.Destination {
+	if divert == nil {
+		return nil
+	}
+	return func(name string) clientport.Destination {
+		ready := isClosed(g.ready)
+		if to := divert(name); to == nil || ready {
+			return to
+		}
+		return closer{}
+	}
+}
+
+// closer is a clientport.Destination that closes every connection.
+type closer struct{}
+
+func (closer) TLS(*tls.Config) (*tls.Config, error) {
+	return nil, errors.New("the member is not ready")
+}
+func (closer) Take(conn net.Conn, _ bool) { _ = conn.Close() }
 
 // check rejects a call that a learner does not serve, or that needs a leader while there is none.
 func (g *gate) check(ctx context.Context, a feature.Availability) error {
@@ -147,6 +203,9 @@ func (g *gate) interceptUnary(ctx context.Context, req any, info *grpc.UnaryServ
 	if g.alone() && hasFallback(ctx, info.FullMethod) && g.check(ctx, feature.WithoutQuorum) == nil {
 		return serveAlone(ctx, req, handler)
 	}
+	if err := g.awaitReady(ctx, info.FullMethod); err != nil {
+		return nil, err
+	}
 	a := availability(req, g.policies.of(info.FullMethod).Availability)
 	if err := g.check(ctx, a); err != nil {
 		return nil, err
@@ -173,6 +232,9 @@ type trackedStream struct {
 func (s *trackedStream) Context() context.Context { return s.ctx }
 
 func (g *gate) interceptStream(srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) error {
+	if err := g.awaitReady(ss.Context(), info.FullMethod); err != nil {
+		return err
+	}
 	if err := g.check(ss.Context(), g.policies.of(info.FullMethod).Availability); err != nil {
 		return err
 	}

@@ -142,7 +142,7 @@ func New(cfg Config) (*Server, error) {
 			to.GRPC = s.grpcConns
 		}
 		if !p.Metrics {
-			to.Divert, to.Named = cfg.Tenancy.Divert, true
+			to.Divert, to.Named = s.gate.onceReady(cfg.Tenancy.Divert), true
 		}
 		switch {
 		case p.HTTP:
@@ -384,8 +384,7 @@ func (s *Server) Start() error {
 	if s.ctx.Err() != nil {
 		return errStopped
 	}
-	s.started.Store(true)
-	s.spawn("watch on leaders", func() error { s.gate.run(s.ctx, s.cfg.ElectionTimeout, s.cfg.Logger); return nil })
+	s.gate.open()
 	s.spawn("record of what clients do", func() error { s.Recorder.Run(s.ctx); return nil })
 	if s.watches != nil {
 		s.spawn("watch on auth", func() error { s.watches.run(s.ctx); return nil })
@@ -393,12 +392,32 @@ func (s *Server) Start() error {
 	for _, worker := range s.features.Workers {
 		s.wg.Go(func() { worker(s.ctx) })
 	}
+	s.listen()
+	return nil
+}
+
+// StartWithoutQuorum serves the methods that diagnose and repair a loss of quorum, on a member that
+// cannot become ready. All other methods fail until Start is called.
+func (s *Server) StartWithoutQuorum() {
+	s.opening.Lock()
+	defer s.opening.Unlock()
+	if s.ctx.Err() == nil {
+		s.gate.restricted.Store(true)
+		s.listen()
+	}
+}
+
+// listen starts the client ports, unless they are started.
+func (s *Server) listen() {
+	if s.started.Swap(true) {
+		return
+	}
+	s.spawn("watch on leaders", func() error { s.gate.run(s.ctx, s.cfg.ElectionTimeout, s.cfg.Logger); return nil })
 	s.spawn("gRPC server", func() error { return s.grpc.Serve(s.grpcConns) })
 	if s.httpServer != nil {
 		s.serveHTTP()
 	}
 	s.startPorts(func(p Port) bool { return !p.Metrics })
-	return nil
 }
 
 func (s *Server) startPorts(which func(Port) bool) {

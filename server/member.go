@@ -3,7 +3,7 @@ package server
 import (
 	"cmp"
 	"context"
-	"sync"
+	"errors"
 
 	"go.uber.org/zap"
 
@@ -13,6 +13,7 @@ import (
 	"github.com/kvd-io/kvd/server/internal/cluster"
 	"github.com/kvd-io/kvd/server/internal/host"
 	"github.com/kvd-io/kvd/server/internal/monitor"
+	"github.com/kvd-io/kvd/server/internal/recovery"
 	"github.com/kvd-io/kvd/server/internal/seat"
 	"github.com/kvd-io/kvd/server/internal/serving"
 	"github.com/kvd-io/kvd/server/internal/tunnel"
@@ -21,23 +22,36 @@ import (
 
 // Member is one running kvd process. It consists of the process-wide resources (the host), its
 // member of the host cluster, and its tenant members.
+//
+// A recovery restarts all of these within the process. Each run is a Member of its own, and the
+// exported methods act on the latest run (restart.go).
 type Member struct {
 	host    *host.Host
 	cluster *cluster.Cluster
 	server  *serving.Server
 	tenants *tenantnode.Tenants
 	// pods is nil unless a Kubernetes StatefulSet runs this member.
-	pods      *pods.Keeper
-	closeOnce sync.Once
+	pods     *pods.Keeper
+	recovery *recovery.Node
+	process  *process
 }
 
 // Start starts a member and returns when it is ready: the sequencer has responded, and the member
 // has published its client URLs. Start gives up when ctx ends.
 func Start(ctx context.Context, cfg *config.Config) (*Member, error) {
+	m, err := startRuns(ctx, cfg, nil)
+	if err == nil {
+		m.process = supervise(m)
+	}
+	return m, err
+}
+
+// startRun starts one run of a member. A paused run never becomes ready, and ends with a restart.
+func startRun(ctx context.Context, cfg *config.Config, paused bool) (*Member, error) {
 	starting, abort := context.WithCancelCause(ctx)
 	defer abort(nil)
 	m := &Member{}
-	err := m.open(starting, cfg, abort)
+	err := m.open(starting, cfg, paused, abort)
 	if err == nil {
 		err = m.becomeReady(starting)
 	}
@@ -50,21 +64,21 @@ func Start(ctx context.Context, cfg *config.Config) (*Member, error) {
 		}
 		return cmp.Or(context.Cause(starting), err)
 	}
-	if m.cluster != nil {
-		m.cluster.RecordShutdown(failure())
-	}
-	m.close()
+	m.abandon(failure())
 	return nil, cmp.Or(failure(), err)
 }
 
 // open builds the components in the order of their dependencies, lets peers connect and starts the
 // host cluster.
-func (m *Member) open(ctx context.Context, cfg *config.Config, abort context.CancelCauseFunc) (err error) {
+func (m *Member) open(ctx context.Context, cfg *config.Config, paused bool, abort context.CancelCauseFunc) (err error) {
 	if m.host, err = host.Open(ctx, cfg, abort); err != nil {
 		return err
 	}
+	if m.recovery, err = recovery.New(m.host, paused); err != nil {
+		return err
+	}
 	opts := cluster.HostOptions(m.host)
-	opts.FindZone = zoneOfNode(cfg)
+	opts.FindZone, opts.Groups.Paused = zoneOfNode(cfg), m.recovery.Paused()
 	if m.cluster, err = cluster.Open(m.host, opts); err != nil {
 		return err
 	}
@@ -73,7 +87,8 @@ func (m *Member) open(ctx context.Context, cfg *config.Config, abort context.Can
 	if err != nil {
 		return err
 	}
-	m.tenants = hosted.Tenants
+	m.tenants, hosted.Recovery = hosted.Tenants, m.recovery.Feature()
+	m.recovery.Attach(m.cluster)
 	if m.server, err = serving.Open(m.cluster, hosted); err != nil {
 		return err
 	}
@@ -86,6 +101,10 @@ func (m *Member) open(ctx context.Context, cfg *config.Config, abort context.Can
 	if err := m.host.Listen(m.cluster.Receiver(), seats.Tunnels); err != nil {
 		return err
 	}
+	if m.recovery.Paused() {
+		m.cluster.Placement.Start()
+		return nil
+	}
 	m.server.Start()
 	watcher.Add(m.server)
 	m.cluster.Go(watcher.Run)
@@ -96,6 +115,9 @@ func (m *Member) open(ctx context.Context, cfg *config.Config, abort context.Can
 // tenant members and begins to serve clients.
 func (m *Member) becomeReady(ctx context.Context) error {
 	c := m.cluster
+	if m.recovery.Paused() {
+		return m.stayPaused(ctx)
+	}
 	if err := m.server.StartProbes(); err != nil {
 		return err
 	}
@@ -105,7 +127,7 @@ func (m *Member) becomeReady(ctx context.Context) error {
 	if err := m.verifyIdentity(ctx); err != nil {
 		return err
 	}
-	if err := c.Join(ctx); err != nil {
+	if err := m.join(ctx); err != nil {
 		return err
 	}
 	m.host.Roster.Confirm()
@@ -128,6 +150,7 @@ func (m *Member) becomeReady(ctx context.Context) error {
 		// copy serves in the meantime.
 		_ = m.server.AwaitReady(ctx)
 	}
+	c.FollowUpOnRecovery()
 	c.RecordReady()
 	if err := m.server.Serve(); err != nil {
 		return err
@@ -142,29 +165,47 @@ func (m *Member) becomeReady(ctx context.Context) error {
 	if !m.host.Started() {
 		return context.Cause(ctx)
 	}
+	m.recovery.SetReady()
 	return nil
 }
 
 // Stopped delivers an error if the member fails or is removed. The caller must still call Close.
-func (m *Member) Stopped() <-chan error { return m.host.Failed() }
+func (m *Member) Stopped() <-chan error { return m.process.stopped }
 
 // Close stops the member gracefully and returns when it has stopped.
-func (m *Member) Close() {
-	m.closeOnce.Do(func() {
-		m.host.Log.Info("stopping")
-		m.cluster.RecordShutdown(m.host.Failure())
-		m.host.BeginShutdown()
-		logged := m.server.LogStopCost()
-		if len(m.cluster.Placement.View().Tenants()) > 0 {
-			<-logged // LogStopCost needs the tenant members to be running
-		}
-		m.tenants.Stop(true)
-		m.server.HandOver(func() { <-logged })
-		m.close()
-	})
+func (m *Member) Close() { m.process.close() }
+
+// stop ends a run that is ready, after handing its work over to other members.
+func (m *Member) stop() {
+	m.host.Log.Info("stopping")
+	m.cluster.RecordShutdown(m.host.Failure())
+	m.host.BeginShutdown()
+	m.recovery.Close()
+	logged := m.server.LogStopCost()
+	if len(m.cluster.Placement.View().Tenants()) > 0 {
+		<-logged // LogStopCost needs the tenant members to be running
+	}
+	m.tenants.Stop(true)
+	m.server.HandOver(func() { <-logged })
+	m.close()
 }
 
-// close closes the components that were opened. Unlike Close, it does not first hand this member's
+// abandon ends a run without a handover. failure is nil if the end was requested.
+func (m *Member) abandon(failure error) {
+	if m.recovery != nil {
+		m.recovery.Close()
+	}
+	if _, restarts := errors.AsType[*recovery.Restart](failure); restarts && m.server != nil {
+		m.host.Log.Info(failure.Error())
+		m.server.API.Stop(serving.ClientGrace(m.host.Config.ElectionTimeout)) // let kvctl get its response
+	}
+	if m.cluster != nil {
+		m.cluster.RecordShutdown(failure)
+	}
+	m.close()
+}
+
+// close closes the components that were opened. Unlike stop, it does not first hand this member's
 // shards over to other members.
 func (m *Member) close() {
 	if m.tenants != nil {

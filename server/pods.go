@@ -35,8 +35,8 @@ func (m *Member) openPods() error {
 // otherwise does nothing. Call it before Close. It may block until the member's data has moved to
 // other members, but returns when ctx ends.
 func (m *Member) Retire(ctx context.Context) {
-	if m.pods != nil {
-		m.pods.Retire(ctx)
+	if run := m.process.current.Load(); run != nil && run.pods != nil {
+		run.pods.Retire(ctx)
 	}
 }
 

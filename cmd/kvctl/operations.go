@@ -60,6 +60,8 @@ var operations = map[string]cli.Operation{
 	"migrate switch": {Phase: "Cutting over"},
 	"migrate verify": {Phase: "Comparing", Outcome: "The comparison has stopped. Replication is not affected."},
 
+	"recover": reads("Planning the recovery"),
+
 	"shard cancel":    changes("Canceling", "shard list"),
 	"shard merge":     continues("Merging the shards", "merge", "shard list"),
 	"shard move":      continues("Moving the replica", "move", "status --watch"),

@@ -16,6 +16,7 @@ import (
 	historycli "github.com/kvd-io/kvd/internal/feature/history/cli"
 	migratecli "github.com/kvd-io/kvd/internal/feature/migrate/cli"
 	ratelimitscli "github.com/kvd-io/kvd/internal/feature/ratelimits/cli"
+	recoverycli "github.com/kvd-io/kvd/internal/feature/recovery/cli"
 	shardscli "github.com/kvd-io/kvd/internal/feature/shards/cli"
 	tenantcli "github.com/kvd-io/kvd/internal/feature/tenant/cli"
 	webconsolecli "github.com/kvd-io/kvd/internal/feature/webconsole/cli"
@@ -63,6 +64,7 @@ func newRoot() *cobra.Command {
 		historycli.NewUndoCommand(global),
 		migratecli.NewCommand(global),
 		ratelimitscli.NewCommand(global),
+		recoverycli.NewCommand(global),
 		shardscli.NewClusterCommand(global),
 		shardscli.NewShardCommand(global),
 		tenantcli.NewCommand(global),

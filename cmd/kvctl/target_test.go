@@ -57,6 +57,7 @@ func tenantUses() map[string]tenantUse {
 		"cert add-user":         {args: "missing app", says: ignored},
 		"cert renew":            {args: "missing", says: ignored},
 		"snapshot restore":      {args: "missing", says: ignored},
+		"recover":               {args: "--lost m2 --dry-run", host: "RecoveryAdmin/Plan", says: ignored},
 		"check datascale":       {says: "cannot run in tenant a"},
 
 		"defrag --cluster":          {tenant: "Defragment"},

@@ -37,6 +37,7 @@ const (
 // scopes lists the commands outside clusterScope. An entry also applies to its subcommands.
 var scopes = map[string]scope{
 	TenantCommand:    hostScope,
+	"recover":        hostScope,
 	"backup list":    backupScope,
 	"backup prefer":  backupScope,
 	"backup restore": backupScope,

@@ -15,6 +15,7 @@ var serverLayers = []string{
 	"server/internal/health",
 	"server/internal/backups",
 	"server/internal/storage",
+	"server/internal/recovery",
 	"server/internal/cluster",
 	"server/internal/host",
 	"server/internal/forcenew",

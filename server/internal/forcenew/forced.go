@@ -14,7 +14,6 @@ import (
 	"github.com/kvd-io/kvd/backup/datadir"
 	tenantnode "github.com/kvd-io/kvd/internal/feature/tenant/node"
 	"github.com/kvd-io/kvd/multiraft"
-	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/placement"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -31,10 +30,7 @@ import (
 type Config struct {
 	Flags    *config.Config
 	Identity *joining.Identity
-	// Dir is the data directory.
-	Dir    string
-	Engine *mvcc.Engine
-	Logs   *multiraft.Logs
+	*Disk
 	Logger *zap.Logger
 }
 
@@ -302,7 +298,7 @@ func (f *plan) surveyShard(d *kvdpb.Descriptor) (*shardstate.Survey, error) {
 	case !there, log.Last > 0 && !log.Member:
 		return nil, nil
 	}
-	s, err := f.surveyStore(d, replica, dir, log)
+	s, err := f.surveyStore(d, replica, dir)
 	if err != nil {
 		return nil, err
 	}
@@ -329,7 +325,7 @@ func (f *plan) surveyShard(d *kvdpb.Descriptor) (*shardstate.Survey, error) {
 	return s, nil
 }
 
-func (f *plan) surveyStore(d *kvdpb.Descriptor, replica uint64, dir string, log *multiraft.Log) (s *shardstate.Survey, err error) {
+func (f *plan) surveyStore(d *kvdpb.Descriptor, replica uint64, dir string) (s *shardstate.Survey, err error) {
 	store, err := f.cfg.Engine.Open(dir)
 	if err != nil {
 		return nil, err
@@ -338,17 +334,12 @@ func (f *plan) surveyStore(d *kvdpb.Descriptor, replica uint64, dir string, log 
 	if s, err = shardstate.SurveyStore(store); err != nil {
 		return nil, err
 	}
-	group := groups.ID(f.cluster, d.Shard)
-	unapplied := func(fn func([]byte) error) error {
-		return f.cfg.Logs.Commands(group, replica, store.AppliedIndex(), fn)
-	}
 	if len(f.state.Shards) > 1 {
 		var stored shardstate.State
-		retained := func(fn func([]byte) error) error { return f.cfg.Logs.Retained(group, replica, fn) }
 		f.auditErr = cmp.Or(f.auditErr, stored.LoadFrom(store), stored.Txns.Load(store),
-			f.audit.addShard(d.Start, &stored, retained, unapplied, !log.Whole))
+			f.cfg.cluster(f.cluster, f.member).audit(&f.audit, d.Shard, replica, d.Start, &stored, store.AppliedIndex()))
 	}
-	return s, unapplied(s.Add)
+	return s, f.cfg.Logs.Commands(groups.ID(f.cluster, d.Shard), replica, store.AppliedIndex(), s.Add)
 }
 
 // reportPartialTxns logs a warning about cross-shard transactions that are only partly committed

@@ -14,9 +14,8 @@ import (
 	"github.com/kvd-io/kvd/shard/shardstate"
 )
 
-// txnAudit finds the cross-shard transactions that one shard on the surviving member has committed
-// but another shard never will. That can happen if the shards had different owners, because the
-// surviving member's Raft logs then lag by different amounts.
+// txnAudit finds the cross-shard transactions that one shard has committed but another shard never
+// will. That can happen because the surviving Raft logs lag by different amounts.
 type txnAudit struct {
 	shards []*shardEnd
 	// txns holds what the logs and stores show of each transaction, by ID.
@@ -60,6 +59,8 @@ type txnSteps struct {
 	// revision is the highest revision that applying the command produces, or 0 if it produces
 	// none.
 	revision int64
+	// merged is set if that revision comes from another shard, whose log the audit does not see.
+	merged bool
 }
 
 // commandSource calls a function with each command in a part of a log.
@@ -75,6 +76,7 @@ func (source commandSource) each(fn func(txnSteps)) error {
 				return err
 			}
 			s.ShardTransactions, s.revision = c.GetTransactions(), c.GetAbsorbChunk().GetSeal().GetRevision()
+			s.merged = s.revision != 0
 			for _, d := range s.GetDecisions() {
 				s.revision = max(s.revision, d.Revision)
 			}
@@ -119,7 +121,9 @@ func (a *txnAudit) addShard(start []byte, stored *shardstate.State, retained, un
 	var first int64
 	err := retained.each(func(s txnSteps) {
 		first = cmp.Or(first, s.revision)
-		a.note(s)
+		if a.note(s); s.merged {
+			a.horizon = max(a.horizon, s.revision)
+		}
 	})
 	if truncated {
 		a.horizon = max(a.horizon, min(stored.LastRevision, cmp.Or(first, stored.LastRevision)))
@@ -187,7 +191,7 @@ func (a *txnAudit) apply(end *shardEnd, s txnSteps) {
 }
 
 // partialTxns describes the cross-shard transactions that will be only partly committed after
-// --force-new-cluster.
+// the recovery.
 type partialTxns struct {
 	count int
 	// first is the lowest revision of any partly committed transaction. lastComplete is a revision
@@ -196,13 +200,16 @@ type partialTxns struct {
 	first, lastComplete int64
 }
 
-func (a *txnAudit) result() (p partialTxns) {
+func (a *txnAudit) result() partialTxns { return a.each(func(*kvdpb.PartialTransaction) {}) }
+
+// each calls fn with each partly committed transaction, in no particular order, and sums them up.
+func (a *txnAudit) each(fn func(*kvdpb.PartialTransaction)) (p partialTxns) {
 	slices.SortFunc(a.shards, func(x, y *shardEnd) int { return bytes.Compare(x.start, y.start) })
 	for id, t := range a.txns {
 		if t.aborted() || t.Record.Revision == 0 || len(t.Record.Participants) == 0 {
 			continue
 		}
-		partial := false
+		var missing [][]byte
 		for _, key := range t.Keys() {
 			// A shard applies revisions in order, so a shard that has reached the transaction's
 			// revision has committed its share of the transaction.
@@ -214,10 +221,12 @@ func (a *txnAudit) result() (p partialTxns) {
 			if s.revision >= a.horizon {
 				complete = max(complete, first-1)
 			}
-			partial, p.first, p.lastComplete = true, min(first, cmp.Or(p.first, first)), min(complete, cmp.Or(p.lastComplete, complete))
+			missing = append(missing, key)
+			p.first, p.lastComplete = min(first, cmp.Or(p.first, first)), min(complete, cmp.Or(p.lastComplete, complete))
 		}
-		if partial {
+		if len(missing) > 0 {
 			p.count++
+			fn(&kvdpb.PartialTransaction{FirstRevision: cmp.Or(t.First, t.Record.Revision), LastRevision: t.Record.Revision, Missing: missing})
 		}
 	}
 	return p
@@ -240,4 +249,16 @@ func (a *txnAudit) recoverable(id string, t *txnTrace) bool {
 func (a *txnAudit) shardOf(key []byte) *shardEnd {
 	after := sort.Search(len(a.shards), func(i int) bool { return bytes.Compare(a.shards[i].start, key) > 0 })
 	return a.shards[max(after-1, 0)]
+}
+
+// audit adds a local replica to an audit. stored is the state in its store, at the applied index.
+func (l local) audit(a *txnAudit, shard, replica uint64, start []byte, stored *shardstate.State, applied uint64) error {
+	log, err := l.Logs.Log(l.group(shard), replica)
+	if err != nil {
+		return err
+	}
+	retained := func(fn func([]byte) error) error { return l.Logs.Retained(l.group(shard), replica, fn) }
+	unapplied := func(fn func([]byte) error) error { return l.Logs.Commands(l.group(shard), replica, applied, fn) }
+	seeded := stored.Desc.GetParent() != 0 || stored.Desc.GetRestored() // its first commits are in another log
+	return a.addShard(start, stored, retained, unapplied, seeded || !log.Whole)
 }

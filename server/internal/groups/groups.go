@@ -28,6 +28,9 @@ type Set struct {
 	Record func() *kvdpb.Tenant
 	// Unattended reports whether a tenant has no clients on this host.
 	Unattended func() bool
+	// Paused makes StartReplica only open the state machine. The replica then has the state of its
+	// store, and takes no part in Raft.
+	Paused bool
 }
 
 // ID returns the host-wide Raft group ID of a cluster's shard. The upper 32 bits are the cluster
@@ -70,6 +73,10 @@ func (g Set) members(hosts map[uint64]uint64) map[uint64]uint64 {
 }
 
 func (g Set) StartReplica(rc multiraft.ReplicaConfig, create func() multiraft.StateMachine) (err error) {
+	if g.Paused {
+		_, err := create().Open(nil)
+		return err
+	}
 	members := rc.Initial
 	rc.Unattended = g.Unattended
 	rc.Shard, rc.Initial = g.ID(rc.Shard), make(map[uint64]uint64, len(members))

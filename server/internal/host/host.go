@@ -63,6 +63,9 @@ type Host struct {
 	// FlushBackup stores the last changes of the host cluster in its continuous backup. It is set
 	// before any tenant starts.
 	FlushBackup func(context.Context) error
+	// ShareHeartbeat lets the idle tenants on this host store the heartbeats of their backups in
+	// one file. It is set before any tenant starts.
+	ShareHeartbeat func(target, name string, content []byte, stored func()) bool
 
 	residents residents
 	// tunnels delivers the peer traffic of the tenant members on this host. Listen sets it before
@@ -93,7 +96,7 @@ func Open(ctx context.Context, cfg *config.Config, abort context.CancelCauseFunc
 	h.Log = cmp.Or(cfg.Logger, zap.NewNop())
 	// The peer port opens before the Raft log, so that a port conflict is reported early.
 	for _, step := range []func(context.Context) error{
-		h.openDirectory, h.openEngine, h.forceNewCluster, h.openMesh, h.openRaft, h.openTracing,
+		h.openDirectory, h.openEngine, h.installRecovery, h.forceNewCluster, h.openMesh, h.openRaft, h.openTracing,
 	} {
 		if err := step(ctx); err != nil {
 			h.Close()

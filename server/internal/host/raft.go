@@ -1,10 +1,13 @@
 package host
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"math"
+
+	"go.uber.org/zap"
 
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/server/internal/forcenew"
@@ -54,6 +57,31 @@ func (h *Host) openRaft(context.Context) (err error) {
 	return nil
 }
 
+// Disk returns this host's data, for a recovery. It is valid until the host closes.
+func (h *Host) Disk() *forcenew.Disk { return h.diskWith(h.Raft.Logs()) }
+
+func (h *Host) diskWith(logs *multiraft.Logs) *forcenew.Disk {
+	return &forcenew.Disk{Dir: h.Dir.Join(), Member: h.Identity.Member, Engine: h.Engine, Logs: logs}
+}
+
+// installRecovery carries out a recovery that the surviving members have committed, if there is
+// one.
+func (h *Host) installRecovery(context.Context) error {
+	order, err := forcenew.ReadOrder(h.Dir.Join(), forcenew.Committed)
+	if order == nil {
+		return err
+	}
+	logs, err := multiraft.OpenLogs(h.logConfig())
+	if logs == nil {
+		return h.explain(fmt.Errorf("open raft log: %w", cmp.Or(err, multiraft.ErrLogLost)))
+	}
+	if err := errors.Join(h.diskWith(logs).Install(order), logs.Close()); err != nil {
+		return fmt.Errorf("install the recovery: %w", err)
+	}
+	h.Log.Warn("recovered from the loss of members, which can never rejoin", zap.String("lost", forcenew.Names(order.Plan.Lost, ",")))
+	return nil
+}
+
 // forceNewCluster carries out --force-new-cluster, if it is set.
 func (h *Host) forceNewCluster(ctx context.Context) error {
 	if !h.Config.ForceNewCluster {
@@ -66,9 +94,10 @@ func (h *Host) forceNewCluster(ctx context.Context) error {
 	case logs == nil:
 		h.Log.Info("--force-new-cluster: there is no existing cluster in this data directory")
 	default:
-		err = forcenew.Run(ctx, forcenew.Config{
-			Flags: h.Config, Identity: h.Identity, Dir: h.Dir.Join(), Engine: h.Engine, Logs: logs, Logger: h.Log,
-		})
+		disk := h.diskWith(logs)
+		if err = forcenew.Run(ctx, forcenew.Config{Flags: h.Config, Identity: h.Identity, Disk: disk, Logger: h.Log}); err == nil {
+			err = disk.Discard() // the other survivors of an unfinished recovery are removed now
+		}
 		err = errors.Join(err, logs.Close())
 	}
 	if errors.Is(err, multiraft.ErrUnrecovered) {

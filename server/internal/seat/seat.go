@@ -165,6 +165,7 @@ func (s *seat) Join(ctx context.Context) error {
 	if !s.Identity.Fresh || s.Identity.Birth == nil { // a new tenant has no events yet
 		s.Go(s.Events.CatchUp)
 	}
+	s.FollowUpOnRecovery()
 	s.OnClose(s.background.close)
 	return s.Follow(ctx)
 }

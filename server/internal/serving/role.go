@@ -68,6 +68,7 @@ func hostRole(c *cluster.Cluster, hosted Hosted) (r role, err error) {
 		tenancy: api.Tenancy{Room: c.Host.Responses, CheckAuthDisable: tenants.CheckAuthDisable},
 		features: []feature.Feature{
 			tenantservice.New(tenants.Admin),
+			hosted.Recovery,
 			{Metrics: []prometheus.Collector{tenants}},
 			diagnosticsservice.NewDebug(diagnosticsservice.DebugConfig{
 				Pprof: c.Config.EnablePprof, Traces: c.Log.Core().Enabled(zapcore.DebugLevel), Level: c.Config.LogLevelNow,

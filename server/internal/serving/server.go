@@ -36,6 +36,8 @@ type Hosted struct {
 	Tenants *tenantnode.Tenants
 	// TLS configures the client port. It may be nil.
 	TLS *tls.Config
+	// Recovery is the feature behind kvctl recover.
+	Recovery feature.Feature
 }
 
 // Server is a cluster with its client API and operator features. Closing the cluster closes them.
