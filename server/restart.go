@@ -93,7 +93,7 @@ func (m *Member) join(ctx context.Context) error {
 		election := m.host.Config.ElectionTimeout
 		for deadline := time.Now().Add(quorumWait * election); timeutil.Sleep(waiting, election); {
 			m.server.API.CheckQuorum()
-			if time.Now().After(deadline) && m.server.API.Alone() && m.cluster.Placement.View().Initialized() {
+			if time.Now().After(deadline) && m.cluster.Placement.View().Initialized() && !m.reachesSequencer(waiting) {
 				m.server.API.StartWithoutQuorum()
 				return
 			}
@@ -104,6 +104,15 @@ func (m *Member) join(ctx context.Context) error {
 		<-done
 	}()
 	return m.cluster.Join(ctx)
+}
+
+// reachesSequencer reports whether the sequencer responds, or the caller has stopped waiting. A
+// known leader does not prove that, because a non-voter is not told when its leader steps down.
+func (m *Member) reachesSequencer(ctx context.Context) bool {
+	attempt, cancel := context.WithTimeout(ctx, m.host.Config.ElectionTimeout)
+	defer cancel()
+	_, err := m.cluster.Placement.Current(attempt)
+	return err == nil || ctx.Err() != nil
 }
 
 // stayPaused serves the requests of a recovery until it restarts the member.
