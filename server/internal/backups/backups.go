@@ -48,12 +48,13 @@ func Open(c *cluster.Cluster) (*Backups, error) {
 		Alive: c.Alive, Conn: c.Conn, Peers: c.Mesh.Registrar(), DataDir: c.Config.DataDir, RequestTimeout: c.Config.RequestTimeout(),
 		TenantPorts: c.Config.Tenants.Ports(), TenantPort: c.Config.Tenants.Port, Log: c.Log,
 		Tenant: c.Tenant, HostCluster: c.HostCluster, AwaitBase: c.Host.Snapshots.Acquire,
-		FlushHost: func(ctx context.Context) error { return c.Host.FlushBackup(ctx) },
+		FlushHost:      func(ctx context.Context) error { return c.Host.FlushBackup(ctx) },
+		ShareHeartbeat: c.Host.ShareHeartbeat,
 	})
 	c.BeforeForget(b.ArchiveHistory)
 	c.OnLeasesChanged(b.Archiver.LeasesChanged)
 	if c.Tenant == nil {
-		c.Host.FlushBackup = b.FlushForTenant
+		c.Host.FlushBackup, c.Host.ShareHeartbeat = b.FlushForTenant, b.Heartbeats.Share
 	}
 	return b, nil
 }
@@ -66,6 +67,9 @@ func (b *Backups) alone() bool { return b.quorumLost.Load() && b.c.Placement.Seq
 func (b *Backups) Feature() feature.Feature {
 	f := backupservice.New(b.Admin())
 	f.Periodic, f.OnQuorum = []feature.Loop{b.Archiver.Run}, b.quorumLost.Store
+	if b.Heartbeats != nil {
+		f.Periodic = append(f.Periodic, b.Heartbeats.Run)
+	}
 	return f
 }
 
