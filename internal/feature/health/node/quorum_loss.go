@@ -19,6 +19,9 @@ type quorumLoss struct {
 	permanent bool
 	// ofTenants is set if some of the groups belong to tenants.
 	ofTenants bool
+	// down lists all members that are down, as arguments for a shell. A recovery needs a response
+	// from every member that is not declared lost.
+	down []string
 }
 
 // isRemoved reports whether a member has left the member list, although groups may still name it.
@@ -49,13 +52,16 @@ func lossOf(v *clusterstate.View, groups []safety.Group, up map[uint64]bool) (l 
 		}
 	}
 	for _, id := range v.Everybody() {
+		if !up[id] {
+			l.down = append(l.down, safety.Argument(v, id))
+		}
 		if needed[id] && isRemoved(v, id) {
 			l.removed = append(l.removed, safety.Name(v, id))
 		} else if needed[id] {
 			l.startable = append(l.startable, safety.Name(v, id))
 		}
 	}
-	for _, names := range [][]string{l.startable, l.removed} {
+	for _, names := range [][]string{l.startable, l.removed, l.down} {
 		slices.Sort(names)
 	}
 	return l
@@ -75,13 +81,20 @@ func (l quorumLoss) firstStep() string {
 	return "start the members that are down, and quorum returns automatically. If they are permanently lost"
 }
 
+// planCommand returns the command that shows the plan of a recovery and changes nothing.
+func (l quorumLoss) planCommand() string {
+	return suggest.Host.Command("recover --lost %s --dry-run", strings.Join(l.down, ","))
+}
+
 const saveSnapshot = "snapshot save kvd.db"
 
 // adviseOnLostCluster sets the advice for the loss of the placement group's quorum.
 func (j *problemFinder) adviseOnLostCluster(p *kvdpb.Problem) {
 	p.Advice, p.Command = suggest.AskHostAdministrator, j.to.Command(saveSnapshot)
-	if j.to == suggest.Host {
-		p.Advice = j.k.loss.firstStep() + ", follow docs/recovery.md"
+	if loss := j.k.loss; j.to == suggest.Host && len(loss.down) > 0 {
+		p.Advice = fmt.Sprintf("%s, check what a recovery would keep with `%s`", loss.firstStep(), loss.planCommand())
+	} else if j.to == suggest.Host {
+		p.Advice = loss.firstStep() + ", follow docs/recovery.md"
 	}
 	p.Advice += "; first, save a snapshot of the surviving data"
 }
@@ -96,7 +109,7 @@ func (j *problemFinder) adviseOnLostShards(p *kvdpb.Problem) {
 		}
 		return
 	}
-	p.Advice = fmt.Sprintf("`%s` shows the replicas; %s, follow docs/recovery.md; first, save a snapshot of the surviving data",
-		j.to.Command("shard list"), loss.firstStep())
-	p.Command = j.to.Command(saveSnapshot)
+	p.Advice = fmt.Sprintf("`%s` shows the replicas; %s, save the surviving data with `%s`, and check what a recovery would keep with",
+		j.to.Command("shard list"), loss.firstStep(), j.to.Command(saveSnapshot))
+	p.Command = loss.planCommand()
 }

@@ -12,6 +12,7 @@ import (
 
 // Shard 7 is on m1, m2 and m3. Only m1 is running; m4, which has no replica, is down too.
 func TestLostQuorumLeadsToRecoveryAndNeverToARemovedMember(t *testing.T) {
+	const plan = "kvctl recover --lost m2,m3,m4 --dry-run"
 	for removed, advice := range []string{
 		"start the members that are down (m2, m3), and",
 		"start the members that are down (m3), and",
@@ -31,13 +32,15 @@ func TestLostQuorumLeadsToRecoveryAndNeverToARemovedMember(t *testing.T) {
 
 		s := well()
 		p := findProblems(s, k, name)[0]
-		require.Equal(t, "kvctl snapshot save kvd.db", p.Command)
+		require.Equal(t, plan, p.Command)
+		require.Contains(t, p.Advice, "kvctl snapshot save")
 		require.Contains(t, p.Advice, advice)
 
 		s.VotersUp = 1
 		p = findProblems(s, k, name)[0]
 		require.Equal(t, "kvctl snapshot save kvd.db", p.Command)
 		require.Contains(t, p.Advice, advice)
+		require.Contains(t, p.Advice, plan)
 
 		s.Tenant = "team-a"
 		require.NotContains(t, findProblems(s, k, name)[0].Advice, "recover", "only the host cluster can be recovered")
