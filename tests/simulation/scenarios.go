@@ -103,6 +103,7 @@ var scenarios = []scenario{
 	groupScenario("group-late-reservation", delayReservation),
 	groupScenario("group-deposed-owner", askDeposedOwner),
 	groupScenario("group-late-transactions", extendGroup),
+	recoverScenario,
 	replacementScenario(1),
 	replacementScenario(3),
 	replacementScenario(5),
