@@ -8,7 +8,7 @@ type clock struct {
 	// the relative error of that clock's rate.
 	uptime time.Duration
 	drift  float64
-	// wall is the offset of the machine's wall clock from the true time.
+	// wall is the offset of the machine's wall clock from the true time, not counting missed.
 	wall time.Duration
 	// missed is the total time for which the machine's clocks were stopped by Suspend. If they are
 	// stopped now, stoppedAt is the virtual time at which they stopped.
@@ -20,9 +20,10 @@ func (m *Machine) bootTime() time.Duration {
 	return m.clock.uptime + ran + time.Duration(float64(ran)*m.clock.drift)
 }
 
-// SetWallClock makes the wall clock jump to an offset from the true time.
+// SetWallClock makes the wall clock jump to an offset from the true time. That also makes up for
+// the time that it has missed in Suspend.
 func (m *Machine) SetWallClock(offset time.Duration) {
-	m.clock.wall = offset
+	m.clock.wall = offset + m.clock.missed
 	m.applyClock()
 }
 

@@ -136,6 +136,8 @@ type conn struct {
 	kind ConnKind
 	// reset is set when [Network.ResetEnds] has reset this end. Reads and writes then fail.
 	reset bool
+	// forgotten is set when this end's machine has rebooted. The next data resets the connection.
+	forgotten bool
 	// in holds the data that the other end has sent and this end has not read yet. unread is its
 	// size in bytes.
 	in     []segment
@@ -232,6 +234,9 @@ func (c *conn) Write(b []byte) (int, error) {
 		case c.other.unread < maxInFlight:
 			c.n.w.trace(c.p, b)
 			c.transmit(bytes.Clone(b))
+			if c.other.forgotten {
+				c.other.abort()
+			}
 			return len(b), nil
 		}
 		c.writable.wait(until, nil)
@@ -243,6 +248,9 @@ func (c *conn) Close() error {
 	c.p.gate()
 	return c.end(io.EOF)
 }
+
+// abort closes this end and resets the other end.
+func (c *conn) abort() { _ = c.end(syscall.ECONNRESET) }
 
 func (c *conn) end(how error) error {
 	if c.closed {

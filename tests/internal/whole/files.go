@@ -218,6 +218,11 @@ func (p *process) sync(complete func()) {
 	m := p.machine
 	p.reach(Sync)
 	time.Sleep(200*time.Microsecond + m.MinSyncTime + time.Duration(m.w.rng.ExpFloat64()*float64(m.w.syncTime+m.SyncDelay)))
+	for m.diskHangs {
+		p.hungSyncs++
+		m.diskReleased.wait(never, nil)
+		p.hungSyncs--
+	}
 	p.gate()
 	complete()
 	p.reach(Synced)

@@ -39,9 +39,14 @@ type Machine struct {
 	process *process
 	// off is set from a power loss until the next start. The machine drops all packets during that
 	// time.
-	off     bool
-	clock   clock
-	trigger *trigger
+	off bool
+	// died is set from Die until the next start.
+	died bool
+	// diskHangs is set from HangDisk until ReleaseDisk, which raises diskReleased.
+	diskHangs    bool
+	diskReleased signal
+	clock        clock
+	trigger      *trigger
 }
 
 // process is one simulated operating system process: a member from its start to its exit, or a
@@ -53,6 +58,8 @@ type process struct {
 	member         *server.Member
 	dead, stopping bool
 	files          descriptors
+	// hungSyncs is the number of syncs that wait for a hung disk.
+	hungSyncs int
 }
 
 // gate blocks the calling goroutine forever if its simulated process has been killed, so that the
@@ -94,10 +101,12 @@ func (m *Machine) Start() {
 		return
 	}
 	w := m.w
-	if m.off {
-		m.off = false
+	if m.died {
+		w.Network.forgetAll(m)
+	} else if m.off {
 		w.Network.closeAll(m)
 	}
+	m.off, m.died = false, false
 	p := &process{id: len(w.processes), machine: m}
 	w.processes, m.process = append(w.processes, p), p
 	m.applyClock()
@@ -217,6 +226,26 @@ func (m *Machine) PowerOff() {
 	m.off = true
 	m.Disk.LosePower(m.w.rng)
 }
+
+// Die is like PowerOff, but the next Start resets no connections either. A peer finds out that a
+// connection is gone only when it sends data or a TCP keep-alive.
+func (m *Machine) Die() {
+	m.PowerOff()
+	m.died = true
+}
+
+// HangDisk blocks every sync until ReleaseDisk is called, as a network volume does when its storage
+// is unreachable. Reads and unsynced writes still work.
+func (m *Machine) HangDisk() { m.diskHangs = true }
+
+// ReleaseDisk ends HangDisk. The blocked syncs complete, unless their process was killed.
+func (m *Machine) ReleaseDisk() {
+	m.diskHangs = false
+	m.diskReleased.raise()
+}
+
+// WaitsForDisk reports whether a sync of the running member is blocked by HangDisk.
+func (m *Machine) WaitsForDisk() bool { return m.Running() && m.process.hungSyncs > 0 }
 
 // Stop simulates SIGTERM: it shuts the member down gracefully, and returns when the member has
 // exited.

@@ -19,7 +19,24 @@ type Link struct {
 	Only ConnKind
 	// Delay is extra one-way latency, on top of the network's normal latency.
 	Delay time.Duration
+	// Dials decides what happens to new connections. It does not affect the open ones.
+	Dials Dials
 }
+
+// Dials is the fate of the new connections on a link.
+type Dials int
+
+const (
+	// DialsWork is the normal state.
+	DialsWork Dials = iota
+	// DialsFail fails each dial at once, as an unknown name or an expired certificate does.
+	DialsFail
+	// DialsHang blocks each dial, as a name server that does not respond does.
+	DialsHang
+)
+
+// keepAliveTime is how long a connection is idle before Go's default TCP keep-alive probes it.
+const keepAliveTime = 15 * time.Second
 
 // cuts reports whether the link holds back the bytes of a kind of connection.
 func (l Link) cuts(kind ConnKind) bool { return l.Cut && (l.Only == AllConns || l.Only == kind) }
@@ -87,7 +104,22 @@ func (n *Network) ResetEnds(m, peer *Machine, kind ConnKind) {
 }
 
 // closeAll closes the listeners and connections of a machine whose process has ended.
-func (n *Network) closeAll(m *Machine) {
+func (n *Network) closeAll(m *Machine) { n.release(m, (*conn).abort) }
+
+// forgetAll is like closeAll for a machine that has rebooted. It resets a connection only in
+// response to a packet: a retransmission, new data or a keep-alive.
+func (n *Network) forgetAll(m *Machine) {
+	n.release(m, func(c *conn) {
+		if c.forgotten = true; c.unread > 0 {
+			c.abort()
+		} else {
+			time.AfterFunc(keepAliveTime, c.abort)
+		}
+	})
+}
+
+// release closes a machine's listeners, and calls drop for its end of each connection.
+func (n *Network) release(m *Machine, drop func(*conn)) {
 	for _, l := range slices.Clone(n.listeners) {
 		if l.p.machine == m {
 			_ = l.Close()
@@ -95,7 +127,7 @@ func (n *Network) closeAll(m *Machine) {
 	}
 	for _, c := range slices.Clone(n.conns) {
 		if c.p.machine == m {
-			_ = c.end(syscall.ECONNRESET)
+			drop(c)
 		}
 	}
 	n.changed.raise()
@@ -136,7 +168,10 @@ func (n *Network) dial(ctx context.Context, network, address string) (net.Conn, 
 	p := n.w.current()
 	from, to := p.machine, n.w.Machines[number-1]
 	new(signal).wait(rt.now()+int64(n.latency(from, to)+n.latency(to, from)), ctx.Done())
-	for ctx.Err() == nil && (n.link(from, to).cuts(AllConns) || n.link(to, from).cuts(AllConns) || to.off) {
+	if n.link(from, to).Dials == DialsFail {
+		return fail(&net.DNSError{Err: "no such host", Name: to.Name, IsNotFound: true})
+	}
+	for ctx.Err() == nil && n.blocksDials(from, to) {
 		n.changed.wait(never, ctx.Done())
 	}
 	if err := ctx.Err(); err != nil {
@@ -155,6 +190,11 @@ func (n *Network) dial(ctx context.Context, network, address string) (net.Conn, 
 	n.conns, l.waiting = append(n.conns, near, far), append(l.waiting, far)
 	l.ready.raise()
 	return near, nil
+}
+
+func (n *Network) blocksDials(from, to *Machine) bool {
+	out := n.link(from, to)
+	return to.off || out.Dials == DialsHang || out.cuts(AllConns) || n.link(to, from).cuts(AllConns)
 }
 
 type listener struct {
@@ -184,7 +224,7 @@ func (l *listener) Close() error {
 	l.closed = true
 	l.n.listeners = slices.DeleteFunc(l.n.listeners, func(other *listener) bool { return other == l })
 	for _, c := range l.waiting {
-		_ = c.end(syscall.ECONNRESET)
+		c.abort()
 	}
 	l.ready.raise()
 	return nil
