@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"regexp"
 	"slices"
-	"sync"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -16,7 +15,7 @@ import (
 	"github.com/kvd-io/kvd/tests/traffic"
 )
 
-// failoverTimeout is how long the remaining members may take to serve again during a single fault.
+// failoverTimeout is how long the remaining members may take to serve again during an outage.
 const failoverTimeout = 20 * time.Second
 
 // serves checks that a member accepts a write and a read of all keys. Each member writes a
@@ -94,41 +93,6 @@ func (r *round) healthy(ctx context.Context) error {
 }
 
 var backupGap = regexp.MustCompile(`: the changes of revisions \d+ to \d+ cannot be restored$`)
-
-// outage injects one fault, and keeps it active until the cluster has failed over. The members that
-// the fault does not affect must serve. A member that cannot serve must not report that the cluster
-// is healthy.
-func (r *round) outage(f fault) {
-	victim := r.strike(f)
-	var checks sync.WaitGroup
-	for _, m := range r.gateways() {
-		serves := func(ctx context.Context) error { return r.serves(ctx, m) }
-		checks.Go(func() {
-			if f.spares(m, victim) {
-				r.until(failoverTimeout, fmt.Sprintf("the majority serves during the fault %s of %s", f, victim.Name), serves)
-			} else if m.Running() && retry(failoverTimeout, serves) != nil {
-				r.checkReportsUnhealthy(m, serves)
-			}
-		})
-	}
-	checks.Wait()
-	r.Counts["outages"]++
-}
-
-// checkReportsUnhealthy checks that a member does not report itself as healthy. Call it after
-// requests through the member have failed for a long time.
-func (r *round) checkReportsUnhealthy(m *member, serves func(context.Context) error) {
-	var status *kvdpb.StatusResponse
-	unanswered := within(traffic.Timeout, func(ctx context.Context) (err error) {
-		status, err = m.admin().Status(ctx, &kvdpb.StatusRequest{})
-		return err
-	})
-	if unanswered == nil && len(status.Problems) == 0 {
-		if err := within(callTimeout, serves); err != nil {
-			r.Fail("status reports a healthy cluster while requests have failed for %v: %v", failoverTimeout, err)
-		}
-	}
-}
 
 func (r *round) finalChecks() {
 	r.checkOperationsFinish()

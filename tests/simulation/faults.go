@@ -36,6 +36,7 @@ var faults = []fault{
 	{"kill", func(_ *round, m, _ *member) { m.Kill() }, allButVictim},
 	{"stop", func(_ *round, m, _ *member) { m.Stop() }, allButVictim},
 	{"power-loss", func(_ *round, m, _ *member) { m.PowerOff() }, allButVictim},
+	{"dead-machine", func(_ *round, m, _ *member) { m.Die() }, allButVictim},
 	{"blackout", func(r *round, victim, _ *member) {
 		victim.PowerOff()
 		for _, m := range r.others(victim) {
@@ -87,7 +88,12 @@ var faults = []fault{
 			r.Network.Reset(m.Machine, other.Machine)
 		}
 	}, nil},
+	// New connections fail, between all members or only to and from the victim. The open
+	// connections keep working, so every member must keep serving.
+	{"no-dials", func(r *round, _, _ *member) { r.breakDials(r.members...) }, everyMember},
+	{"no-dials-one", func(r *round, m, _ *member) { r.breakDials(m) }, everyMember},
 
+	{"hung-disk", func(_ *round, m, _ *member) { m.HangDisk() }, allButVictim},
 	{"slow-disk", func(r *round, m, _ *member) { m.SyncDelay = between(r.rng, 20*time.Millisecond, time.Second) }, allButVictim},
 	// The member keeps running for a while with unsynced writes, which the power loss then
 	// discards.
@@ -108,6 +114,14 @@ var faults = []fault{
 
 func stallRaft(r *round, m, _ *member) {
 	r.setLinks(m, r.others(m), stalled(whole.RaftConns), stalled(whole.RaftConns))
+}
+
+// breakDials makes the new connections between the victims and all other members fail or hang.
+func (r *round) breakDials(victims ...*member) {
+	broken := whole.Link{Dials: pick(r.rng, []whole.Dials{whole.DialsFail, whole.DialsHang})}
+	for _, m := range victims {
+		r.setLinks(m, r.others(m), broken, broken)
+	}
 }
 
 func faultsNamed(names ...string) []fault {
@@ -131,11 +145,16 @@ func (r *round) heal() {
 	r.Note("HEAL")
 	for _, m := range r.members {
 		r.setLinks(m, r.members, whole.Link{}, whole.Link{})
+		if m.WaitsForDisk() && r.rng.IntN(2) == 0 {
+			r.Note("%s is reset, so its hung syncs never return", m.Name)
+			m.PowerOff()
+		}
+		m.ReleaseDisk()
 		m.SyncDelay = 0
 		m.Disk.Unfill()
-		m.SetWallClock(0)
 		m.SlowDown(0)
 		m.Resume()
+		m.SetWallClock(0)
 		m.Start()
 	}
 }

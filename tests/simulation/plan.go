@@ -5,6 +5,7 @@ import (
 	"math"
 	"math/rand/v2"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -18,8 +19,8 @@ type plan struct {
 	seed uint64
 	// founders is the number of initial members. Clients connect to these.
 	founders int
-	// threeReplicas sets the replica count to three. By default, a five-member cluster has five
-	// replicas per shard.
+	// threeReplicas sets the replica count to three. By default, a cluster of five or more members
+	// has five replicas per shard.
 	threeReplicas bool
 	// splitKeys divide the keys into the initial shards.
 	splitKeys []string
@@ -30,6 +31,8 @@ type plan struct {
 	spreadOwners bool
 	// diskBytes is the size of each member's disk. 0 means the default size.
 	diskBytes int64
+	// alwaysOutage makes an outage of every episode whose fault allows one.
+	alwaysOutage bool
 
 	features   []feature
 	operations []operation
@@ -43,25 +46,36 @@ type named interface{ String() string }
 
 // newPlan returns the simulation plan for a seed. The second argument is an optional filter. If it
 // names any features, the plan has exactly those features, and likewise for operations and faults.
-// A name with a leading minus is excluded from the plan.
+// A name with a leading minus is excluded from the plan, and "members=N" sets the cluster's size.
 func newPlan(seed uint64, only []string) (*plan, error) {
+	rng := rand.New(rand.NewPCG(seed, 1))
+	sizes := []int{1, 1, 3, 3, 3, 3, 3, 3, 3, 4, 4, 5, 5, 6 + rng.IntN(2), 7 + rng.IntN(3)}
+	tenantSizes := []int{3, 3, 5}
 	for _, name := range only {
-		if !slices.Contains(allNames(), strings.TrimPrefix(name, "-")) {
+		if size, ok := strings.CutPrefix(name, "members="); ok {
+			n, err := strconv.Atoi(size)
+			if err != nil || n < 1 || n == 2 || n > maxFounders {
+				return nil, fmt.Errorf("%q is not a cluster size; choose 1, or 3 to %d", size, maxFounders)
+			}
+			sizes, tenantSizes = []int{n}, slices.DeleteFunc(tenantSizes, func(size int) bool { return size != n })
+		} else if name != onlyOutages && !slices.Contains(allNames(), strings.TrimPrefix(name, "-")) {
 			return nil, fmt.Errorf("%q is not a feature, operation or fault; choose from %s", name, strings.Join(allNames(), ", "))
 		}
 	}
-	rng := rand.New(rand.NewPCG(seed, 1))
 	p := &plan{
-		seed: seed, founders: pick(rng, []int{1, 1, 3, 3, 3, 3, 3, 3, 3, 4, 5, 5}), threeReplicas: rng.IntN(2) == 0,
+		seed: seed, founders: pick(rng, sizes), threeReplicas: rng.IntN(2) == 0,
 		quorumReads: rng.IntN(4) == 0, spreadOwners: rng.IntN(3) > 0,
 		features: subset(rng, features, 4, only), operations: subset(rng, operations, 2, only), faults: subset(rng, faults, 4, only),
 	}
 	if len(p.faults) == 0 {
 		p.faults = []fault{faults[0]}
 	}
+	if len(tenantSizes) == 0 {
+		p.dropFeature(tenantFeature)
+	}
 	if p.has(tenantFeature) {
 		// Keep the default replica count, so that every host runs a member of the tenant.
-		p.founders, p.threeReplicas = pick(rng, []int{3, 3, 5}), false
+		p.founders, p.threeReplicas = pick(rng, tenantSizes), false
 		// These features would configure the host cluster, not the tenant.
 		p.dropFeature(oldLevelFeature)
 		p.dropFeature("quota")
@@ -87,8 +101,38 @@ func newPlan(seed uint64, only []string) (*plan, error) {
 	}
 	slices.Sort(p.splitKeys)
 	p.splitKeys = slices.Compact(p.splitKeys)
-	p.diskBytes = pick(rng, diskSizes)
+	p.diskBytes, p.alwaysOutage = pick(rng, diskSizes), slices.Contains(only, onlyOutages)
 	return p, nil
+}
+
+// onlyOutages is the name in a filter that sets plan.alwaysOutage.
+const onlyOutages = "outages"
+
+// maxFounders is the size of the largest cluster.
+const maxFounders = 9
+
+// large reports whether the cluster has more members than a shard has replicas by default.
+func (p *plan) large() bool { return p.founders > 5 }
+
+// episodes returns how often the round injects faults and heals them. Large clusters get fewer
+// episodes, because each costs more CPU time.
+func (p *plan) episodes() int {
+	if p.large() {
+		return 3
+	}
+	return 8
+}
+
+// episodesPerOutage returns the odds against an outage, for a fault that allows one. Outages matter
+// most in large clusters, whose members depend on each other for most shards.
+func (p *plan) episodesPerOutage() int {
+	switch {
+	case p.alwaysOutage:
+		return 1
+	case p.large():
+		return 2
+	}
+	return 6
 }
 
 // diskSizes are the sizes of disks in random rounds. On the smallest, one copy of the bulk data is

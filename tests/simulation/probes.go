@@ -12,7 +12,12 @@ import (
 
 // fetch returns the body of one of the member's HTTP endpoints. Any status but 200 is an error.
 func (m *member) fetch(ctx context.Context, path string) ([]byte, error) {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, m.ClientURL()+path, nil)
+	return m.fetchFrom(ctx, m.ClientURL(), path)
+}
+
+// fetchFrom is like fetch for any of the member's client URLs, such as a tenant's.
+func (m *member) fetchFrom(ctx context.Context, url, path string) ([]byte, error) {
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url+path, nil)
 	if err != nil {
 		return nil, err
 	}
@@ -30,7 +35,11 @@ func (m *member) fetch(ctx context.Context, path string) ([]byte, error) {
 
 // probe returns an error unless /health or /readyz reports success.
 func (m *member) probe(ctx context.Context, path string) error {
-	body, err := m.fetch(ctx, path)
+	return m.probeAt(ctx, m.ClientURL(), path)
+}
+
+func (m *member) probeAt(ctx context.Context, url, path string) error {
+	body, err := m.fetchFrom(ctx, url, path)
 	var report struct{ Health string }
 	if err == nil && path == "/health" && (json.Unmarshal(body, &report) != nil || report.Health != "true") {
 		return fmt.Errorf("%s of %s: %s", path, m.Name, body)

@@ -23,8 +23,6 @@ import (
 )
 
 const (
-	// episodes is the number of times that one simulation round injects faults and heals them.
-	episodes = 8
 	// recoveryTimeout is how long the cluster may take to serve again after all faults are healed.
 	recoveryTimeout = 30 * time.Second
 	// completionTimeout is how long an operation may take to finish on a healthy cluster.
@@ -99,8 +97,8 @@ func (p *plan) play(w *whole.World) {
 	}
 	r.placeOwners()
 	r.startWorkloads()
-	special := r.rng.IntN(episodes)
-	for i := range episodes {
+	special := r.rng.IntN(r.episodes())
+	for i := range r.episodes() {
 		if i == special && r.has("quota") {
 			exceedQuota(r)
 			r.checkService()
@@ -234,7 +232,7 @@ func retry(timeout time.Duration, try func(context.Context) error) error {
 	delay := backoff.New(50*time.Millisecond, time.Second)
 	for {
 		err := within(callTimeout, try)
-		if err == nil || time.Now().After(end) {
+		if err == nil || !time.Now().Before(end) {
 			return err
 		}
 		time.Sleep(delay.Next())
@@ -247,13 +245,16 @@ func within(timeout time.Duration, do func(context.Context) error) error {
 	return do(ctx)
 }
 
-// until is like retry, but fails the round on timeout. The failure also reports any violation in
-// the recorded history so far, because such a violation is often the cause of the timeout.
+// until is like retry, but fails the round on timeout.
 func (r *round) until(timeout time.Duration, what string, try func(context.Context) error) {
-	err := retry(timeout, try)
-	if err == nil {
-		return
+	if err := retry(timeout, try); err != nil {
+		r.failAfter(timeout, what, err)
 	}
+}
+
+// failAfter fails the round because something did not happen in time. The failure also reports any
+// violation in the recorded history so far, because such a violation is often the cause.
+func (r *round) failAfter(timeout time.Duration, what string, err error) {
 	err = fmt.Errorf("%s: not within %v: %w", what, timeout, err)
 	if r.watchers != nil {
 		_, _, violations := r.watchers.Judge(false)

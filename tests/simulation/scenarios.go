@@ -69,6 +69,8 @@ var scenarios = []scenario{
 	{name: "restored-while-lagging", members: 3, shards: 2, together: true, story: restoreWhileAnotherLags},
 	{name: "forced-from-follower", members: 3, shards: 3, story: forceFromLaggingImage},
 	{name: "salvage", members: 5, shards: 5, story: salvageVolumes},
+	{name: "silent-leader", members: 3, shards: 3, together: true, story: failOverFromSilentLeader},
+	{name: "steady-leader", members: 3, shards: 3, together: true, story: keepLeaderUnderStress},
 	{name: "paused-sequencer", members: 3, shards: 4, story: pauseSequencer},
 	{name: "clock-set-back", members: 3, shards: 3, story: setClocksBack},
 	{name: "snapshot-and-clock", members: 3, shards: 1, together: true, story: failSnapshotThenSetClocksBack},

@@ -11,12 +11,6 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/whole"
 )
 
-func init() {
-	scenarios = append(scenarios,
-		scenario{name: "silent-leader", members: 3, shards: 3, together: true, story: failOverFromSilentLeader},
-		scenario{name: "steady-leader", members: 3, shards: 3, together: true, story: keepLeaderUnderStress})
-}
-
 // silentFailover is how long writes may fail after the leader has gone silent: an election timeout,
 // a read lease, and a few commits.
 const silentFailover = 1700 * time.Millisecond

@@ -1,6 +1,7 @@
 package simulation
 
 import (
+	"maps"
 	"os"
 	"slices"
 	"strconv"
@@ -53,10 +54,26 @@ func TestRandomPlansCoverAllFeaturesOperationsAndFaults(t *testing.T) {
 	require.Empty(t, unused)
 }
 
+func TestRandomPlansCoverAllClusterSizes(t *testing.T) {
+	sizes := map[int]bool{}
+	for seed := range uint64(300) {
+		p, err := newPlan(seed, nil)
+		require.NoError(t, err)
+		sizes[p.founders] = true
+	}
+	require.Equal(t, []int{1, 3, 4, 5, 6, 7, 8, maxFounders}, slices.Sorted(maps.Keys(sizes)))
+}
+
 func TestSimulationPlanCanBeRestrictedToNamedFaultsAndFeatures(t *testing.T) {
 	p, err := newPlan(1, []string{"pause", "merge", "tenant"})
 	require.NoError(t, err)
 	require.Equal(t, []string{"tenant", "merge", "pause"}, p.names())
+	p, err = newPlan(1, []string{"members=8", "tenant"})
+	require.NoError(t, err)
+	require.Equal(t, 8, p.founders)
+	require.False(t, p.has(tenantFeature), "not every host would run a member of the tenant")
+	_, err = newPlan(1, []string{"members=10"})
+	require.ErrorContains(t, err, `"10" is not a cluster size`)
 	_, err = newPlan(1, []string{"earthquake"})
 	require.ErrorContains(t, err, `"earthquake"`)
 }

@@ -28,7 +28,7 @@ func holdLevel(r *round) {
 // raiseLevel sometimes lets the level rise during a burst of requests.
 func raiseLevel(r *round, via *member) {
 	const count = "level rises"
-	if r.Counts[count] > 0 || r.has("no-level-rise") || r.rng.IntN(episodes/2) > 0 {
+	if r.Counts[count] > 0 || r.has("no-level-rise") || r.rng.IntN(r.episodes()/2) > 0 {
 		return
 	}
 	delay := between(r.rng, time.Millisecond, burstTime/2)

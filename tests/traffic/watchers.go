@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"time"
 
@@ -47,6 +48,12 @@ func (w *Watchers) Position() int64 {
 		least = min(least, l.Position())
 	}
 	return least
+}
+
+// PositionOf returns the revision that the watch of the whole key range has reached on the named
+// member.
+func (w *Watchers) PositionOf(member string) int64 {
+	return w.everything[slices.Index(w.names, member)].Position()
 }
 
 // Come keeps opening watches with random parameters until stop is closed. Whenever 20 watches are
