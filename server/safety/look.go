@@ -173,9 +173,10 @@ func (s *Safety) LookAt(ctx context.Context, infos []router.ShardInfo) *Picture 
 	return s.lookAt(ctx, infos, depth{tenants: true, routes: true})
 }
 
-// LookWithoutTenants is like LookAt, but omits the groups of the tenants, and so wakes none.
-func (s *Safety) LookWithoutTenants(ctx context.Context, infos []router.ShardInfo) *Picture {
-	return s.lookAt(ctx, infos, depth{routes: true})
+// LookPartly is like LookAt, but can omit the groups of the tenants, which then stay asleep, and
+// the trial of routes, which makes an idle sequencer renew its lease.
+func (s *Safety) LookPartly(ctx context.Context, infos []router.ShardInfo, tenants, routes bool) *Picture {
+	return s.lookAt(ctx, infos, depth{tenants: tenants, routes: routes})
 }
 
 func (s *Safety) lookAt(ctx context.Context, infos []router.ShardInfo, d depth) *Picture {

@@ -51,6 +51,7 @@ func (h *Health) observe(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-h.Condition.asked:
+			o.idle = false
 		case <-time.After(interval - interval/earlyCheckShare):
 		}
 	}
@@ -67,6 +68,10 @@ type observer struct {
 	// shortage is the problem NOTHING_TO_SPARE of the last full check, if the cluster has tenants.
 	// A quick check cannot tell whether it has ended.
 	shortage *kvdpb.Problem
+	// idle is set if the last check has found neither new requests of clients nor a failing route.
+	// requests is the number of those requests.
+	idle     bool
+	requests uint64
 }
 
 func (o *observer) check(ctx context.Context) {
@@ -76,16 +81,17 @@ func (o *observer) check(ctx context.Context) {
 		h.capacity.Store(nil)
 	}
 	if !records && !o.outage.open {
-		o.unconfirmed, o.repeatFull, o.shortage = false, false, nil
+		o.unconfirmed, o.repeatFull, o.idle, o.shortage = false, false, false, nil
 		h.c.Events.ForgetProblems()
 		return
 	}
 	due := time.Since(o.lastFull) >= fullCheckEvery
 	full := leads && (due || o.repeatFull)
-	s, err := h.hostStatusOf(ctx, &kvdpb.StatusRequest{}, scope{background: true, quick: !full})
+	s, err := h.hostStatusOf(ctx, &kvdpb.StatusRequest{}, scope{background: true, quick: !full, idle: o.idle})
 	if err != nil {
 		return
 	}
+	o.noteActivity(s)
 	if o.outage.decide(h, s); !records {
 		return
 	}
@@ -104,6 +110,17 @@ func (o *observer) check(ctx context.Context) {
 	}
 	o.unconfirmed = h.c.Events.RecordProblems(s)
 	o.repeatFull = due && shortageChanged && o.unconfirmed
+}
+
+// noteActivity decides whether the next check tries the routes. An idle cluster would otherwise
+// never stop renewing its read leases.
+func (o *observer) noteActivity(s *kvdpb.StatusResponse) {
+	var requests uint64
+	for _, m := range s.Members {
+		requests += m.Report.GetWork().GetRequests()
+	}
+	failing := slices.ContainsFunc(s.Problems, func(p *kvdpb.Problem) bool { return p.Kind == kvdpb.Problem_ROUTE_FAILING })
+	o.idle, o.requests = requests == o.requests && !failing && !o.unconfirmed, requests
 }
 
 // recordsProblems reports whether this member records the problems: the leader does, and without a

@@ -11,6 +11,7 @@ import (
 	"github.com/kvd-io/kvd/internal/request/remote"
 	"github.com/kvd-io/kvd/internal/store/replication"
 	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/router"
 	"github.com/kvd-io/kvd/server/safety"
 )
 
@@ -24,6 +25,8 @@ type scope struct {
 	background bool
 	// quick omits the capacity and the tenants' Raft groups.
 	quick bool
+	// idle omits the trial of routes.
+	idle bool
 }
 
 func (h *Health) hostStatusOf(ctx context.Context, req *kvdpb.StatusRequest, of scope) (*kvdpb.StatusResponse, error) {
@@ -32,9 +35,10 @@ func (h *Health) hostStatusOf(ctx context.Context, req *kvdpb.StatusRequest, of 
 	var asking sync.WaitGroup
 	asking.Go(func() { ofTenants, warnings, copies = h.c.Tenants.Problems(ctx) })
 	var space *replication.Space
-	look := h.Safety.LookWithoutTenants
+	look := func(ctx context.Context, infos []router.ShardInfo) *safety.Picture {
+		return h.Safety.LookPartly(ctx, infos, !of.quick, !of.idle)
+	}
 	if !of.quick {
-		look = h.Safety.LookAt
 		asking.Go(func() { space = h.measureData(ctx) })
 	}
 	resp, err := h.Condition.status(ctx, &kvdpb.ReportRequest{Busiest: req.Busiest, ForOperator: !of.background}, look)
