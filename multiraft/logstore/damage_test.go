@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 	"github.com/lni/dragonboat/v4/raftio"
 	"github.com/lni/dragonboat/v4/raftpb"
 	"github.com/stretchr/testify/require"
@@ -380,4 +381,32 @@ func FuzzSurvey(f *testing.F) {
 			t.Fatalf("%+v of %d bytes: %v", x, len(b), err)
 		}
 	})
+}
+
+// Open flushes the old write-ahead logs, and may delete them before it creates a new one.
+func TestStoreOpensAfterCrashBetweenItsWriteAheadLogs(t *testing.T) {
+	fs := vfs.NewCrashableMem()
+	s := open(t, fs)
+	last := fillLogs(t, s, 3)
+	require.NoError(t, s.Close())
+
+	var crashed *vfs.MemFS
+	require.NoError(t, open(t, errorfs.Wrap(fs, errorfs.InjectorFunc(func(op errorfs.Op) error {
+		if (op.Kind == errorfs.OpCreate || op.Kind == errorfs.OpReuseForWrite) && strings.HasSuffix(op.Path, ".log") && crashed == nil {
+			crashed = fs.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 100, RNG: rand.New(rand.NewPCG(1, 1))})
+		}
+		return nil
+	}))).Close())
+	names, err := crashed.List("log")
+	require.NoError(t, err)
+	for _, name := range names {
+		if strings.HasSuffix(name, ".log") {
+			require.NoError(t, crashed.Remove(crashed.PathJoin("log", name)))
+		}
+	}
+
+	s, err = Open(Options{Dir: "log", FS: crashed, Used: true})
+	require.NoError(t, err)
+	require.NoError(t, checkEntries(s, last))
+	require.NoError(t, s.Close())
 }

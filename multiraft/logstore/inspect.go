@@ -40,6 +40,8 @@ type inspection struct {
 	needed uint64
 	// next is the sequence number that the next batch must have, or 0 before the first batch.
 	next uint64
+	// ledgerCurrent is set if the ledger lists the manifest, and so was kept by the store's last run.
+	ledgerCurrent bool
 }
 
 // inspect checks the store's files for loss and corruption, and opens the file that records their
@@ -108,7 +110,16 @@ func (i *inspection) manifest(path string) error {
 		return err
 	}
 	number, _, _ := parseName(i.s.opts.FS.PathBase(path))
-	return i.checkEnd(path, x, i.ledger.claimed(true, number))
+	confirmed := i.ledger.claimed(true, number)
+	i.ledgerCurrent = confirmed > 0
+	return i.checkEnd(path, x, confirmed)
+}
+
+// needsNoLog reports whether every synced write is known to be in a table. Pebble's Open flushes
+// and deletes the old write-ahead logs before it creates a new one, so a crash can leave none.
+// Without syncs, the ledger lists no logs and proves nothing.
+func (i *inspection) needsNoLog() bool {
+	return i.ledgerCurrent && !i.s.opts.NoSync && !slices.ContainsFunc(i.ledger.logs(), func(number uint64) bool { return number >= i.needed })
 }
 
 // checkEnd returns an error if the valid data of a file ends too early to be explained by a torn
@@ -136,7 +147,7 @@ func (i *inspection) logs() error {
 			all = append(all, uint64(number))
 		}
 	}
-	if len(all) == 0 {
+	if len(all) == 0 && !i.needsNoLog() {
 		return fmt.Errorf("%w: there is no write-ahead log in %s", ErrLost, dir)
 	}
 	slices.Sort(all)
