@@ -84,13 +84,19 @@ type Log struct {
 	Others bool
 	// Commit is the saved commit index, and Term the highest term that the replica has seen.
 	Commit, Term uint64
+	// LogHistory is a pointer, so that Log stays comparable.
+	*LogHistory
+
+	group *group
+}
+
+// LogHistory describes the terms and memberships in a Raft log.
+type LogHistory struct {
 	// Terms maps the first index of each term from Commit on to that term.
 	Terms map[uint64]uint64
 	// Voters, NonVoting and Removed list replica IDs at the end of the log, and CommittedVoters at
 	// Commit.
 	Voters, NonVoting, Removed, CommittedVoters []uint64
-
-	group *group
 }
 
 // Log reads a replica's log. It is empty for a replica that was never started here.
@@ -111,7 +117,7 @@ func (l *Logs) Log(shard, replica uint64) (*Log, error) {
 		log.Last = max(log.Last, state.FirstIndex+state.EntryCount-1)
 	}
 	log.Commit, log.Term = state.State.Commit, state.State.Term
-	log.Terms, log.CommittedVoters = map[uint64]uint64{log.Commit: snapshot.Term}, slices.Sorted(maps.Keys(log.group.voters))
+	log.LogHistory = &LogHistory{Terms: map[uint64]uint64{log.Commit: snapshot.Term}, CommittedVoters: slices.Sorted(maps.Keys(log.group.voters))}
 	term := snapshot.Term
 	err = l.scan(shard, replica, snapshot.Index, func(e *raftpb.Entry) error {
 		if e.Term != term {
