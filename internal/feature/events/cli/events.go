@@ -42,8 +42,8 @@ func NewCommand(global *command.GlobalFlags) *cobra.Command {
 "kvctl status" reports, leader changes, lost and returned members, alarms, setting changes, and the
 scheduler's decisions with their reasons and results. Warnings are marked with "!".
 
-The command works on a member that has lost quorum. A member that has started without quorum serves
-no clients yet: read kvd-events.jsonl in its data directory instead.
+The command works on a member that has lost quorum. A member that has started without quorum responds
+after 10 election timeouts. Until then, read kvd-events.jsonl in its data directory.
 
 ` + parse.TimeHelp + `
 
