@@ -107,7 +107,7 @@ func (l *Logs) Log(shard, replica uint64) (*Log, error) {
 	}
 	state, err := l.store.ReadRaftState(shard, replica, snapshot.Index)
 	if errors.Is(err, raftio.ErrNoSavedLog) {
-		return &Log{group: newGroup(raftpb.Membership{})}, nil
+		return &Log{LogHistory: &LogHistory{}, group: newGroup(raftpb.Membership{})}, nil
 	}
 	if err != nil {
 		return nil, err
