@@ -56,13 +56,14 @@ func (f *FS) Check() Loss {
 	}
 	loss := Loss{}
 	for path, e := range suspects {
+		least := max(e.size, e.extent.Load()) // before the Stat, which must see that write
 		switch info, err := f.Stat(path); {
 		case Missing(err):
 			loss[path] = "deleted or moved"
 		case err != nil || e.inode == 0:
 		case inodeOf(info) != e.inode:
 			loss[path] = "replaced"
-		case info.Size() < e.size:
+		case info.Size() < least:
 			loss[path] = "truncated"
 		default:
 			e.size = info.Size()

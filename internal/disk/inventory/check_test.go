@@ -90,3 +90,17 @@ func TestRotatingUnrelatedLogFileIsNotReportedAsLoss(t *testing.T) {
 	require.NoError(t, os.Rename(output, output+".1"))
 	require.Empty(t, f.Check())
 }
+
+func TestTruncationOfPreallocatedLogIsFoundByFirstCheck(t *testing.T) {
+	dir := t.TempDir()
+	f, path := New(vfs.Default, []string{dir}, ".log"), filepath.Join(dir, "000001.log")
+	log, err := f.Create(path, vfs.WriteCategoryUnspecified)
+	require.NoError(t, err)
+	defer log.Close()
+	_, err = log.WriteAt([]byte{0}, 4095)
+	require.NoError(t, err)
+	require.NoError(t, os.Truncate(path, 0))
+	_, err = log.Write([]byte("a later entry"))
+	require.NoError(t, err)
+	require.Equal(t, Loss{path: "truncated"}, f.Check())
+}

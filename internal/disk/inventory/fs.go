@@ -36,6 +36,9 @@ type entry struct {
 	inode uint64
 	// size is the largest size of this file that [FS.Check] has seen, in bytes.
 	size int64
+	// extent is the end of the furthest WriteAt, with which a write-ahead log is preallocated. It
+	// reveals a truncation that comes before the first check.
+	extent atomic.Int64
 	// finalSize is the size of a completed table or blob file. It is 0 for all other files.
 	finalSize int64
 }
@@ -179,6 +182,15 @@ type openFile struct {
 func (o *openFile) Write(p []byte) (int, error) {
 	n, err := o.File.Write(p)
 	o.written.Add(int64(n))
+	return n, err
+}
+
+// WriteAt implements vfs.File.
+func (o *openFile) WriteAt(p []byte, offset int64) (int, error) {
+	n, err := o.File.WriteAt(p, offset)
+	if end := offset + int64(n); n > 0 && end > o.entry.extent.Load() {
+		o.entry.extent.Store(end)
+	}
 	return n, err
 }
 
