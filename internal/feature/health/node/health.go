@@ -70,6 +70,7 @@ type Health struct {
 	Condition *Condition
 	c         Cluster
 	hung      func() time.Duration
+	paused    func(shard uint64) bool
 	// pending records how long each operation has been at its current step.
 	pending debounce.Set[pendingStep]
 	// shardCheck lets concurrent health checks share one query of all shards.
@@ -81,7 +82,7 @@ type Health struct {
 // NewHealth creates the health checks. It fills in the fields of both configurations that follow
 // from c. The caller registers the services of Safety and Condition.
 func NewHealth(c Cluster, quorum safety.Config, report Config) *Health {
-	h := &Health{c: c, hung: quorum.Hung}
+	h := &Health{c: c, hung: quorum.Hung, paused: quorum.Paused}
 	quorum.Member, quorum.Placement, quorum.Replicas, quorum.Alive = c.Member, c.Placement, c.Manager, c.Alive
 	quorum.Shards, quorum.Receiving, quorum.Leads = h.settledShards, h.receiving, c.Placement.Serving
 	quorum.Election, quorum.Logger = c.Config.ElectionTimeout, c.Log.Named("safety")

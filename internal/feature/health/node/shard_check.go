@@ -63,11 +63,12 @@ func (h *Health) awaitShards() error {
 }
 
 // awaitApplied waits until the local voters have applied what their owners have reported. The read
-// in etcd's health check waits for the same, but kvd's reads do not use the local replicas.
+// in etcd's health check waits for the same, but kvd's reads do not use the local replicas. A
+// paused replica cannot catch up, and Safety.CaughtUp reports it with its cause.
 func (h *Health) awaitApplied(ctx context.Context, infos []router.ShardInfo) error {
 	for _, i := range infos {
 		r, ok := h.c.Manager.Replica(i.Descriptor.Shard)
-		if !ok || i.Descriptor.VoterOn(h.c.Member) == nil || h.c.Manager.Harmed(r.Shard()) {
+		if !ok || i.Descriptor.VoterOn(h.c.Member) == nil || h.c.Manager.Harmed(r.Shard()) || h.paused(r.Shard()) {
 			continue
 		}
 		if err := r.AwaitApplied(ctx, i.Status.AppliedIndex); err != nil && ctx.Err() != nil {
