@@ -97,6 +97,8 @@ func TestEveryCommandExplainsConnectionFailure(t *testing.T) {
 			return
 		case "backup", "shard", "cluster", "migrate", "snapshot", "txn", "undo", "history", "limit", "tenant": // these validate arguments first
 			return
+		case "recover":
+			path = append(path, "--lost", "m2")
 		}
 		_, errs, code := kvctl(append(path, "--endpoints", clitest.UnreachableEndpoint)...)
 		require.NotZero(t, code, path)
