@@ -5,6 +5,7 @@ import (
 	"encoding/base64"
 
 	"golang.org/x/crypto/bcrypt"
+	//lint:ignore SA1019 bcrypt is defined in terms of Blowfish, and nothing is encrypted with it
 	"golang.org/x/crypto/blowfish"
 )
 
