@@ -72,3 +72,13 @@ func TestStatusAndTimeoutsShowProgressOfCopies(t *testing.T) {
 	require.Contains(t, errs, "continues if the cluster has accepted it")
 	require.Less(t, time.Until(<-removal.deadlines), 2*time.Minute)
 }
+
+func TestUnfinishedRemovalDoesNotAskToKeepADeadMemberRunning(t *testing.T) {
+	s := &kvdpb.StatusResponse{
+		Members:  []*kvdpb.MemberStatus{{MemberId: 1, Up: true}, {MemberId: 2}},
+		Removals: []*kvdpb.MemberRemoval{{MemberId: 1}, {MemberId: 2}},
+	}
+	require.Contains(t, unfinishedRemoval(s, 1), "keep the member running")
+	require.Contains(t, unfinishedRemoval(s, 2), "is down")
+	require.NotContains(t, unfinishedRemoval(s, 2), "running")
+}

@@ -87,6 +87,10 @@ func shortfallWarning(s *kvdpb.StatusResponse, member uint64) string {
 // nil.
 func unfinishedRemoval(s *kvdpb.StatusResponse, member uint64) string {
 	const again = "to wait for the removal, repeat this command with a longer --command-timeout"
+	if slices.ContainsFunc(s.GetMembers(), func(m *kvdpb.MemberStatus) bool { return m.MemberId == member && !m.Up }) {
+		return fmt.Sprintf("Member %x is down, and its removal continues if the cluster has accepted it. "+
+			"The removal needs quorum in the member's shards: kvctl status reports whether they have it, and what to do if not", member)
+	}
 	if slices.ContainsFunc(s.GetRemovals(), func(r *kvdpb.MemberRemoval) bool { return r.MemberId == member }) {
 		return fmt.Sprintf("The removal of member %x continues: keep the member running while kvctl member list shows it; %s", member, again)
 	}

@@ -200,7 +200,7 @@ func TestForceNewClusterIsRejectedOnMemberThatLacksAShard(t *testing.T) {
 	must(t, "kill", c.KillAll())
 	m := c.Members[0]
 	m.SetArgs("--force-new-cluster")
-	startRefused(t, m, "this member has no data of ", "restore a snapshot", "nothing was changed")
+	startRefused(t, m, "this member has no data of ", "kvctl recover", "nothing was changed")
 	m.SetArgs()
 	must(t, "start", c.StartAll(testcluster.Context(t)))
 	got, err := testcluster.Client(t, c).Get(testcluster.Context(t), "", clientv3.WithFromKey())

@@ -26,6 +26,9 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
+// otherWays is the advice if this member lacks data that other survivors may have.
+const otherWays = "start all surviving members without --force-new-cluster and run kvctl recover, or restore a snapshot"
+
 // Config holds the components that Run needs. Raft must not have been started on them.
 type Config struct {
 	Flags    *config.Config
@@ -148,7 +151,7 @@ func (f *plan) replayPlacement() error {
 		return err
 	}
 	if f.placement == nil || !there {
-		return errors.New("this member has no data of the cluster: restore a snapshot")
+		return errors.New("this member has no data of the cluster: " + otherWays)
 	}
 	store, err := f.cfg.Engine.Open(dir)
 	if err != nil {
@@ -173,7 +176,7 @@ func (f *plan) replayPlacement() error {
 	me := slices.ContainsFunc(listed, func(m *kvdpb.Member) bool { return m.Id == f.member && !m.Unlisted })
 	switch {
 	case !f.state.Initialized:
-		return errors.New("this member never received the cluster's initial state: restore a snapshot")
+		return errors.New("this member never received the cluster's initial state: " + otherWays)
 	case !me || !f.placement.Member:
 		return joining.ErrRemoved
 	}
@@ -229,7 +232,7 @@ func (f *plan) surveyShards() error {
 		// Fail if a merge has already handed this shard's keys over to its left neighbor. There is
 		// then no way to check that the neighbor's local replica has received all of the keys.
 		if s.Surrendered || d.Merge.GetPhase() == kvdpb.Merge_SURRENDERED {
-			return fmt.Errorf("shard %d was in the middle of a merge that can no longer be canceled: restore a snapshot", d.Shard)
+			return fmt.Errorf("shard %d was in the middle of a merge that can no longer be canceled: %s", d.Shard, otherWays)
 		}
 		f.revision = max(f.revision, s.Revision)
 		f.compacted = max(f.compacted, s.Compacted)
@@ -241,7 +244,7 @@ func (f *plan) surveyShards() error {
 	for _, id := range children {
 		if !known[id] {
 			return fmt.Errorf("this member's replica of the placement group does not know shard %d, "+
-				"which was split from one of its shards: restore a snapshot", id)
+				"which was split from one of its shards: %s", id, otherWays)
 		}
 	}
 	f.revision = max(f.revision, f.compacted)
@@ -256,7 +259,7 @@ func (f *plan) replaceMissing(missing []string) error {
 		strings.Join(missing, ", "))
 	switch {
 	case len(f.state.Tenants) == 0 || len(f.state.Shards) != 1 || version.Level(f.state.Level) < version.Level5:
-		return errors.New(lost + ": restore a snapshot")
+		return errors.New(lost + ": " + otherWays)
 	case !neverWritten(f.state) && !f.cfg.Flags.Tenants.DiscardHostKeys:
 		return errors.New(lost + ", and the host cluster may have had keys of its own: " +
 			"use a member that has the shard, or add --force-discard-host-keys to recover the tenants without those keys")
