@@ -40,7 +40,7 @@ type inspection struct {
 	needed uint64
 	// next is the sequence number that the next batch must have, or 0 before the first batch.
 	next uint64
-	// ledgerCurrent is set if the ledger lists the manifest, and so was kept by the store's last run.
+	// ledgerCurrent is set if the ledger lists the manifest, so the store's last run kept it.
 	ledgerCurrent bool
 }
 
