@@ -15,7 +15,7 @@ import (
 	"github.com/kvd-io/kvd/tests/cluster"
 )
 
-// The targets of a failure. etcd has no owners, so its follower stands in for that target.
+// The targets of a failure. In etcd, the leader serves all keys, so it is also the owner.
 const (
 	targetLeader   = "leader"
 	targetOwner    = "owner"

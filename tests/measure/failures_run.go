@@ -170,7 +170,7 @@ func (r *rig) assignRoles(ctx context.Context, kvctl string, sharded bool) (map[
 	}
 	others := slices.DeleteFunc(slices.Clone(r.Members), func(m *cluster.Member) bool { return m == leader })
 	if !sharded {
-		return map[string]*cluster.Member{targetLeader: leader, targetOwner: others[0], targetFollower: others[0]}, nil
+		return map[string]*cluster.Member{targetLeader: leader, targetOwner: leader, targetFollower: others[0]}, nil
 	}
 	if _, err := r.Kvctl(ctx, kvctl, "status"); err != nil {
 		return nil, err
