@@ -52,6 +52,9 @@ func listVersions(cmd *cobra.Command, global *command.GlobalFlags) {
 		if err != nil {
 			return err
 		}
+		if global.OutputFormat == "simple" || global.OutputFormat == "table" {
+			escapeMembers(list.Members)
+		}
 		if global.OutputFormat == "table" || global.OutputFormat == "json" {
 			response, err := kvdpb.NewShardAdminClient(client.ActiveConnection()).Versions(ctx, &kvdpb.VersionsRequest{})
 			if err == nil {
@@ -60,6 +63,18 @@ func listVersions(cmd *cobra.Command, global *command.GlobalFlags) {
 		}
 		etcdctl.MemberList(list)
 		return nil
+	}
+}
+
+// escapeMembers makes the text that members have chosen safe to print.
+func escapeMembers(members []*etcdserverpb.Member) {
+	for _, m := range members {
+		m.Name = output.OneLine(m.Name)
+		for _, urls := range [][]string{m.PeerURLs, m.ClientURLs} {
+			for i, u := range urls {
+				urls[i] = output.OneLine(u)
+			}
+		}
 	}
 }
 

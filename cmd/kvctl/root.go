@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 
@@ -55,6 +56,7 @@ func newRoot() *cobra.Command {
 		command.NewOptionsCommand(root),
 	)
 	rename(root)
+	describeGroups(root)
 	cli.Guard(root, global)
 	root.AddCommand(
 		backupcli.NewCommand(global),
@@ -113,6 +115,24 @@ func rename(parent *cobra.Command) {
 			*text = strings.NewReplacer("/etcdctl/", "/etcdctl/", "etcdctl", cli.Name).Replace(*text)
 		}
 		rename(cmd)
+	}
+}
+
+// describeGroups replaces the summaries of etcdctl's command groups, which only repeat their names.
+func describeGroups(root *cobra.Command) {
+	summaries := map[string]string{
+		"alarm":     "Lists and clears the alarms NOSPACE and CORRUPT, which block writes",
+		"auth":      "Enables or disables authentication, and applies users from a file",
+		"check":     "Measures a cluster's performance and memory use with a test load",
+		"downgrade": "Sends etcd's downgrade requests; to roll kvd back, see docs/upgrades.md",
+		"endpoint":  "Checks the health, status or data hash of individual members",
+		"lease":     "Grants, renews, inspects and revokes leases, which make keys expire",
+		"member":    "Lists, adds and removes members, and checks whether they are safe to stop",
+		"role":      "Manages roles and their permissions on keys",
+		"user":      "Manages users, their passwords and their roles",
+	}
+	for _, cmd := range root.Commands() {
+		cmd.Short = cmp.Or(summaries[cmd.Name()], cmd.Short)
 	}
 }
 

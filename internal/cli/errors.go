@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 	"errors"
+	"strings"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"go.etcd.io/etcd/pkg/v3/cobrautl"
@@ -10,6 +11,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvd-io/kvd/internal/cli/exitcode"
+	"github.com/kvd-io/kvd/internal/cli/output"
 )
 
 // IsTimeout reports whether the client or the server stopped waiting for an operation.
@@ -28,19 +30,24 @@ func ExplainError(err error) error {
 	if err == nil || !ok {
 		return err
 	}
+	lines := strings.Split(answered.Message(), "\n") // joined errors have several
+	for i, line := range lines {
+		lines[i] = output.OneLine(line)
+	}
+	message := strings.Join(lines, "\n")
 	if IsTimeout(answered.Err()) {
-		return exitcode.Wrap(cobrautl.ExitBadConnection, timeoutError{errors.New(answered.Message())})
+		return exitcode.Wrap(cobrautl.ExitBadConnection, timeoutError{errors.New(message)})
 	}
 	switch answered.Code() {
 	case codes.Unimplemented:
 		return exitcode.Wrap(cobrautl.ExitBadFeature, errors.New(
 			"the server does not support this command: it is not kvd, or runs an older release"))
 	case codes.Unavailable:
-		return exitcode.Wrap(cobrautl.ExitBadConnection, errors.New(answered.Message()))
+		return exitcode.Wrap(cobrautl.ExitBadConnection, errors.New(message))
 	case codes.InvalidArgument:
-		return exitcode.Wrap(cobrautl.ExitBadArgs, errors.New(answered.Message()))
+		return exitcode.Wrap(cobrautl.ExitBadArgs, errors.New(message))
 	default:
-		return errors.New(answered.Message())
+		return errors.New(message)
 	}
 }
 

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/kvd-io/kvd/internal/base/printable"
 	"github.com/kvd-io/kvd/internal/request/reqctx"
 	"github.com/kvd-io/kvd/internal/store/eventlog"
 	"github.com/kvd-io/kvd/internal/store/replication"
@@ -136,7 +137,7 @@ func (o *Operations) words(doing clusterstate.Operation, d *kvdpb.Descriptor) st
 // Name returns a member's display name.
 func (o *Operations) Name(id uint64) string {
 	if m := o.placement.View().Peer(id); m.GetName() != "" {
-		return m.Name
+		return printable.Line(m.Name)
 	}
 	return fmt.Sprintf("%x", id)
 }

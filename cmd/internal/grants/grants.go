@@ -10,6 +10,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvd-io/kvd/internal/base/suggest"
+	"github.com/kvd-io/kvd/internal/cli/output"
 )
 
 // User is a user and the key prefixes that it may use.
@@ -100,7 +101,7 @@ func addRole(ctx context.Context, auth clientv3.Auth, cluster suggest.Cluster, n
 	role, err := auth.RoleGet(ctx, name)
 	if err == nil && len(role.Perm) > 0 {
 		return fmt.Errorf("a role named %s already has permissions, which the user would get too: "+
-			"choose another name, or delete that role (%s)", name, cluster.Command("role delete %s", name))
+			"choose another name, or delete that role (%s)", name, cluster.Command("role delete %s", output.ShellWord(name)))
 	}
 	return err
 }

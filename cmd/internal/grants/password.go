@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"github.com/kvd-io/kvd/internal/base/suggest"
+	"github.com/kvd-io/kvd/internal/cli/output"
 	"github.com/kvd-io/kvd/internal/request/remote"
 )
 
@@ -58,7 +59,7 @@ func setPassword(ctx context.Context, auth *clientv3.Client, cluster suggest.Clu
 	}
 	if ignored {
 		return fmt.Errorf("the user was created without a password, and cannot get one: run %s, and %s",
-			cluster.Command("user delete %s", name), cluster.Command("role delete %s", name))
+			cluster.Command("user delete %s", output.ShellWord(name)), cluster.Command("role delete %s", output.ShellWord(name)))
 	}
 	return err
 }

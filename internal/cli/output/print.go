@@ -13,7 +13,7 @@ import (
 )
 
 // Note prints a remark that is not part of the result.
-func Note(to io.Writer, words string) { _, _ = fmt.Fprintln(to, "Note:", words) }
+func Note(to io.Writer, words string) { _, _ = fmt.Fprintln(to, "Note:", OneLine(words)) }
 
 // LinePrinter returns a function that prints lines, and is safe for concurrent use.
 func LinePrinter(w io.Writer) func(format string, args ...any) {

@@ -4,29 +4,15 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
-	"unicode"
 
+	"github.com/kvd-io/kvd/internal/base/printable"
 	"github.com/kvd-io/kvd/internal/base/shellquote"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
 // OneLine escapes unprintable characters in a server's text, so that it can neither break a line
 // nor control the terminal.
-func OneLine(text string) string {
-	if strings.IndexFunc(text, func(r rune) bool { return !unicode.IsPrint(r) }) < 0 {
-		return text
-	}
-	var out strings.Builder
-	for _, r := range text {
-		if unicode.IsPrint(r) {
-			out.WriteRune(r)
-			continue
-		}
-		escaped := strconv.QuoteRune(r)
-		out.WriteString(escaped[1 : len(escaped)-1])
-	}
-	return out.String()
-}
+func OneLine(text string) string { return printable.Line(text) }
 
 // Count formats a count with its noun in singular or plural, such as "2 keys".
 func Count[N int | int64 | uint32 | uint64](n N, noun string) string {
@@ -56,5 +42,19 @@ func Traffic(t *kvdpb.Traffic) (reads, writes string) {
 	return Rate(t.Reads), Rate(t.Writes)
 }
 
-// ShellWord quotes an argument for a shell where that is needed.
-func ShellWord(word string) string { return shellquote.Quote(word, ":=,") }
+// ShellWord quotes an argument for a shell where that is needed. It writes unprintable characters
+// as escapes in $'...', so that the result is safe to print too.
+func ShellWord(word string) string {
+	if OneLine(word) == word {
+		return shellquote.Quote(word, ":=,")
+	}
+	var out strings.Builder
+	for _, b := range []byte(word) {
+		if b < ' ' || b > '~' || b == '\'' || b == '\\' {
+			fmt.Fprintf(&out, `\x%02x`, b)
+		} else {
+			out.WriteByte(b)
+		}
+	}
+	return "$'" + out.String() + "'"
+}

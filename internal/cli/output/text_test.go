@@ -29,3 +29,9 @@ func TestShowRatePrintsOneDecimalBelowTen(t *testing.T) {
 		require.Equal(t, want, Rate(rate))
 	}
 }
+
+func TestShellWordsAreSafeToPrint(t *testing.T) {
+	for word, want := range map[string]string{"m1": "m1", "a b;c": "'a b;c'", "it's\n\\\x1b": `$'it\x27s\x0a\x5c\x1b'`} {
+		require.Equal(t, want, ShellWord(word))
+	}
+}

@@ -86,7 +86,7 @@ func describeMembers(members []*etcdserverpb.Member) string {
 		if m.Name != "" {
 			name = output.Key([]byte(m.Name))
 		}
-		texts = append(texts, fmt.Sprintf("%x (%s, %s)", m.ID, name, strings.Join(m.PeerURLs, " ")))
+		texts = append(texts, fmt.Sprintf("%x (%s, %s)", m.ID, name, output.OneLine(strings.Join(m.PeerURLs, " "))))
 	}
 	return strings.Join(texts, ", ")
 }

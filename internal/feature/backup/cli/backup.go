@@ -140,7 +140,7 @@ func askBackup(cmd *cobra.Command, global *command.GlobalFlags) (*backupStatus, 
 		b.Paused = s.Standby
 		for _, m := range s.Members {
 			for r := m.Report.GetArchiver(); r != nil; r = r.AlsoIncluded {
-				b.add(output.MemberName(m.Name, m.MemberId), r)
+				b.add(cmp.Or(m.Name, output.MemberName("", m.MemberId)), r) // JSON needs the name unescaped
 			}
 		}
 		if !b.own {
@@ -240,10 +240,10 @@ func (b *backupStatus) show(out io.Writer) error {
 	}
 	for _, one := range b.Members {
 		if one.Error != "" {
-			fmt.Fprintf(w, "Trouble\t%s: %s\n", output.OneLine(one.Member), output.OneLine(one.Error))
+			fmt.Fprintf(w, "Problem\t%s: %s\n", output.OneLine(one.Member), output.OneLine(one.Error))
 		}
 		if one.Problem != "" && one.Problem != one.Error {
-			fmt.Fprintf(w, "Trouble\t%s: %s\n", output.OneLine(one.Member), output.OneLine(one.Problem))
+			fmt.Fprintf(w, "Problem\t%s: %s\n", output.OneLine(one.Member), output.OneLine(one.Problem))
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(b.TenantProblems)) {

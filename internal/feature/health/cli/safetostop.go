@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -171,7 +170,10 @@ func (q *safeQuestion) show(cmd *cobra.Command, answer *kvdpb.SafeToStopResponse
 		if q.req.ForGood {
 			again += " --for-good"
 		}
-		text += fmt.Sprintf("next: wait until it is safe:\n        %s %s\n", again, strings.Join(q.req.Members, " "))
+		for _, member := range q.req.Members {
+			again += " " + output.ShellWord(member)
+		}
+		text += fmt.Sprintf("next: wait until it is safe:\n        %s\n", output.OneLine(again))
 	}
 	_, err := fmt.Fprint(cmd.OutOrStdout(), text)
 	return err

@@ -104,7 +104,7 @@ func showCluster(w io.Writer, s *kvdpb.StatusResponse) {
 			output.OneLine(suggest.Cluster(s.Tenant).Command("migrate status")))
 	}
 	if from := s.HistoryFrom; from != nil {
-		fmt.Fprintf(w, "\nPast\tfrom revision %d", from.Revision)
+		fmt.Fprintf(w, "\nHistory\tfrom revision %d", from.Revision)
 		if from.UnixMillis > 0 {
 			fmt.Fprintf(w, " (%s)", output.Time(time.UnixMilli(from.UnixMillis)))
 		}
@@ -158,7 +158,7 @@ func showScheduler(w io.Writer, s *kvdpb.StatusResponse) {
 	var lines []string
 	for _, r := range s.Removals {
 		lines = append(lines, fmt.Sprintf("removing %s, which still has %s and %s",
-			output.OneLine(output.MemberName(r.Name, r.MemberId)), output.Count(r.Replicas, "shard replica"), output.Count(r.Tenants, "tenant")))
+			output.MemberName(r.Name, r.MemberId), output.Count(r.Replicas, "shard replica"), output.Count(r.Tenants, "tenant")))
 	}
 	for _, o := range s.Operations {
 		lines = append(lines, fmt.Sprintf("shard %d: %s", o.Shard, output.OneLine(o.What)))
@@ -226,7 +226,7 @@ func showStates(w io.Writer, s *kvdpb.StatusResponse) {
 			store = output.Size(m.Report.StoreBytes)
 		}
 		fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%d\t%s\t%s\t%s\n",
-			output.OneLine(output.MemberName(m.Name, m.MemberId)), state, output.OneLine(version), m.Owned, m.Replicas,
+			output.MemberName(m.Name, m.MemberId), state, output.OneLine(version), m.Owned, m.Replicas,
 			store, showDisks(m.Report), showCertificates(m.Report))
 	}
 }

@@ -61,7 +61,7 @@ func showTop(w io.Writer, s *kvdpb.StatusResponse) error {
 	fmt.Fprintln(columns, "READS/S\tWRITES/S\tSHARD\tSTART\tEND\tOWNER")
 	for _, one := range s.BusiestShards {
 		line(one.Traffic, fmt.Sprint(one.Shard), output.Bound(one.Start, one.StartInternal, "start"), output.Bound(one.End, one.EndInternal, "end"),
-			output.OneLine(output.MemberName(one.OwnerMemberName, one.OwnerMemberId)))
+			output.MemberName(one.OwnerMemberName, one.OwnerMemberId))
 	}
 	end(len(s.BusiestShards))
 	fmt.Fprintln(columns, "READS/S\tWRITES/S\tPREFIX")

@@ -117,7 +117,8 @@ func showHistory(w io.Writer, resp *kvdpb.HistoryVersionsResponse) error {
 	for _, v := range resp.Versions {
 		when := showMillis(v.GetMoment().GetUnixMillis())
 		if v.Deleted {
-			fmt.Fprintf(columns, "%s\t%d\tdeleted\t\t\t\t%s\t%s\n", when, v.GetMoment().GetRevision(), showWriter(v.Writer), v.GetWriter().GetAddress())
+			fmt.Fprintf(columns, "%s\t%d\tdeleted\t\t\t\t%s\t%s\n", when, v.GetMoment().GetRevision(),
+				showWriter(v.Writer), output.OneLine(v.GetWriter().GetAddress()))
 			continue
 		}
 		what, lease := "changed", ""
@@ -128,7 +129,7 @@ func showHistory(w io.Writer, resp *kvdpb.HistoryVersionsResponse) error {
 			lease = fmt.Sprintf("%016x", v.Lease)
 		}
 		fmt.Fprintf(columns, "%s\t%d\t%s\t%d\t%s\t%s\t%s\t%s\n", when, v.GetMoment().GetRevision(), what, v.Version, output.Size(v.ValueBytes), lease,
-			showWriter(v.Writer), v.GetWriter().GetAddress())
+			showWriter(v.Writer), output.OneLine(v.GetWriter().GetAddress()))
 	}
 	switch {
 	case resp.Next > 0:

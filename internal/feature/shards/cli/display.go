@@ -75,7 +75,7 @@ func row(shard *kvdpb.ShardInfo) []string {
 		strings.Join(replicas, ", "),
 		output.Size(shard.SizeBytes),
 		keys,
-		phase,
+		output.OneLine(phase),
 		reads,
 		writes,
 		output.OneLine(shard.Explanation),

@@ -14,6 +14,7 @@ import (
 
 	"github.com/kvd-io/kvd/internal/cli"
 	"github.com/kvd-io/kvd/internal/cli/exitcode"
+	"github.com/kvd-io/kvd/internal/cli/output"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -21,7 +22,7 @@ import (
 func NewClusterCommand(global *command.GlobalFlags) *cobra.Command {
 	cluster := &cobra.Command{
 		Use:     "cluster <subcommand>",
-		Short:   "Cluster related commands. Use `kvctl cluster --help` to see subcommands",
+		Short:   "Shows and changes the settings of the whole cluster, and shows the members' versions",
 		GroupID: command.NewClusterMaintenanceGroup().ID,
 	}
 	settings := &cobra.Command{
@@ -98,7 +99,8 @@ func showSettings(w io.Writer, format string, settings []*kvdpb.Setting) error {
 	columns := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(columns, "NAME\tVALUE\tDEFAULT\tWHAT IT IS")
 	for _, s := range settings {
-		fmt.Fprintf(columns, "%s\t%s\t%s\t%s\n", s.Name, s.Value, s.Default, s.Description)
+		fmt.Fprintf(columns, "%s\t%s\t%s\t%s\n", output.OneLine(s.Name), output.OneLine(s.Value),
+			output.OneLine(s.Default), output.OneLine(s.Description))
 	}
 	return columns.Flush()
 }

@@ -30,7 +30,7 @@ space. (internal ...) is a boundary within kvd's internal keys, which sort after
 func NewShardCommand(global *command.GlobalFlags) *cobra.Command {
 	shard := &cobra.Command{
 		Use:   "shard <subcommand>",
-		Short: "Shard related commands. Use `kvctl shard --help` to see subcommands",
+		Short: "Lists, splits, merges, moves and rebuilds shards",
 		Long: `Shows and changes how the key space is divided into shards.
 ` + keysHelp,
 		GroupID: command.NewClusterMaintenanceGroup().ID,

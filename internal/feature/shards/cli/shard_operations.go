@@ -11,6 +11,7 @@ import (
 
 	"github.com/kvd-io/kvd/internal/base/activity"
 	"github.com/kvd-io/kvd/internal/cli"
+	"github.com/kvd-io/kvd/internal/cli/output"
 	"github.com/kvd-io/kvd/internal/cli/parse"
 	healthcli "github.com/kvd-io/kvd/internal/feature/health/cli"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -174,7 +175,7 @@ point, after which it always runs to completion:
 				if err != nil {
 					return err
 				}
-				_, err = fmt.Fprintf(cmd.OutOrStdout(), "Cancelled: %s\n", response.Cancelled)
+				_, err = fmt.Fprintf(cmd.OutOrStdout(), "Cancelled: %s\n", output.OneLine(response.Cancelled))
 				return err
 			})
 		},
@@ -202,7 +203,7 @@ The command lists the operations that it started and does not wait for them to f
 					_, err = fmt.Fprintln(cmd.OutOrStdout(), "There is nothing to do")
 				}
 				for _, d := range response.Decisions {
-					_, err = fmt.Fprintln(cmd.OutOrStdout(), d)
+					_, err = fmt.Fprintln(cmd.OutOrStdout(), output.OneLine(d))
 				}
 				return err
 			})

@@ -78,7 +78,7 @@ func showVersions(w io.Writer, format string, response *kvdpb.VersionsResponse) 
 	}
 	fmt.Fprintf(w, "The cluster is at level %d.", response.Level)
 	if response.HeldBack != "" {
-		fmt.Fprintf(w, " It does not rise: %s.", response.HeldBack)
+		fmt.Fprintf(w, " It does not rise: %s.", output.OneLine(response.HeldBack))
 	}
 	fmt.Fprint(w, "\n\n")
 	columns := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
@@ -88,7 +88,7 @@ func showVersions(w io.Writer, format string, response *kvdpb.VersionsResponse) 
 		if !m.Connected {
 			newest, stamped = "?", "?"
 		}
-		fmt.Fprintf(columns, "%x\t%s\t%s\t%s\t%s\n", m.MemberId, m.Name, output.MemberVersion(m), newest, stamped)
+		fmt.Fprintf(columns, "%x\t%s\t%s\t%s\t%s\n", m.MemberId, output.OneLine(m.Name), output.MemberVersion(m), newest, stamped)
 	}
 	return columns.Flush()
 }

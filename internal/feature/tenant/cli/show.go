@@ -90,7 +90,7 @@ func showEachTenant(w io.Writer, all []*kvdpb.TenantStatus) {
 			output.Count(s.Connections, "connection"), s.Watches)
 		fmt.Fprintf(w, "Memory\t%s on the member that holds the most\n", output.Size(s.MemoryBytes))
 		for _, seat := range s.Seats {
-			fmt.Fprintf(w, "Seat\t%s (%x): %s\n", output.OneLine(seat.HostName), seat.MemberId, output.OneLine(seatWords(seat)))
+			fmt.Fprintf(w, "Member\t%s (%x): %s\n", output.OneLine(seat.HostName), seat.MemberId, output.OneLine(seatWords(seat)))
 			for _, n := range seat.Report.GetAdmission() {
 				fmt.Fprintf(w, "Admission\t%s on %s: %s (%.3f s in total), %s\n",
 					output.OneLine(n.Reason), output.OneLine(seat.HostName),

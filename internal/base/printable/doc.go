@@ -1,0 +1,3 @@
+// Package printable escapes users' text, so that it can neither break a line nor control a
+// terminal.
+package printable
