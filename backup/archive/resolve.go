@@ -123,10 +123,10 @@ func DescribeLines(lines []*Catalog) string {
 	for _, c := range lines {
 		windows := c.Windows()
 		if len(windows) == 0 {
-			fmt.Fprintf(&text, "\n  --line %s   no snapshot", c.Line)
+			fmt.Fprintf(&text, "\n  --timeline %s   no snapshot", c.Line)
 		}
 		for _, w := range windows {
-			fmt.Fprintf(&text, "\n  --line %s   %s", c.Line, w)
+			fmt.Fprintf(&text, "\n  --timeline %s   %s", c.Line, w)
 		}
 	}
 	return text.String()

@@ -370,6 +370,9 @@ type UndoRequest struct {
 	Namespace string `protobuf:"bytes,6,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	// written_by_undo touches only the keys whose last change up to until was made by an undo.
 	WrittenByUndo bool `protobuf:"varint,7,opt,name=written_by_undo,json=writtenByUndo,proto3" json:"written_by_undo,omitempty"`
+	// key, if set, selects exactly this key, and prefix is ignored. Older releases ignore key, so
+	// also set prefix to a value that matches no key.
+	Key           []byte `protobuf:"bytes,8,opt,name=key,proto3" json:"key,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -453,6 +456,13 @@ func (x *UndoRequest) GetWrittenByUndo() bool {
 	return false
 }
 
+func (x *UndoRequest) GetKey() []byte {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
 // UndoPlan is what an undo would change.
 type UndoPlan struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -477,7 +487,9 @@ type UndoPlan struct {
 	// unset.
 	WrittenByUndo bool `protobuf:"varint,10,opt,name=written_by_undo,json=writtenByUndo,proto3" json:"written_by_undo,omitempty"`
 	// no_keys is set if no key with the prefix existed at to or at until.
-	NoKeys        bool `protobuf:"varint,11,opt,name=no_keys,json=noKeys,proto3" json:"no_keys,omitempty"`
+	NoKeys bool `protobuf:"varint,11,opt,name=no_keys,json=noKeys,proto3" json:"no_keys,omitempty"`
+	// one_key is set if the request has a key. Older releases leave this unset.
+	OneKey        bool `protobuf:"varint,12,opt,name=one_key,json=oneKey,proto3" json:"one_key,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -585,6 +597,13 @@ func (x *UndoPlan) GetWrittenByUndo() bool {
 func (x *UndoPlan) GetNoKeys() bool {
 	if x != nil {
 		return x.NoKeys
+	}
+	return false
+}
+
+func (x *UndoPlan) GetOneKey() bool {
+	if x != nil {
+		return x.OneKey
 	}
 	return false
 }
@@ -1000,7 +1019,7 @@ const file_kvdpb_undo_proto_rawDesc = "" +
 	"\bprogress\x18\x04 \x01(\v2\x13.kvdpb.UndoProgressH\x00R\bprogressB\b\n" +
 	"\x06answer\"&\n" +
 	"\x0eUndoPageWanted\x12\x14\n" +
-	"\x05first\x18\x01 \x01(\bR\x05first\"\xd9\x01\n" +
+	"\x05first\x18\x01 \x01(\bR\x05first\"\xeb\x01\n" +
 	"\vUndoRequest\x12\x16\n" +
 	"\x06prefix\x18\x01 \x01(\fR\x06prefix\x12\x0e\n" +
 	"\x02to\x18\x02 \x01(\x03R\x02to\x12\x14\n" +
@@ -1008,7 +1027,8 @@ const file_kvdpb_undo_proto_rawDesc = "" +
 	"\fdeleted_only\x18\x04 \x01(\bR\vdeletedOnly\x12#\n" +
 	"\rwithout_lease\x18\x05 \x01(\bR\fwithoutLease\x12\x1c\n" +
 	"\tnamespace\x18\x06 \x01(\tR\tnamespace\x12&\n" +
-	"\x0fwritten_by_undo\x18\a \x01(\bR\rwrittenByUndo\"\x86\x03\n" +
+	"\x0fwritten_by_undo\x18\a \x01(\bR\rwrittenByUndo\x12\x10\n" +
+	"\x03key\x18\b \x01(\fR\x03key\"\x9f\x03\n" +
 	"\bUndoPlan\x12\x0e\n" +
 	"\x02to\x18\x01 \x01(\x03R\x02to\x12\x14\n" +
 	"\x05until\x18\x02 \x01(\x03R\x05until\x12&\n" +
@@ -1021,7 +1041,8 @@ const file_kvdpb_undo_proto_rawDesc = "" +
 	"\bexamples\x18\t \x03(\v2\x15.kvdpb.UndoDifferenceR\bexamples\x12&\n" +
 	"\x0fwritten_by_undo\x18\n" +
 	" \x01(\bR\rwrittenByUndo\x12\x17\n" +
-	"\ano_keys\x18\v \x01(\bR\x06noKeys\"\x8b\x01\n" +
+	"\ano_keys\x18\v \x01(\bR\x06noKeys\x12\x17\n" +
+	"\aone_key\x18\f \x01(\bR\x06oneKey\"\x8b\x01\n" +
 	"\tUndoCount\x12\x1c\n" +
 	"\tdirectory\x18\x01 \x01(\fR\tdirectory\x12\x12\n" +
 	"\x04back\x18\x02 \x01(\x03R\x04back\x12\x18\n" +

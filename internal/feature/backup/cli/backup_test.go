@@ -36,7 +36,7 @@ func TestBackupRejectsInvalidArguments(t *testing.T) {
 		{[]string{"verify", "file:///mnt", "--identity", "nobody.txt"}, "--identity: open nobody.txt"},
 		{[]string{"rebuild", "file:///mnt", "--only", ""}, "--only is empty"},
 		{[]string{"rebuild", "file:///mnt", "--no-backup", "--backup-to", "file:///b"}, "cannot be combined"},
-		{[]string{"prefer", "file:///mnt"}, "with --line"},
+		{[]string{"prefer", "file:///mnt"}, "with --timeline"},
 		{[]string{"restore", "file:///mnt"}, "with -o"},
 		{[]string{"restore", "file:///mnt", "-o", "x", "--at", "soon"}, "is not a valid time"},
 		{[]string{"restore", "file:///mnt", "-o", "x", "--at", "2026-12-01 14:05", "--rev", "5"}, "give one"},

@@ -16,10 +16,10 @@ import (
 func newBackupPreferCommand() *cobra.Command {
 	var from ReadFlags
 	cmd := &cobra.Command{
-		Use:   "prefer <url> --line <timeline>",
+		Use:   "prefer <url> --timeline <timeline>",
 		Short: "Records which timeline to restore after a copy of the cluster has written to its backup",
 		Long: `A cluster that was started from a copy of a member's disk writes its own timeline to the original's backup. Restores then
-need --line, and "backup status" and "backup verify" report a problem. To end that:
+need --timeline, and "backup status" and "backup verify" report a problem. To end that:
 
 1. Stop the copy, or run "kvctl backup stop" against it.
 2. Run this command with the timeline that "kvctl backup status" shows for the real cluster.
@@ -29,7 +29,7 @@ repeat the command with another timeline. It needs write access to the backup, b
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if cmd.SilenceUsage = true; from.Line == "" {
-				return exitcode.Wrap(cobrautl.ExitBadArgs, errors.New("name the timeline with --line; kvctl backup verify lists the choices"))
+				return exitcode.Wrap(cobrautl.ExitBadArgs, errors.New("name the timeline with --timeline; kvctl backup verify lists the choices"))
 			}
 			ctx, stop := cli.UntilInterrupted(cmd)
 			defer stop()

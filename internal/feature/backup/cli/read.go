@@ -23,8 +23,8 @@ import (
 
 // ReadFlags holds the flags of the commands that read a backup.
 type ReadFlags struct {
-	// Line is the backup timeline to read (--line). Identities are the files with the private keys
-	// that decrypt the backup (--identity).
+	// Line is the backup timeline to read (--timeline). Identities are the files with the private
+	// keys that decrypt the backup (--identity).
 	Line       string
 	Identities []string
 	// lostState decides whether to continue if changes to users, roles, leases or settings cannot
@@ -37,7 +37,8 @@ type ReadFlags struct {
 
 // Add registers the flags.
 func (f *ReadFlags) Add(set *pflag.FlagSet) {
-	set.StringVar(&f.Line, "line", "", "the timeline to read, if the target holds several")
+	set.StringVar(&f.Line, "timeline", "", "the timeline to read, if the target holds several")
+	set.StringVar(&f.Line, "line", "", "same as --timeline")
 	set.StringArrayVar(&f.Identities, "identity", nil, "a file with an age or SSH private key that decrypts the backup; repeatable")
 }
 

@@ -176,7 +176,7 @@ func (s Selection) list(ctx context.Context, files store.Store) ([]*archive.Cata
 	}
 	lines, err := archive.Lines(ctx, files)
 	if errors.Is(err, os.ErrPermission) {
-		err = fmt.Errorf("%w. Fix its permissions, or choose another timeline with --line", err)
+		err = fmt.Errorf("%w. Fix its permissions, or choose another timeline with --timeline", err)
 	}
 	hasData := map[uint64]bool{}
 	for _, c := range newestFirst(lines) {

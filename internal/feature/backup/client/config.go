@@ -139,7 +139,7 @@ func KeepingConfig(ctx context.Context, f tenantclient.Fleet, name string, note 
 		return fmt.Errorf("the tenant was restored, but not all of its settings: %w", err)
 	}
 	if backup.Target != "" {
-		note("The tenant's backup continues in a new timeline. To restore from it, choose the timeline with --line.")
+		note("The tenant's backup continues in a new timeline. To restore from it, choose the timeline with --timeline.")
 	}
 	return nil
 }

@@ -104,7 +104,7 @@ func (b *Backup) unambiguous() error {
 		choices.WriteString("\nThe copy may have taken over the older timeline. If in doubt, restore both and compare the data.")
 	}
 	return fmt.Errorf("%w in %s (%s), because a copy of the cluster wrote to its backup. Choose one:%s\n"+
-		"To record the choice, stop the copy's backup and run `kvctl backup prefer` with that URL and --line",
+		"To record the choice, stop the copy's backup and run `kvctl backup prefer` with that URL and --timeline",
 		ErrConflict, b.Where, timelines.Names(b.conflict), choices.String())
 }
 
@@ -135,7 +135,7 @@ func (b *Backup) SuccessorNote(c *archive.Catalog) string {
 	if len(earlier) == 0 || b.tree.Preferred() == c {
 		return ""
 	}
-	return fmt.Sprintf("Reading timeline %s. If a copy of the cluster wrote it, for example for staging, use %s with --line %s instead; "+
+	return fmt.Sprintf("Reading timeline %s. If a copy of the cluster wrote it, for example for staging, use %s with --timeline %s instead; "+
 		"that timeline ends at %s.", c.Line, b.Where, earlier[0].Line, earlier[0].Latest().Local().Format(timeFormat))
 }
 
@@ -170,7 +170,7 @@ func (b *Backup) Prefer(ctx context.Context, say Printer) error {
 		return fmt.Errorf("nothing was changed: the tenant's own timelines do not overlap. Choose the host cluster's timeline in %s", host)
 	case len(later) > 0:
 		return fmt.Errorf("nothing was changed: timeline %s has ended, and was continued in %s. Name the cluster's last timeline. "+
-			"If a copy continued it, add --line to each restore instead", b.Lines[0].Line, timelines.Names(later))
+			"If a copy continued it, add --timeline to each restore instead", b.Lines[0].Line, timelines.Names(later))
 	case !overlap && slices.Index(newestFirst(b.tree.Default()), b.Lines[0]) == 0:
 		say("No timelines ran at the same time in %s, so nothing was changed.", b.Where)
 		return nil

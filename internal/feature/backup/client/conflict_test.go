@@ -223,7 +223,7 @@ func TestCopyThatStartedAfterTheOriginalEnded(t *testing.T) {
 	f.branch(0, -1, 0, 100, "production")
 	f.branch(1, 0, 150, 200, "forced")
 	b := f.backup()
-	require.Contains(t, b.SuccessorNote(b.Lines[0]), "--line "+line.String())
+	require.Contains(t, b.SuccessorNote(b.Lines[0]), "--timeline "+line.String())
 	require.Empty(t, b.SuccessorNote(b.Lines[1]))
 	require.ErrorContains(t, f.prefer(0), "nothing was changed")
 

@@ -158,7 +158,7 @@ func (b *Backup) newlyIncluded(ctx context.Context, t *kvdpb.ArchiveTenant) bool
 func (v Verifier) lines(ctx context.Context, b *Backup, current string) (end *archive.Verified, _ error) {
 	failures := []error{b.unambiguous()}
 	if found := b.tree.Conflict(); b.chosen && len(found) > 0 {
-		v.Say("Warning: %v (%s), so a restore needs --line.", ErrConflict, timelines.Names(found))
+		v.Say("Warning: %v (%s), so a restore needs --timeline.", ErrConflict, timelines.Names(found))
 	}
 	for i, c := range b.Lines {
 		if len(b.Lines) > 1 {

@@ -148,7 +148,7 @@ func (w *writer) compareLines(lines []*archive.Catalog) (overtaken bool) {
 	}
 	w.nextLine.Store(int64(newest + 1))
 	if found := tree.Conflict(); len(found) > 0 {
-		conflict = fmt.Sprintf("the timelines %s ran at the same time, so a restore needs --line; this cluster writes %s. "+
+		conflict = fmt.Sprintf("the timelines %s ran at the same time, so a restore needs --timeline; this cluster writes %s. "+
 			"Stop the backup of the cluster that is a copy, then see `kvctl backup prefer --help`", timelines.Names(found), w.line)
 	}
 	changed := false

@@ -18,7 +18,8 @@ import (
 )
 
 const undoHelp = `Restores all keys with a prefix to their state at an earlier time: it restores deleted keys, reverts changed keys, and
-deletes keys that were created since. Use '' for all keys.
+deletes keys that were created since. Use '' for all keys. The prefix /users/1 also matches /users/10: for one key, add
+--exact.
 
 It shows a plan first and asks for confirmation. Keys that another client changes in the meantime are skipped and listed.
 Afterwards it prints the command that reverses the undo.
@@ -54,7 +55,8 @@ func undoCommand(connect func(*cobra.Command) (grpc.ClientConnInterface, io.Clos
 		Use:   "undo <prefix>",
 		Short: "Restores keys to their state at an earlier time, after showing a plan",
 		Long:  undoHelp,
-		Example: `  kvctl undo /app/ --to 14:05 --dry-run
+		Example: `  kvctl undo /users/1 --exact --to 14:05
+  kvctl undo /app/ --to 14:05 --dry-run
   kvctl undo /app/ --to 14:05
   kvctl undo /registry/ --to 14:05 --deleted-only --namespace shop
   kvctl undo /app/ --to "2026-12-01 14:05" --from s3://bucket/store`,
@@ -91,6 +93,7 @@ func undoCommand(connect func(*cobra.Command) (grpc.ClientConnInterface, io.Clos
 		},
 	}
 	flags := cmd.Flags()
+	flags.BoolVar(&u.exact, "exact", false, "restore only the key that equals the argument, not all keys that start with it")
 	flags.StringVar(&u.to, "to", "", "the time to restore the keys to")
 	flags.Int64Var(&u.req.To, "to-rev", 0, "the revision to restore the keys to")
 	flags.StringVar(&u.until, "until", "", "keep changes that were made after this time")
@@ -118,6 +121,8 @@ func (u *undoRun) check() error {
 		}
 	}
 	switch {
+	case u.exact && len(u.req.Prefix) == 0:
+		return errors.New("--exact needs a key, and the argument is empty")
 	case u.to == "" && u.req.To == 0:
 		return errors.New("--to is missing: give the time to restore the keys to, such as 14:05")
 	case u.to != "" && u.req.To != 0 || u.until != "" && u.req.Until != 0:
@@ -125,7 +130,7 @@ func (u *undoRun) check() error {
 	case u.req.To < 0:
 		return fmt.Errorf("--to-rev %d is not a valid revision", u.req.To)
 	case u.from == "" && (u.backup.Line != "" || len(u.backup.Identities) > 0):
-		return errors.New("--line and --identity need --from")
+		return errors.New("--timeline and --identity need --from")
 	case u.req.Until < 0 || u.from == "" && u.req.Until > 0 && u.req.Until < u.req.To:
 		return fmt.Errorf("--until-rev %d is before --to-rev %d", u.req.Until, u.req.To)
 	case u.dryRun && u.yes:

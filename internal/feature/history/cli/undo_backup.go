@@ -64,7 +64,7 @@ func (u *undoRun) fromFlags() string {
 	if u.from == "" {
 		return ""
 	}
-	flags := " --from " + output.ShellWord(u.from) + " --line " + u.backup.Line
+	flags := " --from " + output.ShellWord(u.from) + " --timeline " + u.backup.Line
 	for _, path := range u.backup.Identities {
 		flags += " --identity " + output.ShellWord(path)
 	}

@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"cmp"
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
@@ -51,10 +52,10 @@ type undoRun struct {
 	understood string
 	now        func() time.Time
 	// all is the value of --all: a file that receives the complete list of keys.
-	all                 string
-	dryRun, yes, asJSON bool
-	in                  io.Reader
-	out, messages       io.Writer
+	all                        string
+	exact, dryRun, yes, asJSON bool
+	in                         io.Reader
+	out, messages              io.Writer
 	// person makes the command ask for confirmation even if its input is not a terminal. Tests set
 	// this field.
 	person bool
@@ -83,9 +84,15 @@ func (u *undoRun) run(ctx context.Context) error {
 	if err := u.findMoments(ctx); err != nil {
 		return err
 	}
-	plan, err := u.client.Plan(ctx, u.req)
+	if u.exact {
+		u.req.Key = u.req.Prefix
+	}
+	plan, err := u.client.Plan(ctx, u.sent())
 	if err != nil {
 		return u.explain(err)
+	}
+	if u.exact && !plan.OneKey {
+		return exitcode.Wrap(cobrautl.ExitBadFeature, errors.New("the endpoint runs an older release, which does not support --exact"))
 	}
 	if u.req.WrittenByUndo && !plan.WrittenByUndo {
 		return exitcode.Wrap(cobrautl.ExitBadFeature, errors.New("the endpoint runs an older release, which does not support --written-by-undo"))
@@ -113,6 +120,16 @@ func (u *undoRun) run(ctx context.Context) error {
 		_, _ = u.history.Reach(ctx, &kvdpb.HistoryReachRequest{})
 	}
 	return u.write(ctx)
+}
+
+// sent returns the request to send. During a rolling upgrade, the plan and the write may go to
+// different releases. An older release ignores the field key, so it gets a prefix without keys.
+func (u *undoRun) sent() *kvdpb.UndoRequest {
+	req := proto.CloneOf(u.req)
+	if u.exact {
+		req.Prefix = append(req.Prefix, "\x00"+rand.Text()...)
+	}
+	return req
 }
 
 // findMoments resolves the times in --to and --until to revisions.
@@ -190,7 +207,7 @@ func (u *undoRun) writeAll(ctx context.Context) (err error) {
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
 	lines := bufio.NewWriter(f)
-	stream, err := u.client.Differences(ctx, u.req)
+	stream, err := u.client.Differences(ctx, u.sent())
 	for err == nil {
 		var some *kvdpb.UndoDifferences
 		if some, err = stream.Recv(); err != nil {
@@ -221,7 +238,7 @@ func (u *undoRun) write(ctx context.Context) error {
 	tracker := activity.From(ctx)
 	tracker.Phase("Writing keys")
 	tracker.SetOutcome("The undo has stopped. Keys that it has already written keep their restored state. To finish the undo:\n  " + finish)
-	stream, err := u.client.Write(ctx, u.req)
+	stream, err := u.client.Write(ctx, u.sent())
 	for err == nil {
 		var m *kvdpb.UndoProgress
 		if m, err = stream.Recv(); err != nil {
@@ -247,6 +264,10 @@ func (u *undoRun) write(ctx context.Context) error {
 				err, last.Written, output.Count(last.Total, "key"), finish, revertCommand(u.cluster, u.req, last))
 		}
 		return err
+	}
+	if u.exact && last.First == 0 && left == 0 {
+		return errors.New("nothing was written: another client has restored the key, or the request reached an older release. " +
+			"Repeat the command to check")
 	}
 	if u.asJSON {
 		return nil

@@ -64,7 +64,10 @@ func showPlan(w io.Writer, req *kvdpb.UndoRequest, plan *kvdpb.UndoPlan, when st
 
 func whichKeys(req *kvdpb.UndoRequest) string {
 	which := "all keys"
-	if len(req.Prefix) > 0 {
+	switch {
+	case len(req.Key) > 0:
+		which = output.Key(req.Key)
+	case len(req.Prefix) > 0:
 		which = output.Key(req.Prefix) + "…"
 	}
 	if req.Namespace != "" {
@@ -245,7 +248,7 @@ func showWritten(w io.Writer, cluster suggest.Cluster, req *kvdpb.UndoRequest, p
 // revertCommand returns the command that reverts exactly the writes of this undo.
 func revertCommand(cluster suggest.Cluster, req *kvdpb.UndoRequest, p *kvdpb.UndoProgress) string {
 	return undoLine(cluster, &kvdpb.UndoRequest{
-		Prefix: req.Prefix, To: p.First - 1, Until: p.Last, Namespace: req.Namespace,
+		Prefix: req.Prefix, Key: req.Key, To: p.First - 1, Until: p.Last, Namespace: req.Namespace,
 		WrittenByUndo: p.First != p.Last, // other clients may have written between the undo's revisions
 	}, "")
 }
@@ -254,6 +257,9 @@ func revertCommand(cluster suggest.Cluster, req *kvdpb.UndoRequest, p *kvdpb.Und
 // additional flags for that command line.
 func undoLine(cluster suggest.Cluster, req *kvdpb.UndoRequest, further string) string {
 	flags := fmt.Sprintf("--to-rev %d --until-rev %d", req.To, req.Until) + further
+	if len(req.Key) > 0 {
+		flags += " --exact"
+	}
 	if req.DeletedOnly {
 		flags += " --deleted-only"
 	}

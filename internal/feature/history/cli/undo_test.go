@@ -32,25 +32,29 @@ import (
 type undoServer struct {
 	kvdpb.UnimplementedUndoServer
 	store *undotest.Store
+	// older holds the methods that ignore the request's key, as older releases do.
+	older map[string]bool
 }
 
-func undoRequest(r *kvdpb.UndoRequest) historynode.Request {
-	return historynode.Request{Prefix: r.Prefix, To: r.To, Until: r.Until, DeletedOnly: r.DeletedOnly,
-		WithoutLease: r.WithoutLease, Namespace: r.Namespace, WrittenByUndo: r.WrittenByUndo}
+func (s *undoServer) request(method string, r *kvdpb.UndoRequest) historynode.Request {
+	if s.older[method] {
+		r.Key = nil
+	}
+	return historynode.RequestOf(r)
 }
 
 func (s *undoServer) Plan(ctx context.Context, r *kvdpb.UndoRequest) (*kvdpb.UndoPlan, error) {
-	return historynode.Look(ctx, s.store, undoRequest(r))
+	return historynode.Look(ctx, s.store, s.request("Plan", r))
 }
 
 func (s *undoServer) Differences(r *kvdpb.UndoRequest, stream grpc.ServerStreamingServer[kvdpb.UndoDifferences]) error {
-	return historynode.Differences(stream.Context(), s.store, undoRequest(r), func(d *historynode.Difference) error {
+	return historynode.Differences(stream.Context(), s.store, historynode.RequestOf(r), func(d *historynode.Difference) error {
 		return stream.Send(&kvdpb.UndoDifferences{Keys: []*kvdpb.UndoDifference{d.Message(0)}})
 	})
 }
 
 func (s *undoServer) Write(r *kvdpb.UndoRequest, stream grpc.ServerStreamingServer[kvdpb.UndoProgress]) error {
-	return historynode.Write(stream.Context(), s.store, undoRequest(r), stream.Send)
+	return historynode.Write(stream.Context(), s.store, s.request("Write", r), stream.Send)
 }
 
 // firstMinute is the time of revision 0. Each further revision is one minute later.
@@ -81,6 +85,7 @@ func (minutes) Resolve(_ context.Context, req *kvdpb.HistoryResolveRequest) (*kv
 //	end lease=N       the lease ends
 //	meanwhile         a line "key value" each, written when an undo is about to write
 //	full keys=N       the store runs out of space after N more keys
+//	older             a method that an older release serves from now on
 //	kvctl [answer=A]  a command line; without an answer it runs non-interactively
 //	file              what --all has written
 func TestUndoOutputMatchesGoldenFiles(t *testing.T) {
@@ -88,7 +93,8 @@ func TestUndoOutputMatchesGoldenFiles(t *testing.T) {
 		store := undotest.New()
 		listener := bufconn.Listen(1 << 20)
 		server := grpc.NewServer()
-		kvdpb.RegisterUndoServer(server, &undoServer{store: store})
+		undo := &undoServer{store: store}
+		kvdpb.RegisterUndoServer(server, undo)
 		kvdpb.RegisterHistoryServer(server, minutes{})
 		go func() { _ = server.Serve(listener) }()
 		t.Cleanup(server.Stop)
@@ -129,6 +135,8 @@ func TestUndoOutputMatchesGoldenFiles(t *testing.T) {
 					}
 					return nil
 				}
+			case "older":
+				undo.older = map[string]bool{d.Input: true}
 			case "file":
 				text, err := os.ReadFile(all)
 				require.NoError(t, err)

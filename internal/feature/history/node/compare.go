@@ -23,7 +23,8 @@ type comparison struct {
 	// existing, if not nil, is called for every Kubernetes object that will exist after the undo.
 	existing func(*object)
 	// anyKey is set once the comparison has seen any key with the request's prefix.
-	anyKey bool
+	anyKey    bool
+	neighbors neighbors
 }
 
 // differences iterates over the keys that the undo affects, in key order.
@@ -44,6 +45,9 @@ func (c *comparison) differences(ctx context.Context) iter.Seq2[*Difference, err
 			states = append(states, read(c.newest))
 		}
 		for found, err := range merged(states...) {
+			if err == nil && c.req.Exact && !bytes.Equal(found.key, c.req.Prefix) {
+				return // the exact key sorts before all other keys with the prefix
+			}
 			var d *Difference
 			if err == nil {
 				d, err = c.judge(ctx, found)
@@ -64,6 +68,7 @@ func (c *comparison) judge(ctx context.Context, found row) (*Difference, error) 
 	then, now := found.values[0], found.values[1]
 	present := now
 	c.anyKey = true
+	c.neighbors.see(c.req.Prefix, found.key)
 	if len(found.values) > 2 {
 		present = found.values[2]
 	}

@@ -16,6 +16,8 @@ import (
 type Request struct {
 	// Prefix limits the undo to keys with this prefix. Empty means all keys.
 	Prefix []byte
+	// Exact limits the undo to the one key that equals Prefix.
+	Exact bool
 	// To is the revision to restore, and Until the last revision that is undone.
 	To, Until int64
 	// Past, if not nil, supplies the state to restore when the cluster no longer has revision To.
@@ -31,6 +33,18 @@ type Request struct {
 	// WrittenByUndo limits the undo to the keys whose last change up to Until was made by an
 	// earlier undo. It needs a Store that also implements History.
 	WrittenByUndo bool
+}
+
+// RequestOf converts a request of the API.
+func RequestOf(r *kvdpb.UndoRequest) Request {
+	req := Request{
+		Prefix: r.GetPrefix(), To: r.GetTo(), Until: r.GetUntil(), Namespace: r.GetNamespace(),
+		DeletedOnly: r.GetDeletedOnly(), WithoutLease: r.GetWithoutLease(), WrittenByUndo: r.GetWrittenByUndo(),
+	}
+	if key := r.GetKey(); len(key) > 0 {
+		req.Prefix, req.Exact = key, true
+	}
+	return req
 }
 
 // Store is the undo's interface to the cluster.

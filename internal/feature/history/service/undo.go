@@ -60,7 +60,7 @@ var undoPolicies = feature.Policies{
 // is logged; the read-only steps are omitted.
 func describe(req any, line *feature.AuditLine) {
 	if r, ok := req.(*kvdpb.UndoFromBackupRequest); ok {
-		line.Target, line.Omit = string(r.Request.GetPrefix()), r.Step != kvdpb.UndoFromBackupRequest_WRITE
+		line.Target, line.Omit = string(historynode.RequestOf(r.Request).Prefix), r.Step != kvdpb.UndoFromBackupRequest_WRITE
 	}
 }
 
@@ -119,11 +119,12 @@ func (s *undoServer) serve(ctx context.Context, req *kvdpb.UndoRequest, do func(
 	case <-ctx.Done():
 		return status.FromContextError(ctx.Err()).Err()
 	}
-	key, end := prefixRange(req.Prefix)
-	err := do(&callerStore{undoServer: s, key: key, end: end}, historynode.Request{
-		Prefix: req.Prefix, To: req.To, Until: req.Until,
-		DeletedOnly: req.DeletedOnly, WithoutLease: req.WithoutLease, Namespace: req.Namespace, WrittenByUndo: req.WrittenByUndo,
-	})
+	request := historynode.RequestOf(req)
+	key, end := prefixRange(request.Prefix)
+	if request.Exact {
+		end = nil
+	}
+	err := do(&callerStore{undoServer: s, key: key, end: end}, request)
 	switch {
 	case errors.Is(err, historynode.ErrRevisions):
 		return status.Errorf(codes.InvalidArgument, "kvd: undo from revision %d to %d: %v", req.Until, req.To, err)

@@ -31,7 +31,7 @@ func (s *undoServer) FromBackup(stream grpc.BidiStreamingServer[kvdpb.UndoFromBa
 	if request.Request == nil {
 		return status.Error(codes.InvalidArgument, "kvd: the first message has no request")
 	}
-	c.prefix = request.Request.Prefix
+	c.prefix = historynode.RequestOf(request.Request).Prefix
 	return s.serve(stream.Context(), request.Request, func(store historynode.Store, req historynode.Request) error {
 		req.Past = c.keys
 		switch request.Step {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"iter"
+	"slices"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
@@ -21,7 +22,7 @@ import (
 // step, so revoking a permission ends the undo.
 type callerStore struct {
 	*undoServer
-	// key and end are the range of the keys that the undo may change.
+	// key and end are the range of the keys that the undo may change. end is nil for one key.
 	key, end []byte
 }
 
@@ -44,6 +45,9 @@ func (s *callerStore) permitted(ctx context.Context, more auth.Check, do func(co
 func (s *callerStore) Read(ctx context.Context, prefix []byte, revision int64) iter.Seq2[*mvccpb.KeyValue, error] {
 	return func(yield func(*mvccpb.KeyValue, error) bool) {
 		key, end := prefixRange(prefix)
+		if s.end == nil { // the caller may not be allowed to read the longer keys
+			end = append(slices.Clip(key), 0)
+		}
 		for key != nil {
 			var page *router.PastPage
 			err := s.permitted(ctx, nil, func(ctx context.Context) (err error) {
