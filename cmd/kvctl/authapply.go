@@ -1,10 +1,13 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"path/filepath"
+	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
@@ -35,6 +38,12 @@ Other users and roles stay unchanged. The file looks like this:
 			users, passwords, err := readUsers(path)
 			if err != nil {
 				return exitcode.Wrap(cobrautl.ExitBadArgs, err)
+			}
+			if len(users) == 0 {
+				output.Warnf(cmd, "%s lists no users, so nothing changes", path)
+			}
+			for _, user := range users {
+				warnOfWildcards(cmd, user)
 			}
 			client, err := cli.Connect(cmd, global)
 			if err != nil {
@@ -69,6 +78,17 @@ Other users and roles stay unchanged. The file looks like this:
 	for _, cmd := range root.Commands() {
 		if cmd.Name() == "auth" {
 			cmd.AddCommand(apply)
+		}
+	}
+}
+
+// warnOfWildcards warns about prefixes that look like patterns. They are valid, but match only keys
+// that contain the star.
+func warnOfWildcards(cmd *cobra.Command, user grants.User) {
+	for _, prefix := range slices.Concat(user.Read, user.ReadWrite) {
+		if before, _, found := strings.Cut(prefix, "*"); found {
+			output.Warnf(cmd, "the * in the prefix %q of user %s is not a wildcard: write only the start of the keys, such as %q",
+				prefix, output.OneLine(user.Name), cmp.Or(before, "/"))
 		}
 	}
 }

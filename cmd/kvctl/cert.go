@@ -33,7 +33,7 @@ func newCertCommand(global *command.GlobalFlags) *cobra.Command {
 		GroupID: command.NewAuthenticationGroup().ID,
 	}
 	cmd.AddCommand(newCertInitCommand(), newCertAddMemberCommand(), newCertRemoveMemberCommand(), newCertAddUserCommand(global),
-		newCertRenewCommand())
+		newCertAddTenantCommand(), newCertRenewCommand())
 	return cli.RejectUnknownSubcommands(cmd)
 }
 
@@ -157,7 +157,10 @@ func newCertAddMemberCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "add-member <directory> <name>=<host>[:<port>]",
 		Short: "Prepares the files of a member that joins the cluster when it starts",
-		Args:  cobra.ExactArgs(2),
+		Long: `Prepares the files of a member that joins the cluster when it starts. The member gets the settings
+that should be equal on all members, such as auto-compaction-retention, from the other members'
+kvd.yaml in the directory. kvctl status warns about any that still differ.`,
+		Args: cobra.ExactArgs(2),
 	}
 	return withValidity(cmd, func(args []string, validity time.Duration) error {
 		members, err := pki.ParseMembers(args[1:])
@@ -175,8 +178,48 @@ func newCertAddMemberCommand() *cobra.Command {
 		if err := d.AddMember(members[0], validity); err != nil {
 			return err
 		}
+		showInherited(cmd, d, members[0].Name)
 		showDeployment(cmd, d, members)
 		followMembers(cmd, d, previous)
+		return nil
+	})
+}
+
+// showInherited says which of the other members' settings a new member has and lacks.
+func showInherited(cmd *cobra.Command, d *pki.Directory, member string) {
+	for _, s := range d.Inherited.Copied {
+		fmt.Fprintf(cmd.OutOrStdout(), "Copied %s from %s.\n", s.Name, s.Source.File)
+	}
+	if omitted := d.Inherited.Omitted; len(omitted) > 0 {
+		output.Note(cmd.ErrOrStderr(), fmt.Sprintf("other members also set %s. Add what %s needs to %s.",
+			strings.Join(omitted, ", "), member, filepath.Join(d.MemberDir(member), "kvd.yaml")))
+	}
+}
+
+func newCertAddTenantCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "add-tenant <directory> <tenant> [<user>...]",
+		Short: "Creates a tenant's own client CA, and certificates for the tenant's users",
+		Long: `Creates a client CA for a tenant, and a certificate from that CA for each user. Repeat it to add
+users: it keeps the files that exist. It does not connect to the cluster, so give the CA to the
+tenant with --client-ca of kvctl tenant create or kvctl tenant set.`,
+		Example: `  kvctl cert add-tenant prod team-b app
+  kvctl tenant create team-b --client-ca prod/tenants/team-b/client-ca.crt`,
+		Args: cobra.MinimumNArgs(2),
+	}
+	return withValidity(cmd, func(args []string, validity time.Duration) error {
+		d, err := pki.Open(args[0])
+		if err != nil {
+			return err
+		}
+		tenant, users := args[1], args[2:]
+		if err := d.AddTenant(tenant, users, validity); err != nil {
+			return err
+		}
+		fmt.Fprintf(cmd.OutOrStdout(), "Create or set tenant %s with: --client-ca %s\n", tenant, output.ShellWord(d.TenantCA(tenant)))
+		for _, user := range users {
+			fmt.Fprintf(cmd.OutOrStdout(), "User %s connects with ca.crt, client.crt and client.key in %s\n", user, d.TenantUserDir(tenant, user))
+		}
 		return nil
 	})
 }
@@ -222,6 +265,7 @@ The JSON gateway rejects a certificate that names a user. For its clients, such 
 	cmd.Flags().BoolVar(&jsonClient, "json-client", false, "issue a certificate for the JSON gateway, whose clients log in with a password")
 	return withValidity(cmd, func(args []string, validity time.Duration) error {
 		user.Name = args[1]
+		warnOfWildcards(cmd, user)
 		granting := len(user.Read)+len(user.ReadWrite) > 0
 		if err := user.Check(); granting && err != nil {
 			return exitcode.Wrap(cobrautl.ExitBadArgs, err)
@@ -321,6 +365,12 @@ func newCertRenewCommand() *cobra.Command {
 			output.Count(uint64(len(d.Members)), "member"), output.Count(uint64(len(renewal.Users)), "user"), renewal.Expiry.UTC().Format(time.DateOnly))
 		if renewal.CAs {
 			fmt.Fprintln(out, "The CA certificates were extended too. Every member and client needs the new copy before the old one expires.")
+		}
+		if len(renewal.Tenants) > 0 {
+			fmt.Fprintf(out, "Also renewed the certificates in %s: copy them to the tenants' clients.\n", filepath.Join(d.Path, "tenants"))
+			if renewal.CAs {
+				fmt.Fprintln(out, "Give each tenant its client-ca.crt again, with kvctl tenant set NAME --client-ca FILE.")
+			}
 		}
 		_, err = fmt.Fprintf(out, "Copy the .crt files in %s to the machines, and those in %s to the clients. Members need no restart.\n",
 			filepath.Join(d.Path, "members"), filepath.Join(d.Path, "users"))

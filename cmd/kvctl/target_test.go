@@ -55,6 +55,7 @@ func tenantUses() map[string]tenantUse {
 		"cert add-member":       {args: "missing m2=127.0.0.1", says: ignored},
 		"cert remove-member":    {args: "missing m2", says: ignored},
 		"cert add-user":         {args: "missing app", says: ignored},
+		"cert add-tenant":       {args: "missing b", says: ignored},
 		"cert renew":            {args: "missing", says: ignored},
 		"snapshot restore":      {args: "missing", says: ignored},
 		"recover":               {args: "--lost m2 --dry-run", host: "RecoveryAdmin/Plan", says: ignored},

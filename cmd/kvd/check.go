@@ -70,7 +70,7 @@ func runCheck(p *invocation) int {
 		fmt.Fprintf(p.stderr, "kvd: unknown output format %q: -w takes text or json\n", c.format)
 		return exitUsage
 	case invocation != nil && invocation.Help:
-		return exitWith(exitStopped, config.WriteHelp(p.stdout))
+		return exitWith(exitStopped, invocation.WriteHelp(p.stdout))
 	case invocation != nil && invocation.Version:
 		return exitWith(exitStopped, printVersion(p.stdout))
 	}

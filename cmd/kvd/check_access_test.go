@@ -2,6 +2,7 @@ package main
 
 import (
 	"os"
+	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -38,5 +39,17 @@ func TestCheckRejectsAnUnusableAuthBootstrap(t *testing.T) {
 		report := checkedJSON(t, exitFailed, append(flags, "--listen-peer-urls=http://127.0.0.1:0",
 			"--listen-client-urls=http://127.0.0.1:0", "--advertise-client-urls=http://127.0.0.1:1")...)
 		require.Contains(t, report.Problems[0].Text, want)
+	}
+}
+
+func TestCheckWarnsIfTheCertificateLacksTheTenantDomain(t *testing.T) {
+	t.Chdir(t.TempDir())
+	server := testcert.NewCA(t, "m1", "localhost", "*.kvd.example")
+	require.NoError(t, os.WriteFile("m1.crt", server.PEM, 0o600))
+	require.NoError(t, os.WriteFile("m1.key", server.KeyPEM, 0o600))
+	for domain, warns := range map[string]bool{"kvd.example": false, "other.example": true} {
+		report := checkedJSON(t, exitStopped, "--listen-client-urls=https://127.0.0.1:0", "--advertise-client-urls=https://localhost:1",
+			"--listen-peer-urls=http://127.0.0.1:0", "--cert-file=m1.crt", "--key-file=m1.key", "--tenant-domain="+domain)
+		require.Equal(t, warns, slices.ContainsFunc(report.Warnings, func(w checkFinding) bool { return w.Setting == "tenant-domain" }), domain)
 	}
 }

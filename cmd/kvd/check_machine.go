@@ -241,6 +241,19 @@ func (r *checkReport) certificates(cfg *config.Config) {
 				r.warn(port.flag, "%s is not valid for %s, which the member advertises: %v", port.path, u.Host, err)
 			}
 		}
+		if port.flag == "cert-file" {
+			r.tenantNames(cfg, certificate)
+		}
+	}
+}
+
+// tenantNames warns if the client port's certificate lacks the wildcard for the tenants' names.
+// Tenants may have their own certificates instead, which kvctl status checks.
+func (r *checkReport) tenantNames(cfg *config.Config, certificate *x509.Certificate) {
+	t := &cfg.Tenants
+	if t.Domain != "" && t.CertDir == "" && config.Secure(cfg.AdvertiseClientURLs) && certificate.VerifyHostname("any-tenant."+t.Domain) != nil {
+		r.warn("tenant-domain", "the certificate %s is not valid for *.%s, so clients cannot verify a tenant that it does not name",
+			cfg.ClientTLS.CertFile, t.Domain)
 	}
 }
 

@@ -88,7 +88,7 @@ func run(p *invocation) int {
 	case err != nil:
 		return refuse(p.stderr, err)
 	case invocation.Help:
-		return exitWith(exitStopped, config.WriteHelp(p.stdout))
+		return exitWith(exitStopped, invocation.WriteHelp(p.stdout))
 	case invocation.Version:
 		return exitWith(exitStopped, printVersion(p.stdout))
 	}
@@ -255,7 +255,7 @@ func plainly(logger *zap.Logger) *zap.Logger {
 // oneLine flattens text from files and other members, so that it cannot forge lines of output.
 func oneLine(text string) string {
 	return strings.Map(func(r rune) rune {
-		if unicode.IsControl(r) {
+		if !unicode.IsPrint(r) {
 			return ' '
 		}
 		return r

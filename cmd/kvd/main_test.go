@@ -110,7 +110,13 @@ func TestHelpAndVersionFlagsPrintAndExitZero(t *testing.T) {
 	h := newHarness(t, "--help")
 	code, _ := h.run(t)
 	require.Equal(t, exitStopped, code)
-	require.Contains(t, h.stdout.String(), "\nClustering:\n")
+	require.Contains(t, h.stdout.String(), "\n  --join ")
+	require.NotContains(t, h.stdout.String(), "No effect")
+
+	h = newHarness(t, "--help-all")
+	code, _ = h.run(t)
+	require.Equal(t, exitStopped, code)
+	require.Contains(t, h.stdout.String(), "\n  --max-wals ")
 
 	h = newHarness(t, "--version")
 	code, _ = h.run(t)

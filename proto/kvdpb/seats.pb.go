@@ -114,9 +114,12 @@ type SeatsReportResponse struct {
 	Copying []uint32 `protobuf:"varint,32,rep,packed,name=copying,proto3" json:"copying,omitempty"`
 	// port_warnings are the ports that this host cannot open, by tenant number. It omits the tenants
 	// with a seat here, whose SeatReport has the failure.
-	PortWarnings  map[uint32]string `protobuf:"bytes,160,rep,name=port_warnings,json=portWarnings,proto3" json:"port_warnings,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	PortWarnings map[uint32]string `protobuf:"bytes,160,rep,name=port_warnings,json=portWarnings,proto3" json:"port_warnings,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// uncovered_hosts holds, by tenant number, a host in the tenant's URLs for which this host's server
+	// certificate is not valid.
+	UncoveredHosts map[uint32]string `protobuf:"bytes,170,rep,name=uncovered_hosts,json=uncoveredHosts,proto3" json:"uncovered_hosts,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *SeatsReportResponse) Reset() {
@@ -180,6 +183,13 @@ func (x *SeatsReportResponse) GetCopying() []uint32 {
 func (x *SeatsReportResponse) GetPortWarnings() map[uint32]string {
 	if x != nil {
 		return x.PortWarnings
+	}
+	return nil
+}
+
+func (x *SeatsReportResponse) GetUncoveredHosts() map[uint32]string {
+	if x != nil {
+		return x.UncoveredHosts
 	}
 	return nil
 }
@@ -608,7 +618,7 @@ type SeatsLookResponse_Group struct {
 
 func (x *SeatsLookResponse_Group) Reset() {
 	*x = SeatsLookResponse_Group{}
-	mi := &file_kvdpb_seats_proto_msgTypes[10]
+	mi := &file_kvdpb_seats_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -620,7 +630,7 @@ func (x *SeatsLookResponse_Group) String() string {
 func (*SeatsLookResponse_Group) ProtoMessage() {}
 
 func (x *SeatsLookResponse_Group) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_seats_proto_msgTypes[10]
+	mi := &file_kvdpb_seats_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -676,7 +686,7 @@ type SeatsLookResponse_Voter struct {
 
 func (x *SeatsLookResponse_Voter) Reset() {
 	*x = SeatsLookResponse_Voter{}
-	mi := &file_kvdpb_seats_proto_msgTypes[11]
+	mi := &file_kvdpb_seats_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -688,7 +698,7 @@ func (x *SeatsLookResponse_Voter) String() string {
 func (*SeatsLookResponse_Voter) ProtoMessage() {}
 
 func (x *SeatsLookResponse_Voter) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_seats_proto_msgTypes[11]
+	mi := &file_kvdpb_seats_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -735,17 +745,21 @@ const file_kvdpb_seats_proto_rawDesc = "" +
 	"\x06newest\x18\x02 \x01(\bR\x06newest\x12\x14\n" +
 	"\x05brief\x18\x03 \x01(\bR\x05brief\x12(\n" +
 	"\x06sender\x18\x1e \x01(\v2\x10.kvdpb.HostFactsR\x06sender\x12-\n" +
-	"\x12check_certificates\x18\x1f \x01(\bR\x11checkCertificates\"\xc3\x03\n" +
+	"\x12check_certificates\x18\x1f \x01(\bR\x11checkCertificates\"\xe0\x04\n" +
 	"\x13SeatsReportResponse\x12'\n" +
 	"\x05seats\x18\x01 \x03(\v2\x11.kvdpb.SeatReportR\x05seats\x12$\n" +
 	"\x04host\x18\x1e \x01(\v2\x10.kvdpb.HostFactsR\x04host\x12f\n" +
 	"\x14certificate_warnings\x18\x1f \x03(\v23.kvdpb.SeatsReportResponse.CertificateWarningsEntryR\x13certificateWarnings\x12\x18\n" +
 	"\acopying\x18  \x03(\rR\acopying\x12R\n" +
-	"\rport_warnings\x18\xa0\x01 \x03(\v2,.kvdpb.SeatsReportResponse.PortWarningsEntryR\fportWarnings\x1aF\n" +
+	"\rport_warnings\x18\xa0\x01 \x03(\v2,.kvdpb.SeatsReportResponse.PortWarningsEntryR\fportWarnings\x12X\n" +
+	"\x0funcovered_hosts\x18\xaa\x01 \x03(\v2..kvdpb.SeatsReportResponse.UncoveredHostsEntryR\x0euncoveredHosts\x1aF\n" +
 	"\x18CertificateWarningsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\rR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a?\n" +
 	"\x11PortWarningsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\rR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1aA\n" +
+	"\x13UncoveredHostsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\rR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xb8\x01\n" +
 	"\tHostFacts\x12\x1b\n" +
@@ -805,7 +819,7 @@ func file_kvdpb_seats_proto_rawDescGZIP() []byte {
 	return file_kvdpb_seats_proto_rawDescData
 }
 
-var file_kvdpb_seats_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
+var file_kvdpb_seats_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
 var file_kvdpb_seats_proto_goTypes = []any{
 	(*SeatsReportRequest)(nil),      // 0: kvdpb.SeatsReportRequest
 	(*SeatsReportResponse)(nil),     // 1: kvdpb.SeatsReportResponse
@@ -817,32 +831,34 @@ var file_kvdpb_seats_proto_goTypes = []any{
 	(*SeatsCarryRequest)(nil),       // 7: kvdpb.SeatsCarryRequest
 	nil,                             // 8: kvdpb.SeatsReportResponse.CertificateWarningsEntry
 	nil,                             // 9: kvdpb.SeatsReportResponse.PortWarningsEntry
-	(*SeatsLookResponse_Group)(nil), // 10: kvdpb.SeatsLookResponse.Group
-	(*SeatsLookResponse_Voter)(nil), // 11: kvdpb.SeatsLookResponse.Voter
-	(*SeatReport)(nil),              // 12: kvdpb.SeatReport
-	(*CarriedBytes)(nil),            // 13: kvdpb.CarriedBytes
+	nil,                             // 10: kvdpb.SeatsReportResponse.UncoveredHostsEntry
+	(*SeatsLookResponse_Group)(nil), // 11: kvdpb.SeatsLookResponse.Group
+	(*SeatsLookResponse_Voter)(nil), // 12: kvdpb.SeatsLookResponse.Voter
+	(*SeatReport)(nil),              // 13: kvdpb.SeatReport
+	(*CarriedBytes)(nil),            // 14: kvdpb.CarriedBytes
 }
 var file_kvdpb_seats_proto_depIdxs = []int32{
 	2,  // 0: kvdpb.SeatsReportRequest.sender:type_name -> kvdpb.HostFacts
-	12, // 1: kvdpb.SeatsReportResponse.seats:type_name -> kvdpb.SeatReport
+	13, // 1: kvdpb.SeatsReportResponse.seats:type_name -> kvdpb.SeatReport
 	2,  // 2: kvdpb.SeatsReportResponse.host:type_name -> kvdpb.HostFacts
 	8,  // 3: kvdpb.SeatsReportResponse.certificate_warnings:type_name -> kvdpb.SeatsReportResponse.CertificateWarningsEntry
 	9,  // 4: kvdpb.SeatsReportResponse.port_warnings:type_name -> kvdpb.SeatsReportResponse.PortWarningsEntry
-	10, // 5: kvdpb.SeatsLookResponse.groups:type_name -> kvdpb.SeatsLookResponse.Group
-	11, // 6: kvdpb.SeatsLookResponse.Group.voters:type_name -> kvdpb.SeatsLookResponse.Voter
-	0,  // 7: kvdpb.Seats.Report:input_type -> kvdpb.SeatsReportRequest
-	3,  // 8: kvdpb.Seats.Look:input_type -> kvdpb.SeatsLookRequest
-	5,  // 9: kvdpb.Seats.Seed:input_type -> kvdpb.SeatsSeedRequest
-	7,  // 10: kvdpb.Seats.Carry:input_type -> kvdpb.SeatsCarryRequest
-	1,  // 11: kvdpb.Seats.Report:output_type -> kvdpb.SeatsReportResponse
-	4,  // 12: kvdpb.Seats.Look:output_type -> kvdpb.SeatsLookResponse
-	6,  // 13: kvdpb.Seats.Seed:output_type -> kvdpb.SeatsSeedResponse
-	13, // 14: kvdpb.Seats.Carry:output_type -> kvdpb.CarriedBytes
-	11, // [11:15] is the sub-list for method output_type
-	7,  // [7:11] is the sub-list for method input_type
-	7,  // [7:7] is the sub-list for extension type_name
-	7,  // [7:7] is the sub-list for extension extendee
-	0,  // [0:7] is the sub-list for field type_name
+	10, // 5: kvdpb.SeatsReportResponse.uncovered_hosts:type_name -> kvdpb.SeatsReportResponse.UncoveredHostsEntry
+	11, // 6: kvdpb.SeatsLookResponse.groups:type_name -> kvdpb.SeatsLookResponse.Group
+	12, // 7: kvdpb.SeatsLookResponse.Group.voters:type_name -> kvdpb.SeatsLookResponse.Voter
+	0,  // 8: kvdpb.Seats.Report:input_type -> kvdpb.SeatsReportRequest
+	3,  // 9: kvdpb.Seats.Look:input_type -> kvdpb.SeatsLookRequest
+	5,  // 10: kvdpb.Seats.Seed:input_type -> kvdpb.SeatsSeedRequest
+	7,  // 11: kvdpb.Seats.Carry:input_type -> kvdpb.SeatsCarryRequest
+	1,  // 12: kvdpb.Seats.Report:output_type -> kvdpb.SeatsReportResponse
+	4,  // 13: kvdpb.Seats.Look:output_type -> kvdpb.SeatsLookResponse
+	6,  // 14: kvdpb.Seats.Seed:output_type -> kvdpb.SeatsSeedResponse
+	14, // 15: kvdpb.Seats.Carry:output_type -> kvdpb.CarriedBytes
+	12, // [12:16] is the sub-list for method output_type
+	8,  // [8:12] is the sub-list for method input_type
+	8,  // [8:8] is the sub-list for extension type_name
+	8,  // [8:8] is the sub-list for extension extendee
+	0,  // [0:8] is the sub-list for field type_name
 }
 
 func init() { file_kvdpb_seats_proto_init() }
@@ -857,7 +873,7 @@ func file_kvdpb_seats_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvdpb_seats_proto_rawDesc), len(file_kvdpb_seats_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   12,
+			NumMessages:   13,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -93,6 +93,8 @@ const (
 	// CORRUPTION_CHECK_UNFINISHED: the replicas of some shards could not be compared. It is a
 	// warning.
 	Problem_CORRUPTION_CHECK_UNFINISHED Problem_Kind = 171
+	// SETTINGS_DIFFER: a setting that should be equal on all members is not. It is a warning.
+	Problem_SETTINGS_DIFFER Problem_Kind = 180
 )
 
 // Enum value maps for Problem_Kind.
@@ -130,6 +132,7 @@ var (
 		91:  "AUTH_DISABLED",
 		170: "CAPACITY_LOW",
 		171: "CORRUPTION_CHECK_UNFINISHED",
+		180: "SETTINGS_DIFFER",
 	}
 	Problem_Kind_value = map[string]int32{
 		"UNKNOWN":                     0,
@@ -164,6 +167,7 @@ var (
 		"AUTH_DISABLED":               91,
 		"CAPACITY_LOW":                170,
 		"CORRUPTION_CHECK_UNFINISHED": 171,
+		"SETTINGS_DIFFER":             180,
 	}
 )
 
@@ -359,9 +363,12 @@ type MemberReport struct {
 	SurplusBytes int64 `protobuf:"varint,90,opt,name=surplus_bytes,json=surplusBytes,proto3" json:"surplus_bytes,omitempty"`
 	// first_epoch is the leader's epoch in which the process began to serve clients, or 0 if it has not
 	// yet. It is missing from older releases.
-	FirstEpoch    *uint64 `protobuf:"varint,100,opt,name=first_epoch,json=firstEpoch,proto3,oneof" json:"first_epoch,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	FirstEpoch *uint64 `protobuf:"varint,100,opt,name=first_epoch,json=firstEpoch,proto3,oneof" json:"first_epoch,omitempty"`
+	// shared_settings holds the settings that should be equal on all members, by flag name. It is
+	// empty in a tenant, and from older releases.
+	SharedSettings map[string]string `protobuf:"bytes,110,rep,name=shared_settings,json=sharedSettings,proto3" json:"shared_settings,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *MemberReport) Reset() {
@@ -553,6 +560,13 @@ func (x *MemberReport) GetFirstEpoch() uint64 {
 		return *x.FirstEpoch
 	}
 	return 0
+}
+
+func (x *MemberReport) GetSharedSettings() map[string]string {
+	if x != nil {
+		return x.SharedSettings
+	}
+	return nil
 }
 
 // ReplicaCopy is the progress of a copy of a shard's data, as its receiver sees it.
@@ -2448,7 +2462,7 @@ type Work_Duration struct {
 
 func (x *Work_Duration) Reset() {
 	*x = Work_Duration{}
-	mi := &file_kvdpb_status_proto_msgTypes[24]
+	mi := &file_kvdpb_status_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2460,7 +2474,7 @@ func (x *Work_Duration) String() string {
 func (*Work_Duration) ProtoMessage() {}
 
 func (x *Work_Duration) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_status_proto_msgTypes[24]
+	mi := &file_kvdpb_status_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2501,7 +2515,7 @@ const file_kvdpb_status_proto_rawDesc = "" +
 	"\rReportRequest\x12\x18\n" +
 	"\abusiest\x18\x01 \x01(\rR\abusiest\x12!\n" +
 	"\fwith_surplus\x18\x02 \x01(\bR\vwithSurplus\x12!\n" +
-	"\ffor_operator\x18\x03 \x01(\bR\vforOperator\"\xec\a\n" +
+	"\ffor_operator\x18\x03 \x01(\bR\vforOperator\"\x81\t\n" +
 	"\fMemberReport\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x12%\n" +
 	"\x0euptime_seconds\x18\x02 \x01(\x03R\ruptimeSeconds\x12%\n" +
@@ -2530,7 +2544,11 @@ const file_kvdpb_status_proto_rawDesc = "" +
 	"\vbottlenecks\x18P \x03(\tR\vbottlenecks\x12#\n" +
 	"\rsurplus_bytes\x18Z \x01(\x03R\fsurplusBytes\x12$\n" +
 	"\vfirst_epoch\x18d \x01(\x04H\x01R\n" +
-	"firstEpoch\x88\x01\x01B\x10\n" +
+	"firstEpoch\x88\x01\x01\x12P\n" +
+	"\x0fshared_settings\x18n \x03(\v2'.kvdpb.MemberReport.SharedSettingsEntryR\x0esharedSettings\x1aA\n" +
+	"\x13SharedSettingsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x10\n" +
 	"\x0e_history_bytesB\x0e\n" +
 	"\f_first_epoch\"\xd3\x02\n" +
 	"\vReplicaCopy\x12\x14\n" +
@@ -2699,7 +2717,7 @@ const file_kvdpb_status_proto_rawDesc = "" +
 	"\fend_internal\x18\x05 \x01(\bR\vendInternal\x12&\n" +
 	"\x0fowner_member_id\x18\x06 \x01(\x04R\rownerMemberId\x12*\n" +
 	"\x11owner_member_name\x18\a \x01(\tR\x0fownerMemberName\x12(\n" +
-	"\atraffic\x18\b \x01(\v2\x0e.kvdpb.TrafficR\atraffic\"\xee\x06\n" +
+	"\atraffic\x18\b \x01(\v2\x0e.kvdpb.TrafficR\atraffic\"\x84\a\n" +
 	"\aProblem\x12'\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x13.kvdpb.Problem.KindR\x04kind\x12\x1b\n" +
 	"\tmember_id\x18\x02 \x01(\x04R\bmemberId\x12\x16\n" +
@@ -2708,7 +2726,7 @@ const file_kvdpb_status_proto_rawDesc = "" +
 	"shardCount\x12\x12\n" +
 	"\x04what\x18\x05 \x01(\tR\x04what\x12\x16\n" +
 	"\x06advice\x18\x06 \x01(\tR\x06advice\x12\x18\n" +
-	"\acommand\x18\a \x01(\tR\acommand\"\x9d\x05\n" +
+	"\acommand\x18\a \x01(\tR\acommand\"\xb3\x05\n" +
 	"\x04Kind\x12\v\n" +
 	"\aUNKNOWN\x10\x00\x12\x0f\n" +
 	"\vNO_MAJORITY\x10\x01\x12\r\n" +
@@ -2743,7 +2761,8 @@ const file_kvdpb_status_proto_rawDesc = "" +
 	"\x19PEER_PORT_ACCEPTS_CLIENTS\x10Z\x12\x11\n" +
 	"\rAUTH_DISABLED\x10[\x12\x11\n" +
 	"\fCAPACITY_LOW\x10\xaa\x01\x12 \n" +
-	"\x1bCORRUPTION_CHECK_UNFINISHED\x10\xab\x012A\n" +
+	"\x1bCORRUPTION_CHECK_UNFINISHED\x10\xab\x01\x12\x14\n" +
+	"\x0fSETTINGS_DIFFER\x10\xb4\x012A\n" +
 	"\n" +
 	"Conditions\x123\n" +
 	"\x06Report\x12\x14.kvdpb.ReportRequest\x1a\x13.kvdpb.MemberReportB#Z!github.com/kvd-io/kvd/proto/kvdpbb\x06proto3"
@@ -2761,7 +2780,7 @@ func file_kvdpb_status_proto_rawDescGZIP() []byte {
 }
 
 var file_kvdpb_status_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_kvdpb_status_proto_msgTypes = make([]protoimpl.MessageInfo, 25)
+var file_kvdpb_status_proto_msgTypes = make([]protoimpl.MessageInfo, 26)
 var file_kvdpb_status_proto_goTypes = []any{
 	(Problem_Kind)(0),         // 0: kvdpb.Problem.Kind
 	(*Traffic)(nil),           // 1: kvdpb.Traffic
@@ -2788,10 +2807,11 @@ var file_kvdpb_status_proto_goTypes = []any{
 	(*ShardOperation)(nil),    // 22: kvdpb.ShardOperation
 	(*ShardTraffic)(nil),      // 23: kvdpb.ShardTraffic
 	(*Problem)(nil),           // 24: kvdpb.Problem
-	(*Work_Duration)(nil),     // 25: kvdpb.Work.Duration
-	(*ArchiverReport)(nil),    // 26: kvdpb.ArchiverReport
-	(*Alarm)(nil),             // 27: kvdpb.Alarm
-	(*HistoryMoment)(nil),     // 28: kvdpb.HistoryMoment
+	nil,                       // 25: kvdpb.MemberReport.SharedSettingsEntry
+	(*Work_Duration)(nil),     // 26: kvdpb.Work.Duration
+	(*ArchiverReport)(nil),    // 27: kvdpb.ArchiverReport
+	(*Alarm)(nil),             // 28: kvdpb.Alarm
+	(*HistoryMoment)(nil),     // 29: kvdpb.HistoryMoment
 }
 var file_kvdpb_status_proto_depIdxs = []int32{
 	7,  // 0: kvdpb.MemberReport.disks:type_name -> kvdpb.DiskRoom
@@ -2802,37 +2822,38 @@ var file_kvdpb_status_proto_depIdxs = []int32{
 	12, // 5: kvdpb.MemberReport.clients:type_name -> kvdpb.ClientTraffic
 	5,  // 6: kvdpb.MemberReport.work:type_name -> kvdpb.Work
 	6,  // 7: kvdpb.MemberReport.round_trips:type_name -> kvdpb.RoundTrip
-	26, // 8: kvdpb.MemberReport.archiver:type_name -> kvdpb.ArchiverReport
+	27, // 8: kvdpb.MemberReport.archiver:type_name -> kvdpb.ArchiverReport
 	4,  // 9: kvdpb.MemberReport.copies:type_name -> kvdpb.ReplicaCopy
-	25, // 10: kvdpb.Work.durations:type_name -> kvdpb.Work.Duration
-	1,  // 11: kvdpb.PrefixTraffic.traffic:type_name -> kvdpb.Traffic
-	1,  // 12: kvdpb.ClientTraffic.traffic:type_name -> kvdpb.Traffic
-	20, // 13: kvdpb.StatusResponse.members:type_name -> kvdpb.MemberStatus
-	21, // 14: kvdpb.StatusResponse.shards:type_name -> kvdpb.ShardCounts
-	22, // 15: kvdpb.StatusResponse.operations:type_name -> kvdpb.ShardOperation
-	10, // 16: kvdpb.StatusResponse.decisions:type_name -> kvdpb.SchedulerDecision
-	27, // 17: kvdpb.StatusResponse.alarms:type_name -> kvdpb.Alarm
-	24, // 18: kvdpb.StatusResponse.problems:type_name -> kvdpb.Problem
-	23, // 19: kvdpb.StatusResponse.busiest_shards:type_name -> kvdpb.ShardTraffic
-	11, // 20: kvdpb.StatusResponse.busiest_prefixes:type_name -> kvdpb.PrefixTraffic
-	12, // 21: kvdpb.StatusResponse.busiest_clients:type_name -> kvdpb.ClientTraffic
-	28, // 22: kvdpb.StatusResponse.history_from:type_name -> kvdpb.HistoryMoment
-	18, // 23: kvdpb.StatusResponse.zones:type_name -> kvdpb.Zones
-	24, // 24: kvdpb.StatusResponse.warnings:type_name -> kvdpb.Problem
-	17, // 25: kvdpb.StatusResponse.fault_tolerance:type_name -> kvdpb.FaultTolerance
-	16, // 26: kvdpb.StatusResponse.removals:type_name -> kvdpb.MemberRemoval
-	15, // 27: kvdpb.StatusResponse.capacity:type_name -> kvdpb.StoreCapacity
-	19, // 28: kvdpb.Zones.each:type_name -> kvdpb.ZoneStatus
-	3,  // 29: kvdpb.MemberStatus.report:type_name -> kvdpb.MemberReport
-	1,  // 30: kvdpb.ShardTraffic.traffic:type_name -> kvdpb.Traffic
-	0,  // 31: kvdpb.Problem.kind:type_name -> kvdpb.Problem.Kind
-	2,  // 32: kvdpb.Conditions.Report:input_type -> kvdpb.ReportRequest
-	3,  // 33: kvdpb.Conditions.Report:output_type -> kvdpb.MemberReport
-	33, // [33:34] is the sub-list for method output_type
-	32, // [32:33] is the sub-list for method input_type
-	32, // [32:32] is the sub-list for extension type_name
-	32, // [32:32] is the sub-list for extension extendee
-	0,  // [0:32] is the sub-list for field type_name
+	25, // 10: kvdpb.MemberReport.shared_settings:type_name -> kvdpb.MemberReport.SharedSettingsEntry
+	26, // 11: kvdpb.Work.durations:type_name -> kvdpb.Work.Duration
+	1,  // 12: kvdpb.PrefixTraffic.traffic:type_name -> kvdpb.Traffic
+	1,  // 13: kvdpb.ClientTraffic.traffic:type_name -> kvdpb.Traffic
+	20, // 14: kvdpb.StatusResponse.members:type_name -> kvdpb.MemberStatus
+	21, // 15: kvdpb.StatusResponse.shards:type_name -> kvdpb.ShardCounts
+	22, // 16: kvdpb.StatusResponse.operations:type_name -> kvdpb.ShardOperation
+	10, // 17: kvdpb.StatusResponse.decisions:type_name -> kvdpb.SchedulerDecision
+	28, // 18: kvdpb.StatusResponse.alarms:type_name -> kvdpb.Alarm
+	24, // 19: kvdpb.StatusResponse.problems:type_name -> kvdpb.Problem
+	23, // 20: kvdpb.StatusResponse.busiest_shards:type_name -> kvdpb.ShardTraffic
+	11, // 21: kvdpb.StatusResponse.busiest_prefixes:type_name -> kvdpb.PrefixTraffic
+	12, // 22: kvdpb.StatusResponse.busiest_clients:type_name -> kvdpb.ClientTraffic
+	29, // 23: kvdpb.StatusResponse.history_from:type_name -> kvdpb.HistoryMoment
+	18, // 24: kvdpb.StatusResponse.zones:type_name -> kvdpb.Zones
+	24, // 25: kvdpb.StatusResponse.warnings:type_name -> kvdpb.Problem
+	17, // 26: kvdpb.StatusResponse.fault_tolerance:type_name -> kvdpb.FaultTolerance
+	16, // 27: kvdpb.StatusResponse.removals:type_name -> kvdpb.MemberRemoval
+	15, // 28: kvdpb.StatusResponse.capacity:type_name -> kvdpb.StoreCapacity
+	19, // 29: kvdpb.Zones.each:type_name -> kvdpb.ZoneStatus
+	3,  // 30: kvdpb.MemberStatus.report:type_name -> kvdpb.MemberReport
+	1,  // 31: kvdpb.ShardTraffic.traffic:type_name -> kvdpb.Traffic
+	0,  // 32: kvdpb.Problem.kind:type_name -> kvdpb.Problem.Kind
+	2,  // 33: kvdpb.Conditions.Report:input_type -> kvdpb.ReportRequest
+	3,  // 34: kvdpb.Conditions.Report:output_type -> kvdpb.MemberReport
+	34, // [34:35] is the sub-list for method output_type
+	33, // [33:34] is the sub-list for method input_type
+	33, // [33:33] is the sub-list for extension type_name
+	33, // [33:33] is the sub-list for extension extendee
+	0,  // [0:33] is the sub-list for field type_name
 }
 
 func init() { file_kvdpb_status_proto_init() }
@@ -2852,7 +2873,7 @@ func file_kvdpb_status_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvdpb_status_proto_rawDesc), len(file_kvdpb_status_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   25,
+			NumMessages:   26,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -27,5 +27,9 @@ func (c *Config) AutoCompaction() (period time.Duration, revisions int64, err er
 			return period, 0, nil
 		}
 	}
-	return 0, 0, fmt.Errorf("error parsing CompactionRetention: invalid %q", c.AutoCompactionRetention)
+	valid := "a duration in hours, minutes or seconds, such as 24h or 30m"
+	if c.AutoCompactionMode == "revision" {
+		valid = "a number of revisions, such as 10000, because auto-compaction-mode is revision"
+	}
+	return 0, 0, fmt.Errorf("error parsing CompactionRetention: invalid %q: auto-compaction-retention takes %s", c.AutoCompactionRetention, valid)
 }

@@ -340,7 +340,7 @@ func (c *Config) addDoubt(problem *Problem) {
 }
 
 // Doubt returns the error that `kvd check` reports for a warning, or nil if the warning does not
-// fail that check. A warning fails the check if it is about an unknown key that looks like a
+// fail that check. A warning fails the check if it is about an ignored key that looks like a
 // security setting. Such a key does not keep the member from starting, because earlier releases
 // ignored it.
 func (c *Config) Doubt(warning Warning) *Problem { return c.doubts[warning] }

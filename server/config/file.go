@@ -123,6 +123,7 @@ func fromYAML(path string, content []byte) (*Config, problems) {
 			f.unknown(e)
 		}
 	}
+	f.laterDocuments(content)
 	return cfg, f.wrong
 }
 
@@ -319,7 +320,9 @@ func (f *file) unknown(e entry) {
 	remark := strings.HasPrefix(e.name, "x-") || e.content.Anchor != "" // an extension field or a YAML anchor
 	secure := !remark && soundsSecure(e.name)
 	hint := ""
-	if near, meant := nearest(strings.TrimPrefix(e.name, "experimental-"), f.topKeys()); meant {
+	if setting := clusterSetting(e.name); setting != "" {
+		hint = ", which is a setting of the whole cluster: use kvctl cluster settings set " + setting + " VALUE"
+	} else if near, meant := nearest(strings.TrimPrefix(e.name, "experimental-"), f.topKeys()); meant {
 		hint = ": did you mean " + near + "?"
 	} else if secure {
 		hint = ", which looks like a security setting: did you mean " + related(e.name, guards(f.table)) + "?"

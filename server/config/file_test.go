@@ -362,3 +362,27 @@ func TestConfigFileAcceptsBOMCRLFAndUTF16(t *testing.T) {
 	_, wrong := fromYAML("kvd.yaml", []byte("name: m1\n# gr\xfc\xdfe\n"))
 	require.ErrorContains(t, wrong.err(), "line 2 is not valid UTF-8")
 }
+
+func TestLaterYAMLDocumentsAreIgnoredWithAWarning(t *testing.T) {
+	for rest, want := range map[string]struct{ warns, failsCheck bool }{
+		"":                                   {},
+		"---\n# nothing\n...\n":              {},
+		"---\nname: other\n":                 {warns: true},
+		"---\n---\n- a list\n":               {warns: true},
+		"---\nname: [\n":                     {warns: true},
+		"---\nzone: a\nauth-bootstrap: true": {warns: true, failsCheck: true},
+		"---\ncors: a.example":               {warns: true, failsCheck: true},
+	} {
+		cfg, err := fromText(t, "---\nname: m1\n"+rest)
+		require.NoError(t, err, rest)
+		require.Equal(t, "m1", cfg.Name)
+		require.False(t, cfg.AuthBootstrap)
+		if !want.warns {
+			require.Empty(t, cfg.Warnings, rest)
+			continue
+		}
+		require.Len(t, cfg.Warnings, 1, rest)
+		require.Contains(t, cfg.Warnings[0].Reason, "only the first YAML document")
+		require.Equal(t, want.failsCheck, cfg.Doubt(cfg.Warnings[0]) != nil, rest)
+	}
+}

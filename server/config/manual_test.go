@@ -165,7 +165,8 @@ complete -o default -F _kvd kvd
 // The man page and the completion scripts list every flag, and the shells can parse the scripts.
 func TestManual(t *testing.T) {
 	table := append([]option{
-		{name: "help", group: groupMember, value: boolean(new(bool)), usage: "Show the flags."},
+		{name: "help", group: groupMember, value: boolean(new(bool)), usage: "Show the common flags."},
+		{name: "help-all", group: groupMember, value: boolean(new(bool)), usage: "Show all flags."},
 		{name: "version", group: groupMember, value: boolean(new(bool)), usage: "Show the version."},
 		{name: configFileFlag, group: groupMember, value: text(new(string)), usage: "Path to the configuration file."},
 	}, Default().options()...)

@@ -2,7 +2,7 @@ package config
 
 import "strings"
 
-// group is a heading of --help.
+// group is a heading of --help-all.
 type group string
 
 const (

@@ -78,6 +78,8 @@ type Invocation struct {
 	Help, Version bool
 	// Config is complete and valid. It is nil if help or the version was requested.
 	Config *Config
+	// helpAll is set together with Help by --help-all.
+	helpAll bool
 }
 
 // Parse reads a command line (without the program's name) and an environment ("NAME=value" each),
@@ -111,12 +113,13 @@ func Inspect(args, environ []string, more ...func(*flag.FlagSet)) (*Invocation, 
 	}
 	set.StringVar(&cfg.File, configFileFlag, "", "")
 	set.BoolVar(&invocation.Version, "version", false, "")
+	set.BoolVar(&invocation.helpAll, "help-all", false, "")
 	for _, add := range more {
 		add(set)
 	}
 
 	switch err := set.Parse(args); {
-	case errors.Is(err, flag.ErrHelp):
+	case errors.Is(err, flag.ErrHelp), invocation.helpAll:
 		invocation.Help = true
 		return invocation, nil
 	case err != nil:

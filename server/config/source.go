@@ -67,7 +67,7 @@ type Setting struct {
 	Without string
 }
 
-// Settings returns all settings, in the order of --help.
+// Settings returns all settings, in the order of --help-all.
 func (c *Config) Settings() []Setting {
 	table := c.options()
 	slices.SortStableFunc(table, func(a, b option) int {

@@ -106,3 +106,20 @@ func distance(a, b string) int {
 	}
 	return row[len(b)]
 }
+
+// clusterSettings names the settings that the cluster stores, and that are no member settings. A
+// test in placement/clusterstate keeps the list complete.
+const clusterSettings = `replicas repair repair-after-seconds balance-replicas owners-follow-sequencer balance-owners
+spread-owners-cpu split-by-size split-bytes split-by-load split-writes merge-small merge-bytes merge-after-seconds
+max-changes max-splits-per-minute max-merges-per-minute max-transfers-per-minute raise-level backup-target
+backup-keep-days backup-encrypt-to backup-tenants backup-format history-seconds copy-bytes-per-second`
+
+// clusterSetting returns the cluster setting that a key names, or an empty string.
+func clusterSetting(key string) string {
+	for name := range strings.FieldsSeq(clusterSettings) {
+		if plain(name) == plain(key) {
+			return name
+		}
+	}
+	return ""
+}

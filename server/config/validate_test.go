@@ -61,6 +61,7 @@ func TestValidateRejectsInvalidSettings(t *testing.T) {
 		{"--auto-compaction-retention=5m", ""},
 		{"--auto-compaction-retention=5m --auto-compaction-mode=revision", `error parsing CompactionRetention: invalid "5m"`},
 		{"--auto-compaction-retention=500 --auto-compaction-mode=revision", ""},
+		{"--auto-compaction-retention=1d", "such as 24h"},
 		{"--auto-compaction-retention=-1", `error parsing CompactionRetention: invalid "-1"`},
 		{"--feature-gates=LeaseCheckpointPersist=true", "requires enabling feature gate LeaseCheckpoint"},
 		{"--feature-gates=LeaseCheckpointPersist=true,LeaseCheckpoint=true", ""},

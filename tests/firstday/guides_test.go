@@ -24,7 +24,7 @@ func TestCommandsInHowToGuidesWork(t *testing.T) {
 	programs := install(t)
 	for name, guides := range map[string]func(*testing.T, string){
 		"open": openClusterGuides, "daily": dailyGuides, "topology": topologyGuides, "migration": migrationGuides,
-		"backup": backupGuides, "tenants": tenantGuides, "tenant backup": tenantBackupGuide,
+		"backup": backupGuides, "tenants": tenantGuides, "tenant names": tenantNameGuide, "tenant backup": tenantBackupGuide,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -26,12 +26,22 @@ type page struct {
 
 var codeBlock = regexp.MustCompile("(?s)```(\\w*)\n(.*?) *```")
 
-func readPage(t *testing.T, path string) *page {
+// readFile reads a file of the repository.
+func readFile(t *testing.T, path string) string {
 	t.Helper()
 	content, err := os.ReadFile(filepath.Join("..", "..", path))
 	require.NoError(t, err)
+	return string(content)
+}
+
+func readPage(t *testing.T, path string) *page {
+	t.Helper()
+	return parsePage(readFile(t, path))
+}
+
+func parsePage(content string) *page {
 	p := &page{pending: map[string]bool{}}
-	for _, match := range codeBlock.FindAllStringSubmatch(string(content), -1) {
+	for _, match := range codeBlock.FindAllStringSubmatch(content, -1) {
 		language, block := match[1], match[2]
 		if language == "sh" {
 			p.pending[block] = true

@@ -1,15 +1,15 @@
 package firstday
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strconv"
 	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
-
-	"github.com/kvd-io/kvd/internal/testutil/testcert"
 )
 
 const openTenantWarning = "any client with a certificate from the host cluster's CA can read and write"
@@ -22,13 +22,15 @@ func tenantGuides(t *testing.T, programs string) {
 	old.run(t, "kvctl put migrated yes")
 	p := securedCluster(t, programs, "m1")
 	sh, port := p.sh, strconv.Itoa(p.firstTenantPort("m1")+1)
-	require.NoError(t, os.WriteFile(filepath.Join(sh.dir, "team-b.crt"), testcert.NewCA(t, "team-b").PEM, 0o600))
 	values := []string{
 		"etcdctl --endpoints https://team-a.kvd.example:2379", "kvctl --endpoints https://127.0.0.1:" + port,
 		"s3://backups/team-a", target, "https://old-etcd:2379", source.Members[0].ClientURL,
 	}
 	follow(t, "tenants.md", sh, values, func(t *testing.T, g *guide) {
 		require.Contains(t, g.run("tenant create team-a"), "team-b")
+		sh.run(t, fmt.Sprintf("cd prod/tenants/team-b/users/app; kvctl --endpoints https://127.0.0.1:%d "+
+			"--cacert ca.crt --cert client.crt --key client.key put k v", p.firstTenantPort("m1")+2))
+		g.commands("cert renew") // see tenantNameGuide
 
 		require.Contains(t, sh.run(t, "kvctl tenant create team-d 2>&1"), openTenantWarning)
 		snapshots, migration, _ := strings.Cut(g.commands("snapshot save"), "kvctl migrate")
@@ -46,9 +48,8 @@ func tenantGuides(t *testing.T, programs string) {
 		sh.run(t, "kvctl tenant delete team-x && kvctl tenant purge team-x && ! kvctl tenant undelete team-x")
 	})
 	follow(t, "tenant-configuration.md", sh, nil, func(t *testing.T, _ *guide) {
-		content, err := os.ReadFile(filepath.Join("..", "..", "docs", "tenant-configuration.md"))
-		require.NoError(t, err)
-		example := strings.Replace(codeBlock.FindStringSubmatch(string(content))[2], "23800", port, 1)
+		example := regexp.MustCompile("(?s)tenants:\n  - name.*?```").FindString(readFile(t, "docs/tenant-configuration.md"))
+		example = strings.NewReplacer("23800", port, "```", "").Replace(example)
 		require.NoError(t, os.WriteFile(filepath.Join(sh.dir, "tenants.yaml"), []byte(example), 0o600))
 
 		before := sh.run(t, "kvctl tenant export")
@@ -81,4 +82,25 @@ func tenantGuides(t *testing.T, programs string) {
 		}
 	})
 	p.requireSecured(t)
+}
+
+// tenantNameGuide adds the tenants' domain to the certificate of a running cluster, and then adds a
+// member that has another setting.
+func tenantNameGuide(t *testing.T, programs string) {
+	const warning = "the server certificate of m1 is not valid for team-a.kvd.example"
+	p := prepare(t, programs, "m1")
+	p.serve(t, "tenant-domain: kvd.example", "m1")
+	p.awaitNewestLevel(t)
+	require.Contains(t, p.sh.run(t, "kvctl tenant create team-a --port=false 2>&1"), warning)
+	require.Contains(t, p.sh.retry(t, "kvctl status"), warning)
+
+	sans := regexp.MustCompile(`sans: .*`).FindString(readFile(t, "docs/tenants.md"))
+	p.sh.run(t, "sed -i 's/^sans:.*/"+sans+"/' prod/cluster.yaml")
+	// The member reads its certificates in prod, so they need not be copied.
+	p.sh.run(t, "scp() { :; }\n"+openGuide(t, "tenants.md", p.sh, nil).commands("cert renew"))
+	require.NotContains(t, p.sh.retry(t, "kvctl status"), warning)
+
+	p.sh.run(t, "kvctl cert add-member prod "+p.reserve(t, "m2"))
+	p.serve(t, "tenant-domain: kvd.example\nauto-compaction-retention: 1h", "m2")
+	p.sh.retry(t, "kvctl status | grep -F -e '--auto-compaction-retention differs between members (1h0m0s on m2; off on m1)'")
 }

@@ -57,7 +57,14 @@ var (
 // at once a flag, an environment variable and a key of the configuration file.
 func (b surface) addKvdSettings(t *testing.T, kvd string) {
 	t.Helper()
-	help := run(t, kvd, "--help")
+	fullHelp := func(command ...string) string {
+		help := run(t, kvd, append(command, "--help")...)
+		if strings.Contains(help, "--help-all") {
+			return run(t, kvd, append(command, "--help-all")...)
+		}
+		return help
+	}
+	help := fullHelp()
 	for _, match := range settingRow.FindAllStringSubmatch(help, -1) {
 		b.add("setting", match[1])
 	}
@@ -67,7 +74,7 @@ func (b surface) addKvdSettings(t *testing.T, kvd string) {
 	}
 	for _, match := range subcommand.FindAllStringSubmatch(usage, -1) {
 		b.add("command", "kvd "+match[1])
-		for _, flag := range flagName.FindAllString(run(t, kvd, match[1], "--help"), -1) {
+		for _, flag := range flagName.FindAllString(fullHelp(match[1]), -1) {
 			b.add("command", "kvd "+match[1]+" "+flag)
 		}
 		if match[1] != "check" {

@@ -28,6 +28,7 @@ const (
 	settingsFile = "cluster.yaml"
 	membersDir   = "members"
 	usersDir     = "users"
+	tenantsDir   = "tenants"
 	clientCAPair = "ca/client-ca"
 	peerCAPair   = "ca/peer-ca"
 
@@ -38,6 +39,7 @@ const (
 	peerPair     = "peer"
 	clientPair   = "client"
 	passwordFile = "password"
+	tenantCAPair = "client-ca"
 )
 
 // Settings apply to all members.
@@ -68,6 +70,8 @@ type Directory struct {
 	Settings
 	Path    string
 	Members []Member
+	// Inherited is set by Open.
+	Inherited Inherited
 
 	clientCA, peerCA *pair
 }
@@ -142,6 +146,7 @@ func Open(path string) (d *Directory, err error) {
 		if err != nil {
 			return nil, err
 		}
+		d.Inherited.add(cfg)
 		d.Members = append(d.Members, Member{Name: name, ClientURLs: cfg.AdvertiseClientURLs, PeerURLs: cfg.AdvertisePeerURLs, join: cfg.Join})
 	}
 	return d, nil
@@ -151,8 +156,7 @@ func (d *Directory) join(names ...string) string {
 	return filepath.Join(d.Path, filepath.Join(names...))
 }
 
-// list returns the names of the members or of the users, depending on whether kind is membersDir or
-// usersDir.
+// list returns the names of the members, users or tenants in the subdirectory kind.
 func (d *Directory) list(kind string) (names []string, err error) {
 	entries, err := os.ReadDir(d.join(kind))
 	for _, entry := range entries {
@@ -242,10 +246,11 @@ func (d *Directory) createMember(m Member, all []Member, token string, validity 
 // to it.
 type leaf struct {
 	base, caFile string
-	ca           *pair
-	subject      pkix.Name
-	hosts        []string
-	usage        []x509.ExtKeyUsage
+	// ca signs the certificate. trusted is stored in caFile, and verifies the other side.
+	ca, trusted *pair
+	subject     pkix.Name
+	hosts       []string
+	usage       []x509.ExtKeyUsage
 }
 
 // template returns the certificate to sign. Its validity is capped so that it does not expire later
@@ -271,8 +276,8 @@ func (d *Directory) memberLeaves(m Member) []leaf {
 	return []leaf{
 		// The server certificate lacks client authentication usage, so it cannot be used to log in
 		// as a user with the member's name.
-		{serverPair, clientCAFile, d.clientCA, subject, client, []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}},
-		{peerPair, peerCAFile, d.peerCA, subject, peer, []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth}},
+		{serverPair, clientCAFile, d.clientCA, d.clientCA, subject, client, []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}},
+		{peerPair, peerCAFile, d.peerCA, d.peerCA, subject, peer, []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth}},
 	}
 }
 
@@ -285,7 +290,7 @@ func (d *Directory) issue(dir string, validity time.Duration, leaves ...leaf) er
 		if _, err := createPair(filepath.Join(dir, l.base), l.template(validity), l.ca); err != nil {
 			return err
 		}
-		if err := l.ca.trust(filepath.Join(dir, l.caFile)); err != nil {
+		if err := l.trusted.trust(filepath.Join(dir, l.caFile)); err != nil {
 			return err
 		}
 	}

@@ -150,9 +150,9 @@ func (m *Member) joinList(all []Member) (urls types.URLs) {
 // including m. If the cluster token is not empty, the cluster is new, and these are its initial
 // members. Initial members get a "join" setting too, so that a member's replacement can start with
 // the same file.
-func (s *Settings) configFile(m Member, all []Member, token string) ([]byte, error) {
+func (d *Directory) configFile(m Member, all []Member, token string) ([]byte, error) {
 	files := func(base, ca string) portFiles {
-		return portFiles{path.Join(s.ConfigDir, base+".crt"), path.Join(s.ConfigDir, base+".key"), path.Join(s.ConfigDir, ca), true}
+		return portFiles{path.Join(d.ConfigDir, base+".crt"), path.Join(d.ConfigDir, base+".key"), path.Join(d.ConfigDir, ca), true}
 	}
 	var initial []string
 	for _, other := range all {
@@ -161,22 +161,31 @@ func (s *Settings) configFile(m Member, all []Member, token string) ([]byte, err
 		}
 	}
 	text, err := yamlfile.Encode(memberConfig{
-		Name: m.Name, DataDir: s.DataDir,
+		Name: m.Name, DataDir: d.DataDir,
 		ListenClient: listenURL(m.ClientURLs[0]), AdvertiseClient: m.ClientURLs.String(),
 		ListenPeer: listenURL(m.PeerURLs[0]), AdvertisePeer: m.PeerURLs.String(),
 		InitialCluster: strings.Join(initial, ","), Token: token, Join: m.joinList(all).String(), AuthBootstrap: true,
 		ClientTLS: files(serverPair, clientCAFile), PeerTLS: files(peerPair, peerCAFile),
 	})
+	if err != nil {
+		return nil, err
+	}
+	copied, err := d.Inherited.text()
+	if !d.Inherited.copies("auto-compaction-retention") {
+		copied = append(copied, compactionHint...)
+	}
 	const header = "# Written by kvctl cert, which never changes it again. The keys are kvd's flag names; see kvd(8).\n"
 	metrics := url.URL{Scheme: "http", Host: net.JoinHostPort(m.ClientURLs[0].Hostname(), "2381")}
-	return fmt.Appendf(nil, "%s%s"+productionHints, header, text, listenURL(metrics)), err
+	return fmt.Appendf(nil, "%s%s%s"+metricsHint, header, text, copied, listenURL(metrics)), err
 }
 
-// productionHints are comments, because neither setting is safe for every cluster.
-const productionHints = `
+// The hints are comments, because neither setting is safe for every cluster.
+const compactionHint = `
 # History grows until it is compacted. Unless a client compacts, as Kubernetes does, enable this:
 # auto-compaction-retention: 1h
+`
 
+const metricsHint = `
 # Serve /metrics and the health checks on a separate port, which has no access control:
 # listen-metrics-urls: %s
 `

@@ -163,3 +163,63 @@ func TestRenewedCertificatesWorkWithOldOnes(t *testing.T) {
 		require.True(t, valid(t, d, "users/root/client", after["members/m1/ca.crt"], "", x509.ExtKeyUsageClientAuth))
 	}
 }
+
+func TestNewMemberGetsTheSettingsThatShouldBeEqual(t *testing.T) {
+	d := prepared(t)
+	first := filepath.Join(d.MemberDir("m1"), configFile)
+	text, err := os.ReadFile(first)
+	require.NoError(t, err)
+	require.NoError(t, os.WriteFile(first, append(text, `
+auto-compaction-retention: 1000
+auto-compaction-mode: revision
+quota-backend-bytes: 8GiB
+election-timeout: 2000
+corrupt-check-time: 1h
+strict-reconfig-check: false
+auth-token: jwt,sign-method=HS256,priv-key=/etc/kvd/jwt
+auth-token-ttl: 60
+tenant-domain: kvd.example
+tenant-ports: 23800-24799
+zone: a
+`...), 0o600))
+	d, err = Open(d.Path)
+	require.NoError(t, err)
+	added, err := ParseMembers([]string{"m4=10.0.0.4"})
+	require.NoError(t, err)
+	require.NoError(t, d.AddMember(added[0], year))
+	require.Equal(t, []string{"zone"}, d.Inherited.Omitted)
+
+	old, err := config.FromFile(first)
+	require.NoError(t, err)
+	cfg, err := config.FromFile(filepath.Join(d.MemberDir("m4"), configFile))
+	require.NoError(t, err)
+	require.Equal(t, old.Shared(), cfg.Shared())
+	require.Equal(t, old.AuthToken, cfg.AuthToken)
+	require.Empty(t, cfg.Zone)
+}
+
+func TestTenantUsersGetCertificatesFromTheTenantsOwnCA(t *testing.T) {
+	d := prepared(t)
+	require.ErrorContains(t, d.AddTenant("../a", nil, year), "invalid tenant name")
+	require.ErrorContains(t, d.AddTenant("a", []string{"../app"}, year), "invalid user name")
+	require.NoDirExists(t, d.join(tenantsDir))
+	require.NoError(t, d.AddTenant("a", []string{"app"}, year))
+	require.NoError(t, d.AddTenant("a", []string{"app", "web"}, year))
+	require.NoError(t, d.AddTenant("b", nil, year))
+	renewal, err := d.Renew(2 * year)
+	require.NoError(t, err)
+	require.Equal(t, []string{"a", "b"}, renewal.Tenants)
+
+	ca, err := loadPair(strings.TrimSuffix(d.TenantCA("a"), ".crt"))
+	require.NoError(t, err)
+	files := contents(t, d.Path)
+	for _, name := range []string{"app", "web"} {
+		user, err := loadPair(filepath.Join(d.TenantUserDir("a", name), clientPair))
+		require.NoError(t, err)
+		require.Equal(t, name, user.certificate.Subject.CommonName)
+		require.Greater(t, time.Until(user.certificate.NotAfter), year)
+		require.NoError(t, user.certificate.CheckSignatureFrom(ca.certificate))
+		require.Error(t, user.certificate.CheckSignatureFrom(d.clientCA.certificate))
+		require.Equal(t, files["ca/client-ca.crt"], files["tenants/a/users/"+name+"/ca.crt"])
+	}
+}

@@ -10,8 +10,10 @@ import (
 type Renewal struct {
 	// Users lists the users whose certificates were renewed. The certificates of all members are
 	// always renewed.
-	Users  []string
-	Expiry time.Time
+	Users []string
+	// Tenants lists the tenants whose users' certificates were renewed.
+	Tenants []string
+	Expiry  time.Time
 	// CAs is set if a CA's certificate was extended.
 	CAs bool
 }
@@ -30,6 +32,10 @@ func (d *Directory) Renew(validity time.Duration) (r Renewal, err error) {
 	for _, name := range r.Users {
 		leaves[d.join(usersDir, name)] = []leaf{d.userLeaf(name, d.IsJSONClient(name))}
 	}
+	cas := map[string]*pair{d.join(clientCAPair): d.clientCA, d.join(peerCAPair): d.peerCA}
+	if r.Tenants, err = d.addTenantLeaves(cas, leaves); err != nil {
+		return r, err
+	}
 	// Load all certificates and keys first, so that nothing is changed if a file is missing.
 	pairs := map[string]*pair{}
 	for dir, all := range leaves {
@@ -41,7 +47,7 @@ func (d *Directory) Renew(validity time.Duration) (r Renewal, err error) {
 		}
 	}
 	r.Expiry = time.Now().Add(validity)
-	for base, ca := range map[string]*pair{d.join(clientCAPair): d.clientCA, d.join(peerCAPair): d.peerCA} {
+	for base, ca := range cas {
 		if ca.certificate.NotAfter.After(r.Expiry) {
 			continue
 		}
@@ -62,7 +68,7 @@ func (d *Directory) Renew(validity time.Duration) (r Renewal, err error) {
 			if err := pairs[base].certify(base, l.template(validity), l.ca); err != nil {
 				return r, err
 			}
-			if err := l.ca.trust(filepath.Join(dir, l.caFile)); err != nil {
+			if err := l.trusted.trust(filepath.Join(dir, l.caFile)); err != nil {
 				return r, err
 			}
 		}

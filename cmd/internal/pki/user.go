@@ -54,5 +54,5 @@ func (d *Directory) userLeaf(name string, jsonClient bool) leaf {
 	if jsonClient {
 		subject = pkix.Name{OrganizationalUnit: []string{name}}
 	}
-	return leaf{clientPair, clientCAFile, d.clientCA, subject, nil, []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}}
+	return leaf{clientPair, clientCAFile, d.clientCA, d.clientCA, subject, nil, []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}}
 }

@@ -43,6 +43,7 @@ func Read(path string, v any) (text []byte, err error) {
 // those parts with text that makes sense to users.
 var (
 	unknownKey = regexp.MustCompile(`field (.*) not found in type .*`)
+	notAList   = regexp.MustCompile("cannot unmarshal !!\\w+ `.*` into \\[\\]string")
 	wrongType  = regexp.MustCompile(`cannot unmarshal .*`)
 )
 
@@ -65,6 +66,7 @@ func Decode(text []byte, v any) error {
 	}
 	if invalid, ok := errors.AsType[*yaml.TypeError](err); ok {
 		message := unknownKey.ReplaceAllString(invalid.Errors[0], `unknown key "$1"`)
+		message = notAList.ReplaceAllString(message, "expected a list: put the value in brackets, as in [a] or [a, b]")
 		return errors.New(wrongType.ReplaceAllString(message, "unexpected kind of value: check the indentation"))
 	}
 	return err

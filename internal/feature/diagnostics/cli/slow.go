@@ -113,7 +113,7 @@ func showSlow(w io.Writer, resp *kvdpb.RequestsResponse) error {
 			key += " …"
 		}
 		if s.OwnerMemberId != 0 {
-			owner = output.OneLine(output.MemberName(s.OwnerMemberName, s.OwnerMemberId))
+			owner = output.MemberName(s.OwnerMemberName, s.OwnerMemberId)
 		}
 		var spent []string
 		for _, p := range s.Parts {
@@ -149,7 +149,7 @@ func showWatches(w io.Writer, resp *kvdpb.WatchesResponse) error {
 		}
 		state := cmp.Or(phaseNames[one.Phase], "?")
 		fmt.Fprintf(columns, "%d\t%s\t%s\t%s\t%s\t%s\t%s\n", one.Behind, state, output.Size(one.QueuedBytes), key, caller(one.User, one.Client),
-			output.OneLine(output.MemberName(one.MemberName, one.MemberId)), time.Duration(one.Seconds*float64(time.Second)).Round(time.Second))
+			output.MemberName(one.MemberName, one.MemberId), time.Duration(one.Seconds*float64(time.Second)).Round(time.Second))
 	}
 	_ = columns.Flush() // writing to a strings.Builder cannot fail
 	fmt.Fprintf(&out, "%d of %s\n", len(resp.Watches), output.Count(resp.Total, "watch"))

@@ -87,7 +87,9 @@ type Config struct {
 	Unchecked func() []uint64
 	// Copies describes the unfinished replica copies to this member. It may be nil.
 	Copies func() []*kvdpb.ReplicaCopy
-	Logger *zap.Logger
+	// SharedSettings holds the settings that should be equal on all members. It may be nil.
+	SharedSettings map[string]string
+	Logger         *zap.Logger
 }
 
 // Condition reports the cluster's health as one member sees it.

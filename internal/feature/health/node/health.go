@@ -100,6 +100,9 @@ func NewHealth(c Cluster, quorum safety.Config, report Config) *Health {
 	report.Copying, report.Copies = h.copyingShards, h.incomingCopies
 	report.Certificates, report.Damaged = h.Certificates, c.Manager.Damaged
 	report.Election, report.Logger = c.Config.ElectionTimeout, c.Log.Named("condition")
+	if c.Tenant == nil {
+		report.SharedSettings = c.Config.Shared()
+	}
 	h.Condition = New(report)
 	return h
 }

@@ -3,6 +3,7 @@ package node
 import (
 	"bytes"
 	"context"
+	"fmt"
 	"math"
 	"math/rand/v2"
 	"net"
@@ -145,7 +146,11 @@ func (a *Admin) respond(ctx context.Context, what string, t *kvdpb.Tenant) (*kvd
 			return slices.ContainsFunc(d.Seats, func(s *kvdpb.SeatStatus) bool { return is(s.Report) })
 		}
 		if t.State != kvdpb.Tenant_SERVING || some((*kvdpb.SeatReport).GetServing) {
-			return &kvdpb.TenantResponse{Tenant: d.TenantStatus, Notes: a.cfg.notes(t, some((*kvdpb.SeatReport).GetAuthEnabled))}, nil
+			notes := a.cfg.notes(t, some((*kvdpb.SeatReport).GetAuthEnabled))
+			if gap, ok := reports.uncovered[t.Number]; ok {
+				notes = append(notes, fmt.Sprintf("WARNING: %s: %s", gap, coverageAdvice))
+			}
+			return &kvdpb.TenantResponse{Tenant: d.TenantStatus, Notes: notes}, nil
 		}
 		if time.Until(deadline) < deadlineMargin || some(func(r *kvdpb.SeatReport) bool { return r.GetFailure() != "" }) {
 			return nil, refused("tenant %s was %s but is not serving yet: %s", t.Name, what, d.Trouble)

@@ -156,7 +156,7 @@ func (t *Tenants) Problems(ctx context.Context) (problems, warnings []*kvdpb.Pro
 	return slices.Concat(
 		firstProblems(unhealthy, "have problems"), firstProblems(stalled, "have stalled operations"),
 		flagProblems(cfg.HostCluster.View(), reports.hosts), full,
-	), slices.Concat(warnings, otherCAWarnings(all, time.Now()), cfg.lostAddressWarnings(all)), copies
+	), slices.Concat(warnings, otherCAWarnings(all, time.Now()), cfg.lostAddressWarnings(all), coverageWarnings(all, reports)), copies
 }
 
 // Warnings reports configurations in which one tenant's credentials also give access to another

@@ -43,6 +43,7 @@ func (k *supervisor) report(ctx context.Context, req *kvdpb.SeatsReportRequest) 
 	resp := &kvdpb.SeatsReportResponse{Host: k.cfg.facts()}
 	if req.CheckCertificates {
 		resp.CertificateWarnings = k.cfg.serverCertificateWarnings(req.Numbers, time.Now())
+		resp.UncoveredHosts = k.cfg.uncoveredHosts(k.cfg.HostCluster.View().Tenant, req.Numbers)
 	}
 	resp.PortWarnings = k.portWarnings(req.Numbers)
 	for _, l := range seats {
@@ -142,11 +143,15 @@ type answers struct {
 	warnings map[uint32]string
 	// copying holds the numbers of the tenants whose data is being copied, with recent progress.
 	copying map[uint32]bool
+	// uncovered holds the names that server certificates lack, by tenant number.
+	uncovered map[uint32]coverageGap
 }
 
 // ask collects the reports of all hosts that respond.
 func (s *survey) ask(ctx context.Context, req *kvdpb.SeatsReportRequest) answers {
-	all := answers{seats: map[uint64]*kvdpb.SeatReport{}, warnings: map[uint32]string{}, copying: map[uint32]bool{}}
+	all := answers{
+		seats: map[uint64]*kvdpb.SeatReport{}, warnings: map[uint32]string{}, copying: map[uint32]bool{}, uncovered: map[uint32]coverageGap{},
+	}
 	v := s.cfg.HostCluster.View()
 	req.Sender = s.cfg.facts()
 	var mu sync.Mutex
@@ -168,6 +173,10 @@ func (s *survey) ask(ctx context.Context, req *kvdpb.SeatsReportRequest) answers
 		}
 		for _, number := range resp.GetCopying() {
 			all.copying[number] = true
+		}
+		for number, name := range resp.GetUncoveredHosts() {
+			gap := all.uncovered[number]
+			all.uncovered[number] = coverageGap{max(gap.host, name), append(gap.members, safety.Name(v, host))}
 		}
 		for _, warnings := range []map[uint32]string{resp.GetCertificateWarnings(), resp.GetPortWarnings()} {
 			for number, warning := range warnings {

@@ -1,0 +1,23 @@
+package main
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+func TestAuthApplyExplainsLikelyMistakes(t *testing.T) {
+	endpoint, _ := serveRecorder(t, "")
+	path := filepath.Join(t.TempDir(), "users.yaml")
+	for content, want := range map[string]string{
+		"users: [{name: a, read: /a/}]":        "line 1: expected a list: put the value in brackets",
+		"users: [{name: a, read: ['/app/*']}]": `is not a wildcard: write only the start of the keys, such as "/app/"`,
+		"# none yet":                           "lists no users",
+	} {
+		require.NoError(t, os.WriteFile(path, []byte(content), 0o600))
+		_, stderr, _ := kvctl("auth", "apply", "-f", path, "--endpoints", endpoint)
+		require.Contains(t, stderr, want)
+	}
+}
