@@ -12,6 +12,7 @@ MADE_AT ?= $(shell git log -1 --format=%ct)
 PACK    = tar --sort=name --mtime=@$(MADE_AT) --owner=0 --group=0 --numeric-owner --mode=u=rwX,go=rX
 IMAGES  := $(CURDIR)/.tools/images
 PODMAN  := podman --root $(IMAGES) --runroot $(IMAGES)/run --storage-driver vfs
+HAS_PODMAN = $(shell command -v podman)
 
 $(TOOLS)/nfpm: PACKAGE := github.com/goreleaser/nfpm/v2/cmd/nfpm
 $(TOOLS)/cyclonedx-gomod: PACKAGE := github.com/CycloneDX/cyclonedx-gomod/cmd/cyclonedx-gomod
@@ -21,12 +22,12 @@ $(TOOLS)/nfpm $(TOOLS)/cyclonedx-gomod: packaging/tools/go.mod packaging/tools/g
 	@touch $@
 
 .PHONY: release
-release: ## Build packages, archives and images for amd64 and arm64 into dist/, e.g. RELEASE=v0.3.0.
+release: ## Build packages, archives and, with podman, images for amd64 and arm64 into dist/, e.g. RELEASE=v0.3.0.
 	@[[ "$(RELEASE)" =~ ^v[0-9]+\.[0-9]+\.[0-9]+([-+][0-9A-Za-z.+-]+)?$$ ]] || { echo "RELEASE is a version such as v0.3.0, not $(RELEASE)"; exit 1; }
-	@command -v podman >/dev/null || { echo "images are built by podman, which is missing: install the package podman"; exit 1; }
 	rm -rf $(DIST) && mkdir -p $(DIST)
-	$(MAKE) -j1 RELEASE=$(RELEASE) MADE_AT=$(MADE_AT) $(foreach arch,$(ARCHES),packages-$(arch) archive-$(arch) image-$(arch)) chart
+	$(MAKE) -j1 RELEASE=$(RELEASE) MADE_AT=$(MADE_AT) $(foreach arch,$(ARCHES),packages-$(arch) archive-$(arch) $(if $(HAS_PODMAN),image-$(arch))) chart
 	cd $(DIST) && sha256sum -- * > SHA256SUMS
+	$(if $(HAS_PODMAN),,@echo "Warning: $(DIST) has no container images, because podman is not installed." >&2)
 
 .PHONY: manual
 manual: ## Write man pages and shell completions to .tools/release/manual.

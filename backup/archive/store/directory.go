@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/kvd-io/kvd/internal/disk/durable"
@@ -45,6 +46,7 @@ func (d *directory) path(name string) (string, error) {
 
 // Put implements Store.
 func (d *directory) Put(ctx context.Context, name string, content io.Reader, size int64) (err error) {
+	defer func() { err = explainReadOnly(err) }()
 	path, err := d.path(name)
 	if err != nil {
 		return err
@@ -80,6 +82,15 @@ func (d *directory) Put(ctx context.Context, name string, content io.Reader, siz
 
 // makeDir creates dir and its missing parents below the root directory. It fails if the root itself
 // does not exist.
+// explainReadOnly adds the most likely cause to the error of a read-only file system. The operator
+// sees a writable directory, because the packaged unit changes the mounts only for the service.
+func explainReadOnly(err error) error {
+	if errors.Is(err, syscall.EROFS) {
+		return fmt.Errorf("%w; if kvd runs under systemd, add the directory to ReadWritePaths= of its unit and restart it", err)
+	}
+	return err
+}
+
 func (d *directory) makeDir(dir string) error {
 	if _, err := os.Stat(dir); !errors.Is(err, fs.ErrNotExist) {
 		return err
