@@ -34,7 +34,7 @@ test('the page shows the restorable window of each cluster', async () => {
   assert.match(rows[0] ?? '', /This cluster.*healthy.*\d:\d\d:\d\d.*\d:\d\d:\d\d/s)
   assert.match(rows[1] ?? '', /team-a.*healthy.*\d:\d\d:\d\d.*\d:\d\d:\d\d/s)
   await page.getByRole('link', { name: 'team-a', exact: true }).click()
-  await page.getByRole('complementary').getByText(/kvctl backup restore \S+kvd-tenants\/team-a-\S+ --line/).waitFor()
+  await page.getByRole('complementary').getByText(/kvctl backup restore \S+kvd-tenants\/team-a-\S+ --timeline/).waitFor()
   await picture(page, 'backup')
 
   // A tenant's users see its window, but not the host's storage.

@@ -19,9 +19,21 @@ export function rate(n: number | undefined): string {
   return n < 10 ? small.format(n) : whole.format(n)
 }
 
+/** size formats a measured size in decimal units, as kvctl and etcdctl do. */
 export function size(bytes: number | string | undefined): string {
   let n = Number(bytes ?? 0)
   if (n < 0) return '?'
+  if (n < 999.5) return `${n.toFixed(0)} B`
+  for (const unit of ['kB', 'MB', 'GB', 'TB', 'PB']) {
+    n /= 1000
+    if (n < 999.5 || unit === 'PB') return `${n < 9.95 ? n.toFixed(1) : n.toFixed(0)} ${unit}`
+  }
+  return ''
+}
+
+/** limitSize formats a quota or a rate limit in the binary units in which it is set, as kvctl does. */
+export function limitSize(bytes: number | string | undefined): string {
+  let n = Number(bytes ?? 0)
   if (n < 1024) return `${n} B`
   for (const unit of ['KiB', 'MiB', 'GiB', 'TiB', 'PiB']) {
     n /= 1024

@@ -2,7 +2,7 @@
 import { cloneElement, type ComponentChildren, type VNode } from 'preact'
 import { useEffect, useId, useRef, useState } from 'preact/hooks'
 import { alone, codes, ApiError, explain, forbidden } from './api.ts'
-import { clock, percent, rate, size } from './format.ts'
+import { clock, limitSize, percent, rate, size } from './format.ts'
 import { printable } from './bytes.ts'
 import { type Polled } from './hooks.ts'
 import { clusterNames, contextName } from './identity.ts'
@@ -131,7 +131,7 @@ export function Meter({ part, tone, label }: { part: number, tone?: Tone, label:
 export function Quota({ used, quota }: { used: string | undefined, quota: string | undefined }) {
   if (!(Number(quota) > 0)) return <>{size(used)}</>
   const part = Number(used ?? 0) / Number(quota)
-  return <span class="room"><Meter part={part} label={`${percent(part)} of the quota`} />{size(used)} of {size(quota)}</span>
+  return <span class="room"><Meter part={part} label={`${percent(part)} of the quota`} />{size(used)} of {limitSize(quota)}</span>
 }
 
 /** Field adds a label to a single form control, and shows its hint or validation error. */

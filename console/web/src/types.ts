@@ -135,8 +135,11 @@ export interface Status {
   standby_for?: string
   groups?: number
   capacity?: { stored_bytes?: string, free_bytes?: string, add_member?: boolean }
+  zones?: { each?: Zone[], advice?: string, command?: string }
   fault_tolerance?: { failures?: number, tenant_failures?: number, etcd_failures?: number, advice?: string, command?: string }
 }
+
+export interface Zone { name?: string, member_ids?: string[], stops_cluster?: boolean, stops_shards?: number }
 
 export interface Replica {
   replica_id: string

@@ -152,7 +152,7 @@ function Details({ backup }: { backup: Backup }) {
   const newest = report.windows?.at(-1)
   // A tenant's own users do not see the target.
   const restore = newest && target.includes('://') && report.line && [
-    `kvctl backup restore ${word(target)} --line ${word(printable(report.line))}`,
+    `kvctl backup restore ${word(target)} --timeline ${word(printable(report.line))}`,
     `--at ${bounds(newest)[1].toISOString().replace('.000', '')} -o restored.db${report.keys ? ' --identity KEY_FILE' : ''}`,
   ].join(' ')
   return (

@@ -1,7 +1,7 @@
 // The cluster's rate limits and their usage.
 import { call } from '../api.ts'
 import { fromBase64, printable, show } from '../bytes.ts'
-import { count, rate, size } from '../format.ts'
+import { count, limitSize, rate } from '../format.ts'
 import { usePoll } from '../hooks.ts'
 import { Key } from '../names.tsx'
 import { Answered, Command, Empty, Missing } from '../parts.tsx'
@@ -37,7 +37,7 @@ const units = { REQUESTS: 'requests', WRITES: 'writes', BYTES: 'bytes' } as cons
 
 function Row({ limit, use }: { limit: LimitState['limit'], use: LimitUse }) {
   const unit = units[use.measure ?? 'REQUESTS']
-  const perSecond = (n: number) => unit === 'bytes' ? `${size(Math.round(n))}/s` : `${rate(n)} ${unit}/s`
+  const perSecond = (n: number) => unit === 'bytes' ? `${limitSize(Math.round(n))}/s` : `${rate(n)} ${unit}/s`
   return (
     <tr>
       <td>{printable(limit.name)}</td>

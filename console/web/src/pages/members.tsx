@@ -1,7 +1,7 @@
 import { useRef, useState } from 'preact/hooks'
 import { call } from '../api.ts'
 import { printable } from '../bytes.ts'
-import { brief, count, id, many, percent, rate, shortVersion, size, span } from '../format.ts'
+import { brief, count, id, limitSize, many, percent, rate, shortVersion, size, span } from '../format.ts'
 import { href, usePoll } from '../hooks.ts'
 import { load, type Load } from '../load.ts'
 import { byName, memberName, nameIn, word } from '../names.tsx'
@@ -11,6 +11,7 @@ import type { Certificate, Member, MemberStatus, Status } from '../types.ts'
 import { Copies } from './copies.tsx'
 import { DiskRoom, MemberState, mayStop, tightest, Trouble, version } from './overview.tsx'
 import { Resources } from './resources.tsx'
+import { zoneOf } from './zones.tsx'
 
 interface Both { status: Status, list: Member[] }
 
@@ -49,7 +50,7 @@ export function Members({ query }: { query: URLSearchParams }) {
                 <section class="panel">
                   <div class="scroll">
                     <table class="choose">
-                      <thead><tr><th>Name</th><th>State</th><th class="optional">Version</th><th class="number">Owns</th><th class="number roomy">Replicas</th><th class="number optional">Requests/s</th><th class="number optional" title="99th percentile of request latency">p99</th>{!inTenant() && <><th class="number optional">CPU</th><th class="number optional">Memory</th></>}<th class="number optional">Store</th>{!inTenant() && <th>Disk</th>}</tr></thead>
+                      <thead><tr><th>Name</th><th>State</th>{both.status.zones && <th class="roomy">Zone</th>}<th class="optional">Version</th><th class="number">Owns</th><th class="number roomy">Replicas</th><th class="number optional">Requests/s</th><th class="number optional" title="99th percentile of request latency">p99</th>{!inTenant() && <><th class="number optional">CPU</th><th class="number optional">Memory</th></>}<th class="number optional">Store</th>{!inTenant() && <th>Disk</th>}</tr></thead>
                       <tbody>{members.map(one => <Row key={one.member_id} member={one} work={load(polled.before?.status.members, [one])} status={both.status} chosen={one === member} />)}</tbody>
                     </table>
                   </div>
@@ -74,6 +75,7 @@ function Row({ member, work, status, chosen }: { member: MemberStatus, work: Loa
     <tr class={chosen ? 'chosen' : ''}>
       <td><a href={href('members', { id: member.member_id })} aria-current={chosen || undefined}>{memberName(member.name, member.member_id)}</a></td>
       <td><MemberState member={member} leader={member.member_id === status.leader_member_id} /></td>
+      {status.zones && <td class="roomy">{zoneOf(status, member) ?? 'none'}</td>}
       <td class="clip optional" title={version(member)}>{shortVersion(version(member))}</td>
       <td class="number">{count(member.owned)}</td>
       <td class="number roomy">{count(member.replicas)}</td>
@@ -135,13 +137,14 @@ function About({ member, gone, both, changed }: { member: MemberStatus, gone: bo
       <Facts facts={[
         ['ID', <code>{id(member.member_id)}</code>],
         ['Version', version(member)],
+        ['Zone', zoneOf(status, member)],
         ['Uptime', report && span(report.uptime_seconds)],
         ['Safe to stop', !inTenant() && member.up && mayStop(status, member)],
         ['Client URLs', <Urls urls={listed?.clientURLs} />],
         ['Peer URLs', !inTenant() && <Urls urls={listed?.peerURLs} />],
         ['Shards', `owns ${count(member.owned)}, has replicas of ${count(member.replicas)}`],
         ['Memory', !inTenant() && report?.work && size(report.work.memory_bytes)],
-        ['Store', report && `${size(report.store_bytes)}${Number(report.quota_bytes ?? 0) > 0 ? ` of ${size(report.quota_bytes)}` : ''}`],
+        ['Store', report && `${size(report.store_bytes)}${Number(report.quota_bytes ?? 0) > 0 ? ` of ${limitSize(report.quota_bytes)}` : ''}`],
         ...(report?.disks ?? []).map((disk): [string, preact.ComponentChildren] => [`Disk of ${printable(disk.path ?? '')}`, <DiskRoom disk={disk} />]),
         ['Damaged replicas', report?.damaged_replicas ? <Badge tone="bad">{count(report.damaged_replicas)}</Badge> : undefined],
         ['Disconnected from', report?.absences?.length ? report.absences.map(one => `${nameIn(status.members, one.member_id)} for ${span(one.seconds)}`).join(', ') : undefined],

@@ -1,6 +1,6 @@
 import { call } from '../api.ts'
 import { fromBase64, printable, show } from '../bytes.ts'
-import { brief, count, many, rate, shortVersion, size, span } from '../format.ts'
+import { brief, count, limitSize, many, rate, shortVersion, size, span } from '../format.ts'
 import { href, usePoll } from '../hooks.ts'
 import { load, type Load } from '../load.ts'
 import { bound, byName, memberName, nameIn } from '../names.tsx'
@@ -9,9 +9,17 @@ import { inTenant } from '../tenancy.ts'
 import { Copies } from './copies.tsx'
 import { RecentEvents } from './events.tsx'
 import { Pace } from './pace.tsx'
+import { Zones } from './zones.tsx'
 import type { Disk, MemberStatus, Problem, Status } from '../types.ts'
 
 const busiest = 8
+
+/** designedFailures is the most failures that a cluster is designed to survive. With that many, the operator has nothing to do. */
+const designedFailures = 2
+
+function leastTolerance({ failures = 0, tenant_failures: tenants = failures }: NonNullable<Status['fault_tolerance']>): number {
+  return Math.min(failures, tenants)
+}
 
 export function Overview() {
   const polled = usePoll(signal => call<Status>('shardadmin/status', { busiest }, signal), 5000)
@@ -45,7 +53,7 @@ function Condition({ status, work }: { status: Status, work: Load | undefined })
           <div class="more"><p>{sentence(printable(warning.advice ?? ''), '.')}</p></div>
         </article>
       ))}
-      {tolerance?.advice && (
+      {tolerance?.advice && leastTolerance(tolerance) < designedFailures && (
         <article class={tolerance.command ? 'notice warn' : 'notice'}>
           <strong>etcd with as many members survives {many(tolerance.etcd_failures ?? 0, 'member failure')}</strong>
           <div class="more">
@@ -80,6 +88,7 @@ function Condition({ status, work }: { status: Status, work: Load | undefined })
           </table>
         </div>
       </section>
+      <Zones status={status} />
       <RecentEvents />
       <section class="panel">
         <h2>Automatic operations</h2>
@@ -152,7 +161,7 @@ function Size({ members }: { members: readonly MemberStatus[] }) {
   const used = Math.max(...reports.map(one => Number(one.store_bytes ?? 0)))
   const quota = Math.max(...reports.map(one => Number(one.quota_bytes ?? 0)))
   if (quota <= 0) return <Tile name="Size" value={size(used)} note="no quota" />
-  return <Tile name="Size" tone={used >= quota ? 'bad' : used > 0.85 * quota ? 'warn' : 'plain'} value={size(used)} note={`quota: ${size(quota)}`} />
+  return <Tile name="Size" tone={used >= quota ? 'bad' : used > 0.85 * quota ? 'warn' : 'plain'} value={size(used)} note={`quota: ${limitSize(quota)}`} />
 }
 
 /** Trouble shows a problem and the advice for it. `here` is the page that it is shown on. */

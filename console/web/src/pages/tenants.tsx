@@ -1,7 +1,7 @@
 import { useState } from 'preact/hooks'
 import { call } from '../api.ts'
 import { printable } from '../bytes.ts'
-import { count, many, moment, rate, size } from '../format.ts'
+import { count, limitSize, many, moment, rate } from '../format.ts'
 import { go, href, usePoll } from '../hooks.ts'
 import { memberName, word } from '../names.tsx'
 import { Answered, Aside, Badge, Command, Doing, Empty, Facts, Field, Heading, Notice, Quota, Rows, Search } from '../parts.tsx'
@@ -175,7 +175,7 @@ function Limits({ limits }: { limits: TenantLimits }) {
   const lines = [
     limits.requests && `${count(limits.requests)} requests/s`,
     limits.writes && `${count(limits.writes)} writes/s`,
-    limits.traffic && `${size(limits.traffic)}/s`,
+    limits.traffic && `${limitSize(limits.traffic)}/s`,
     limits.connections && `${many(Number(limits.connections), 'connection')} per member`,
     limits.watches && `${many(Number(limits.watches), 'watch', 'watches')} per member`,
     limits.shards && many(Number(limits.shards), 'shard'),
