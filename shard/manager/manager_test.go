@@ -2,7 +2,9 @@ package manager
 
 import (
 	"context"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 
 	"github.com/stretchr/testify/require"
 
@@ -105,4 +107,46 @@ func TestManagerDoesNotStartShardRemovedByMerge(t *testing.T) {
 		require.False(t, m.Fenced(a.shard), a.kind)
 	}
 	require.NoError(t, m.Close(t.Context()))
+}
+
+// replayingPlacement has no quorum. It lists shard 2 only after its log has been replayed.
+type replayingPlacement struct {
+	fakePlacement
+	replayed atomic.Bool
+}
+
+func (p *replayingPlacement) Shards() []*kvdpb.Descriptor {
+	if p.replayed.Load() {
+		return []*kvdpb.Descriptor{descriptor(2, 0, live)}
+	}
+	return nil
+}
+
+func (p *replayingPlacement) Barrier(ctx context.Context) error {
+	<-ctx.Done()
+	return ctx.Err()
+}
+
+// A member that restarts without quorum may see a placement state that is older than its replica.
+// The replica must start after the replay, because a snapshot may depend on it.
+func TestRetirementEndsWithoutQuorumOnceTheReplicaIsListed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := &replayingPlacement{}
+		m, err := New(Config{Member: 10, Incarnation: 1, Dir: t.TempDir(), Raft: noRaft{}, Placement: p})
+		require.NoError(t, err)
+		defer func() { require.NoError(t, m.Close(t.Context())) }()
+		ended := make(chan error, 1)
+		go func() { ended <- m.perform(t.Context(), action{kind: retire, shard: 2, replica: 1}) }()
+		synctest.Wait()
+		require.Empty(t, ended)
+
+		p.replayed.Store(true)
+		m.Wake()
+		synctest.Wait()
+		require.Len(t, ended, 1)
+		require.NoError(t, <-ended)
+		removed, err := m.disk.marked(2, 1, markRemoved)
+		require.NoError(t, err)
+		require.False(t, removed)
+	})
 }

@@ -3,6 +3,7 @@ package manager
 import (
 	"context"
 	"fmt"
+	"sync"
 	"time"
 
 	"go.uber.org/zap"
@@ -15,8 +16,7 @@ import (
 // shard never went live or was merged away. This member's copy of the placement state may be older
 // than the replica, so retire first reads that state again, linearizably.
 func (m *Manager) retire(ctx context.Context, a action) error {
-	d, err := m.placement.current(ctx, a.shard, a.replica)
-	if err != nil || d != nil {
+	if dropped, err := m.confirmDropped(ctx, a); !dropped {
 		return err
 	}
 	if err := m.disk.setMark(a.shard, a.replica, markRemoved); err != nil {
@@ -49,4 +49,30 @@ func (m *Manager) retire(ctx context.Context, a action) error {
 	m.mu.Unlock()
 	m.log.Info("removed a replica that left its shard", zap.Uint64("shard", a.shard), zap.Uint64("replica", a.replica))
 	return nil
+}
+
+// confirmDropped reports whether the current placement state omits a replica. It stops waiting for
+// the placement group once this member's copy lists the replica, as happens while a restarted
+// member replays its log. Without a quorum, the wait would keep the replica from starting.
+func (m *Manager) confirmDropped(ctx context.Context, a action) (bool, error) {
+	listed := func() bool { return m.placement.described(a.shard).ReplicaByID(a.replica) != nil }
+	ctx, cancel := context.WithCancel(ctx)
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	defer cancel()
+	wg.Go(func() {
+		defer cancel()
+		for changed := m.runner.next(); !listed(); changed = m.runner.next() {
+			select {
+			case <-changed:
+			case <-ctx.Done():
+				return
+			}
+		}
+	})
+	d, err := m.placement.current(ctx, a.shard, a.replica)
+	if listed() {
+		return false, nil
+	}
+	return d == nil && err == nil, err
 }
