@@ -336,8 +336,11 @@ type RecoveredCluster struct {
 	// unchecked_revision is set if further transactions up to that revision may be partial, because the
 	// Raft logs no longer reach back to them.
 	UncheckedRevision int64 `protobuf:"varint,11,opt,name=unchecked_revision,json=uncheckedRevision,proto3" json:"unchecked_revision,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// abandons_standby means that the cluster is a standby that may have lost data, so its migration
+	// or restore must start over with a new cluster.
+	AbandonsStandby bool `protobuf:"varint,12,opt,name=abandons_standby,json=abandonsStandby,proto3" json:"abandons_standby,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *RecoveredCluster) Reset() {
@@ -445,6 +448,13 @@ func (x *RecoveredCluster) GetUncheckedRevision() int64 {
 		return x.UncheckedRevision
 	}
 	return 0
+}
+
+func (x *RecoveredCluster) GetAbandonsStandby() bool {
+	if x != nil {
+		return x.AbandonsStandby
+	}
+	return false
 }
 
 type RecoveredRange struct {
@@ -1828,7 +1838,7 @@ const file_kvdpb_recovery_proto_rawDesc = "" +
 	"\fRecoveryPlan\x12!\n" +
 	"\x04lost\x18\x01 \x03(\v2\r.kvdpb.MemberR\x04lost\x12+\n" +
 	"\tsurvivors\x18\x02 \x03(\v2\r.kvdpb.MemberR\tsurvivors\x123\n" +
-	"\bclusters\x18\x03 \x03(\v2\x17.kvdpb.RecoveredClusterR\bclusters\"\xa6\x03\n" +
+	"\bclusters\x18\x03 \x03(\v2\x17.kvdpb.RecoveredClusterR\bclusters\"\xd1\x03\n" +
 	"\x10RecoveredCluster\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x18\n" +
 	"\aremoved\x18\x02 \x01(\bR\aremoved\x12!\n" +
@@ -1842,7 +1852,8 @@ const file_kvdpb_recovery_proto_rawDesc = "" +
 	"auditError\x12#\n" +
 	"\rbackup_target\x18\n" +
 	" \x01(\tR\fbackupTarget\x12-\n" +
-	"\x12unchecked_revision\x18\v \x01(\x03R\x11uncheckedRevision\"\x9a\x02\n" +
+	"\x12unchecked_revision\x18\v \x01(\x03R\x11uncheckedRevision\x12)\n" +
+	"\x10abandons_standby\x18\f \x01(\bR\x0fabandonsStandby\"\x9a\x02\n" +
 	"\x0eRecoveredRange\x12\x14\n" +
 	"\x05start\x18\x01 \x01(\fR\x05start\x12\x10\n" +
 	"\x03end\x18\x02 \x01(\fR\x03end\x127\n" +

@@ -267,7 +267,7 @@ func (c *clusterPlan) skipRevisions(next *kvdpb.PlacementState) {
 		next.Version += skippedRevisions
 	}
 	if next.Standby != nil { // its revisions are those of its source
-		next.Standby.Incomplete = true
+		next.Standby.Incomplete, c.summary.AbandonsStandby = true, true
 		return
 	}
 	if !c.summary.StateIntact {

@@ -120,6 +120,12 @@ func TestPlanCoversEachKeyWithItsNewestData(t *testing.T) {
 			require.Equal(t, []uint64{uint64(10*len(surveys) + 1), 5}, []uint64{o.Index, o.Term})
 			require.Equal(t, p.Needed(), o.State.CompactRevision > 150)
 			require.Equal(t, len(surveys) == 1, o.State.WindowEnd > skippedRevisions)
+
+			require.False(t, p.Summary.Clusters[0].AbandonsStandby)
+			state.Standby = &kvdpb.Standby{}
+			p, err = NewPlan(surveys, func(m *kvdpb.Member) bool { return m.Id > uint64(len(surveys)) })
+			require.NoError(t, err)
+			require.Equal(t, p.Needed(), p.Summary.Clusters[0].AbandonsStandby)
 		})
 	}
 }

@@ -256,9 +256,9 @@ func (s *moveStatus) advise(now *kvdpb.StandbyStatus) {
 	case s.unclaimed:
 		s.Next = "the fence names no owner, so make sure that no other standby has taken over; only then run " + step("abort")
 	case now.Standby.Incomplete && s.SourceClosed:
-		s.Next = step("abort") + ", then start over with a new cluster: this one may be missing data after --force-new-cluster"
+		s.Next = step("abort") + ", then start over with a new cluster: this one may be missing data after kvctl recover or --force-new-cluster"
 	case now.Standby.Incomplete:
-		s.Next = "start over with a new cluster: this one went on with one member after --force-new-cluster, so it may be missing data"
+		s.Next = "start over with a new cluster: this one may be missing data after kvctl recover or --force-new-cluster"
 	case s.RolledBack, s.Compared != nil && s.Compared.Difference != "":
 		s.Next = step("abort") + ", then " + step("start") + " with a new cluster"
 	case s.SourceClosed:

@@ -61,14 +61,14 @@ func (h *Health) Problem(cluster suggest.Cluster) *kvdpb.Problem {
 	case h.standby.Restore != nil:
 		p.What, p.Advice, p.Command = describeRestore(h.standby), "wait until `backup restore --into-cluster` has finished", ""
 		if h.standby.Incomplete {
-			p.Advice = "start over with a new cluster, because --force-new-cluster may have lost data"
+			p.Advice = "start over with a new cluster, because kvctl recover or --force-new-cluster may have lost data"
 		} else if h.standby.Progress == nil || h.silence >= maxLag {
 			p.Advice = "it reports no progress; to resume it, repeat `backup restore --into-cluster` with all its original flags"
 		}
 	case h.diverged():
 		p.Kind, p.Advice = kvdpb.Problem_STANDBY_DIVERGED, "do not cut over to this cluster; for the next step, run"
 		if p.What = "the standby has diverged from its source: " + printable(h.standby.Comparison.GetDifference()); h.standby.Incomplete {
-			p.What = "the standby may be missing data, because it was recovered with --force-new-cluster"
+			p.What = "the standby may be missing data, because it was recovered with kvctl recover or --force-new-cluster"
 		}
 	case h.silence >= maxLag:
 		p.What = fmt.Sprintf("replication to the standby has stalled: no progress was reported for %v", h.silence.Round(time.Second))

@@ -14,6 +14,9 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
+const standbyWarning = "This standby may be missing data, so it serves no keys after the recovery. Start the migration or restore over\n" +
+	"with a new cluster.\n"
+
 func isEmpty(r *kvdpb.RecoveredRange) bool { return r.Outcome == kvdpb.RecoveredRange_EMPTY }
 
 func isDamaged(r *kvdpb.RecoveredRange) bool { return r.Outcome != kvdpb.RecoveredRange_INTACT }
@@ -82,6 +85,10 @@ func describeCluster(b *strings.Builder, p *kvdpb.RecoveryPlan, c *kvdpb.Recover
 	}
 	if !c.StateIntact {
 		b.WriteString("\nThe cluster state has lost its quorum. Recent changes of users, roles, settings and tenants may be lost.\n")
+	}
+	if c.AbandonsStandby {
+		b.WriteString("\n" + standbyWarning)
+		return
 	}
 	if slices.ContainsFunc(c.Ranges, isDamaged) {
 		b.WriteString("\nIf keys survive but their lease does not, the lease is granted again with a TTL of 60 seconds.\n")
@@ -167,6 +174,9 @@ func commonPrefix(r *kvdpb.RecoveredRange) (prefix string, ok bool) {
 }
 
 func describeResult(p *kvdpb.RecoveryPlan, cluster suggest.Cluster) string {
+	if p.Clusters[0].AbandonsStandby {
+		return fmt.Sprintf("\nRecovered from the loss of %s.\n%s", names(p.Lost), standbyWarning)
+	}
 	var b strings.Builder
 	fmt.Fprintf(&b, "\nRecovered from the loss of %s. All shards serve again.\n", names(p.Lost))
 	if revision := p.Clusters[0].Revision; revision != 0 {

@@ -5,6 +5,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/kvd-io/kvd/internal/base/suggest"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
@@ -37,4 +38,11 @@ func TestPlanNamesEachLossAndItsRemedy(t *testing.T) {
 	} {
 		require.Contains(t, text, want)
 	}
+}
+
+func TestAbandonedStandbyIsNotReportedAsServing(t *testing.T) {
+	plan := &kvdpb.RecoveryPlan{Clusters: []*kvdpb.RecoveredCluster{{AbandonsStandby: true}}}
+	require.Contains(t, describePlan(plan), "with a new cluster")
+	require.Contains(t, describeResult(plan, suggest.Host), "with a new cluster")
+	require.NotContains(t, describeResult(plan, suggest.Host), "serve again")
 }
