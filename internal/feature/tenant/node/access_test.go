@@ -100,3 +100,10 @@ func TestTenantCAIsRejectedInOtherClusters(t *testing.T) {
 	require.NoError(t, c.checkCA(t.Context(), v, tenant, 0, given))
 	require.ErrorContains(t, c.checkCA(peer.NewContext(t.Context(), caller), v, tenant, 0, given), "a CA that the members trust")
 }
+
+// A member that starts without quorum knows its tenants, but has no route to them.
+func TestTenantWithoutRouteIsNotReportedAsMissing(t *testing.T) {
+	v := viewWith(t, version.Level5, &kvdpb.Tenant{Name: "a"})
+	require.ErrorContains(t, notRouted(v, "a"), "without quorum")
+	require.ErrorContains(t, notRouted(v, "b"), "there is no tenant")
+}

@@ -201,6 +201,15 @@ func notFound(name string) error {
 	return status.Errorf(codes.NotFound, "kvd: there is no tenant %.80q; list all tenants with `kvctl tenant list --deleted`", name)
 }
 
+// notRouted explains why this member has no route to a tenant.
+func notRouted(v *clusterstate.View, name string) error {
+	if v.TenantNamed(name) == nil {
+		return notFound(name)
+	}
+	return status.Errorf(codes.Unavailable, "kvd: this member cannot reach tenant %s yet. A member that starts without quorum "+
+		"serves no tenants: use a member that was not restarted, or restore quorum first; see docs/recovery.md", name)
+}
+
 // inactive returns the tenants with the given name that are deleted or being restored, latest purge
 // time first. If number is not 0, it returns only the tenant with that number.
 func inactive(v *clusterstate.View, name string, number uint32) []*kvdpb.Tenant {
@@ -339,7 +348,7 @@ func (a *Admin) Connect(stream grpc.BidiStreamingServer[kvdpb.TenantConnectReque
 	}
 	t := a.door.find(req.Name)
 	if t == nil {
-		return notFound(req.Name)
+		return notRouted(a.cfg.HostCluster.View(), req.Name)
 	}
 	head := &kvdpb.SeatsCarryRequest{
 		Number: t.Number, DoorVersion: t.DoorVersion, Grpc: true, Administrator: true, Address: remote.Of(stream.Context()),
