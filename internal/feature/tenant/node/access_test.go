@@ -101,9 +101,9 @@ func TestTenantCAIsRejectedInOtherClusters(t *testing.T) {
 	require.ErrorContains(t, c.checkCA(peer.NewContext(t.Context(), caller), v, tenant, 0, given), "a CA that the members trust")
 }
 
-// A member that starts without quorum knows its tenants, but has no route to them.
-func TestTenantWithoutRouteIsNotReportedAsMissing(t *testing.T) {
-	v := viewWith(t, version.Level5, &kvdpb.Tenant{Name: "a"})
-	require.ErrorContains(t, notRouted(v, "a"), "without quorum")
-	require.ErrorContains(t, notRouted(v, "b"), "there is no tenant")
+func TestMemberThatStartedWithoutQuorumDoesNotDenyATenant(t *testing.T) {
+	k := &supervisor{}
+	require.ErrorContains(t, k.explainUnknown("a"), "without quorum")
+	k.mu.started = true
+	require.ErrorContains(t, k.explainUnknown("a"), "there is no tenant")
 }

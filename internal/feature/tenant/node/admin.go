@@ -201,13 +201,16 @@ func notFound(name string) error {
 	return status.Errorf(codes.NotFound, "kvd: there is no tenant %.80q; list all tenants with `kvctl tenant list --deleted`", name)
 }
 
-// notRouted explains why this member has no route to a tenant.
-func notRouted(v *clusterstate.View, name string) error {
-	if v.TenantNamed(name) == nil {
+// explainUnknown returns the error for a name that this member cannot route. Until the member has
+// joined the cluster, its list of tenants may be outdated, so the tenant may exist.
+func (k *supervisor) explainUnknown(name string) error {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.mu.started {
 		return notFound(name)
 	}
-	return status.Errorf(codes.Unavailable, "kvd: this member cannot reach tenant %s yet. A member that starts without quorum "+
-		"serves no tenants: use a member that was not restarted, or restore quorum first; see docs/recovery.md", name)
+	return status.Error(codes.Unavailable, "kvd: this member serves no tenants, because it has started without quorum: "+
+		"use a member that was not restarted, or restore quorum first; see docs/recovery.md")
 }
 
 // inactive returns the tenants with the given name that are deleted or being restored, latest purge
@@ -348,7 +351,7 @@ func (a *Admin) Connect(stream grpc.BidiStreamingServer[kvdpb.TenantConnectReque
 	}
 	t := a.door.find(req.Name)
 	if t == nil {
-		return notRouted(a.cfg.HostCluster.View(), req.Name)
+		return a.door.supervisor.explainUnknown(req.Name)
 	}
 	head := &kvdpb.SeatsCarryRequest{
 		Number: t.Number, DoorVersion: t.DoorVersion, Grpc: true, Administrator: true, Address: remote.Of(stream.Context()),
