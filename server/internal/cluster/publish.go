@@ -2,13 +2,16 @@ package cluster
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
 	"go.uber.org/zap"
 
 	"github.com/kvd-io/kvd/internal/base/timeutil"
+	"github.com/kvd-io/kvd/multiraft/peer"
 	"github.com/kvd-io/kvd/server/internal/joining"
 	"github.com/kvd-io/kvd/version"
 )
@@ -37,9 +40,9 @@ func (c *Cluster) Join(ctx context.Context) error {
 	return nil
 }
 
-// missedLevelInterval is how often an initial member that cannot join asks its peers whether they
+// missedLevelInterval is how often an initial member that its peers reject asks them whether they
 // have raised the compatibility level without it.
-const missedLevelInterval = time.Second
+const missedLevelInterval = 500 * time.Millisecond
 
 // recordMissedLevel lets an initial member join a cluster whose level has risen before the member
 // first served (see joining.MissedLevel). It returns once that cannot apply, or when ctx ends.
@@ -48,7 +51,15 @@ func (c *Cluster) recordMissedLevel(ctx context.Context) {
 		stamp := c.Host.Dir.Stamp()
 		return stamp.Level < version.Level7 && len(stamp.PeerURLs) == 0 && !joining.HasServed(c.Placement.View().Peer(c.Identity.Member))
 	}
+	// An ordinary bootstrap must make no gRPC call (see peer.Probe).
+	rejects := func(s peer.Status) bool {
+		refused, ok := errors.AsType[*peer.RefusedError](s.Err)
+		return ok && refused.ClusterMismatch()
+	}
 	for unused() && timeutil.Sleep(ctx, missedLevelInterval) {
+		if !slices.ContainsFunc(c.Host.Mesh.Peers(), rejects) {
+			continue
+		}
 		if level := joining.MissedLevel(ctx, c.Config, c.Identity.Birth, c.Identity.Member); level > c.LevelMark.Level() && unused() {
 			c.Log.Info("the cluster has started without this member; joining it at its level", zap.Uint32("cluster-level", uint32(level)))
 			c.LogError("mark the data directory with the cluster's level", c.LevelMark.Raise(level))

@@ -11,7 +11,6 @@ import (
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/server/config"
-	"github.com/kvd-io/kvd/version"
 )
 
 // Identity holds the cluster and member IDs of a process or a tenant member.
@@ -220,7 +219,7 @@ func bootstrapIdentity(
 			return nil, nil, running.errBootstrapMismatch()
 		}
 	}
-	birth, level := births[0], version.Level0
+	birth := births[0]
 	for _, possible := range births {
 		expected, err := ProbePeers(ctx, cfg, possible.ID, possible.Member(cfg.Name).Id, PeersOf(possible.Members))
 		if errors.Is(err, ErrRemoved) {
@@ -231,15 +230,12 @@ func bootstrapIdentity(
 		}
 		if expected {
 			birth = possible
-			short, cancel := context.WithTimeout(ctx, probeTimeout)
-			level = MissedLevel(short, cfg, birth, birth.Member(cfg.Name).Id)
-			cancel()
 			break
 		}
 	}
 	me := birth.Member(cfg.Name)
 	return &Identity{Cluster: birth.ID, Member: me.Id, Birth: birth},
-		&datadir.Stamp{ClusterID: datadir.ID(birth.ID), MemberID: datadir.ID(me.Id), Name: cfg.Name, Level: level}, nil
+		&datadir.Stamp{ClusterID: datadir.ID(birth.ID), MemberID: datadir.ID(me.Id), Name: cfg.Name}, nil
 }
 
 // identity returns the identity, and the data directory's identity file (stamp), of a member that
