@@ -70,17 +70,27 @@ func lostQuorum(g safety.Group) bool {
 // spareVoters returns how many members can fail before a Raft group stops accepting writes. It
 // assumes the worst case: every member that fails is a healthy, up-to-date voter of the group.
 func spareVoters(g safety.Group) (n uint32) {
-	gone := safety.Members{}
-	for _, v := range g.Voters {
-		if v.Standing != safety.Current || v.Moving {
-			continue
-		}
-		if gone[v.Member] = true; len(safety.Judge([]safety.Group{g}, gone).Stalled) > 0 {
-			break
-		}
+	healthy := slices.DeleteFunc(slices.Clone(g.Voters), func(v safety.Voter) bool { return v.Standing != safety.Current || v.Moving })
+	for int(n) < len(healthy) && survivesAny(g, n+1, healthy, safety.Members{}) {
 		n++
 	}
 	return n
+}
+
+// survivesAny reports whether a group accepts writes without the members in gone and any n of the
+// candidates. With a broken link, it matters which of them fail.
+func survivesAny(g safety.Group, n uint32, candidates []safety.Voter, gone safety.Members) bool {
+	if n == 0 {
+		return len(safety.Judge([]safety.Group{g}, gone).Stalled) == 0
+	}
+	for i, v := range candidates {
+		gone[v.Member] = true
+		survives := survivesAny(g, n-1, candidates[i+1:], gone)
+		if delete(gone, v.Member); !survives {
+			return false
+		}
+	}
+	return true
 }
 
 // layout holds the numbers of members and voters of a cluster. These numbers determine the highest

@@ -71,3 +71,15 @@ func TestStatusReportsHowManyMembersCanFail(t *testing.T) {
 		})
 	}
 }
+
+func TestThreeMembersWithABrokenLinkSurviveNoFailure(t *testing.T) {
+	for _, link := range [][2]uint64{{1, 2}, {1, 3}, {2, 3}} {
+		reports := map[uint64]*kvdpb.FitnessResponse{link[0]: {Relayed: []*kvdpb.RelayedLink{{MemberId: link[1], Via: 6 - link[0] - link[1]}}}}
+		for _, g := range lookAtThree(t, reports, nil).Groups {
+			require.Zero(t, spareVoters(g), "link %v, group %d", link, g.ID)
+		}
+	}
+	for _, g := range lookAtThree(t, nil, nil).Groups {
+		require.EqualValues(t, 1, spareVoters(g))
+	}
+}
