@@ -47,6 +47,8 @@ func (c *Condition) describe(g *gathered, busiest int) *kvdpb.StatusResponse {
 	n := names{slices.Concat(v.Members, v.Departing)}
 	k := count(g.shards, up, safety.Wanted(v), n.of)
 	k.shortage, k.loss = g.safety.Shortage(), lossOf(v, g.safety.Groups, up)
+	faults := g.safety.Faults(suggest.Cluster(out.Tenant))
+	k.hung = hungInLostGroups(g.safety.Groups, faults, n.of)
 	costs := g.safety.Costs()
 	out.Groups, out.Zones = uint32(len(g.safety.Groups)), zones(g.safety, suggest.Cluster(out.Tenant))
 	out.FaultTolerance = tolerance(g.safety, suggest.Cluster(out.Tenant))
@@ -86,7 +88,7 @@ func (c *Condition) describe(g *gathered, busiest int) *kvdpb.StatusResponse {
 	out.BusiestShards = busiestShards(g.shards, busiest, n.of)
 	out.BusiestPrefixes, out.BusiestClients = busiestOf(g.reports, busiest)
 	out.Problems = withImpairments(findProblems(out, k, n.of), g.safety.Impairments())
-	out.Problems = withFaults(out.Problems, g.safety.Faults(suggest.Cluster(out.Tenant)))
+	out.Problems = withFaults(out.Problems, faults)
 	out.Warnings = uncheckedShards(out)
 	standby := migratenode.HealthOf(v, time.Now())
 	if p := standby.Problem(suggest.Cluster(out.Tenant)); p != nil {
@@ -104,6 +106,20 @@ func votesInRaft(p *safety.Picture, member uint64) bool {
 	return slices.ContainsFunc(p.Groups, func(g safety.Group) bool {
 		return g.ID == placement.Shard && g.Tenant == "" && slices.ContainsFunc(g.Voters, func(v safety.Voter) bool { return v.Member == member })
 	})
+}
+
+// hungInLostGroups names the members with a hung disk that vote in a group without quorum. Such a
+// member is connected, so counting the members that are up does not reveal the loss.
+func hungInLostGroups(groups []safety.Group, faults []*kvdpb.Problem, name func(uint64) string) (hung []string) {
+	for _, f := range faults {
+		if f.Kind == kvdpb.Problem_DISK_SLOW && slices.ContainsFunc(safety.Judge(groups, safety.Of(f.MemberId)).Lost, func(g *safety.Group) bool {
+			return lostQuorum(*g)
+		}) {
+			hung = append(hung, name(f.MemberId))
+		}
+	}
+	slices.Sort(hung)
+	return hung
 }
 
 // withImpairments appends the impairments to the problems. A full disk replaces the problems that

@@ -80,8 +80,16 @@ func (j *problemFinder) cluster() {
 }
 
 // electionAdvice advises waiting for an election, unless the quorum may depend on a member that
-// has no disk space to record its vote or to catch up.
+// cannot record its vote or catch up, because its disk hangs or is full.
 func (j *problemFinder) electionAdvice(duration string) string {
+	if len(j.k.hung) > 0 {
+		remedy := "restore the hung disks or start the members that are down"
+		if j.to != suggest.Host {
+			remedy = suggest.AskHostAdministrator
+		}
+		return fmt.Sprintf("no election can finish, because hung disks (%s) leave too few replicas for quorum: %s, and check again",
+			strings.Join(j.k.hung, ", "), remedy)
+	}
 	var down, full []string
 	for _, m := range j.s.Members {
 		switch {

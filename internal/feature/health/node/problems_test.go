@@ -249,3 +249,13 @@ func TestStatusDoesNotPromiseAnElectionThatNeedsAFullDisk(t *testing.T) {
 		require.Contains(t, p.Advice, "restart m2 or free up disk space on m1")
 	}
 }
+
+func TestElectionAdviceNamesTheHungDisksThatPreventQuorum(t *testing.T) {
+	for advice, hung := range map[string]safety.Members{"takes 1 to 2 seconds": safety.Of(1), "hung disks (m1, m3)": safety.Of(1, 3)} {
+		p, s := lookAtThree(t, nil, hung), well()
+		s.LeaderMemberId = 0
+		problems := findProblems(s, &census{hung: hungInLostGroups(p.Groups, p.Faults(""), name)}, name)
+		require.Equal(t, kvdpb.Problem_NO_LEADER, problems[0].Kind)
+		require.Contains(t, problems[0].Advice, advice)
+	}
+}

@@ -31,6 +31,8 @@ type census struct {
 	shortage *safety.Shortage
 	// loss describes the ways out for the groups that have lost quorum.
 	loss quorumLoss
+	// hung names the members with a hung disk that vote in a group without quorum.
+	hung []string
 	// needed maps the ID of each member that must not be removed to advice on what to do instead.
 	needed map[uint64]string
 	// revision is the highest revision that any shard has applied.
