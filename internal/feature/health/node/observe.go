@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -76,13 +77,12 @@ type observer struct {
 
 func (o *observer) check(ctx context.Context) {
 	h := o.h
-	leads, records := h.c.Placement.Serving(), h.recordsProblems()
+	leads, records := h.c.Placement.Serving(), h.mayRecordProblems()
 	if !leads {
 		h.capacity.Store(nil)
 	}
 	if !records && !o.outage.open {
-		o.unconfirmed, o.repeatFull, o.idle, o.shortage = false, false, false, nil
-		h.c.Events.ForgetProblems()
+		o.forget()
 		return
 	}
 	due := time.Since(o.lastFull) >= fullCheckEvery
@@ -92,7 +92,8 @@ func (o *observer) check(ctx context.Context) {
 		return
 	}
 	o.noteActivity(s)
-	if o.outage.decide(h, s); !records {
+	if o.outage.decide(h, s); !records || recorder(s, h.c.Placement.Members()) != h.c.Member {
+		o.forget()
 		return
 	}
 	at := slices.IndexFunc(s.Problems, func(p *kvdpb.Problem) bool { return p.Kind == kvdpb.Problem_NOTHING_TO_SPARE })
@@ -112,6 +113,12 @@ func (o *observer) check(ctx context.Context) {
 	o.repeatFull = due && shortageChanged && o.unconfirmed
 }
 
+// forget discards what this member has observed, because another member records the problems.
+func (o *observer) forget() {
+	o.unconfirmed, o.repeatFull, o.idle, o.shortage = false, false, false, nil
+	o.h.c.Events.ForgetProblems()
+}
+
 // noteActivity decides whether the next check tries the routes. An idle cluster would otherwise
 // never stop renewing its read leases.
 func (o *observer) noteActivity(s *kvdpb.StatusResponse) {
@@ -123,13 +130,44 @@ func (o *observer) noteActivity(s *kvdpb.StatusResponse) {
 	o.idle, o.requests = requests == o.requests && !failing && !o.unconfirmed, requests
 }
 
-// recordsProblems reports whether this member records the problems: the leader does, and without a
-// leader the connected member with the lowest ID.
-func (h *Health) recordsProblems() bool {
+// mayRecordProblems reports whether a status could show that this member is the recorder. It keeps
+// the many non-voters of a large cluster from all computing one.
+func (h *Health) mayRecordProblems() bool {
 	if leader := h.c.Placement.SequencerMember(); leader != 0 {
 		return leader == h.c.Member
 	}
-	return !slices.ContainsFunc(h.c.Placement.Members(), func(m *kvdpb.Member) bool { return m.Id < h.c.Member && h.c.Alive(m.Id) })
+	return h.c.Placement.View().Member(h.c.Member).GetVotes() || !slices.ContainsFunc(h.c.Placement.Members(), func(m *kvdpb.Member) bool {
+		return m.Id != h.c.Member && (m.Votes || m.Id < h.c.Member) && h.c.Alive(m.Id)
+	})
+}
+
+// recorder returns the member that records the problems of a status: the leader, and without a
+// leader the connected member with the lowest ID. Non-voters and impaired voters come last, because
+// they may never learn that the leader is gone.
+func recorder(s *kvdpb.StatusResponse, members []*kvdpb.Member) (chosen uint64) {
+	if s.LeaderMemberId != 0 {
+		return s.LeaderMemberId
+	}
+	rank := func(id uint64) int {
+		switch {
+		case !slices.ContainsFunc(members, func(m *kvdpb.Member) bool { return m.Id == id && m.Votes }):
+			return 2
+		case slices.ContainsFunc(s.Problems, func(p *kvdpb.Problem) bool { return p.MemberId == id && slices.Contains(impairing, p.Kind) }):
+			return 1
+		}
+		return 0
+	}
+	for _, m := range s.Members {
+		if m.Up && (chosen == 0 || cmp.Or(cmp.Compare(rank(m.MemberId), rank(chosen)), cmp.Compare(m.MemberId, chosen)) < 0) {
+			chosen = m.MemberId
+		}
+	}
+	return chosen
+}
+
+// impairing lists the problems with which a member's Raft replicas may stand still.
+var impairing = []kvdpb.Problem_Kind{
+	kvdpb.Problem_DISK_SLOW, kvdpb.Problem_DISK_NEARLY_FULL, kvdpb.Problem_MEMBER_SILENT, kvdpb.Problem_MEMBER_NOT_READY,
 }
 
 // outage detects that all members were down. No member could record that at the time, so the first
