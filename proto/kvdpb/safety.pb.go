@@ -84,7 +84,10 @@ type ReachedRequest struct {
 	// check_sync asks for not_in_sync. Older releases ignore it.
 	CheckSync bool `protobuf:"varint,3,opt,name=check_sync,json=checkSync,proto3" json:"check_sync,omitempty"`
 	// try_shards asks the member to try its routes to these shards. Older releases ignore it.
-	TryShards     []uint64 `protobuf:"varint,4,rep,packed,name=try_shards,json=tryShards,proto3" json:"try_shards,omitempty"`
+	TryShards []uint64 `protobuf:"varint,4,rep,packed,name=try_shards,json=tryShards,proto3" json:"try_shards,omitempty"`
+	// try_disk asks the member to sync a test write, and to set slow_syncs if it does not finish in
+	// time. Older releases ignore it.
+	TryDisk       bool `protobuf:"varint,5,opt,name=try_disk,json=tryDisk,proto3" json:"try_disk,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -145,6 +148,13 @@ func (x *ReachedRequest) GetTryShards() []uint64 {
 		return x.TryShards
 	}
 	return nil
+}
+
+func (x *ReachedRequest) GetTryDisk() bool {
+	if x != nil {
+		return x.TryDisk
+	}
+	return false
 }
 
 type ReachedResponse struct {
@@ -569,14 +579,15 @@ var File_kvdpb_safety_proto protoreflect.FileDescriptor
 
 const file_kvdpb_safety_proto_rawDesc = "" +
 	"\n" +
-	"\x12kvdpb/safety.proto\x12\x05kvdpb\"\x80\x01\n" +
+	"\x12kvdpb/safety.proto\x12\x05kvdpb\"\x9b\x01\n" +
 	"\x0eReachedRequest\x12\x16\n" +
 	"\x06groups\x18\x01 \x03(\x04R\x06groups\x12\x18\n" +
 	"\aindexes\x18\x02 \x03(\x04R\aindexes\x12\x1d\n" +
 	"\n" +
 	"check_sync\x18\x03 \x01(\bR\tcheckSync\x12\x1d\n" +
 	"\n" +
-	"try_shards\x18\x04 \x03(\x04R\ttryShards\"\x88\x02\n" +
+	"try_shards\x18\x04 \x03(\x04R\ttryShards\x12\x19\n" +
+	"\btry_disk\x18\x05 \x01(\bR\atryDisk\"\x88\x02\n" +
 	"\x0fReachedResponse\x12\x16\n" +
 	"\x06behind\x18\x01 \x03(\x04R\x06behind\x12\x18\n" +
 	"\aunsound\x18\x02 \x03(\x04R\aunsound\x12\x14\n" +

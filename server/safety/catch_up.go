@@ -36,6 +36,9 @@ func (s *Safety) Reached(ctx context.Context, req *kvdpb.ReachedRequest) (*kvdpb
 	if resp.Tried = resp.Ready && len(req.TryShards) > 0; resp.Tried {
 		trying.Go(func() { resp.FailedRoutes = s.try(ctx, req.TryShards) })
 	}
+	if req.TryDisk && !resp.SlowSyncs {
+		trying.Go(func() { resp.SlowSyncs = !s.diskResponds(ctx) })
+	}
 	reached, cancel := context.WithTimeout(ctx, catchUpTimeout)
 	defer cancel()
 	// Waiting for the groups one at a time is enough: the replicas catch up concurrently, and all

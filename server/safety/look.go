@@ -59,12 +59,14 @@ type Tenants interface {
 }
 
 // Config configures a Safety. Tenants, MissingTenants, Receiving, Paused, PeerPaused, Fitness,
-// TryRoutes, Hung, SlowSyncs and Election are optional.
+// TryRoutes, TryDisk, Hung, SlowSyncs and Election are optional.
 type Config struct {
 	Tenants Tenants
 	// TryRoutes sends requests that write nothing to the given shards, in the ways that clients'
 	// requests take. It returns the routes that have not responded when ctx ends.
 	TryRoutes func(ctx context.Context, shards []uint64) []*kvdpb.FailedRoute
+	// TryDisk syncs a write that changes nothing. It blocks for as long as the disk hangs.
+	TryDisk func()
 	// Hung returns how long a write to this member's disk has been blocked, or 0 if the disk does
 	// not hang. It must not block.
 	Hung func() time.Duration
@@ -110,6 +112,7 @@ type Safety struct {
 	kvdpb.UnimplementedSafetyServer
 	cfg   Config
 	ready readiness
+	disk  diskTrial
 	// fragile is the number of groups that cannot tolerate another failure, as last counted.
 	fragile atomic.Int64
 }
@@ -151,7 +154,7 @@ type answer struct {
 }
 
 // depth selects the optional parts of a Picture.
-type depth struct{ tenants, routes bool }
+type depth struct{ tenants, routes, disks bool }
 
 // Look queries all members and returns how up to date each voter of each Raft group is. It uses the
 // newest cluster state.
@@ -188,7 +191,7 @@ func (s *Safety) lookAt(ctx context.Context, infos []router.ShardInfo, d depth) 
 	questions := map[uint64]*kvdpb.ReachedRequest{}
 	for _, id := range v.Everybody() {
 		// Every member has a replica of the placement group.
-		questions[id] = &kvdpb.ReachedRequest{Groups: []uint64{placement.Shard}, Indexes: []uint64{v.Index}}
+		questions[id] = &kvdpb.ReachedRequest{Groups: []uint64{placement.Shard}, Indexes: []uint64{v.Index}, TryDisk: d.disks}
 	}
 	if d.routes {
 		p.owners = s.sample(infos)

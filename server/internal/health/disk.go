@@ -21,6 +21,13 @@ func (h *Health) hung() time.Duration {
 	return long
 }
 
+// tryDisk implements safety.Config.TryDisk. It leaves a full disk alone, which is reported anyway.
+func (h *Health) tryDisk() {
+	if disks := h.c.Host.Disks; !disks.Waiting() && disks.Health.Shortage().PausedDir == "" {
+		h.c.Host.Raft.ProbeLog()
+	}
+}
+
 // slowSyncs implements safety.Config.SlowSyncs. An election needs a sync of the candidate and then
 // one of a voter, so a slow disk endangers it from half an election timeout on. The host cluster's
 // result also covers the tenants.

@@ -52,7 +52,7 @@ func Open(c *cluster.Cluster, s Sources) *Health {
 	}, safety.Config{
 		Voters: func() (map[uint64]uint64, error) { return c.Groups.KnownVoters(placement.Shard) },
 		Conn:   c.Ask, Fitness: h.askFitness, Paused: c.Paused, PeerPaused: c.Fitness.Paused,
-		Hung: h.hung, SlowSyncs: h.slowSyncs,
+		TryDisk: h.tryDisk, Hung: h.hung, SlowSyncs: h.slowSyncs,
 	}, healthnode.Config{
 		Conn: c.Conn, Peers: c.Mesh.Peers, Decisions: c.Operations.Decisions, Bottlenecks: c.Operations.Bottlenecks,
 		Space: s.Storage.Guard, Dirs: c.Host.Disks.Dirs, Size: s.Storage.LiveBytes, HistoryShare: s.Storage.HistoryShare,
