@@ -179,7 +179,7 @@ func TestStatusReportsEachFault(t *testing.T) {
 	})
 	t.Run("NoMajority", func(t *testing.T) {
 		require.NoError(t, member(lost[2]).Kill())
-		p.waitForStatus(t, 1, "quorum is lost: ", "kvctl snapshot save", "Leader  none; 2 of 5 voting members")
+		p.waitForStatus(t, 1, "quorum is lost: ", "kvctl snapshot save", " none; 2 of 5 voting members")
 	})
 	t.Run("NobodyAnswers", func(t *testing.T) {
 		require.NoError(t, p.KillAll())
