@@ -138,6 +138,12 @@ func withImpairments(problems, impairments []*kvdpb.Problem) []*kvdpb.Problem {
 // withFaults adds the hung disks and failed routes to the problems. They come before the problems
 // of lesser urgency, and a hung disk replaces the problems that are only its symptoms.
 func withFaults(problems, faults []*kvdpb.Problem) []*kvdpb.Problem {
+	// Without a leader every route fails, which says nothing about the members or their links.
+	if slices.ContainsFunc(problems, func(p *kvdpb.Problem) bool {
+		return p.Kind == kvdpb.Problem_NO_MAJORITY || p.Kind == kvdpb.Problem_NO_LEADER
+	}) {
+		faults = slices.DeleteFunc(slices.Clone(faults), func(p *kvdpb.Problem) bool { return p.Kind == kvdpb.Problem_ROUTE_FAILING })
+	}
 	symptoms := []kvdpb.Problem_Kind{kvdpb.Problem_DISK_SLOW, kvdpb.Problem_MEMBER_NOT_READY, kvdpb.Problem_MEMBER_SILENT}
 	for _, cause := range faults {
 		if cause.Kind == kvdpb.Problem_DISK_SLOW {

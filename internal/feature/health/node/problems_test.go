@@ -2,6 +2,7 @@ package node
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -257,5 +258,16 @@ func TestElectionAdviceNamesTheHungDisksThatPreventQuorum(t *testing.T) {
 		problems := findProblems(s, &census{hung: hungInLostGroups(p.Groups, p.Faults(""), name)}, name)
 		require.Equal(t, kvdpb.Problem_NO_LEADER, problems[0].Kind)
 		require.Contains(t, problems[0].Advice, advice)
+	}
+}
+
+func TestFailingRoutesAreNoProblemOfTheirOwnWithoutALeader(t *testing.T) {
+	route, disk := &kvdpb.Problem{Kind: kvdpb.Problem_ROUTE_FAILING}, &kvdpb.Problem{Kind: kvdpb.Problem_DISK_SLOW}
+	for kind, listed := range map[kvdpb.Problem_Kind]bool{
+		kvdpb.Problem_NO_MAJORITY: false, kvdpb.Problem_NO_LEADER: false, kvdpb.Problem_SHARDS_LOST: true,
+	} {
+		problems := withFaults([]*kvdpb.Problem{{Kind: kind}}, []*kvdpb.Problem{route, disk})
+		require.Equal(t, listed, slices.Contains(problems, route), kind)
+		require.Contains(t, problems, disk)
 	}
 }
