@@ -44,7 +44,7 @@
 // # Tokens
 //
 // Simple tokens are signed with a secret stored in the placement group, so every member accepts
-// them immediately (docs/design.md explains why). JSON web tokens are the same as etcd's.
+// them immediately (docs/internals/design.md explains why). JSON web tokens are the same as etcd's.
 //
 // # What it must never do
 //

@@ -14,7 +14,8 @@ import "fmt"
 // Code that proposes or sends something must check the level first. Any code on a member can use
 // placement.View.Level, and a shard's owner uses shard.Replica.Level.
 //
-// docs/upgrades.md lists what each level added, and docs/formats.md explains how to add a level.
+// docs/upgrades.md lists what each level added, and docs/internals/formats.md explains how to add a
+// level.
 type Level uint32
 
 // Below returns the error message for a member whose build does not support the cluster's

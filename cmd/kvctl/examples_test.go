@@ -18,6 +18,9 @@ var example = regexp.MustCompile("(?m)^ *(?:\\$ )?kvctl ([^`|#\n]*)(?:$|[|#])|`k
 func TestDocExamplesUseOnlyExistingCommandsAndFlags(t *testing.T) {
 	pages, err := filepath.Glob(filepath.Join("..", "..", "docs", "*.md"))
 	require.NoError(t, err)
+	internals, err := filepath.Glob(filepath.Join("..", "..", "docs", "internals", "*.md"))
+	require.NoError(t, err)
+	pages = append(pages, internals...)
 	root, checked := newRoot(), 0
 	for _, page := range append(pages, filepath.Join("..", "..", "README.md")) {
 		if filepath.Base(page) == "kvctl.md" {

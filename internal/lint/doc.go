@@ -15,7 +15,7 @@
 //   - Docs and comments refer only to files and packages that exist.
 //   - Every raft command is listed in its package's command table.
 //   - No log line has the same key twice.
-//   - Every dependency is listed in docs/dependencies.md.
+//   - Every dependency is listed in docs/internals/dependencies.md.
 //
 // The package only reads source files. It uses no network, no build and no other kvd package.
 package lint

@@ -67,9 +67,9 @@ func TestDocsReferToExistingPaths(t *testing.T) {
 	top, all := root(t), newTree(files(t))
 	pages := 0
 	for _, page := range files(t) {
-		// Check only Markdown files at most one directory deep. Deeper files belong to other
-		// modules.
-		if !strings.HasSuffix(page, ".md") || strings.Count(page, "/") > 1 {
+		// Outside docs, check only Markdown files at most one directory deep. Deeper files belong
+		// to other modules.
+		if !strings.HasSuffix(page, ".md") || strings.Count(page, "/") > 1 && !strings.HasPrefix(page, "docs/") {
 			continue
 		}
 		pages++

@@ -87,13 +87,13 @@ func TestEveryDependencyIsDocumented(t *testing.T) {
 	top := root(t)
 	mod, err := os.ReadFile(filepath.Join(top, "go.mod"))
 	require.NoError(t, err)
-	page, err := os.ReadFile(filepath.Join(top, "docs", "dependencies.md"))
+	page, err := os.ReadFile(filepath.Join(top, "docs", "internals", "dependencies.md"))
 	require.NoError(t, err)
 	direct := required.FindAllSubmatch(mod, -1)
 	require.NotEmpty(t, direct)
 	for _, match := range direct {
 		if !bytes.Contains(page, append(append([]byte("`"), match[1]...), '`')) {
-			t.Errorf("docs/dependencies.md: no line says why kvd needs %s", match[1])
+			t.Errorf("docs/internals/dependencies.md: no line says why kvd needs %s", match[1])
 		}
 	}
 }

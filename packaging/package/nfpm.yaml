@@ -28,6 +28,7 @@ contents:
   - {src: packaging/package/copyright, dst: /usr/share/doc/kvd/copyright, packager: deb, file_info: {mode: 0644}}
   # Error messages and alerts cite pages such as docs/recovery.md.
   - {src: "docs/*.md", dst: /usr/share/doc/kvd/docs/, file_info: {mode: 0644}}
+  - {src: "docs/internals/*.md", dst: /usr/share/doc/kvd/docs/internals/, file_info: {mode: 0644}}
   - {src: "docs/images/*", dst: /usr/share/doc/kvd/docs/images/, file_info: {mode: 0644}}
   - {src: README.md, dst: /usr/share/doc/kvd/README.md, file_info: {mode: 0644}}
   - {src: LICENSE, dst: /usr/share/licenses/kvd/LICENSE, type: license, packager: rpm, file_info: {mode: 0644}}

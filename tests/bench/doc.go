@@ -60,8 +60,8 @@
 // # Scale-out
 //
 // The subcommand "scale" has its own flags. It measures how throughput grows with the number of
-// members (scale.go), each on an emulated machine (scale_machines.go). docs/testing.md describes
-// the method.
+// members (scale.go), each on an emulated machine (scale_machines.go). docs/internals/testing.md
+// describes the method.
 //
 // # Values
 //

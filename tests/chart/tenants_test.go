@@ -36,11 +36,12 @@ func background(t *testing.T, stderr io.Writer, program string, args ...string) 
 	return out
 }
 
-// startSecond creates the tenant team-a with the commands in docs/tenant-kubernetes.md, and starts
-// a second API server that stores its data in that tenant. It returns a client of the tenant.
+// startSecond creates the tenant team-a with the commands in docs/kubernetes-datastore.md, and
+// starts a second API server that stores its data in that tenant. It returns a client of the
+// tenant.
 func startSecond(t *testing.T) *clientv3.Client {
 	t.Helper()
-	manual, err := os.ReadFile("docs/tenant-kubernetes.md")
+	manual, err := os.ReadFile("docs/kubernetes-datastore.md")
 	require.NoError(t, err)
 	commands := regexp.MustCompile("(?s)## Create the tenant and its certificates\n.*?```\n(.*?)```").FindSubmatch(manual)
 	require.NotNil(t, commands)

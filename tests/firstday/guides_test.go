@@ -119,7 +119,7 @@ func dailyGuides(t *testing.T, programs string) {
 		require.NoError(t, os.WriteFile(filepath.Join(sh.dir, "kvd.yaml"), []byte("name: checked\n"), 0o600))
 		require.Contains(t, g.run("kvd check"), "checked.etcd")
 	})
-	follow(t, "rate-limits.md", sh, nil, func(t *testing.T, g *guide) {
+	follow(t, "resources.md", sh, nil, func(t *testing.T, g *guide) {
 		require.Contains(t, g.run("limit set"), "/team-a/")
 	})
 	follow(t, "balancing.md", sh, nil, func(t *testing.T, g *guide) {
@@ -132,7 +132,7 @@ func dailyGuides(t *testing.T, programs string) {
 		require.Contains(t, g.run("history-seconds"), "86400")
 	})
 	follow(t, "http.md", sh, address, jsonClientGuide)
-	follow(t, "logging.md", sh, address, func(t *testing.T, g *guide) {
+	follow(t, "monitoring.md", sh, address, func(t *testing.T, g *guide) {
 		g.needs("curl")
 		require.Contains(t, g.run("curl"), `"debug"`)
 	})
@@ -177,7 +177,6 @@ func topologyGuides(t *testing.T, programs string) {
 		" 7", fmt.Sprint(" ", listShards(t, sh)[0].ID),
 		"127.0.0.1:12379", "https://" + p.address("m1") + " --context prod", // as recovery.md says
 	}
-	follow(t, "operations.md", sh, nil, func(_ *testing.T, g *guide) { g.run("safe-to-stop") })
 	follow(t, "upgrades.md", sh, nil, func(t *testing.T, g *guide) {
 		g.retry("snapshot save")
 		g.retry("raise-level off")
@@ -194,6 +193,7 @@ func topologyGuides(t *testing.T, programs string) {
 		g.commands("truncate") // tests/e2e/lostlog_test.go follows these steps on a damaged log
 	})
 	follow(t, "members.md", sh, values, func(t *testing.T, g *guide) {
+		g.retry("safe-to-stop --wait m1")
 		g.commands("--join") // see openClusterGuides
 		sh.run(t, "kvctl cert add-member prod "+m4)
 		p.serve(t, "", "m4")

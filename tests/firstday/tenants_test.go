@@ -47,8 +47,8 @@ func tenantGuides(t *testing.T, programs string) {
 		require.Equal(t, "world\n", sh.run(t, "kvctl --tenant team-x get hello --print-value-only"))
 		sh.run(t, "kvctl tenant delete team-x && kvctl tenant purge team-x && ! kvctl tenant undelete team-x")
 	})
-	follow(t, "tenant-configuration.md", sh, nil, func(t *testing.T, _ *guide) {
-		example := regexp.MustCompile("(?s)tenants:\n  - name.*?```").FindString(readFile(t, "docs/tenant-configuration.md"))
+	t.Run("tenants as configuration", func(t *testing.T) {
+		example := regexp.MustCompile("(?s)tenants:\n  - name.*?```").FindString(readFile(t, "docs/tenants.md"))
 		example = strings.NewReplacer("23800", port, "```", "").Replace(example)
 		require.NoError(t, os.WriteFile(filepath.Join(sh.dir, "tenants.yaml"), []byte(example), 0o600))
 

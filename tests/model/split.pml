@@ -1,6 +1,6 @@
 /* A split: the parent's owner stops serving the right half, logs Split, every member makes the
  * child's seed from its own frozen span, and the child's group starts when a majority holds seeds
- * (shard/manager, "Splits" in docs/design.md).
+ * (shard/manager, "Splits" in docs/internals/design.md).
  *
  * The parent's log is one sequence; each member applies it at its own pace and may stop for as long
  * as it likes. One member may lose its disk once, as a minority may. The child is a group of its

@@ -14,5 +14,5 @@
 // check, and is never retried.
 //
 // Package whole runs the simulated members. The command in the subdirectory "run" builds the test
-// binary and runs it with each seed. docs/testing.md explains the make targets.
+// binary and runs it with each seed. docs/internals/testing.md explains the make targets.
 package simulation

@@ -1,4 +1,4 @@
-# The deterministic simulator. See docs/testing.md.
+# The deterministic simulator. See docs/internals/testing.md.
 
 SIMULATE = go run -buildvcs=false ./tests/simulation/run $(if $(MISTAKE),-mistake $(MISTAKE)) $(if $(ONLY),-only $(ONLY))
 

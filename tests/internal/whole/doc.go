@@ -5,7 +5,7 @@
 // the operating system below them. A [World] has the virtual clock and the [Network]. Each
 // [Machine] has a disk (package disk), its own clocks and at most one running member. A test can
 // kill, pause or slow down that member. The tests that use this package are in tests/simulation,
-// and docs/testing.md explains how to run them.
+// and docs/internals/testing.md explains how to run them.
 //
 // The test binary must be built with package overlay and the build tag "simulation". It must run
 // with GOMAXPROCS=1 and GOGC=off. Each process runs one seed. The same binary and seed produce the
