@@ -32,18 +32,10 @@ func (c *Condition) describe(g *gathered, busiest int) *kvdpb.StatusResponse {
 		out.Tenant = c.cfg.Tenant()
 	}
 	up := map[uint64]bool{}
-	for _, m := range v.Members {
-		up[m.Id] = c.cfg.Alive(m.Id)
-		if m.Votes || votesInRaft(g.safety, m.Id) {
-			out.Voters++
-			if up[m.Id] {
-				out.VotersUp++
-			}
-		}
-	}
-	for _, m := range v.Departing {
+	for _, m := range slices.Concat(v.Members, v.Departing) {
 		up[m.Id] = c.cfg.Alive(m.Id) // a removed member serves its replicas until they have moved
 	}
+	out.Voters, out.VotersUp = countVoters(v, g.safety, up)
 	n := names{slices.Concat(v.Members, v.Departing)}
 	k := count(g.shards, up, safety.Wanted(v), n.of)
 	k.shortage, k.loss = g.safety.Shortage(), lossOf(v, g.safety.Groups, up)
@@ -100,12 +92,32 @@ func (c *Condition) describe(g *gathered, busiest int) *kvdpb.StatusResponse {
 	return out
 }
 
-// votesInRaft reports whether a member votes in the placement group. Repair adds voters that the
-// cluster state does not mark.
-func votesInRaft(p *safety.Picture, member uint64) bool {
-	return slices.ContainsFunc(p.Groups, func(g safety.Group) bool {
-		return g.ID == placement.Shard && g.Tenant == "" && slices.ContainsFunc(g.Voters, func(v safety.Voter) bool { return v.Member == member })
-	})
+// countVoters counts the voters of the placement group, and those that are up. They include the
+// members that the cluster state has chosen, and the extra voters that repair has added. A removed
+// member keeps its vote while shards depend on it. If it is down, only Raft's own voters show
+// whether there is a quorum.
+func countVoters(v *clusterstate.View, p *safety.Picture, up map[uint64]bool) (voters, votersUp uint32) {
+	inRaft := map[uint64]bool{}
+	for _, g := range p.Groups {
+		if g.ID == placement.Shard && g.Tenant == "" {
+			for _, voter := range g.Voters {
+				inRaft[voter.Member] = !voter.Moving
+			}
+		}
+	}
+	onlyRaft := slices.ContainsFunc(v.Departing, func(m *kvdpb.Member) bool { return inRaft[m.Id] && !up[m.Id] })
+	members := v.Members
+	if onlyRaft {
+		members = slices.Concat(v.Members, v.Departing)
+	}
+	for _, m := range members {
+		if inRaft[m.Id] || m.Votes && !onlyRaft {
+			if voters++; up[m.Id] {
+				votersUp++
+			}
+		}
+	}
+	return voters, votersUp
 }
 
 // hungInLostGroups names the members with a hung disk that vote in a group without quorum. Such a

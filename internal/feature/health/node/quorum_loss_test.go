@@ -1,10 +1,12 @@
 package node
 
 import (
+	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/kvd-io/kvd/placement"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/server/safety"
@@ -45,4 +47,22 @@ func TestLostQuorumLeadsToRecoveryAndNeverToARemovedMember(t *testing.T) {
 		s.Tenant = "team-a"
 		require.NotContains(t, findProblems(s, k, name)[0].Advice, "recover", "only the host cluster can be recovered")
 	}
+}
+
+// m4 was removed by force, and m3 has replaced it as a voter. m4 still votes in Raft.
+func TestRemovedVoterThatIsDownCountsTowardQuorum(t *testing.T) {
+	v := &clusterstate.View{
+		Members:   []*kvdpb.Member{{Id: 1, Votes: true}, {Id: 2, Votes: true}, {Id: 3, Votes: true}},
+		Departing: []*kvdpb.Member{{Id: 4}},
+	}
+	p := &safety.Picture{Groups: []safety.Group{{ID: placement.Shard, Voters: []safety.Voter{{Member: 1}, {Member: 2}, {Member: 3}, {Member: 4}}}}}
+	count := func(up map[uint64]bool) [2]uint32 {
+		voters, votersUp := countVoters(v, p, up)
+		return [2]uint32{votersUp, voters}
+	}
+	require.Equal(t, [2]uint32{2, 4}, count(map[uint64]bool{1: true, 3: true}))
+	require.Equal(t, [2]uint32{3, 3}, count(map[uint64]bool{1: true, 2: true, 3: true, 4: true}))
+
+	p.Groups[0].Voters = slices.Delete(p.Groups[0].Voters, 2, 3) // m3 is down, and was never promoted
+	require.Equal(t, [2]uint32{2, 3}, count(map[uint64]bool{1: true, 2: true}))
 }
