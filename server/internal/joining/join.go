@@ -38,7 +38,8 @@ const (
 
 // ErrRemoved reports that this member is no longer part of the cluster.
 var ErrRemoved = errors.New("the member has been permanently removed from the cluster; " +
-	"the data directory used by this member must be removed; after that, --join adds the member again")
+	"the data directory used by this member must be removed; after that, --join adds the member again. " +
+	"If the cluster was recovered without this member, move the directory aside instead, because it may have writes that the cluster lacks")
 
 // removedWithoutData is ErrRemoved for a member whose data directory is already empty.
 type removedWithoutData struct{}
