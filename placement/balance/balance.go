@@ -76,6 +76,9 @@ type Member struct {
 	// it is another cluster's turn to relieve the process.
 	OtherTenants float64
 	Yields       bool
+	// Impaired is true if the member reports that it cannot own shards well. Such a member has
+	// little load, and would otherwise look like the best receiver.
+	Impaired bool
 }
 
 // Moves knows the rules for placing replicas, such as zones and disk space.
@@ -98,6 +101,8 @@ type Observation struct {
 	Settings Settings
 	// Moves is nil if no replica may move.
 	Moves Moves
+	// CanMerge, which may be nil, reports whether the members have the space to merge two shards.
+	CanMerge func(left, right Shard) bool
 }
 
 // Settings are the cluster settings that the balancer uses.
@@ -220,21 +225,8 @@ func New() *Balancer {
 
 // Decide returns the decisions for an observation, and assumes that the caller carries them out.
 func (b *Balancer) Decide(o Observation) []Decision {
-	b.remember(o)
-	var decisions []Decision
-	b.decided = map[uint64]Kind{}
-	for _, decide := range []func(Observation) []Decision{b.split, b.merge, b.gather, b.relieve, b.owners} {
-		for _, d := range decide(o) {
-			if b.decided[d.Shard] == "" && b.decided[d.Right] == "" {
-				if b.decided[d.Shard] = d.Kind; d.Right != 0 {
-					b.decided[d.Right] = d.Kind
-				}
-				b.cooldown[d.Shard] = o.Now
-				decisions = append(decisions, d)
-			}
-		}
-	}
-	return decisions
+	b.Observe(o)
+	return slices.Concat(b.Split(o), b.Merge(o), b.Gather(o), b.Relieve(o), b.EvenOwners(o))
 }
 
 // remember updates the balancer's state from an observation. It records since when each shard or

@@ -39,7 +39,7 @@ func (b *Balancer) merge(o Observation) (decisions []Decision) {
 	for i := 0; i+1 < len(o.Shards) && len(b.merges) < o.Settings.MergesPerMin; i++ {
 		left, right := o.Shards[i], o.Shards[i+1]
 		why := b.whyMerge(o, left, right)
-		if why == "" || !canColocate(o, left, right) || onFullMember(o, left) {
+		if why == "" || !canColocate(o, left, right) || onFullMember(o, left) || o.CanMerge != nil && !o.CanMerge(left, right) {
 			continue
 		}
 		b.merges = append(b.merges, o.Now)

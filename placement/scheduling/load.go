@@ -16,7 +16,7 @@ func (s *Plan) CanMove(shard, from, to uint64) bool {
 	if replica == nil || d.ReplicaOn(to) != nil || !receiver.belongs || !receiver.alive || receiver.learner {
 		return false
 	}
-	return s.fullyReplicated(d) && clusterstate.Doing(s.view.Map, d) == "" &&
+	return s.fullyReplicated(d) && s.idle(d) &&
 		s.inZone(d, receiver.zone, replica) <= s.inZone(d, s.stateOf(from).zone, replica) &&
 		s.leavesHeadroom(d, receiver) && (!s.measure() || s.capacity.Tolerates(from, to, s.capacity.Shard(shard)))
 }

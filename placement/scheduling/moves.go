@@ -3,7 +3,6 @@ package scheduling
 import (
 	"slices"
 
-	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -34,7 +33,7 @@ func (s *Plan) moveAll(find mover, reason string) {
 		free := func(st *memberState) bool {
 			return st.alive && st.incoming < maxIncoming && d.ReplicaOn(st.id) == nil && s.leavesHeadroom(d, st)
 		}
-		if from, to := find(d, free); to != nil && clusterstate.Doing(s.view.Map, d) == "" {
+		if from, to := find(d, free); to != nil && s.idle(d) {
 			s.add(d, to, from, reason)
 		}
 	}

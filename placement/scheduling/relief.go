@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -43,7 +42,7 @@ func (s *Plan) movableBySize() map[uint64][]*kvdpb.Descriptor {
 	slices.SortStableFunc(shards, func(a, b *kvdpb.Descriptor) int { return cmp.Compare(s.space.Shards[b.Shard], s.space.Shards[a.Shard]) })
 	movable := map[uint64][]*kvdpb.Descriptor{}
 	for _, d := range shards {
-		if _, known := s.space.Shards[d.Shard]; !known || !s.fullyReplicated(d) || clusterstate.Doing(s.view.Map, d) != "" {
+		if _, known := s.space.Shards[d.Shard]; !known || !s.fullyReplicated(d) || !s.idle(d) {
 			continue
 		}
 		for _, r := range d.Replicas {

@@ -44,24 +44,12 @@ func Schedule(v *clusterstate.View, alive, gone func(member uint64) bool) []*kvd
 // only repairs and relieves members that are short of space (see Plan.Space), and does not move
 // replicas to balance counts or zones.
 func (s *Plan) Decide(balance bool) []*kvdpb.PlacementCommand {
-	s.cancelStuck()
-	if s.limitRise(); len(s.commands) > 0 {
-		return s.commands
-	}
-	if clusterstate.OrDefault(s.view.Settings.Repair, true) {
-		s.repair()
-	}
-	if len(s.commands) == 0 && clusterstate.OrDefault(s.view.Settings.BalanceReplicas, true) {
-		s.relieve()
-	}
-	if !balance || s.repairing {
-		return s.commands
-	}
-	if len(s.commands) == 0 && s.zoned && clusterstate.OrDefault(s.view.Settings.Repair, true) {
-		s.moveAll(s.moveAcrossZones, "several of the shard's replicas share a zone")
-	}
-	if len(s.commands) == 0 && !s.sameCounts() && clusterstate.OrDefault(s.view.Settings.BalanceReplicas, true) {
-		s.moveAll(s.moveToBalance, "the members have uneven numbers of replicas")
+	s.Cancel()
+	s.Repair()
+	s.Relieve()
+	if balance {
+		s.SpreadZones()
+		s.EvenCounts()
 	}
 	return s.commands
 }
@@ -107,6 +95,9 @@ type Plan struct {
 	Space func() *replication.Space
 	// Held lists the replicas that are not moved to even out the counts.
 	Held balance.Held
+	// Occupied, which may be nil, reports whether an operation holds a shard although the shard's
+	// descriptor may not show it. Only repairs change the replicas of such a shard.
+	Occupied func(shard uint64) bool
 
 	space    *replication.Space
 	capacity *capacity.Cluster

@@ -867,7 +867,7 @@ const file_kvdpb_admin_proto_rawDesc = "" +
 	"absorbedId\"b\n" +
 	"\x12ShardSplitResponse\x12$\n" +
 	"\x04left\x18\x01 \x01(\v2\x10.kvdpb.ShardInfoR\x04left\x12&\n" +
-	"\x05right\x18\x02 \x01(\v2\x10.kvdpb.ShardInfoR\x05right2\xc0\f\n" +
+	"\x05right\x18\x02 \x01(\v2\x10.kvdpb.ShardInfoR\x05right2\x8f\r\n" +
 	"\n" +
 	"ShardAdmin\x129\n" +
 	"\x04List\x12\x17.kvdpb.ShardListRequest\x1a\x18.kvdpb.ShardListResponse\x129\n" +
@@ -878,7 +878,8 @@ const file_kvdpb_admin_proto_rawDesc = "" +
 	"\x05Merge\x12\x18.kvdpb.ShardMergeRequest\x1a\x19.kvdpb.ShardMergeResponse\x12B\n" +
 	"\aRebuild\x12\x1a.kvdpb.ShardRebuildRequest\x1a\x1b.kvdpb.ShardRebuildResponse\x12?\n" +
 	"\x06Cancel\x12\x19.kvdpb.ShardCancelRequest\x1a\x1a.kvdpb.ShardCancelResponse\x12>\n" +
-	"\tRebalance\x12\x17.kvdpb.RebalanceRequest\x1a\x18.kvdpb.RebalanceResponse\x12;\n" +
+	"\tRebalance\x12\x17.kvdpb.RebalanceRequest\x1a\x18.kvdpb.RebalanceResponse\x12M\n" +
+	"\x0eListOperations\x12\x1c.kvdpb.ListOperationsRequest\x1a\x1d.kvdpb.ListOperationsResponse\x12;\n" +
 	"\bSettings\x12\x16.kvdpb.SettingsRequest\x1a\x17.kvdpb.SettingsResponse\x12J\n" +
 	"\rChangeSetting\x12\x1b.kvdpb.ChangeSettingRequest\x1a\x1c.kvdpb.ChangeSettingResponse\x12;\n" +
 	"\bVersions\x12\x16.kvdpb.VersionsRequest\x1a\x17.kvdpb.VersionsResponse\x125\n" +
@@ -914,62 +915,64 @@ func file_kvdpb_admin_proto_rawDescGZIP() []byte {
 var file_kvdpb_admin_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
 var file_kvdpb_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
 var file_kvdpb_admin_proto_goTypes = []any{
-	(ShardListRequest_Order)(0),   // 0: kvdpb.ShardListRequest.Order
-	(*ShardReplica)(nil),          // 1: kvdpb.ShardReplica
-	(*ShardInfo)(nil),             // 2: kvdpb.ShardInfo
-	(*ShardListRequest)(nil),      // 3: kvdpb.ShardListRequest
-	(*ShardListResponse)(nil),     // 4: kvdpb.ShardListResponse
-	(*ShardShowRequest)(nil),      // 5: kvdpb.ShardShowRequest
-	(*ShardShowResponse)(nil),     // 6: kvdpb.ShardShowResponse
-	(*ShardSplitRequest)(nil),     // 7: kvdpb.ShardSplitRequest
-	(*ShardMergeResponse)(nil),    // 8: kvdpb.ShardMergeResponse
-	(*ShardSplitResponse)(nil),    // 9: kvdpb.ShardSplitResponse
-	(*Traffic)(nil),               // 10: kvdpb.Traffic
-	(*ShardTransferRequest)(nil),  // 11: kvdpb.ShardTransferRequest
-	(*ShardMoveRequest)(nil),      // 12: kvdpb.ShardMoveRequest
-	(*ShardMergeRequest)(nil),     // 13: kvdpb.ShardMergeRequest
-	(*ShardRebuildRequest)(nil),   // 14: kvdpb.ShardRebuildRequest
-	(*ShardCancelRequest)(nil),    // 15: kvdpb.ShardCancelRequest
-	(*RebalanceRequest)(nil),      // 16: kvdpb.RebalanceRequest
-	(*SettingsRequest)(nil),       // 17: kvdpb.SettingsRequest
-	(*ChangeSettingRequest)(nil),  // 18: kvdpb.ChangeSettingRequest
-	(*VersionsRequest)(nil),       // 19: kvdpb.VersionsRequest
-	(*StatusRequest)(nil),         // 20: kvdpb.StatusRequest
-	(*MoveLeaderRequest)(nil),     // 21: kvdpb.MoveLeaderRequest
-	(*TreeRequest)(nil),           // 22: kvdpb.TreeRequest
-	(*SpaceRequest)(nil),          // 23: kvdpb.SpaceRequest
-	(*HeatRequest)(nil),           // 24: kvdpb.HeatRequest
-	(*PaceRequest)(nil),           // 25: kvdpb.PaceRequest
-	(*RequestsRequest)(nil),       // 26: kvdpb.RequestsRequest
-	(*WatchesRequest)(nil),        // 27: kvdpb.WatchesRequest
-	(*LeasesRequest)(nil),         // 28: kvdpb.LeasesRequest
-	(*SafeToStopRequest)(nil),     // 29: kvdpb.SafeToStopRequest
-	(*RemoveMemberRequest)(nil),   // 30: kvdpb.RemoveMemberRequest
-	(*LimitsRequest)(nil),         // 31: kvdpb.LimitsRequest
-	(*LimitSetRequest)(nil),       // 32: kvdpb.LimitSetRequest
-	(*LimitRemoveRequest)(nil),    // 33: kvdpb.LimitRemoveRequest
-	(*ShardTransferResponse)(nil), // 34: kvdpb.ShardTransferResponse
-	(*ShardMoveResponse)(nil),     // 35: kvdpb.ShardMoveResponse
-	(*ShardRebuildResponse)(nil),  // 36: kvdpb.ShardRebuildResponse
-	(*ShardCancelResponse)(nil),   // 37: kvdpb.ShardCancelResponse
-	(*RebalanceResponse)(nil),     // 38: kvdpb.RebalanceResponse
-	(*SettingsResponse)(nil),      // 39: kvdpb.SettingsResponse
-	(*ChangeSettingResponse)(nil), // 40: kvdpb.ChangeSettingResponse
-	(*VersionsResponse)(nil),      // 41: kvdpb.VersionsResponse
-	(*StatusResponse)(nil),        // 42: kvdpb.StatusResponse
-	(*MoveLeaderResponse)(nil),    // 43: kvdpb.MoveLeaderResponse
-	(*TreeResponse)(nil),          // 44: kvdpb.TreeResponse
-	(*SpaceResponse)(nil),         // 45: kvdpb.SpaceResponse
-	(*HeatResponse)(nil),          // 46: kvdpb.HeatResponse
-	(*PaceResponse)(nil),          // 47: kvdpb.PaceResponse
-	(*RequestsResponse)(nil),      // 48: kvdpb.RequestsResponse
-	(*WatchesResponse)(nil),       // 49: kvdpb.WatchesResponse
-	(*LeasesResponse)(nil),        // 50: kvdpb.LeasesResponse
-	(*SafeToStopResponse)(nil),    // 51: kvdpb.SafeToStopResponse
-	(*RemoveMemberResponse)(nil),  // 52: kvdpb.RemoveMemberResponse
-	(*LimitsResponse)(nil),        // 53: kvdpb.LimitsResponse
-	(*LimitSetResponse)(nil),      // 54: kvdpb.LimitSetResponse
-	(*LimitRemoveResponse)(nil),   // 55: kvdpb.LimitRemoveResponse
+	(ShardListRequest_Order)(0),    // 0: kvdpb.ShardListRequest.Order
+	(*ShardReplica)(nil),           // 1: kvdpb.ShardReplica
+	(*ShardInfo)(nil),              // 2: kvdpb.ShardInfo
+	(*ShardListRequest)(nil),       // 3: kvdpb.ShardListRequest
+	(*ShardListResponse)(nil),      // 4: kvdpb.ShardListResponse
+	(*ShardShowRequest)(nil),       // 5: kvdpb.ShardShowRequest
+	(*ShardShowResponse)(nil),      // 6: kvdpb.ShardShowResponse
+	(*ShardSplitRequest)(nil),      // 7: kvdpb.ShardSplitRequest
+	(*ShardMergeResponse)(nil),     // 8: kvdpb.ShardMergeResponse
+	(*ShardSplitResponse)(nil),     // 9: kvdpb.ShardSplitResponse
+	(*Traffic)(nil),                // 10: kvdpb.Traffic
+	(*ShardTransferRequest)(nil),   // 11: kvdpb.ShardTransferRequest
+	(*ShardMoveRequest)(nil),       // 12: kvdpb.ShardMoveRequest
+	(*ShardMergeRequest)(nil),      // 13: kvdpb.ShardMergeRequest
+	(*ShardRebuildRequest)(nil),    // 14: kvdpb.ShardRebuildRequest
+	(*ShardCancelRequest)(nil),     // 15: kvdpb.ShardCancelRequest
+	(*RebalanceRequest)(nil),       // 16: kvdpb.RebalanceRequest
+	(*ListOperationsRequest)(nil),  // 17: kvdpb.ListOperationsRequest
+	(*SettingsRequest)(nil),        // 18: kvdpb.SettingsRequest
+	(*ChangeSettingRequest)(nil),   // 19: kvdpb.ChangeSettingRequest
+	(*VersionsRequest)(nil),        // 20: kvdpb.VersionsRequest
+	(*StatusRequest)(nil),          // 21: kvdpb.StatusRequest
+	(*MoveLeaderRequest)(nil),      // 22: kvdpb.MoveLeaderRequest
+	(*TreeRequest)(nil),            // 23: kvdpb.TreeRequest
+	(*SpaceRequest)(nil),           // 24: kvdpb.SpaceRequest
+	(*HeatRequest)(nil),            // 25: kvdpb.HeatRequest
+	(*PaceRequest)(nil),            // 26: kvdpb.PaceRequest
+	(*RequestsRequest)(nil),        // 27: kvdpb.RequestsRequest
+	(*WatchesRequest)(nil),         // 28: kvdpb.WatchesRequest
+	(*LeasesRequest)(nil),          // 29: kvdpb.LeasesRequest
+	(*SafeToStopRequest)(nil),      // 30: kvdpb.SafeToStopRequest
+	(*RemoveMemberRequest)(nil),    // 31: kvdpb.RemoveMemberRequest
+	(*LimitsRequest)(nil),          // 32: kvdpb.LimitsRequest
+	(*LimitSetRequest)(nil),        // 33: kvdpb.LimitSetRequest
+	(*LimitRemoveRequest)(nil),     // 34: kvdpb.LimitRemoveRequest
+	(*ShardTransferResponse)(nil),  // 35: kvdpb.ShardTransferResponse
+	(*ShardMoveResponse)(nil),      // 36: kvdpb.ShardMoveResponse
+	(*ShardRebuildResponse)(nil),   // 37: kvdpb.ShardRebuildResponse
+	(*ShardCancelResponse)(nil),    // 38: kvdpb.ShardCancelResponse
+	(*RebalanceResponse)(nil),      // 39: kvdpb.RebalanceResponse
+	(*ListOperationsResponse)(nil), // 40: kvdpb.ListOperationsResponse
+	(*SettingsResponse)(nil),       // 41: kvdpb.SettingsResponse
+	(*ChangeSettingResponse)(nil),  // 42: kvdpb.ChangeSettingResponse
+	(*VersionsResponse)(nil),       // 43: kvdpb.VersionsResponse
+	(*StatusResponse)(nil),         // 44: kvdpb.StatusResponse
+	(*MoveLeaderResponse)(nil),     // 45: kvdpb.MoveLeaderResponse
+	(*TreeResponse)(nil),           // 46: kvdpb.TreeResponse
+	(*SpaceResponse)(nil),          // 47: kvdpb.SpaceResponse
+	(*HeatResponse)(nil),           // 48: kvdpb.HeatResponse
+	(*PaceResponse)(nil),           // 49: kvdpb.PaceResponse
+	(*RequestsResponse)(nil),       // 50: kvdpb.RequestsResponse
+	(*WatchesResponse)(nil),        // 51: kvdpb.WatchesResponse
+	(*LeasesResponse)(nil),         // 52: kvdpb.LeasesResponse
+	(*SafeToStopResponse)(nil),     // 53: kvdpb.SafeToStopResponse
+	(*RemoveMemberResponse)(nil),   // 54: kvdpb.RemoveMemberResponse
+	(*LimitsResponse)(nil),         // 55: kvdpb.LimitsResponse
+	(*LimitSetResponse)(nil),       // 56: kvdpb.LimitSetResponse
+	(*LimitRemoveResponse)(nil),    // 57: kvdpb.LimitRemoveResponse
 }
 var file_kvdpb_admin_proto_depIdxs = []int32{
 	1,  // 0: kvdpb.ShardInfo.replicas:type_name -> kvdpb.ShardReplica
@@ -989,51 +992,53 @@ var file_kvdpb_admin_proto_depIdxs = []int32{
 	14, // 14: kvdpb.ShardAdmin.Rebuild:input_type -> kvdpb.ShardRebuildRequest
 	15, // 15: kvdpb.ShardAdmin.Cancel:input_type -> kvdpb.ShardCancelRequest
 	16, // 16: kvdpb.ShardAdmin.Rebalance:input_type -> kvdpb.RebalanceRequest
-	17, // 17: kvdpb.ShardAdmin.Settings:input_type -> kvdpb.SettingsRequest
-	18, // 18: kvdpb.ShardAdmin.ChangeSetting:input_type -> kvdpb.ChangeSettingRequest
-	19, // 19: kvdpb.ShardAdmin.Versions:input_type -> kvdpb.VersionsRequest
-	20, // 20: kvdpb.ShardAdmin.Status:input_type -> kvdpb.StatusRequest
-	21, // 21: kvdpb.ShardAdmin.MoveLeader:input_type -> kvdpb.MoveLeaderRequest
-	22, // 22: kvdpb.ShardAdmin.Tree:input_type -> kvdpb.TreeRequest
-	23, // 23: kvdpb.ShardAdmin.Space:input_type -> kvdpb.SpaceRequest
-	24, // 24: kvdpb.ShardAdmin.Heat:input_type -> kvdpb.HeatRequest
-	25, // 25: kvdpb.ShardAdmin.Pace:input_type -> kvdpb.PaceRequest
-	26, // 26: kvdpb.ShardAdmin.Requests:input_type -> kvdpb.RequestsRequest
-	27, // 27: kvdpb.ShardAdmin.Watches:input_type -> kvdpb.WatchesRequest
-	28, // 28: kvdpb.ShardAdmin.Leases:input_type -> kvdpb.LeasesRequest
-	29, // 29: kvdpb.ShardAdmin.SafeToStop:input_type -> kvdpb.SafeToStopRequest
-	30, // 30: kvdpb.ShardAdmin.RemoveMember:input_type -> kvdpb.RemoveMemberRequest
-	31, // 31: kvdpb.ShardAdmin.Limits:input_type -> kvdpb.LimitsRequest
-	32, // 32: kvdpb.ShardAdmin.SetLimit:input_type -> kvdpb.LimitSetRequest
-	33, // 33: kvdpb.ShardAdmin.RemoveLimit:input_type -> kvdpb.LimitRemoveRequest
-	4,  // 34: kvdpb.ShardAdmin.List:output_type -> kvdpb.ShardListResponse
-	6,  // 35: kvdpb.ShardAdmin.Show:output_type -> kvdpb.ShardShowResponse
-	9,  // 36: kvdpb.ShardAdmin.Split:output_type -> kvdpb.ShardSplitResponse
-	34, // 37: kvdpb.ShardAdmin.Transfer:output_type -> kvdpb.ShardTransferResponse
-	35, // 38: kvdpb.ShardAdmin.Move:output_type -> kvdpb.ShardMoveResponse
-	8,  // 39: kvdpb.ShardAdmin.Merge:output_type -> kvdpb.ShardMergeResponse
-	36, // 40: kvdpb.ShardAdmin.Rebuild:output_type -> kvdpb.ShardRebuildResponse
-	37, // 41: kvdpb.ShardAdmin.Cancel:output_type -> kvdpb.ShardCancelResponse
-	38, // 42: kvdpb.ShardAdmin.Rebalance:output_type -> kvdpb.RebalanceResponse
-	39, // 43: kvdpb.ShardAdmin.Settings:output_type -> kvdpb.SettingsResponse
-	40, // 44: kvdpb.ShardAdmin.ChangeSetting:output_type -> kvdpb.ChangeSettingResponse
-	41, // 45: kvdpb.ShardAdmin.Versions:output_type -> kvdpb.VersionsResponse
-	42, // 46: kvdpb.ShardAdmin.Status:output_type -> kvdpb.StatusResponse
-	43, // 47: kvdpb.ShardAdmin.MoveLeader:output_type -> kvdpb.MoveLeaderResponse
-	44, // 48: kvdpb.ShardAdmin.Tree:output_type -> kvdpb.TreeResponse
-	45, // 49: kvdpb.ShardAdmin.Space:output_type -> kvdpb.SpaceResponse
-	46, // 50: kvdpb.ShardAdmin.Heat:output_type -> kvdpb.HeatResponse
-	47, // 51: kvdpb.ShardAdmin.Pace:output_type -> kvdpb.PaceResponse
-	48, // 52: kvdpb.ShardAdmin.Requests:output_type -> kvdpb.RequestsResponse
-	49, // 53: kvdpb.ShardAdmin.Watches:output_type -> kvdpb.WatchesResponse
-	50, // 54: kvdpb.ShardAdmin.Leases:output_type -> kvdpb.LeasesResponse
-	51, // 55: kvdpb.ShardAdmin.SafeToStop:output_type -> kvdpb.SafeToStopResponse
-	52, // 56: kvdpb.ShardAdmin.RemoveMember:output_type -> kvdpb.RemoveMemberResponse
-	53, // 57: kvdpb.ShardAdmin.Limits:output_type -> kvdpb.LimitsResponse
-	54, // 58: kvdpb.ShardAdmin.SetLimit:output_type -> kvdpb.LimitSetResponse
-	55, // 59: kvdpb.ShardAdmin.RemoveLimit:output_type -> kvdpb.LimitRemoveResponse
-	34, // [34:60] is the sub-list for method output_type
-	8,  // [8:34] is the sub-list for method input_type
+	17, // 17: kvdpb.ShardAdmin.ListOperations:input_type -> kvdpb.ListOperationsRequest
+	18, // 18: kvdpb.ShardAdmin.Settings:input_type -> kvdpb.SettingsRequest
+	19, // 19: kvdpb.ShardAdmin.ChangeSetting:input_type -> kvdpb.ChangeSettingRequest
+	20, // 20: kvdpb.ShardAdmin.Versions:input_type -> kvdpb.VersionsRequest
+	21, // 21: kvdpb.ShardAdmin.Status:input_type -> kvdpb.StatusRequest
+	22, // 22: kvdpb.ShardAdmin.MoveLeader:input_type -> kvdpb.MoveLeaderRequest
+	23, // 23: kvdpb.ShardAdmin.Tree:input_type -> kvdpb.TreeRequest
+	24, // 24: kvdpb.ShardAdmin.Space:input_type -> kvdpb.SpaceRequest
+	25, // 25: kvdpb.ShardAdmin.Heat:input_type -> kvdpb.HeatRequest
+	26, // 26: kvdpb.ShardAdmin.Pace:input_type -> kvdpb.PaceRequest
+	27, // 27: kvdpb.ShardAdmin.Requests:input_type -> kvdpb.RequestsRequest
+	28, // 28: kvdpb.ShardAdmin.Watches:input_type -> kvdpb.WatchesRequest
+	29, // 29: kvdpb.ShardAdmin.Leases:input_type -> kvdpb.LeasesRequest
+	30, // 30: kvdpb.ShardAdmin.SafeToStop:input_type -> kvdpb.SafeToStopRequest
+	31, // 31: kvdpb.ShardAdmin.RemoveMember:input_type -> kvdpb.RemoveMemberRequest
+	32, // 32: kvdpb.ShardAdmin.Limits:input_type -> kvdpb.LimitsRequest
+	33, // 33: kvdpb.ShardAdmin.SetLimit:input_type -> kvdpb.LimitSetRequest
+	34, // 34: kvdpb.ShardAdmin.RemoveLimit:input_type -> kvdpb.LimitRemoveRequest
+	4,  // 35: kvdpb.ShardAdmin.List:output_type -> kvdpb.ShardListResponse
+	6,  // 36: kvdpb.ShardAdmin.Show:output_type -> kvdpb.ShardShowResponse
+	9,  // 37: kvdpb.ShardAdmin.Split:output_type -> kvdpb.ShardSplitResponse
+	35, // 38: kvdpb.ShardAdmin.Transfer:output_type -> kvdpb.ShardTransferResponse
+	36, // 39: kvdpb.ShardAdmin.Move:output_type -> kvdpb.ShardMoveResponse
+	8,  // 40: kvdpb.ShardAdmin.Merge:output_type -> kvdpb.ShardMergeResponse
+	37, // 41: kvdpb.ShardAdmin.Rebuild:output_type -> kvdpb.ShardRebuildResponse
+	38, // 42: kvdpb.ShardAdmin.Cancel:output_type -> kvdpb.ShardCancelResponse
+	39, // 43: kvdpb.ShardAdmin.Rebalance:output_type -> kvdpb.RebalanceResponse
+	40, // 44: kvdpb.ShardAdmin.ListOperations:output_type -> kvdpb.ListOperationsResponse
+	41, // 45: kvdpb.ShardAdmin.Settings:output_type -> kvdpb.SettingsResponse
+	42, // 46: kvdpb.ShardAdmin.ChangeSetting:output_type -> kvdpb.ChangeSettingResponse
+	43, // 47: kvdpb.ShardAdmin.Versions:output_type -> kvdpb.VersionsResponse
+	44, // 48: kvdpb.ShardAdmin.Status:output_type -> kvdpb.StatusResponse
+	45, // 49: kvdpb.ShardAdmin.MoveLeader:output_type -> kvdpb.MoveLeaderResponse
+	46, // 50: kvdpb.ShardAdmin.Tree:output_type -> kvdpb.TreeResponse
+	47, // 51: kvdpb.ShardAdmin.Space:output_type -> kvdpb.SpaceResponse
+	48, // 52: kvdpb.ShardAdmin.Heat:output_type -> kvdpb.HeatResponse
+	49, // 53: kvdpb.ShardAdmin.Pace:output_type -> kvdpb.PaceResponse
+	50, // 54: kvdpb.ShardAdmin.Requests:output_type -> kvdpb.RequestsResponse
+	51, // 55: kvdpb.ShardAdmin.Watches:output_type -> kvdpb.WatchesResponse
+	52, // 56: kvdpb.ShardAdmin.Leases:output_type -> kvdpb.LeasesResponse
+	53, // 57: kvdpb.ShardAdmin.SafeToStop:output_type -> kvdpb.SafeToStopResponse
+	54, // 58: kvdpb.ShardAdmin.RemoveMember:output_type -> kvdpb.RemoveMemberResponse
+	55, // 59: kvdpb.ShardAdmin.Limits:output_type -> kvdpb.LimitsResponse
+	56, // 60: kvdpb.ShardAdmin.SetLimit:output_type -> kvdpb.LimitSetResponse
+	57, // 61: kvdpb.ShardAdmin.RemoveLimit:output_type -> kvdpb.LimitRemoveResponse
+	35, // [35:62] is the sub-list for method output_type
+	8,  // [8:35] is the sub-list for method input_type
 	8,  // [8:8] is the sub-list for extension type_name
 	8,  // [8:8] is the sub-list for extension extendee
 	0,  // [0:8] is the sub-list for field type_name

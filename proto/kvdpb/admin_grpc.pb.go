@@ -19,32 +19,33 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	ShardAdmin_List_FullMethodName          = "/kvdpb.ShardAdmin/List"
-	ShardAdmin_Show_FullMethodName          = "/kvdpb.ShardAdmin/Show"
-	ShardAdmin_Split_FullMethodName         = "/kvdpb.ShardAdmin/Split"
-	ShardAdmin_Transfer_FullMethodName      = "/kvdpb.ShardAdmin/Transfer"
-	ShardAdmin_Move_FullMethodName          = "/kvdpb.ShardAdmin/Move"
-	ShardAdmin_Merge_FullMethodName         = "/kvdpb.ShardAdmin/Merge"
-	ShardAdmin_Rebuild_FullMethodName       = "/kvdpb.ShardAdmin/Rebuild"
-	ShardAdmin_Cancel_FullMethodName        = "/kvdpb.ShardAdmin/Cancel"
-	ShardAdmin_Rebalance_FullMethodName     = "/kvdpb.ShardAdmin/Rebalance"
-	ShardAdmin_Settings_FullMethodName      = "/kvdpb.ShardAdmin/Settings"
-	ShardAdmin_ChangeSetting_FullMethodName = "/kvdpb.ShardAdmin/ChangeSetting"
-	ShardAdmin_Versions_FullMethodName      = "/kvdpb.ShardAdmin/Versions"
-	ShardAdmin_Status_FullMethodName        = "/kvdpb.ShardAdmin/Status"
-	ShardAdmin_MoveLeader_FullMethodName    = "/kvdpb.ShardAdmin/MoveLeader"
-	ShardAdmin_Tree_FullMethodName          = "/kvdpb.ShardAdmin/Tree"
-	ShardAdmin_Space_FullMethodName         = "/kvdpb.ShardAdmin/Space"
-	ShardAdmin_Heat_FullMethodName          = "/kvdpb.ShardAdmin/Heat"
-	ShardAdmin_Pace_FullMethodName          = "/kvdpb.ShardAdmin/Pace"
-	ShardAdmin_Requests_FullMethodName      = "/kvdpb.ShardAdmin/Requests"
-	ShardAdmin_Watches_FullMethodName       = "/kvdpb.ShardAdmin/Watches"
-	ShardAdmin_Leases_FullMethodName        = "/kvdpb.ShardAdmin/Leases"
-	ShardAdmin_SafeToStop_FullMethodName    = "/kvdpb.ShardAdmin/SafeToStop"
-	ShardAdmin_RemoveMember_FullMethodName  = "/kvdpb.ShardAdmin/RemoveMember"
-	ShardAdmin_Limits_FullMethodName        = "/kvdpb.ShardAdmin/Limits"
-	ShardAdmin_SetLimit_FullMethodName      = "/kvdpb.ShardAdmin/SetLimit"
-	ShardAdmin_RemoveLimit_FullMethodName   = "/kvdpb.ShardAdmin/RemoveLimit"
+	ShardAdmin_List_FullMethodName           = "/kvdpb.ShardAdmin/List"
+	ShardAdmin_Show_FullMethodName           = "/kvdpb.ShardAdmin/Show"
+	ShardAdmin_Split_FullMethodName          = "/kvdpb.ShardAdmin/Split"
+	ShardAdmin_Transfer_FullMethodName       = "/kvdpb.ShardAdmin/Transfer"
+	ShardAdmin_Move_FullMethodName           = "/kvdpb.ShardAdmin/Move"
+	ShardAdmin_Merge_FullMethodName          = "/kvdpb.ShardAdmin/Merge"
+	ShardAdmin_Rebuild_FullMethodName        = "/kvdpb.ShardAdmin/Rebuild"
+	ShardAdmin_Cancel_FullMethodName         = "/kvdpb.ShardAdmin/Cancel"
+	ShardAdmin_Rebalance_FullMethodName      = "/kvdpb.ShardAdmin/Rebalance"
+	ShardAdmin_ListOperations_FullMethodName = "/kvdpb.ShardAdmin/ListOperations"
+	ShardAdmin_Settings_FullMethodName       = "/kvdpb.ShardAdmin/Settings"
+	ShardAdmin_ChangeSetting_FullMethodName  = "/kvdpb.ShardAdmin/ChangeSetting"
+	ShardAdmin_Versions_FullMethodName       = "/kvdpb.ShardAdmin/Versions"
+	ShardAdmin_Status_FullMethodName         = "/kvdpb.ShardAdmin/Status"
+	ShardAdmin_MoveLeader_FullMethodName     = "/kvdpb.ShardAdmin/MoveLeader"
+	ShardAdmin_Tree_FullMethodName           = "/kvdpb.ShardAdmin/Tree"
+	ShardAdmin_Space_FullMethodName          = "/kvdpb.ShardAdmin/Space"
+	ShardAdmin_Heat_FullMethodName           = "/kvdpb.ShardAdmin/Heat"
+	ShardAdmin_Pace_FullMethodName           = "/kvdpb.ShardAdmin/Pace"
+	ShardAdmin_Requests_FullMethodName       = "/kvdpb.ShardAdmin/Requests"
+	ShardAdmin_Watches_FullMethodName        = "/kvdpb.ShardAdmin/Watches"
+	ShardAdmin_Leases_FullMethodName         = "/kvdpb.ShardAdmin/Leases"
+	ShardAdmin_SafeToStop_FullMethodName     = "/kvdpb.ShardAdmin/SafeToStop"
+	ShardAdmin_RemoveMember_FullMethodName   = "/kvdpb.ShardAdmin/RemoveMember"
+	ShardAdmin_Limits_FullMethodName         = "/kvdpb.ShardAdmin/Limits"
+	ShardAdmin_SetLimit_FullMethodName       = "/kvdpb.ShardAdmin/SetLimit"
+	ShardAdmin_RemoveLimit_FullMethodName    = "/kvdpb.ShardAdmin/RemoveLimit"
 )
 
 // ShardAdminClient is the client API for ShardAdmin service.
@@ -88,6 +89,9 @@ type ShardAdminClient interface {
 	Cancel(ctx context.Context, in *ShardCancelRequest, opts ...grpc.CallOption) (*ShardCancelResponse, error)
 	// Rebalance runs the scheduler immediately and returns its decisions as text.
 	Rebalance(ctx context.Context, in *RebalanceRequest, opts ...grpc.CallOption) (*RebalanceResponse, error)
+	// ListOperations returns the scheduler's running and waiting operations, and changes nothing. It
+	// fails with Unimplemented if the leader runs an older release.
+	ListOperations(ctx context.Context, in *ListOperationsRequest, opts ...grpc.CallOption) (*ListOperationsResponse, error)
 	// Settings lists the settings of the cluster.
 	Settings(ctx context.Context, in *SettingsRequest, opts ...grpc.CallOption) (*SettingsResponse, error)
 	// ChangeSetting sets or resets a cluster setting, and returns its new state. It fails with
@@ -230,6 +234,16 @@ func (c *shardAdminClient) Rebalance(ctx context.Context, in *RebalanceRequest, 
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(RebalanceResponse)
 	err := c.cc.Invoke(ctx, ShardAdmin_Rebalance_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *shardAdminClient) ListOperations(ctx context.Context, in *ListOperationsRequest, opts ...grpc.CallOption) (*ListOperationsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListOperationsResponse)
+	err := c.cc.Invoke(ctx, ShardAdmin_ListOperations_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -447,6 +461,9 @@ type ShardAdminServer interface {
 	Cancel(context.Context, *ShardCancelRequest) (*ShardCancelResponse, error)
 	// Rebalance runs the scheduler immediately and returns its decisions as text.
 	Rebalance(context.Context, *RebalanceRequest) (*RebalanceResponse, error)
+	// ListOperations returns the scheduler's running and waiting operations, and changes nothing. It
+	// fails with Unimplemented if the leader runs an older release.
+	ListOperations(context.Context, *ListOperationsRequest) (*ListOperationsResponse, error)
 	// Settings lists the settings of the cluster.
 	Settings(context.Context, *SettingsRequest) (*SettingsResponse, error)
 	// ChangeSetting sets or resets a cluster setting, and returns its new state. It fails with
@@ -531,6 +548,9 @@ func (UnimplementedShardAdminServer) Cancel(context.Context, *ShardCancelRequest
 }
 func (UnimplementedShardAdminServer) Rebalance(context.Context, *RebalanceRequest) (*RebalanceResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Rebalance not implemented")
+}
+func (UnimplementedShardAdminServer) ListOperations(context.Context, *ListOperationsRequest) (*ListOperationsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListOperations not implemented")
 }
 func (UnimplementedShardAdminServer) Settings(context.Context, *SettingsRequest) (*SettingsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Settings not implemented")
@@ -762,6 +782,24 @@ func _ShardAdmin_Rebalance_Handler(srv interface{}, ctx context.Context, dec fun
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(ShardAdminServer).Rebalance(ctx, req.(*RebalanceRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _ShardAdmin_ListOperations_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListOperationsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ShardAdminServer).ListOperations(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: ShardAdmin_ListOperations_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ShardAdminServer).ListOperations(ctx, req.(*ListOperationsRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -1114,6 +1152,10 @@ var ShardAdmin_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Rebalance",
 			Handler:    _ShardAdmin_Rebalance_Handler,
+		},
+		{
+			MethodName: "ListOperations",
+			Handler:    _ShardAdmin_ListOperations_Handler,
 		},
 		{
 			MethodName: "Settings",

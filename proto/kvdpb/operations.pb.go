@@ -889,6 +889,363 @@ func (x *MemberVersion) GetConnected() bool {
 	return false
 }
 
+type SubmitMergeRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Left          uint64                 `protobuf:"varint,1,opt,name=left,proto3" json:"left,omitempty"`
+	Right         uint64                 `protobuf:"varint,2,opt,name=right,proto3" json:"right,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SubmitMergeRequest) Reset() {
+	*x = SubmitMergeRequest{}
+	mi := &file_kvdpb_operations_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SubmitMergeRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SubmitMergeRequest) ProtoMessage() {}
+
+func (x *SubmitMergeRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_kvdpb_operations_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SubmitMergeRequest.ProtoReflect.Descriptor instead.
+func (*SubmitMergeRequest) Descriptor() ([]byte, []int) {
+	return file_kvdpb_operations_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *SubmitMergeRequest) GetLeft() uint64 {
+	if x != nil {
+		return x.Left
+	}
+	return 0
+}
+
+func (x *SubmitMergeRequest) GetRight() uint64 {
+	if x != nil {
+		return x.Right
+	}
+	return 0
+}
+
+type SubmitMergeResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// attempt identifies the merge in the shards' descriptors.
+	Attempt       uint64 `protobuf:"varint,1,opt,name=attempt,proto3" json:"attempt,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SubmitMergeResponse) Reset() {
+	*x = SubmitMergeResponse{}
+	mi := &file_kvdpb_operations_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SubmitMergeResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SubmitMergeResponse) ProtoMessage() {}
+
+func (x *SubmitMergeResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_kvdpb_operations_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SubmitMergeResponse.ProtoReflect.Descriptor instead.
+func (*SubmitMergeResponse) Descriptor() ([]byte, []int) {
+	return file_kvdpb_operations_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *SubmitMergeResponse) GetAttempt() uint64 {
+	if x != nil {
+		return x.Attempt
+	}
+	return 0
+}
+
+type WithdrawMergeRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Shard         uint64                 `protobuf:"varint,1,opt,name=shard,proto3" json:"shard,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *WithdrawMergeRequest) Reset() {
+	*x = WithdrawMergeRequest{}
+	mi := &file_kvdpb_operations_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WithdrawMergeRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WithdrawMergeRequest) ProtoMessage() {}
+
+func (x *WithdrawMergeRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_kvdpb_operations_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WithdrawMergeRequest.ProtoReflect.Descriptor instead.
+func (*WithdrawMergeRequest) Descriptor() ([]byte, []int) {
+	return file_kvdpb_operations_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *WithdrawMergeRequest) GetShard() uint64 {
+	if x != nil {
+		return x.Shard
+	}
+	return 0
+}
+
+// WithdrawMergeResponse names the shards of the withdrawn merge. Both are 0 if there was none.
+type WithdrawMergeResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Left          uint64                 `protobuf:"varint,1,opt,name=left,proto3" json:"left,omitempty"`
+	Right         uint64                 `protobuf:"varint,2,opt,name=right,proto3" json:"right,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *WithdrawMergeResponse) Reset() {
+	*x = WithdrawMergeResponse{}
+	mi := &file_kvdpb_operations_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WithdrawMergeResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WithdrawMergeResponse) ProtoMessage() {}
+
+func (x *WithdrawMergeResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_kvdpb_operations_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WithdrawMergeResponse.ProtoReflect.Descriptor instead.
+func (*WithdrawMergeResponse) Descriptor() ([]byte, []int) {
+	return file_kvdpb_operations_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *WithdrawMergeResponse) GetLeft() uint64 {
+	if x != nil {
+		return x.Left
+	}
+	return 0
+}
+
+func (x *WithdrawMergeResponse) GetRight() uint64 {
+	if x != nil {
+		return x.Right
+	}
+	return 0
+}
+
+type ListOperationsRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListOperationsRequest) Reset() {
+	*x = ListOperationsRequest{}
+	mi := &file_kvdpb_operations_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListOperationsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListOperationsRequest) ProtoMessage() {}
+
+func (x *ListOperationsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_kvdpb_operations_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListOperationsRequest.ProtoReflect.Descriptor instead.
+func (*ListOperationsRequest) Descriptor() ([]byte, []int) {
+	return file_kvdpb_operations_proto_rawDescGZIP(), []int{20}
+}
+
+type ListOperationsResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// operations lists the running operations first.
+	Operations []*ScheduledOperation `protobuf:"bytes,1,rep,name=operations,proto3" json:"operations,omitempty"`
+	// omitted is the number of further operations that are not listed.
+	Omitted       uint32 `protobuf:"varint,2,opt,name=omitted,proto3" json:"omitted,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListOperationsResponse) Reset() {
+	*x = ListOperationsResponse{}
+	mi := &file_kvdpb_operations_proto_msgTypes[21]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListOperationsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListOperationsResponse) ProtoMessage() {}
+
+func (x *ListOperationsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_kvdpb_operations_proto_msgTypes[21]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListOperationsResponse.ProtoReflect.Descriptor instead.
+func (*ListOperationsResponse) Descriptor() ([]byte, []int) {
+	return file_kvdpb_operations_proto_rawDescGZIP(), []int{21}
+}
+
+func (x *ListOperationsResponse) GetOperations() []*ScheduledOperation {
+	if x != nil {
+		return x.Operations
+	}
+	return nil
+}
+
+func (x *ListOperationsResponse) GetOmitted() uint32 {
+	if x != nil {
+		return x.Omitted
+	}
+	return 0
+}
+
+// ScheduledOperation is an operation that is running, or that is needed and cannot start yet. The
+// texts are for people, and may change.
+type ScheduledOperation struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	What  string                 `protobuf:"bytes,1,opt,name=what,proto3" json:"what,omitempty"`
+	// reason says why the operation is needed.
+	Reason string `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
+	// waiting says why the operation cannot start or continue. It is empty while it is running.
+	Waiting string `protobuf:"bytes,3,opt,name=waiting,proto3" json:"waiting,omitempty"`
+	// shards lists the affected shards, or the first 100 of them.
+	Shards        []uint64 `protobuf:"varint,4,rep,packed,name=shards,proto3" json:"shards,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ScheduledOperation) Reset() {
+	*x = ScheduledOperation{}
+	mi := &file_kvdpb_operations_proto_msgTypes[22]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ScheduledOperation) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ScheduledOperation) ProtoMessage() {}
+
+func (x *ScheduledOperation) ProtoReflect() protoreflect.Message {
+	mi := &file_kvdpb_operations_proto_msgTypes[22]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ScheduledOperation.ProtoReflect.Descriptor instead.
+func (*ScheduledOperation) Descriptor() ([]byte, []int) {
+	return file_kvdpb_operations_proto_rawDescGZIP(), []int{22}
+}
+
+func (x *ScheduledOperation) GetWhat() string {
+	if x != nil {
+		return x.What
+	}
+	return ""
+}
+
+func (x *ScheduledOperation) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+func (x *ScheduledOperation) GetWaiting() string {
+	if x != nil {
+		return x.Waiting
+	}
+	return ""
+}
+
+func (x *ScheduledOperation) GetShards() []uint64 {
+	if x != nil {
+		return x.Shards
+	}
+	return nil
+}
+
 type LoadRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// split_bytes is the shard size above which the report includes a split key.
@@ -903,7 +1260,7 @@ type LoadRequest struct {
 
 func (x *LoadRequest) Reset() {
 	*x = LoadRequest{}
-	mi := &file_kvdpb_operations_proto_msgTypes[16]
+	mi := &file_kvdpb_operations_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -915,7 +1272,7 @@ func (x *LoadRequest) String() string {
 func (*LoadRequest) ProtoMessage() {}
 
 func (x *LoadRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_operations_proto_msgTypes[16]
+	mi := &file_kvdpb_operations_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -928,7 +1285,7 @@ func (x *LoadRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LoadRequest.ProtoReflect.Descriptor instead.
 func (*LoadRequest) Descriptor() ([]byte, []int) {
-	return file_kvdpb_operations_proto_rawDescGZIP(), []int{16}
+	return file_kvdpb_operations_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *LoadRequest) GetSplitBytes() int64 {
@@ -974,13 +1331,15 @@ type LoadReport struct {
 	// those that asked for the owner.
 	ClientRequests int64 `protobuf:"varint,42,opt,name=client_requests,json=clientRequests,proto3" json:"client_requests,omitempty"`
 	RouteQueries   int64 `protobuf:"varint,43,opt,name=route_queries,json=routeQueries,proto3" json:"route_queries,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// impaired means that the member cannot own shards well, for example because its disk is slow.
+	Impaired      bool `protobuf:"varint,60,opt,name=impaired,proto3" json:"impaired,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *LoadReport) Reset() {
 	*x = LoadReport{}
-	mi := &file_kvdpb_operations_proto_msgTypes[17]
+	mi := &file_kvdpb_operations_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -992,7 +1351,7 @@ func (x *LoadReport) String() string {
 func (*LoadReport) ProtoMessage() {}
 
 func (x *LoadReport) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_operations_proto_msgTypes[17]
+	mi := &file_kvdpb_operations_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1005,7 +1364,7 @@ func (x *LoadReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LoadReport.ProtoReflect.Descriptor instead.
 func (*LoadReport) Descriptor() ([]byte, []int) {
-	return file_kvdpb_operations_proto_rawDescGZIP(), []int{17}
+	return file_kvdpb_operations_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *LoadReport) GetShards() []*ShardLoad {
@@ -1078,6 +1437,13 @@ func (x *LoadReport) GetRouteQueries() int64 {
 	return 0
 }
 
+func (x *LoadReport) GetImpaired() bool {
+	if x != nil {
+		return x.Impaired
+	}
+	return false
+}
+
 // HostLoad holds cumulative counters of a process and its machine. Unknown values are 0.
 type HostLoad struct {
 	state            protoimpl.MessageState `protogen:"open.v1"`
@@ -1098,7 +1464,7 @@ type HostLoad struct {
 
 func (x *HostLoad) Reset() {
 	*x = HostLoad{}
-	mi := &file_kvdpb_operations_proto_msgTypes[18]
+	mi := &file_kvdpb_operations_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1110,7 +1476,7 @@ func (x *HostLoad) String() string {
 func (*HostLoad) ProtoMessage() {}
 
 func (x *HostLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_operations_proto_msgTypes[18]
+	mi := &file_kvdpb_operations_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1123,7 +1489,7 @@ func (x *HostLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HostLoad.ProtoReflect.Descriptor instead.
 func (*HostLoad) Descriptor() ([]byte, []int) {
-	return file_kvdpb_operations_proto_rawDescGZIP(), []int{18}
+	return file_kvdpb_operations_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *HostLoad) GetCpuMicros() int64 {
@@ -1193,7 +1559,7 @@ type LoadBoundary struct {
 
 func (x *LoadBoundary) Reset() {
 	*x = LoadBoundary{}
-	mi := &file_kvdpb_operations_proto_msgTypes[19]
+	mi := &file_kvdpb_operations_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1205,7 +1571,7 @@ func (x *LoadBoundary) String() string {
 func (*LoadBoundary) ProtoMessage() {}
 
 func (x *LoadBoundary) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_operations_proto_msgTypes[19]
+	mi := &file_kvdpb_operations_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1218,7 +1584,7 @@ func (x *LoadBoundary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LoadBoundary.ProtoReflect.Descriptor instead.
 func (*LoadBoundary) Descriptor() ([]byte, []int) {
-	return file_kvdpb_operations_proto_rawDescGZIP(), []int{19}
+	return file_kvdpb_operations_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *LoadBoundary) GetKey() []byte {
@@ -1266,7 +1632,7 @@ type ShardLoad struct {
 
 func (x *ShardLoad) Reset() {
 	*x = ShardLoad{}
-	mi := &file_kvdpb_operations_proto_msgTypes[20]
+	mi := &file_kvdpb_operations_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1278,7 +1644,7 @@ func (x *ShardLoad) String() string {
 func (*ShardLoad) ProtoMessage() {}
 
 func (x *ShardLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_operations_proto_msgTypes[20]
+	mi := &file_kvdpb_operations_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1291,7 +1657,7 @@ func (x *ShardLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardLoad.ProtoReflect.Descriptor instead.
 func (*ShardLoad) Descriptor() ([]byte, []int) {
-	return file_kvdpb_operations_proto_rawDescGZIP(), []int{20}
+	return file_kvdpb_operations_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ShardLoad) GetShard() uint64 {
@@ -1387,7 +1753,7 @@ type MoveLeaderRequest struct {
 
 func (x *MoveLeaderRequest) Reset() {
 	*x = MoveLeaderRequest{}
-	mi := &file_kvdpb_operations_proto_msgTypes[21]
+	mi := &file_kvdpb_operations_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1399,7 +1765,7 @@ func (x *MoveLeaderRequest) String() string {
 func (*MoveLeaderRequest) ProtoMessage() {}
 
 func (x *MoveLeaderRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_operations_proto_msgTypes[21]
+	mi := &file_kvdpb_operations_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1412,7 +1778,7 @@ func (x *MoveLeaderRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveLeaderRequest.ProtoReflect.Descriptor instead.
 func (*MoveLeaderRequest) Descriptor() ([]byte, []int) {
-	return file_kvdpb_operations_proto_rawDescGZIP(), []int{21}
+	return file_kvdpb_operations_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *MoveLeaderRequest) GetMemberId() uint64 {
@@ -1430,7 +1796,7 @@ type MoveLeaderResponse struct {
 
 func (x *MoveLeaderResponse) Reset() {
 	*x = MoveLeaderResponse{}
-	mi := &file_kvdpb_operations_proto_msgTypes[22]
+	mi := &file_kvdpb_operations_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1442,7 +1808,7 @@ func (x *MoveLeaderResponse) String() string {
 func (*MoveLeaderResponse) ProtoMessage() {}
 
 func (x *MoveLeaderResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_operations_proto_msgTypes[22]
+	mi := &file_kvdpb_operations_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1455,7 +1821,7 @@ func (x *MoveLeaderResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveLeaderResponse.ProtoReflect.Descriptor instead.
 func (*MoveLeaderResponse) Descriptor() ([]byte, []int) {
-	return file_kvdpb_operations_proto_rawDescGZIP(), []int{22}
+	return file_kvdpb_operations_proto_rawDescGZIP(), []int{29}
 }
 
 type RebalanceRequest struct {
@@ -1466,7 +1832,7 @@ type RebalanceRequest struct {
 
 func (x *RebalanceRequest) Reset() {
 	*x = RebalanceRequest{}
-	mi := &file_kvdpb_operations_proto_msgTypes[23]
+	mi := &file_kvdpb_operations_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1478,7 +1844,7 @@ func (x *RebalanceRequest) String() string {
 func (*RebalanceRequest) ProtoMessage() {}
 
 func (x *RebalanceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_operations_proto_msgTypes[23]
+	mi := &file_kvdpb_operations_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1491,7 +1857,7 @@ func (x *RebalanceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RebalanceRequest.ProtoReflect.Descriptor instead.
 func (*RebalanceRequest) Descriptor() ([]byte, []int) {
-	return file_kvdpb_operations_proto_rawDescGZIP(), []int{23}
+	return file_kvdpb_operations_proto_rawDescGZIP(), []int{30}
 }
 
 type RebalanceResponse struct {
@@ -1503,7 +1869,7 @@ type RebalanceResponse struct {
 
 func (x *RebalanceResponse) Reset() {
 	*x = RebalanceResponse{}
-	mi := &file_kvdpb_operations_proto_msgTypes[24]
+	mi := &file_kvdpb_operations_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1515,7 +1881,7 @@ func (x *RebalanceResponse) String() string {
 func (*RebalanceResponse) ProtoMessage() {}
 
 func (x *RebalanceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_operations_proto_msgTypes[24]
+	mi := &file_kvdpb_operations_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1528,7 +1894,7 @@ func (x *RebalanceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RebalanceResponse.ProtoReflect.Descriptor instead.
 func (*RebalanceResponse) Descriptor() ([]byte, []int) {
-	return file_kvdpb_operations_proto_rawDescGZIP(), []int{24}
+	return file_kvdpb_operations_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *RebalanceResponse) GetDecisions() []string {
@@ -1595,12 +1961,33 @@ const file_kvdpb_operations_proto_rawDesc = "" +
 	"\aversion\x18\x03 \x01(\tR\aversion\x12!\n" +
 	"\fnewest_level\x18\x04 \x01(\rR\vnewestLevel\x12#\n" +
 	"\rstamped_level\x18\x05 \x01(\rR\fstampedLevel\x12\x1c\n" +
-	"\tconnected\x18\x06 \x01(\bR\tconnected\"c\n" +
+	"\tconnected\x18\x06 \x01(\bR\tconnected\">\n" +
+	"\x12SubmitMergeRequest\x12\x12\n" +
+	"\x04left\x18\x01 \x01(\x04R\x04left\x12\x14\n" +
+	"\x05right\x18\x02 \x01(\x04R\x05right\"/\n" +
+	"\x13SubmitMergeResponse\x12\x18\n" +
+	"\aattempt\x18\x01 \x01(\x04R\aattempt\",\n" +
+	"\x14WithdrawMergeRequest\x12\x14\n" +
+	"\x05shard\x18\x01 \x01(\x04R\x05shard\"A\n" +
+	"\x15WithdrawMergeResponse\x12\x12\n" +
+	"\x04left\x18\x01 \x01(\x04R\x04left\x12\x14\n" +
+	"\x05right\x18\x02 \x01(\x04R\x05right\"\x17\n" +
+	"\x15ListOperationsRequest\"m\n" +
+	"\x16ListOperationsResponse\x129\n" +
+	"\n" +
+	"operations\x18\x01 \x03(\v2\x19.kvdpb.ScheduledOperationR\n" +
+	"operations\x12\x18\n" +
+	"\aomitted\x18\x02 \x01(\rR\aomitted\"r\n" +
+	"\x12ScheduledOperation\x12\x12\n" +
+	"\x04what\x18\x01 \x01(\tR\x04what\x12\x16\n" +
+	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x18\n" +
+	"\awaiting\x18\x03 \x01(\tR\awaiting\x12\x16\n" +
+	"\x06shards\x18\x04 \x03(\x04R\x06shards\"c\n" +
 	"\vLoadRequest\x12\x1f\n" +
 	"\vsplit_bytes\x18\x01 \x01(\x03R\n" +
 	"splitBytes\x12\x1b\n" +
 	"\tmax_bytes\x18\x02 \x01(\x03R\bmaxBytes\x12\x16\n" +
-	"\x06sample\x18\x03 \x01(\bR\x06sample\"\xdb\x02\n" +
+	"\x06sample\x18\x03 \x01(\bR\x06sample\"\xf7\x02\n" +
 	"\n" +
 	"LoadReport\x12(\n" +
 	"\x06shards\x18\x01 \x03(\v2\x10.kvdpb.ShardLoadR\x06shards\x12\x1d\n" +
@@ -1615,7 +2002,8 @@ const file_kvdpb_operations_proto_rawDesc = "" +
 	"\tcpu_limit\x18( \x01(\x01R\bcpuLimit\x12#\n" +
 	"\x04host\x18) \x01(\v2\x0f.kvdpb.HostLoadR\x04host\x12'\n" +
 	"\x0fclient_requests\x18* \x01(\x03R\x0eclientRequests\x12#\n" +
-	"\rroute_queries\x18+ \x01(\x03R\frouteQueries\"\xa5\x02\n" +
+	"\rroute_queries\x18+ \x01(\x03R\frouteQueries\x12\x1a\n" +
+	"\bimpaired\x18< \x01(\bR\bimpaired\"\xa5\x02\n" +
 	"\bHostLoad\x12\x1d\n" +
 	"\n" +
 	"cpu_micros\x18\x01 \x01(\x03R\tcpuMicros\x12\x1b\n" +
@@ -1652,12 +2040,15 @@ const file_kvdpb_operations_proto_rawDesc = "" +
 	"\x12MoveLeaderResponse\"\x12\n" +
 	"\x10RebalanceRequest\"1\n" +
 	"\x11RebalanceResponse\x12\x1c\n" +
-	"\tdecisions\x18\x01 \x03(\tR\tdecisions2\xb6\x01\n" +
+	"\tdecisions\x18\x01 \x03(\tR\tdecisions2\x97\x03\n" +
 	"\x05Loads\x12/\n" +
 	"\x06Report\x12\x12.kvdpb.LoadRequest\x1a\x11.kvdpb.LoadReport\x129\n" +
 	"\x04Pass\x12\x17.kvdpb.RebalanceRequest\x1a\x18.kvdpb.RebalanceResponse\x12A\n" +
 	"\n" +
-	"MoveLeader\x12\x18.kvdpb.MoveLeaderRequest\x1a\x19.kvdpb.MoveLeaderResponseB#Z!github.com/kvd-io/kvd/proto/kvdpbb\x06proto3"
+	"MoveLeader\x12\x18.kvdpb.MoveLeaderRequest\x1a\x19.kvdpb.MoveLeaderResponse\x12D\n" +
+	"\vSubmitMerge\x12\x19.kvdpb.SubmitMergeRequest\x1a\x1a.kvdpb.SubmitMergeResponse\x12J\n" +
+	"\rWithdrawMerge\x12\x1b.kvdpb.WithdrawMergeRequest\x1a\x1c.kvdpb.WithdrawMergeResponse\x12M\n" +
+	"\x0eListOperations\x12\x1c.kvdpb.ListOperationsRequest\x1a\x1d.kvdpb.ListOperationsResponseB#Z!github.com/kvd-io/kvd/proto/kvdpbb\x06proto3"
 
 var (
 	file_kvdpb_operations_proto_rawDescOnce sync.Once
@@ -1671,52 +2062,66 @@ func file_kvdpb_operations_proto_rawDescGZIP() []byte {
 	return file_kvdpb_operations_proto_rawDescData
 }
 
-var file_kvdpb_operations_proto_msgTypes = make([]protoimpl.MessageInfo, 25)
+var file_kvdpb_operations_proto_msgTypes = make([]protoimpl.MessageInfo, 32)
 var file_kvdpb_operations_proto_goTypes = []any{
-	(*ShardTransferRequest)(nil),  // 0: kvdpb.ShardTransferRequest
-	(*ShardTransferResponse)(nil), // 1: kvdpb.ShardTransferResponse
-	(*ShardMoveRequest)(nil),      // 2: kvdpb.ShardMoveRequest
-	(*ShardMoveResponse)(nil),     // 3: kvdpb.ShardMoveResponse
-	(*ShardRebuildRequest)(nil),   // 4: kvdpb.ShardRebuildRequest
-	(*ShardRebuildResponse)(nil),  // 5: kvdpb.ShardRebuildResponse
-	(*ShardCancelRequest)(nil),    // 6: kvdpb.ShardCancelRequest
-	(*ShardCancelResponse)(nil),   // 7: kvdpb.ShardCancelResponse
-	(*Setting)(nil),               // 8: kvdpb.Setting
-	(*SettingsRequest)(nil),       // 9: kvdpb.SettingsRequest
-	(*SettingsResponse)(nil),      // 10: kvdpb.SettingsResponse
-	(*ChangeSettingRequest)(nil),  // 11: kvdpb.ChangeSettingRequest
-	(*ChangeSettingResponse)(nil), // 12: kvdpb.ChangeSettingResponse
-	(*VersionsRequest)(nil),       // 13: kvdpb.VersionsRequest
-	(*VersionsResponse)(nil),      // 14: kvdpb.VersionsResponse
-	(*MemberVersion)(nil),         // 15: kvdpb.MemberVersion
-	(*LoadRequest)(nil),           // 16: kvdpb.LoadRequest
-	(*LoadReport)(nil),            // 17: kvdpb.LoadReport
-	(*HostLoad)(nil),              // 18: kvdpb.HostLoad
-	(*LoadBoundary)(nil),          // 19: kvdpb.LoadBoundary
-	(*ShardLoad)(nil),             // 20: kvdpb.ShardLoad
-	(*MoveLeaderRequest)(nil),     // 21: kvdpb.MoveLeaderRequest
-	(*MoveLeaderResponse)(nil),    // 22: kvdpb.MoveLeaderResponse
-	(*RebalanceRequest)(nil),      // 23: kvdpb.RebalanceRequest
-	(*RebalanceResponse)(nil),     // 24: kvdpb.RebalanceResponse
+	(*ShardTransferRequest)(nil),   // 0: kvdpb.ShardTransferRequest
+	(*ShardTransferResponse)(nil),  // 1: kvdpb.ShardTransferResponse
+	(*ShardMoveRequest)(nil),       // 2: kvdpb.ShardMoveRequest
+	(*ShardMoveResponse)(nil),      // 3: kvdpb.ShardMoveResponse
+	(*ShardRebuildRequest)(nil),    // 4: kvdpb.ShardRebuildRequest
+	(*ShardRebuildResponse)(nil),   // 5: kvdpb.ShardRebuildResponse
+	(*ShardCancelRequest)(nil),     // 6: kvdpb.ShardCancelRequest
+	(*ShardCancelResponse)(nil),    // 7: kvdpb.ShardCancelResponse
+	(*Setting)(nil),                // 8: kvdpb.Setting
+	(*SettingsRequest)(nil),        // 9: kvdpb.SettingsRequest
+	(*SettingsResponse)(nil),       // 10: kvdpb.SettingsResponse
+	(*ChangeSettingRequest)(nil),   // 11: kvdpb.ChangeSettingRequest
+	(*ChangeSettingResponse)(nil),  // 12: kvdpb.ChangeSettingResponse
+	(*VersionsRequest)(nil),        // 13: kvdpb.VersionsRequest
+	(*VersionsResponse)(nil),       // 14: kvdpb.VersionsResponse
+	(*MemberVersion)(nil),          // 15: kvdpb.MemberVersion
+	(*SubmitMergeRequest)(nil),     // 16: kvdpb.SubmitMergeRequest
+	(*SubmitMergeResponse)(nil),    // 17: kvdpb.SubmitMergeResponse
+	(*WithdrawMergeRequest)(nil),   // 18: kvdpb.WithdrawMergeRequest
+	(*WithdrawMergeResponse)(nil),  // 19: kvdpb.WithdrawMergeResponse
+	(*ListOperationsRequest)(nil),  // 20: kvdpb.ListOperationsRequest
+	(*ListOperationsResponse)(nil), // 21: kvdpb.ListOperationsResponse
+	(*ScheduledOperation)(nil),     // 22: kvdpb.ScheduledOperation
+	(*LoadRequest)(nil),            // 23: kvdpb.LoadRequest
+	(*LoadReport)(nil),             // 24: kvdpb.LoadReport
+	(*HostLoad)(nil),               // 25: kvdpb.HostLoad
+	(*LoadBoundary)(nil),           // 26: kvdpb.LoadBoundary
+	(*ShardLoad)(nil),              // 27: kvdpb.ShardLoad
+	(*MoveLeaderRequest)(nil),      // 28: kvdpb.MoveLeaderRequest
+	(*MoveLeaderResponse)(nil),     // 29: kvdpb.MoveLeaderResponse
+	(*RebalanceRequest)(nil),       // 30: kvdpb.RebalanceRequest
+	(*RebalanceResponse)(nil),      // 31: kvdpb.RebalanceResponse
 }
 var file_kvdpb_operations_proto_depIdxs = []int32{
 	8,  // 0: kvdpb.SettingsResponse.settings:type_name -> kvdpb.Setting
 	8,  // 1: kvdpb.ChangeSettingResponse.setting:type_name -> kvdpb.Setting
 	15, // 2: kvdpb.VersionsResponse.members:type_name -> kvdpb.MemberVersion
-	20, // 3: kvdpb.LoadReport.shards:type_name -> kvdpb.ShardLoad
-	18, // 4: kvdpb.LoadReport.host:type_name -> kvdpb.HostLoad
-	19, // 5: kvdpb.ShardLoad.boundaries:type_name -> kvdpb.LoadBoundary
-	16, // 6: kvdpb.Loads.Report:input_type -> kvdpb.LoadRequest
-	23, // 7: kvdpb.Loads.Pass:input_type -> kvdpb.RebalanceRequest
-	21, // 8: kvdpb.Loads.MoveLeader:input_type -> kvdpb.MoveLeaderRequest
-	17, // 9: kvdpb.Loads.Report:output_type -> kvdpb.LoadReport
-	24, // 10: kvdpb.Loads.Pass:output_type -> kvdpb.RebalanceResponse
-	22, // 11: kvdpb.Loads.MoveLeader:output_type -> kvdpb.MoveLeaderResponse
-	9,  // [9:12] is the sub-list for method output_type
-	6,  // [6:9] is the sub-list for method input_type
-	6,  // [6:6] is the sub-list for extension type_name
-	6,  // [6:6] is the sub-list for extension extendee
-	0,  // [0:6] is the sub-list for field type_name
+	22, // 3: kvdpb.ListOperationsResponse.operations:type_name -> kvdpb.ScheduledOperation
+	27, // 4: kvdpb.LoadReport.shards:type_name -> kvdpb.ShardLoad
+	25, // 5: kvdpb.LoadReport.host:type_name -> kvdpb.HostLoad
+	26, // 6: kvdpb.ShardLoad.boundaries:type_name -> kvdpb.LoadBoundary
+	23, // 7: kvdpb.Loads.Report:input_type -> kvdpb.LoadRequest
+	30, // 8: kvdpb.Loads.Pass:input_type -> kvdpb.RebalanceRequest
+	28, // 9: kvdpb.Loads.MoveLeader:input_type -> kvdpb.MoveLeaderRequest
+	16, // 10: kvdpb.Loads.SubmitMerge:input_type -> kvdpb.SubmitMergeRequest
+	18, // 11: kvdpb.Loads.WithdrawMerge:input_type -> kvdpb.WithdrawMergeRequest
+	20, // 12: kvdpb.Loads.ListOperations:input_type -> kvdpb.ListOperationsRequest
+	24, // 13: kvdpb.Loads.Report:output_type -> kvdpb.LoadReport
+	31, // 14: kvdpb.Loads.Pass:output_type -> kvdpb.RebalanceResponse
+	29, // 15: kvdpb.Loads.MoveLeader:output_type -> kvdpb.MoveLeaderResponse
+	17, // 16: kvdpb.Loads.SubmitMerge:output_type -> kvdpb.SubmitMergeResponse
+	19, // 17: kvdpb.Loads.WithdrawMerge:output_type -> kvdpb.WithdrawMergeResponse
+	21, // 18: kvdpb.Loads.ListOperations:output_type -> kvdpb.ListOperationsResponse
+	13, // [13:19] is the sub-list for method output_type
+	7,  // [7:13] is the sub-list for method input_type
+	7,  // [7:7] is the sub-list for extension type_name
+	7,  // [7:7] is the sub-list for extension extendee
+	0,  // [0:7] is the sub-list for field type_name
 }
 
 func init() { file_kvdpb_operations_proto_init() }
@@ -1730,7 +2135,7 @@ func file_kvdpb_operations_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvdpb_operations_proto_rawDesc), len(file_kvdpb_operations_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   25,
+			NumMessages:   32,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -19,9 +19,12 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	Loads_Report_FullMethodName     = "/kvdpb.Loads/Report"
-	Loads_Pass_FullMethodName       = "/kvdpb.Loads/Pass"
-	Loads_MoveLeader_FullMethodName = "/kvdpb.Loads/MoveLeader"
+	Loads_Report_FullMethodName         = "/kvdpb.Loads/Report"
+	Loads_Pass_FullMethodName           = "/kvdpb.Loads/Pass"
+	Loads_MoveLeader_FullMethodName     = "/kvdpb.Loads/MoveLeader"
+	Loads_SubmitMerge_FullMethodName    = "/kvdpb.Loads/SubmitMerge"
+	Loads_WithdrawMerge_FullMethodName  = "/kvdpb.Loads/WithdrawMerge"
+	Loads_ListOperations_FullMethodName = "/kvdpb.Loads/ListOperations"
 )
 
 // LoadsClient is the client API for Loads service.
@@ -39,6 +42,15 @@ type LoadsClient interface {
 	// MoveLeader transfers the leadership from this member to another. It fails with Aborted on a
 	// member that is not the leader.
 	MoveLeader(ctx context.Context, in *MoveLeaderRequest, opts ...grpc.CallOption) (*MoveLeaderResponse, error)
+	// SubmitMerge asks the scheduler to merge two neighbors, and returns when their replicas are on
+	// the same members and the merge has begun. The scheduler continues if the call is interrupted,
+	// and a repeated call waits for the same operation. This method and the next two fail with
+	// Unavailable on a member that is not the leader.
+	SubmitMerge(ctx context.Context, in *SubmitMergeRequest, opts ...grpc.CallOption) (*SubmitMergeResponse, error)
+	// WithdrawMerge ends a shard's merge if that merge is still moving replicas.
+	WithdrawMerge(ctx context.Context, in *WithdrawMergeRequest, opts ...grpc.CallOption) (*WithdrawMergeResponse, error)
+	// ListOperations returns the scheduler's running and waiting operations.
+	ListOperations(ctx context.Context, in *ListOperationsRequest, opts ...grpc.CallOption) (*ListOperationsResponse, error)
 }
 
 type loadsClient struct {
@@ -79,6 +91,36 @@ func (c *loadsClient) MoveLeader(ctx context.Context, in *MoveLeaderRequest, opt
 	return out, nil
 }
 
+func (c *loadsClient) SubmitMerge(ctx context.Context, in *SubmitMergeRequest, opts ...grpc.CallOption) (*SubmitMergeResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(SubmitMergeResponse)
+	err := c.cc.Invoke(ctx, Loads_SubmitMerge_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *loadsClient) WithdrawMerge(ctx context.Context, in *WithdrawMergeRequest, opts ...grpc.CallOption) (*WithdrawMergeResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(WithdrawMergeResponse)
+	err := c.cc.Invoke(ctx, Loads_WithdrawMerge_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *loadsClient) ListOperations(ctx context.Context, in *ListOperationsRequest, opts ...grpc.CallOption) (*ListOperationsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListOperationsResponse)
+	err := c.cc.Invoke(ctx, Loads_ListOperations_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // LoadsServer is the server API for Loads service.
 // All implementations must embed UnimplementedLoadsServer
 // for forward compatibility.
@@ -94,6 +136,15 @@ type LoadsServer interface {
 	// MoveLeader transfers the leadership from this member to another. It fails with Aborted on a
 	// member that is not the leader.
 	MoveLeader(context.Context, *MoveLeaderRequest) (*MoveLeaderResponse, error)
+	// SubmitMerge asks the scheduler to merge two neighbors, and returns when their replicas are on
+	// the same members and the merge has begun. The scheduler continues if the call is interrupted,
+	// and a repeated call waits for the same operation. This method and the next two fail with
+	// Unavailable on a member that is not the leader.
+	SubmitMerge(context.Context, *SubmitMergeRequest) (*SubmitMergeResponse, error)
+	// WithdrawMerge ends a shard's merge if that merge is still moving replicas.
+	WithdrawMerge(context.Context, *WithdrawMergeRequest) (*WithdrawMergeResponse, error)
+	// ListOperations returns the scheduler's running and waiting operations.
+	ListOperations(context.Context, *ListOperationsRequest) (*ListOperationsResponse, error)
 	mustEmbedUnimplementedLoadsServer()
 }
 
@@ -112,6 +163,15 @@ func (UnimplementedLoadsServer) Pass(context.Context, *RebalanceRequest) (*Rebal
 }
 func (UnimplementedLoadsServer) MoveLeader(context.Context, *MoveLeaderRequest) (*MoveLeaderResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method MoveLeader not implemented")
+}
+func (UnimplementedLoadsServer) SubmitMerge(context.Context, *SubmitMergeRequest) (*SubmitMergeResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method SubmitMerge not implemented")
+}
+func (UnimplementedLoadsServer) WithdrawMerge(context.Context, *WithdrawMergeRequest) (*WithdrawMergeResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method WithdrawMerge not implemented")
+}
+func (UnimplementedLoadsServer) ListOperations(context.Context, *ListOperationsRequest) (*ListOperationsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListOperations not implemented")
 }
 func (UnimplementedLoadsServer) mustEmbedUnimplementedLoadsServer() {}
 func (UnimplementedLoadsServer) testEmbeddedByValue()               {}
@@ -188,6 +248,60 @@ func _Loads_MoveLeader_Handler(srv interface{}, ctx context.Context, dec func(in
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Loads_SubmitMerge_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(SubmitMergeRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(LoadsServer).SubmitMerge(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Loads_SubmitMerge_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(LoadsServer).SubmitMerge(ctx, req.(*SubmitMergeRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Loads_WithdrawMerge_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(WithdrawMergeRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(LoadsServer).WithdrawMerge(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Loads_WithdrawMerge_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(LoadsServer).WithdrawMerge(ctx, req.(*WithdrawMergeRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Loads_ListOperations_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListOperationsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(LoadsServer).ListOperations(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Loads_ListOperations_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(LoadsServer).ListOperations(ctx, req.(*ListOperationsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Loads_ServiceDesc is the grpc.ServiceDesc for Loads service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -206,6 +320,18 @@ var Loads_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "MoveLeader",
 			Handler:    _Loads_MoveLeader_Handler,
+		},
+		{
+			MethodName: "SubmitMerge",
+			Handler:    _Loads_SubmitMerge_Handler,
+		},
+		{
+			MethodName: "WithdrawMerge",
+			Handler:    _Loads_WithdrawMerge_Handler,
+		},
+		{
+			MethodName: "ListOperations",
+			Handler:    _Loads_ListOperations_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

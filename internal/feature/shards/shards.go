@@ -49,6 +49,7 @@ type server struct {
 var policies = feature.Policies{
 	"Settings":           {Cost: feature.Essential},
 	"List Show":          {Cost: feature.Metered, Memory: feature.HoldsList, Availability: feature.WithoutQuorum},
+	"ListOperations":     {Cost: feature.Metered},
 	"Split Move Rebuild": {Cost: feature.Essential, Storage: feature.StoresData, Audit: feature.AuditAll},
 
 	"Transfer Merge Cancel Rebalance ChangeSetting MoveLeader RemoveMember": {Cost: feature.Essential, Audit: feature.AuditAll},
