@@ -455,6 +455,7 @@ $(TOOLS)/%: tools/go.mod tools/go.sum
 	go -C tools build -trimpath -buildvcs=false -o ../$@ $(PKG)
 	@touch $@
 
+include tools/etcd.mk
 include packaging/release.mk
 include tests/simulation/simulate.mk
 

@@ -1,0 +1,21 @@
+# Real etcd releases for tests, in .tools/etcd/3.N: etcd, and the tool that restores its snapshots.
+ETCD_DIR := .tools/etcd
+ETCD_3.5 := v3.5.37
+ETCD_3.6 := v3.6.18
+ETCD_3.7 := v3.7.5
+
+.PHONY: etcds
+etcds: $(foreach minor,3.4 3.5 3.6 3.7,$(ETCD_DIR)/$(minor)/etcd) ## Build etcd 3.4 to 3.7 into .tools/etcd. Needs micromamba for 3.4.
+
+# Each release needs a module of its own, and `go install` rejects the replace directives of etcd's modules.
+$(ETCD_DIR)/%/etcd: tools/etcd.mk
+	rm -rf $(@D) && mkdir -p $(@D)/module
+	cd $(@D)/module && go mod init etcd && go get go.etcd.io/etcd/{server,etcdutl}/v3@$(ETCD_$*) && \
+	  go build -buildvcs=false -ldflags '-s -w' -o .. go.etcd.io/etcd/{server,etcdutl}/v3
+	rm -rf $(@D)/module && mv $(@D)/server $@
+
+# The tags of 3.4 are not valid Go module versions, so this release comes from conda-forge. Its etcdctl restores snapshots.
+$(ETCD_DIR)/3.4/etcd:
+	@command -v micromamba >/dev/null || { echo 'etcd 3.4 needs micromamba, or etcd and etcdctl in $(@D): https://github.com/etcd-io/etcd/releases' >&2; exit 1; }
+	micromamba create -y -q -p $(@D)/conda -c conda-forge etcd=3.4
+	cp $(@D)/conda/bin/etcd{ctl,} $(@D) && rm -rf $(@D)/conda
