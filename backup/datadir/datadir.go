@@ -110,7 +110,10 @@ func Open(path string) (*Dir, error) {
 		return nil, err
 	}
 	d := &Dir{path: path, lock: lock, others: others}
-	if err := d.readStamp(); err != nil {
+	if err = d.readStamp(); err == nil {
+		err = d.keepEtcdOut()
+	}
+	if err != nil {
 		lock.Close()
 		return nil, err
 	}
@@ -234,7 +237,7 @@ func (d *Dir) write(s Stamp) error {
 		return fmt.Errorf("stamp data directory: %w", err)
 	}
 	d.stamp.Store(&s)
-	return nil
+	return d.keepEtcdOut()
 }
 
 // Join returns the path of a file or subdirectory in the data directory.

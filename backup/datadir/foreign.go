@@ -25,7 +25,8 @@ const (
 	EventsName = "kvd-events.jsonl"
 	// TenantsName is the subdirectory that holds one directory for each tenant member on this host.
 	TenantsName = "tenants"
-	// etcdName is the subdirectory in which etcd keeps all its data.
+	// etcdName is the subdirectory in which etcd keeps all its data. From level 10 on, kvd keeps a
+	// marker file under this name.
 	etcdName = "member"
 )
 
@@ -36,7 +37,7 @@ var own = []string{"backup", "birth.pb", "placement", "raft", "runs.json", "shar
 // Owns reports whether a file or subdirectory with this name in a data directory belongs to kvd.
 func Owns(name string) bool {
 	switch name = strings.TrimSuffix(name, ".tmp"); name {
-	case lockName, stampName, restoringName, certificatesName, BallastName, HeatName, SlowName, EventsName, TenantsName:
+	case lockName, stampName, restoringName, certificatesName, BallastName, HeatName, SlowName, EventsName, TenantsName, etcdName:
 		return true
 	}
 	return slices.Contains(own, name)
@@ -74,7 +75,7 @@ func checkContents(path string) (others []string, err error) {
 	if _, err := os.Lstat(filepath.Join(path, stampName)); err == nil {
 		// Reject a directory that has both kvd's and etcd's data. Otherwise an operator would
 		// eventually start the server whose data is outdated.
-		if _, err := os.Lstat(filepath.Join(path, etcdName)); err == nil {
+		if info, err := os.Lstat(filepath.Join(path, etcdName)); err == nil && !isMarker(info.Mode()) {
 			return nil, fmt.Errorf("data directory %q contains data of both a kvd member and an etcd member (%q): "+
 				"move one of them to a separate directory", path, etcdName)
 		}
@@ -91,7 +92,7 @@ func checkContents(path string) (others []string, err error) {
 		name := e.Name()
 		store, foreign := storeOf(name)
 		switch {
-		case slices.Contains(own, name):
+		case slices.Contains(own, name), name == etcdName && isMarker(e.Type()):
 			return nil, fmt.Errorf("data directory %q contains member data (%q), but the file %s that identifies the member is "+
 				"missing: restore that file, or use a different data directory", path, name, stampName)
 		case foreign && store == "etcd":
