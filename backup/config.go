@@ -63,7 +63,8 @@ type Config struct {
 	SpareBytes func() int64
 	// Alarms returns the active alarms. It may be nil.
 	Alarms func() []*etcdserverpb.AlarmMember
-	// ClusterVersion is the etcd cluster version to record in the file, such as "3.7.0".
+	// ClusterVersion is the etcd cluster version to record in the file. It is normally empty, which
+	// records a version that etcd 3.4 to 3.7 accept.
 	ClusterVersion string
 	Logger         *zap.Logger
 }

@@ -59,7 +59,7 @@ type File struct {
 	spool  *spool
 }
 
-// Version returns the file's storage version, with a suffix if it was saved without quorum.
+// Version returns the server's storage version, with a suffix if the file was saved without quorum.
 func (f *File) Version() string { return storageVersion(f.Alone, f.defect) }
 
 func storageVersion(alone bool, defect string) string {

@@ -13,7 +13,6 @@ import (
 	"github.com/kvd-io/kvd/backup/etcdfile"
 	"github.com/kvd-io/kvd/internal/disk/durable"
 	"github.com/kvd-io/kvd/internal/disk/scratch"
-	"github.com/kvd-io/kvd/version"
 )
 
 // Restoring holds the parameters of Restore.
@@ -130,7 +129,6 @@ func (f *restoredFile) fill(ctx context.Context, p plan, reader *baseReader) (er
 	}
 	f.done.Revision, f.done.Compacted = f.Revision, max(contents.CompactRevision, 1)
 	contents.ConsistentIndex, contents.Term, contents.Alarms = uint64(f.Revision), 1, nil
-	contents.ClusterVersion = version.Cluster() // etcd does not start without a cluster version
 	return f.w.Finish(&contents)
 }
 

@@ -21,9 +21,10 @@ type Contents struct {
 	// ConsistentIndex and Term are the Raft log position at which the snapshot was taken.
 	ConsistentIndex, Term uint64
 	Members               []Member
-	ClusterVersion        string
-	Alarms                []*etcdserverpb.AlarmMember
-	Auth                  Auth
+	// ClusterVersion is normally empty, which records a version that etcd 3.4 to 3.7 accept.
+	ClusterVersion string
+	Alarms         []*etcdserverpb.AlarmMember
+	Auth           Auth
 }
 
 // Member is a member of the saved cluster. A restore replaces the members with new ones.

@@ -1,6 +1,7 @@
 package etcdfile
 
 import (
+	"cmp"
 	"encoding/binary"
 	"encoding/json"
 	"errors"
@@ -97,9 +98,9 @@ func smallBuckets(c *Contents) (map[string]map[string][]byte, error) {
 	}
 	put(BucketMeta, metaConsistentIndex, number(max(c.ConsistentIndex, 1)))
 	put(BucketMeta, metaTerm, number(max(c.Term, 1)))
-	put(BucketMeta, metaStorageVersion, []byte(StorageVersion))
+	put(BucketMeta, metaStorageVersion, []byte(writtenVersion))
 	put(BucketMeta, metaConfState, checked(confState(c.Members)))
-	put(BucketCluster, clusterVersionKey, []byte(c.ClusterVersion))
+	put(BucketCluster, clusterVersionKey, []byte(cmp.Or(c.ClusterVersion, writtenVersion)))
 	for i := range c.Members {
 		put(BucketMembers, string(memberKey(c.Members[i].ID)), checked(json.Marshal(&c.Members[i])))
 	}

@@ -109,7 +109,7 @@ func TestReaderAgreesWithBolt(t *testing.T) {
 		st, err := r.Status(t.Context())
 		require.NoError(t, err)
 		require.Equal(t, h.Sum32(), st.Hash)
-		require.Equal(t, StorageVersion, st.Version)
+		require.Equal(t, "3.6.0", st.Version)
 		if n == 3000 {
 			require.EqualValues(t, 1001, st.Revision)
 			require.Equal(t, 97-10, st.TotalKey)

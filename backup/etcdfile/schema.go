@@ -38,8 +38,12 @@ const (
 	authRevisionKey      = "authRevision"
 )
 
-// StorageVersion is the version of the schema that a Writer writes.
+// StorageVersion is the newest version of etcd's schema that a Reader reads.
 const StorageVersion = "3.7.0"
+
+// writtenVersion is the storage and cluster version that a Writer records. etcd 3.4 to 3.7 all
+// start from such a file, whereas etcd 3.6 rejects version 3.7. The two versions share a schema.
+const writtenVersion = "3.6.0"
 
 const (
 	// revisionLen is the length of an encoded revision in bytes. A deletion appends tombstoneMark.

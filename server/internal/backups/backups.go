@@ -17,7 +17,6 @@ import (
 	"github.com/kvd-io/kvd/placement"
 	"github.com/kvd-io/kvd/server/internal/cluster"
 	"github.com/kvd-io/kvd/shard"
-	"github.com/kvd-io/kvd/version"
 )
 
 // Backups saves snapshots and writes the continuous backup.
@@ -36,7 +35,7 @@ func Open(c *cluster.Cluster) (*Backups, error) {
 	saver, err := backup.New(backup.Config{
 		Member: c.Identity.Member, Dir: filepath.Join(c.Dir, "backup"), Cluster: from, Replicas: from,
 		Alarms: func() []*pb.AlarmMember { return api.AlarmMembers(c.Placement.StandingAlarms()) },
-		Alone:  b.alone, SpareBytes: c.Host.SpareBytes, ClusterVersion: version.Cluster(), Logger: c.Log.Named("backup"),
+		Alone:  b.alone, SpareBytes: c.Host.SpareBytes, Logger: c.Log.Named("backup"),
 	})
 	if err != nil {
 		return nil, err
