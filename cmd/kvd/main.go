@@ -17,6 +17,7 @@ import (
 	"go.uber.org/zap/zapgrpc"
 	"google.golang.org/grpc/grpclog"
 
+	"github.com/kvd-io/kvd/internal/feature/adopt/etcddir/applier"
 	"github.com/kvd-io/kvd/server"
 	"github.com/kvd-io/kvd/server/config"
 	"github.com/kvd-io/kvd/version"
@@ -58,6 +59,7 @@ type invocation struct {
 }
 
 func main() {
+	applier.RunIfChild()
 	calmMonitor()
 	panicsAbort()
 	signals := make(chan os.Signal, 4)

@@ -1,0 +1,7 @@
+// Package applier is the child process of etcddir.Replay. It applies log entries to a copy of
+// etcd's database with etcd's own packages, because the log also holds requests that were denied or
+// failed, and only etcd's rules tell which.
+//
+// Those packages panic on invalid input, map the file into memory and register global metrics. They
+// must never run in a member's process, and no library of kvd may import this package.
+package applier

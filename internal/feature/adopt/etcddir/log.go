@@ -1,0 +1,203 @@
+package etcddir
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/client/pkg/v3/fileutil"
+	"go.etcd.io/etcd/server/v3/storage/wal"
+	"go.etcd.io/etcd/server/v3/storage/wal/walpb"
+	"go.etcd.io/raft/v3/raftpb"
+	"google.golang.org/protobuf/proto"
+)
+
+// position identifies a log entry.
+type position struct{ term, index uint64 }
+
+// raftLog is the content of a WAL. It is read record by record, because wal.ReadAll keeps all
+// entries in memory, panics on invalid records, and ignores the files after a truncated one.
+type raftLog struct {
+	clusterID, memberID uint64
+	// term and commit are the newest hard state.
+	term, commit uint64
+	// snapshots lists the recorded snapshots. Those above commit never took effect.
+	snapshots []position
+	// entries is the last run of consecutive entries.
+	entries []entry
+	// applied is the database's index. The writes up to it are not kept.
+	applied uint64
+
+	crc uint32
+	// lastFile and end locate the end of the last valid record.
+	lastFile string
+	end      int64
+}
+
+// readLog reads the WAL files that hold the entry at index from and all later ones.
+func readLog(ctx context.Context, dir string, from, applied uint64) (*raftLog, error) {
+	segments, err := listSegments(dir)
+	if err != nil {
+		return nil, err
+	}
+	first := 0
+	for i, s := range segments {
+		if s.index <= from {
+			first = i
+		}
+	}
+	l := &raftLog{applied: applied}
+	for i := first; i < len(segments); i++ {
+		if i > first && segments[i].order != segments[i-1].order+1 {
+			return nil, fmt.Errorf("the WAL has a gap: the file before %s is missing", segments[i].path)
+		}
+		err := l.readFile(ctx, segments[i].path)
+		// A crash can tear the last record, which was then never synced. etcd discards it too.
+		if torn := errors.Is(err, io.ErrUnexpectedEOF) && i == len(segments)-1; err != nil && !torn {
+			return nil, fmt.Errorf("read %s at byte %d: %w", segments[i].path, l.end, err)
+		}
+	}
+	if l.clusterID == 0 || l.memberID == 0 {
+		return nil, fmt.Errorf("the WAL in %s is corrupt: it has no cluster ID and member ID", dir)
+	}
+	return l, nil
+}
+
+func (l *raftLog) readFile(ctx context.Context, path string) error {
+	l.lastFile, l.end = path, 0
+	f, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = f.Close() }() // ignore the error: the file was only read
+	decoder := wal.NewDecoder(fileutil.NewFileReader(f))
+	decoder.UpdateCRC(l.crc)
+	for record := new(walpb.Record); ctx.Err() == nil; l.crc, l.end = decoder.LastCRC(), decoder.LastOffset() {
+		switch err := decoder.Decode(record); {
+		case errors.Is(err, io.EOF) && l.end == 0:
+			// etcd syncs a file's first records before it gives the file its name.
+			return errors.New("the file has no records")
+		case errors.Is(err, io.EOF):
+			return nil
+		case err != nil:
+			return err
+		case record.GetType() != wal.CrcType:
+			if err := l.add(record); err != nil {
+				return err
+			}
+		case l.crc != 0 && record.GetCrc() != l.crc:
+			return errors.New("the file does not continue the checksum of the previous file")
+		default:
+			decoder.UpdateCRC(record.GetCrc())
+		}
+	}
+	return ctx.Err()
+}
+
+func (l *raftLog) add(record *walpb.Record) (err error) {
+	switch record.GetType() {
+	case wal.EntryType:
+		var e raftpb.Entry
+		if err = proto.Unmarshal(record.Data, &e); err == nil {
+			err = l.append(&e)
+		}
+	case wal.StateType:
+		var s raftpb.HardState
+		err = proto.Unmarshal(record.Data, &s)
+		l.term, l.commit = s.GetTerm(), s.GetCommit()
+	case wal.SnapshotType:
+		var s walpb.Snapshot
+		err = proto.Unmarshal(record.Data, &s)
+		l.snapshots = append(l.snapshots, position{s.GetTerm(), s.GetIndex()})
+	case wal.MetadataType:
+		var m pb.Metadata
+		if err = proto.Unmarshal(record.Data, &m); err == nil && l.memberID != 0 && l.memberID != m.GetNodeID() {
+			err = fmt.Errorf("the file belongs to member %x, and the previous file to member %x", m.GetNodeID(), l.memberID)
+		}
+		l.clusterID, l.memberID = m.GetClusterID(), m.GetNodeID()
+	default:
+		err = fmt.Errorf("unknown record type %d", record.GetType())
+	}
+	return err
+}
+
+// append adds an entry, which replaces the entries at its index and above. An index that skips
+// entries starts a new run, as after a snapshot from the leader.
+func (l *raftLog) append(raw *raftpb.Entry) error {
+	e, err := parseEntry(raw)
+	if err != nil {
+		return fmt.Errorf("entry %d: %w", raw.GetIndex(), err)
+	}
+	if e.index <= l.applied {
+		e.request = nil
+	}
+	keep := uint64(0)
+	if len(l.entries) > 0 && e.index >= l.entries[0].index && e.index-l.entries[0].index <= uint64(len(l.entries)) {
+		keep = e.index - l.entries[0].index
+	}
+	l.entries = append(l.entries[:keep], e)
+	return nil
+}
+
+// snapshot returns the newest snapshot that took effect.
+func (l *raftLog) snapshot() (newest position) {
+	for _, s := range l.snapshots {
+		if s.index <= l.commit && s.index > newest.index {
+			newest = s
+		}
+	}
+	return newest
+}
+
+// last returns the end of the log. It first discards the entries that a snapshot has replaced.
+func (l *raftLog) last() position {
+	s := l.snapshot()
+	if n := len(l.entries); n > 0 {
+		if last := l.entries[n-1].position; last.index >= s.index && last.term >= s.term {
+			return last
+		}
+	}
+	l.entries = nil
+	return s
+}
+
+// after returns all entries above an index, or an error if some are missing.
+func (l *raftLog) after(index uint64) ([]entry, error) {
+	last := l.last().index
+	if max(last, index) < l.commit {
+		return nil, fmt.Errorf("the WAL has a gap: it ends at entry %d, but entry %d is committed", last, l.commit)
+	}
+	if last <= index {
+		return nil, nil
+	}
+	if held := uint64(len(l.entries)); last-index > held {
+		return nil, fmt.Errorf("the WAL has a gap: entries %d to %d are missing", index+1, last-held)
+	}
+	return l.entries[uint64(len(l.entries))-(last-index):], nil
+}
+
+// checkEnd returns an error if the last file has data after its last valid record.
+func (l *raftLog) checkEnd() error {
+	f, err := os.Open(l.lastFile)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = f.Close() }() // ignore the error: the file was only read
+	if _, err := f.Seek(l.end, io.SeekStart); err != nil {
+		return err
+	}
+	for r := bufio.NewReaderSize(f, 1<<20); ; {
+		switch b, err := r.ReadByte(); {
+		case errors.Is(err, io.EOF):
+			return nil
+		case err != nil:
+			return err
+		case b != 0:
+			return fmt.Errorf("%s is corrupt at byte %d: the database is newer than the last readable entry", l.lastFile, l.end)
+		}
+	}
+}
