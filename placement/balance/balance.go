@@ -38,6 +38,9 @@ type Shard struct {
 	Middle, Balanced []byte
 	// WriteBytes is the size of the writes per second.
 	WriteBytes float64
+	// Wait is the part of the time in which writes have to wait for the shard's serial stages on
+	// the owner, from 0 to 1. It is 0 if it is unknown.
+	Wait float64
 	// Unmeasured is true if the rates are unknown, because the shard or its owner is new.
 	Unmeasured bool
 	// Boundaries are the keys at which a split would divide the requests, in ascending order. If
@@ -66,6 +69,9 @@ type Member struct {
 	// CPUs is the number of CPUs that the member may use. MachineCPU and MachineCPUs are like CPU
 	// and CPUs, but for its whole machine. All are 0 if they are unknown.
 	CPUs, MachineCPU, MachineCPUs float64
+	// CPUWait is the average number of the member's threads that wait for a CPU. It is 0 unless all
+	// members report it.
+	CPUWait float64
 	// Disk is the part of the time in which the member's writes are delayed by a busy disk.
 	Disk float64
 	// Requests is the number of requests per second that clients send to this member.

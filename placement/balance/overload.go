@@ -47,21 +47,26 @@ type step struct {
 // bottlenecks that it cannot remove.
 func (b *Balancer) relieve(o Observation) (decisions []Decision) {
 	var overloaded [resourceCount][]uint64
+	isShort := map[uint64]bool{}
 	for _, m := range o.Members {
 		if r, short := shortage(m, o.Settings); short {
-			overloaded[r] = append(overloaded[r], m.ID)
+			overloaded[r], isShort[m.ID] = append(overloaded[r], m.ID), true
 		}
 	}
 	earlier := b.bottlenecks
 	b.bottlenecks, b.sample = nil, max(b.sample-1, 0)
 	for r, members := range overloaded {
 		if len(members) > 0 {
-			p := relief{costs: newCosts(o, resource(r)), b: b, o: o, unsettled: b.unsettled(o), awaited: awaitedOwners(o)}
+			p := b.newRelief(o, resource(r))
 			p.run(members, earlier)
 			decisions = append(decisions, p.decisions...)
 		}
 	}
-	return decisions
+	return append(decisions, b.relieveShards(o, isShort)...)
+}
+
+func (b *Balancer) newRelief(o Observation, r resource) *relief {
+	return &relief{costs: newCosts(o, r), b: b, o: o, unsettled: b.unsettled(o), awaited: awaitedOwners(o)}
 }
 
 func (p *relief) run(overloaded []uint64, earlier []Bottleneck) {
@@ -91,7 +96,11 @@ func (p *relief) run(overloaded []uint64, earlier []Bottleneck) {
 // lasts reports whether a member's overload has lasted long enough to act. Relieving one member
 // lets clients send more, so an overload right after a change continues the earlier one.
 func (p *relief) lasts(m *memberLoad) bool {
-	return hasLasted(p.b.members[m.ID].overloaded, p.o.Now, overloadedFor) || p.recentlyChanged(m)
+	h := p.b.members[m.ID]
+	if p.resource == grantedCPU { // on a busy machine, the member has long been short of machineCPU
+		return h.starved.lasted(p.o.Now) || p.recentlyChanged(m)
+	}
+	return h.overloaded.lasted(p.o.Now) || p.recentlyChanged(m)
 }
 
 func (p *relief) recentlyChanged(m *memberLoad) bool {
@@ -103,7 +112,7 @@ func (p *relief) recentlyChanged(m *memberLoad) bool {
 
 // help relieves a member. It returns false if there is nothing to do and nothing to wait for.
 func (p *relief) help(m *memberLoad) bool {
-	uneven := m.utilization >= worthSpreading*p.mean.utilization
+	uneven := p.uneven(m)
 	spread := slices.ContainsFunc(m.shards, func(s *Shard) bool { return p.b.placed[s.ID].isSpread() || s.Automatic })
 	if p.crowdedByClients(m) || !uneven && !spread {
 		return false
@@ -121,6 +130,12 @@ func (p *relief) help(m *memberLoad) bool {
 	}
 	// Copies and splits cause work of their own, which must not lead to further splits.
 	return uneven && (p.prepareOwner(m) || p.recentlyChanged(m) || p.split(m, 2))
+}
+
+// uneven reports whether a member is so much worse off than the others that spreading pays.
+func (p *relief) uneven(m *memberLoad) bool {
+	faster := func(to *memberLoad) bool { return to != m && p.b.hasFasterCPU(to.Member, m.Member, p.o.Settings) }
+	return m.utilization >= worthSpreading*p.mean.utilization && (p.resource != grantedCPU || slices.ContainsFunc(p.members, faster))
 }
 
 // crowdedByClients reports whether a member is short of CPU while most clients connect to it. It
@@ -182,10 +197,15 @@ func (p *relief) available(s *Shard) bool {
 	return !s.Busy && s.Owner != 0 && !placed.settling(p.o.Now) && !pinned(*s) && !p.b.isTransactional(*s) && p.b.decided[s.ID] == ""
 }
 
+// mayReceive reports whether a step's receiver is ready for more work, whatever its load.
+func (p *relief) mayReceive(s step) bool {
+	return s.to != nil && s.to != s.from && !p.unsettled[s.to.ID] && !p.awaited[s.to.ID] &&
+		!p.b.placed[s.shard.ID].recentlyLeft(s.to.ID, s.kind, p.o.Now)
+}
+
 // accepts reports whether a step leaves the receiver clearly better off than the giver is now.
 func (p *relief) accepts(s step) bool {
-	if s.to == nil || s.to == s.from || p.unsettled[s.to.ID] || p.awaited[s.to.ID] ||
-		p.b.placed[s.shard.ID].recentlyLeft(s.to.ID, s.kind, p.o.Now) {
+	if !p.mayReceive(s) || p.resource == grantedCPU && !p.b.hasFasterCPU(s.to.Member, s.from.Member, p.o.Settings) {
 		return false
 	}
 	for r := range resourceCount {
@@ -261,7 +281,7 @@ func (p *relief) prepareOwner(m *memberLoad) bool {
 			continue
 		}
 		if next, ok := p.bestPlace(step{kind: Move, shard: s, from: m, work: p.workOn(s, m.ID)}, follower.ID); ok {
-			why := fmt.Sprintf("its owner is at %.0f%% of its %v capacity, and the receiver can take over", 100*m.utilization, p.resource)
+			why := fmt.Sprintf("its owner %s, and the receiver can take over", p.describe(m.utilization))
 			next.from, next.work = follower, p.replicaWork(s)
 			p.takeBecause(next, why)
 			return true
@@ -272,8 +292,8 @@ func (p *relief) prepareOwner(m *memberLoad) bool {
 
 // take decides on a step, and returns false if a rate limit forbids it.
 func (p *relief) take(s step) bool {
-	return p.takeBecause(s, fmt.Sprintf("%v utilization is %.0f%% on the old member and %.0f%% on the new one",
-		p.resource, 100*p.utilization(s.from.Member), 100*p.utilization(s.to.Member)))
+	return p.takeBecause(s, fmt.Sprintf("%s is %.0f%% on the old member and %.0f%% on the new one",
+		p.measure(), 100*p.utilization(s.from.Member), 100*p.utilization(s.to.Member)))
 }
 
 func (p *relief) takeBecause(s step, why string) bool {
@@ -283,6 +303,10 @@ func (p *relief) takeBecause(s step, why string) bool {
 	p.decisions = append(p.decisions, Decision{Kind: s.kind, Shard: s.shard.ID, From: s.from.ID, Member: s.to.ID, Why: why})
 	placed := p.b.place(p.o, s.shard, s.from.ID, s.to.ID)
 	placed.noteDeparture(p.o, departure{s.from.ID, s.kind})
+	if h := p.b.members[s.from.ID]; p.resource == grantedCPU && h.starved.holds() {
+		h.sparedUntil = p.o.Now + noReturnFor
+		p.b.members[s.from.ID] = h
+	}
 	shift(s.from, s.to, s.work)
 	return true
 }

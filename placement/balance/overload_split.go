@@ -61,8 +61,8 @@ func (p *relief) dominant(m *memberLoad) bool {
 // returns true if only the rate limit delays the split.
 func (p *relief) split(m *memberLoad, pieces int) bool {
 	s := m.shards[0]
-	share := p.workOn(s, s.Owner) / max(p.allOwnerWork+p.allReplicaWork, 1)
-	if !p.o.Settings.SplitOverloaded || !p.available(s) || !p.worthSplitting(s, share) {
+	// The number of busy shards stays near the number of members.
+	if !p.o.Settings.SplitOverloaded || !p.available(s) || p.share(s) <= 1/float64(len(p.members)) || !p.splitsHelp(s) {
 		return false
 	}
 	if most := p.o.Settings.MaxShards; most > 0 {
@@ -72,28 +72,34 @@ func (p *relief) split(m *memberLoad, pieces int) bool {
 	if len(keys) == 0 || !p.pieceCanLeave(m, s, float64(len(keys)+1)) {
 		return false
 	}
+	p.splitAt(s, keys, fmt.Sprintf("it has %.0f requests per second, and %s is %.0f%% on one of its members but %.0f%% on average",
+		s.Reads+s.Writes, p.measure(), 100*m.utilization, 100*p.mean.utilization))
+	return true
+}
+
+// splitAt decides on a split, unless the rate limit delays it.
+func (p *relief) splitAt(s *Shard, keys [][]byte, why string) {
 	if len(p.b.splits)+len(keys) > p.o.Settings.SplitsPerMin {
-		return true
+		return
 	}
 	for range keys {
 		p.b.splits = append(p.b.splits, p.o.Now)
 	}
 	placed := p.b.place(p.o, s, s.Voters...)
-	placed.spread, placed.unseenPieces, placed.lastSplit = true, len(keys), loadSplit{p.o.Now, share}
-	p.decisions = append(p.decisions, Decision{Kind: Split, Shard: s.ID, Key: keys[0], MoreKeys: keys[1:],
-		Why: fmt.Sprintf("it has %.0f requests per second, and %v utilization is %.0f%% on one of its members but %.0f%% on average",
-			s.Reads+s.Writes, p.resource, 100*m.utilization, 100*p.mean.utilization)})
-	return true
+	placed.spread, placed.unseenPieces, placed.lastSplit = true, len(keys), loadSplit{p.o.Now, p.share(s)}
+	p.decisions = append(p.decisions, Decision{Kind: Split, Shard: s.ID, Key: keys[0], MoreKeys: keys[1:], Why: why})
 }
 
-// worthSplitting keeps the number of busy shards near the number of members, and stops a moving hot
-// spot from causing splits without end. share is the shard's part of the cluster's work.
-func (p *relief) worthSplitting(s *Shard, share float64) bool {
-	if share <= 1/float64(len(p.members)) {
-		return false
-	}
+// share returns a shard's part of the cluster's work.
+func (p *relief) share(s *Shard) float64 {
+	return p.workOn(s, s.Owner) / max(p.allOwnerWork+p.allReplicaWork, 1)
+}
+
+// splitsHelp stops a moving hot spot, or a cause that no split removes, from causing splits without
+// end.
+func (p *relief) splitsHelp(s *Shard) bool {
 	if placed := p.b.placed[s.ID]; placed != nil {
-		if last := placed.lastSplit; last.share > 0 && share > futileShare*last.share && p.o.Now-last.at < noReturnFor {
+		if last := placed.lastSplit; last.share > 0 && p.share(s) > futileShare*last.share && p.o.Now-last.at < noReturnFor {
 			return false
 		}
 	}

@@ -99,7 +99,7 @@ func (b *Balancer) survey(o Observation) spreading {
 	p := spreading{shards: o.Shards, weights: b.weights, load: map[uint64]float64{}, own: map[uint64][]int{}, busy: awaitedOwners(o)}
 	for _, m := range o.Members {
 		if m.Alive && !(o.Settings.OwnersFollow && m.ID == o.Sequencer) {
-			p.load[m.ID], p.busy[m.ID] = 0, p.busy[m.ID] || m.CPU >= gatherBelow*o.Settings.SpreadCPU
+			p.load[m.ID], p.busy[m.ID] = 0, p.busy[m.ID] || m.CPU >= gatherBelow*o.Settings.SpreadCPU || o.Now < b.members[m.ID].sparedUntil
 		}
 	}
 	for i, s := range o.Shards {
