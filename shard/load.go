@@ -21,6 +21,9 @@ type Load struct {
 	Empty      bool
 	// CrossShard counts the cross-shard transactions that the replica has logged as the owner.
 	CrossShard int64
+	// Wait is the total time in which writes had to wait for the shard's serial stages: the replica
+	// was applying earlier entries, or a full batch of writes was queued.
+	Wait time.Duration
 	// Balanced is the key that halves the recent writes, and Middle the key that halves the size.
 	// Each is nil if there is no such key.
 	Balanced, Middle []byte
@@ -40,7 +43,8 @@ func (r *Replica) LoadWithin(ctx context.Context, splitBytes, maxBytes int64) (L
 	}
 	span := keyspace.Span{Start: d.Start, End: d.End}
 	l := Load{Reads: r.traffic.reads.Load(), Writes: r.traffic.writes.Load(), WrittenBytes: r.traffic.writtenBytes.Load(),
-		CrossShard: r.traffic.crossShard.Load(), Balanced: r.traffic.writeSample.Median(span.Intersect(keyspace.Users()))}
+		CrossShard: r.traffic.crossShard.Load(), Wait: r.traffic.stall.Total(),
+		Balanced: r.traffic.writeSample.Median(span.Intersect(keyspace.Users()))}
 	total, err := store.SpanBytes(span)
 	if err != nil {
 		return l, err

@@ -3,6 +3,7 @@ package shard
 import (
 	"fmt"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -54,4 +55,27 @@ func TestEstimateOfLiveDataSizeIsCachedUntilOutdated(t *testing.T) {
 		require.Equal(t, c.want, live, name)
 		require.Equal(t, c.want != 0, ok, name)
 	}
+}
+
+// slowSink makes each apply take a second.
+type slowSink struct{ Sink }
+
+func (s slowSink) Applied(shard, applied uint64, events []Event) {
+	if len(events) > 0 {
+		<-time.After(time.Second)
+	}
+	s.Sink.Applied(shard, applied, events)
+}
+
+func TestLoadReportsTheTimeSpentInASlowApply(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, _, _ := single(t, func(c *Config) { c.Sink = slowSink{noSink{}} })
+		for range 3 {
+			await(t, call(r, putReq("k", "v")))
+			<-time.After(2 * time.Second)
+		}
+		l, err := r.Load(t.Context(), 1<<30)
+		require.NoError(t, err)
+		require.Equal(t, 3*time.Second, l.Wait)
+	})
 }

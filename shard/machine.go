@@ -146,6 +146,8 @@ func (m *machine) publishProgress(applied uint64) {
 
 // Apply implements multiraft.StateMachine.
 func (r *Replica) Apply(entries []multiraft.Entry) error {
+	r.traffic.stall.Begin()
+	defer r.traffic.stall.End()
 	m := &r.fsm
 	for len(entries) > 0 {
 		n, size := 0, 0

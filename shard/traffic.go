@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/kvd-io/kvd/internal/admission/pressure"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard/internal/keysample"
@@ -20,6 +21,8 @@ type traffic struct {
 	crossShard    atomic.Int64
 	rates         atomic.Pointer[kvdpb.Traffic]
 	writtenBytes  atomic.Int64
+	// stall measures [Load.Wait].
+	stall pressure.Stall
 	// batchedReads counts the gets of followers' batches beyond the first. They are traffic, but
 	// cost the owner little.
 	batchedReads atomic.Int64

@@ -1457,7 +1457,10 @@ type HostLoad struct {
 	// other_tenants is the current part of the process's requests that belong to other clusters.
 	OtherTenants float64 `protobuf:"fixed64,7,opt,name=other_tenants,json=otherTenants,proto3" json:"other_tenants,omitempty"`
 	// yields means that it is another cluster's turn to move load off this process.
-	Yields        bool `protobuf:"varint,8,opt,name=yields,proto3" json:"yields,omitempty"`
+	Yields bool `protobuf:"varint,8,opt,name=yields,proto3" json:"yields,omitempty"`
+	// cpu_wait_micros is the time in which threads were runnable but had no CPU, summed over the
+	// threads. Older releases, and systems other than Linux, send 0.
+	CpuWaitMicros int64 `protobuf:"varint,9,opt,name=cpu_wait_micros,json=cpuWaitMicros,proto3" json:"cpu_wait_micros,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1548,6 +1551,13 @@ func (x *HostLoad) GetYields() bool {
 	return false
 }
 
+func (x *HostLoad) GetCpuWaitMicros() int64 {
+	if x != nil {
+		return x.CpuWaitMicros
+	}
+	return 0
+}
+
 // LoadBoundary is an encoded split key, and the part of a shard's requests below it.
 type LoadBoundary struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1624,8 +1634,11 @@ type ShardLoad struct {
 	// written_bytes is the cumulative size of the writes.
 	WrittenBytes int64 `protobuf:"varint,10,opt,name=written_bytes,json=writtenBytes,proto3" json:"written_bytes,omitempty"`
 	// boundaries answers LoadRequest.sample. If it is empty, obstacle may explain why to operators.
-	Boundaries    []*LoadBoundary `protobuf:"bytes,11,rep,name=boundaries,proto3" json:"boundaries,omitempty"`
-	Obstacle      string          `protobuf:"bytes,12,opt,name=obstacle,proto3" json:"obstacle,omitempty"`
+	Boundaries []*LoadBoundary `protobuf:"bytes,11,rep,name=boundaries,proto3" json:"boundaries,omitempty"`
+	Obstacle   string          `protobuf:"bytes,12,opt,name=obstacle,proto3" json:"obstacle,omitempty"`
+	// wait_micros is the cumulative time in which writes had to wait for the shard's serial stages.
+	// Older releases send 0.
+	WaitMicros    int64 `protobuf:"varint,13,opt,name=wait_micros,json=waitMicros,proto3" json:"wait_micros,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1742,6 +1755,13 @@ func (x *ShardLoad) GetObstacle() string {
 		return x.Obstacle
 	}
 	return ""
+}
+
+func (x *ShardLoad) GetWaitMicros() int64 {
+	if x != nil {
+		return x.WaitMicros
+	}
+	return 0
 }
 
 type MoveLeaderRequest struct {
@@ -2003,7 +2023,7 @@ const file_kvdpb_operations_proto_rawDesc = "" +
 	"\x04host\x18) \x01(\v2\x0f.kvdpb.HostLoadR\x04host\x12'\n" +
 	"\x0fclient_requests\x18* \x01(\x03R\x0eclientRequests\x12#\n" +
 	"\rroute_queries\x18+ \x01(\x03R\frouteQueries\x12\x1a\n" +
-	"\bimpaired\x18< \x01(\bR\bimpaired\"\xa5\x02\n" +
+	"\bimpaired\x18< \x01(\bR\bimpaired\"\xcd\x02\n" +
 	"\bHostLoad\x12\x1d\n" +
 	"\n" +
 	"cpu_micros\x18\x01 \x01(\x03R\tcpuMicros\x12\x1b\n" +
@@ -2013,10 +2033,11 @@ const file_kvdpb_operations_proto_rawDesc = "" +
 	"\rmachine_ticks\x18\x05 \x01(\x03R\fmachineTicks\x12*\n" +
 	"\x11disk_delay_micros\x18\x06 \x01(\x03R\x0fdiskDelayMicros\x12#\n" +
 	"\rother_tenants\x18\a \x01(\x01R\fotherTenants\x12\x16\n" +
-	"\x06yields\x18\b \x01(\bR\x06yields\"6\n" +
+	"\x06yields\x18\b \x01(\bR\x06yields\x12&\n" +
+	"\x0fcpu_wait_micros\x18\t \x01(\x03R\rcpuWaitMicros\"6\n" +
 	"\fLoadBoundary\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12\x14\n" +
-	"\x05share\x18\x02 \x01(\x01R\x05share\"\xe7\x02\n" +
+	"\x05share\x18\x02 \x01(\x01R\x05share\"\x88\x03\n" +
 	"\tShardLoad\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\x04R\x05shard\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\x03R\x05bytes\x12\x16\n" +
@@ -2034,7 +2055,9 @@ const file_kvdpb_operations_proto_rawDesc = "" +
 	"\n" +
 	"boundaries\x18\v \x03(\v2\x13.kvdpb.LoadBoundaryR\n" +
 	"boundaries\x12\x1a\n" +
-	"\bobstacle\x18\f \x01(\tR\bobstacle\"0\n" +
+	"\bobstacle\x18\f \x01(\tR\bobstacle\x12\x1f\n" +
+	"\vwait_micros\x18\r \x01(\x03R\n" +
+	"waitMicros\"0\n" +
 	"\x11MoveLeaderRequest\x12\x1b\n" +
 	"\tmember_id\x18\x01 \x01(\x04R\bmemberId\"\x14\n" +
 	"\x12MoveLeaderResponse\"\x12\n" +

@@ -91,6 +91,21 @@ func TestMemberUtilizationIsComputedFromHostCounters(t *testing.T) {
 	require.Equal(t, balance.Member{CPU: 1}, members[0], "an older release reports only its CPU")
 }
 
+func TestWaitingTimesCountOnlyIfAllMembersReportThem(t *testing.T) {
+	start := time.Now()
+	report := func(seconds, waits int64) timedReport {
+		return timedReport{start.Add(time.Duration(seconds) * time.Second), &kvdpb.LoadReport{
+			Host:   &kvdpb.HostLoad{CpuMicros: 1e5 * seconds, CpuLimit: 1, CpuWaitMicros: 2e6 * seconds * waits, DiskDelayMicros: 1e6 * seconds},
+			Shards: []*kvdpb.ShardLoad{{Shard: 7, WaitMicros: 750_000 * seconds * waits}}}}
+	}
+	require.Equal(t, 0.75, ratesOf(report(10, 1), report(14, 1))[7].wait)
+	members := []balance.Member{utilization(report(10, 1), report(14, 1))}
+	keepComparable(members, map[uint64]timedReport{1: report(14, 1), 2: report(14, 1)})
+	require.Equal(t, 2.0, members[0].CPUWait)
+	keepComparable(members, map[uint64]timedReport{1: report(14, 1), 2: report(14, 0)})
+	require.Equal(t, utilization(report(10, 0), report(14, 0)), members[0])
+}
+
 func TestBalancerStartsAReservedMoveOnlyOnce(t *testing.T) {
 	c, o := newCluster(t, 4)
 	b, d := o.Balancer(), c.Map().ByID(2)

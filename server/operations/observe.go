@@ -61,7 +61,7 @@ func (b *Balancer) observe(ctx context.Context) balance.Observation {
 		rate, measured := rates[d.Shard]
 		s := balance.Shard{ID: d.Shard, Owner: owners[d.Shard], Busy: clusterstate.Doing(v.Map, d) != "", Crowding: v.Crowding(d),
 			Preferred: d.PreferredOwner, Automatic: d.PreferredAutomatically, SplitAutomatically: d.SplitAutomatically,
-			Reads: rate.reads, Writes: rate.writes, CrossShard: rate.crossShard, WriteBytes: rate.bytes, Unmeasured: !measured}
+			Reads: rate.reads, Writes: rate.writes, CrossShard: rate.crossShard, WriteBytes: rate.bytes, Wait: rate.wait, Unmeasured: !measured}
 		for _, r := range d.Replicas {
 			if r.LastingVoter() {
 				s.Voters = append(s.Voters, r.Member)
@@ -85,11 +85,13 @@ func (b *Balancer) observe(ctx context.Context) balance.Observation {
 // That member would otherwise look idle.
 func keepComparable(members []balance.Member, reports map[uint64]timedReport) {
 	for _, r := range reports {
-		if r.report.Host == nil {
-			for i := range members {
+		if r.report.Host.GetCpuWaitMicros() > 0 {
+			continue
+		}
+		for i := range members {
+			if members[i].CPUWait = 0; r.report.Host == nil {
 				members[i].MachineCPU, members[i].Disk, members[i].Requests = 0, 0, 0
 			}
-			return
 		}
 	}
 }
@@ -112,6 +114,7 @@ func utilization(before, now timedReport) balance.Member {
 		CPU:  pressure.CPUShare(time.Duration(host.CpuMicros-old.CpuMicros)*time.Microsecond, past, host.CpuLimit),
 		CPUs: host.CpuLimit, MachineCPUs: float64(host.MachineCpus),
 		MachineCPU: float64(host.MachineBusyTicks-old.MachineBusyTicks) / float64(max(host.MachineTicks-old.MachineTicks, 1)),
+		CPUWait:    float64(host.CpuWaitMicros-old.CpuWaitMicros) / float64(past.Microseconds()),
 		Disk:       float64(host.DiskDelayMicros-old.DiskDelayMicros) / float64(past.Microseconds()),
 		Requests:   clientRate(before, now), DirectClients: now.report.RouteQueries > before.report.RouteQueries,
 		OtherTenants: host.OtherTenants, Yields: host.Yields,
@@ -131,8 +134,8 @@ func clientRate(before, now timedReport) float64 {
 	return float64(now.report.ClientRequests-before.report.ClientRequests) / now.at.Sub(before.at).Seconds()
 }
 
-// requestRates are requests, or written bytes, per second.
-type requestRates struct{ reads, writes, crossShard, bytes float64 }
+// requestRates are requests, or written bytes or seconds of waiting, per second.
+type requestRates struct{ reads, writes, crossShard, bytes, wait float64 }
 
 // ratesOf returns the request rates of the shards that a member owned at both reports.
 func ratesOf(before, now timedReport) map[uint64]requestRates {
@@ -147,7 +150,8 @@ func ratesOf(before, now timedReport) map[uint64]requestRates {
 	for _, s := range now.report.Shards {
 		if old := earlier[s.Shard]; old != nil && s.Writes >= old.Writes && s.Reads >= old.Reads {
 			rates[s.Shard] = requestRates{reads: float64(s.Reads-old.Reads) / past, writes: float64(s.Writes-old.Writes) / past,
-				crossShard: float64(s.CrossShard-old.CrossShard) / past, bytes: float64(s.WrittenBytes-old.WrittenBytes) / past}
+				crossShard: float64(s.CrossShard-old.CrossShard) / past, bytes: float64(s.WrittenBytes-old.WrittenBytes) / past,
+				wait: min(float64(s.WaitMicros-old.WaitMicros)/1e6/past, 1)}
 		}
 	}
 	return rates

@@ -29,7 +29,8 @@ func (b *Balancer) Report(ctx context.Context, req *kvdpb.LoadRequest) (*kvdpb.L
 		boundaries, obstacle := r.SampleRequests(req.Sample)
 		report.Shards = append(report.Shards, &kvdpb.ShardLoad{
 			Shard: r.Shard(), Bytes: l.Bytes, Reads: l.Reads, Writes: l.Writes, CrossShard: l.CrossShard, Middle: l.Middle, Balanced: l.Balanced,
-			TotalBytes: l.TotalBytes, Empty: l.Empty, WrittenBytes: l.WrittenBytes, Boundaries: boundaries, Obstacle: obstacle})
+			TotalBytes: l.TotalBytes, Empty: l.Empty, WrittenBytes: l.WrittenBytes, Boundaries: boundaries, Obstacle: obstacle,
+			WaitMicros: l.Wait.Microseconds()})
 		return true
 	})
 	b.o.reportSize(report)
@@ -44,7 +45,7 @@ func (b *Balancer) CountClients(count func() (all, routeQueries int64)) { b.clie
 // reportHost adds the load of the process and its machine to a report that has its shards.
 func (b *Balancer) reportHost(report *kvdpb.LoadReport) {
 	cfg, machine := &b.o.cfg, pressure.ReadMachine()
-	h := &kvdpb.HostLoad{CpuMicros: process.CPUTime().Microseconds(), CpuLimit: pressure.CPUs(),
+	h := &kvdpb.HostLoad{CpuMicros: process.CPUTime().Microseconds(), CpuLimit: pressure.CPUs(), CpuWaitMicros: pressure.CPUWait().Microseconds(),
 		MachineCpus: uint32(machine.CPUs), MachineBusyTicks: machine.Busy, MachineTicks: machine.All}
 	if report.Host = h; !cfg.Tenant {
 		report.CpuMicros, report.Cpus, report.CpuLimit = h.CpuMicros, uint32(pressure.WholeCPUs()), h.CpuLimit

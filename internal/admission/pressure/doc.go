@@ -14,9 +14,9 @@
 // Other systems, such as macOS, have only the first two signals. Waiting for the network is never
 // pressure.
 //
-// The scheduler compares members, so it needs degrees of utilization. It computes them from
-// cumulative counters: the process's CPU time, [ReadMachine] and [DiskDelay]. [Shares] tells it
-// which tenant causes the load.
+// The scheduler compares members, so it needs waiting times and degrees of utilization. It computes
+// them from cumulative counters: [CPUWait], [DiskDelay], each shard's [Stall], the process's CPU
+// time and [ReadMachine]. [Shares] tells it which tenant causes the load.
 //
 // The package has no goroutine or timer: a caller takes a sample if the last one is too old. A
 // system that reports no CPU time has neither pressure nor a CPU quota, and nothing else is read

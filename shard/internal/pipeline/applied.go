@@ -110,6 +110,7 @@ func (p *Pipeline) Stop() {
 	p.mu.stopped = true
 	queue := p.mu.queue
 	p.mu.queue, p.mu.queueBytes = nil, 0
+	p.queueChangedLocked()
 	steps := p.mu.steps
 	p.mu.steps, p.mu.lazy, p.mu.lazyDecision = nil, 0, false
 	waiting := p.mu.waiting

@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/kvd-io/kvd/internal/admission/pressure"
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/shard/command"
 )
@@ -48,5 +49,32 @@ func TestGroupCommitStopsPollingProposalsAfterOwnershipEnds(t *testing.T) {
 		close(tenure.lost)
 		require.False(t, polling())
 		require.Equal(t, 1, p.Backlog().Batches)
+	})
+}
+
+// abandoned is a [Sender] for writes that never apply.
+type abandoned struct{ Sender }
+
+func (abandoned) Abandon(error) {}
+func (abandoned) Unsettled()    {}
+
+func (s *silent) NotOwner() error { return nil }
+
+func TestOnlyAFullQueuedBatchCountsAsWaiting(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		stall, tenure := &pressure.Stall{}, &silent{lost: make(chan multiraft.Signal)}
+		p := New(Env{Now: time.Now, Tenure: tenure, GroupCommitter: &GroupCommitter{}, Stall: stall,
+			Limits: Limits{BatchWrites: 2, BatchBytes: 1 << 20, Depth: 1}})
+		// The first write stays in flight, and the third fills the next batch.
+		for i, want := range []time.Duration{0, 0, time.Second} {
+			require.True(t, p.Enqueue(&Write{Ctx: t.Context(), Sender: abandoned{}, Foreign: []command.Txn{{Revision: 2 + int64(i)}}}))
+			<-time.After(time.Second)
+			require.Equal(t, want, stall.Total())
+		}
+		tenure.over.Store(true)
+		p.Stop()
+		close(tenure.lost)
+		<-time.After(time.Second)
+		require.Equal(t, time.Second, stall.Total())
 	})
 }

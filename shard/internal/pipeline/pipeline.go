@@ -46,6 +46,8 @@ type Pipeline struct {
 		admitted, admittedBytes int
 		queue                   []*Write
 		queueBytes              int
+		// full is true while the queue holds at least a full batch.
+		full bool
 		// steps holds the queued steps of cross-shard transactions. lazy counts the steps that may
 		// wait for the next log entry ([Step.Lazy]). lazyDecision is set if one of those steps is a
 		// commit decision.
@@ -189,6 +191,7 @@ func (p *Pipeline) Enqueue(w *Write) bool {
 	}
 	p.mu.queue = slices.Insert(p.mu.queue, p.placeLocked(w), w)
 	p.mu.queueBytes += w.Bytes
+	p.queueChangedLocked()
 	p.env.GroupCommitter.arrived.Add(int64(w.revisions()))
 	// If nothing can be sent now, the write stays queued. The pipeline checks again when a batch in
 	// flight has applied.
@@ -197,6 +200,20 @@ func (p *Pipeline) Enqueue(w *Write) bool {
 	p.hand(next)
 	invariants.Stall()
 	return true
+}
+
+// queueChangedLocked must be called after each change of the queue. Writes always wait for the
+// batch in flight, however idle the shard is. Only a full batch shows that the shard falls behind.
+func (p *Pipeline) queueChangedLocked() {
+	was := p.mu.full
+	p.mu.full = len(p.mu.queue) >= p.env.Limits.BatchWrites || p.mu.queueBytes >= p.env.Limits.BatchBytes
+	switch {
+	case p.mu.full == was || p.env.Stall == nil:
+	case was:
+		p.env.Stall.End()
+	default:
+		p.env.Stall.Begin()
+	}
 }
 
 const (
@@ -293,7 +310,7 @@ func (p *Pipeline) writesReadyLocked() bool {
 	case p.mu.reservation != nil && n < maxPacedDepth:
 		// The reservation waits for these writes, while its group may be blocking other shards.
 		return true
-	case n < l.Depth && (len(p.mu.queue) >= l.BatchWrites || p.mu.queueBytes >= l.BatchBytes):
+	case n < l.Depth && p.mu.full:
 		return true
 	}
 	return p.paceDueLocked()

@@ -112,6 +112,7 @@ func (p *Pipeline) gather(overlap bool) (writes []*Write, ticket uint64, decisio
 		}
 		clear(p.mu.queue[:n])
 		p.mu.queue = p.mu.queue[n:]
+		p.queueChangedLocked()
 		p.mu.reservedLast = false
 		if p.mu.gateTimer == nil {
 			p.openGateLocked()
@@ -240,6 +241,7 @@ func (p *Pipeline) requeue(writes []*Write, givenUp bool) {
 		for _, w := range writes {
 			p.mu.queueBytes += w.Bytes
 		}
+		p.queueChangedLocked()
 	}
 	p.mu.Unlock()
 	if stopped {
