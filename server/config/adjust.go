@@ -31,6 +31,10 @@ func (c *Config) adjust() {
 		c.warn("metrics", fmt.Sprintf("%q is neither basic nor extensive; using basic", c.Metrics))
 		c.Metrics = "basic"
 	}
+	if c.logger == "capnslog" {
+		c.warn("logger", "kvd does not have capnslog, the logger of etcd 3.4; using zap")
+		c.logger = "zap"
+	}
 	if c.MaxLearners < 0 {
 		c.warn("max-learners", "a negative number allows no learners")
 		c.MaxLearners = 0

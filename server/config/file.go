@@ -381,6 +381,10 @@ func (f *file) assign(e entry, flag string) {
 	}
 	option := f.table[flag]
 	text, err := written(e.content, option.value.kind)
+	if err != nil && option.group == groupOlder { // earlier releases ignored these keys
+		f.cfg.warn(e.path, fmt.Sprintf("the value in line %d of the configuration file has no effect: %v", e.line, err))
+		return
+	}
 	if err != nil {
 		f.problem(e.line, []string{flag}, "invalid value for %s: %w", e.path, err)
 		return

@@ -90,7 +90,7 @@ func TestEtcdSampleConfigFileIsAccepted(t *testing.T) {
 	for _, warning := range cfg.Warnings {
 		warned = append(warned, warning.Flag)
 	}
-	require.Equal(t, []string{"proxy", "max-snapshots", "max-wals", "discovery-fallback"}, warned)
+	require.Equal(t, []string{"max-snapshots", "max-wals", "discovery-fallback", "proxy"}, warned)
 }
 
 func TestConfigFileValuesAreParsedIntoConfig(t *testing.T) {

@@ -16,10 +16,11 @@ const (
 	groupFeatures   group = "Features"
 	groupUnsafe     group = "Unsafe feature"
 	groupKvd        group = "kvd"
+	groupOlder      group = "Flags of etcd 3.4 to 3.6"
 )
 
 var groups = []group{groupMember, groupClustering, groupSecurity, groupAuth, groupMonitoring, groupLogging,
-	groupTracing, groupFeatures, groupUnsafe, groupKvd}
+	groupTracing, groupFeatures, groupUnsafe, groupKvd, groupOlder}
 
 // option is one row of the table of settings.
 type option struct {
@@ -34,6 +35,8 @@ type option struct {
 	without string
 	// fileOnly settings are keys of the configuration file, not flags.
 	fileOnly bool
+	// translate applies the value of a setting of etcd 3.4 to 3.6. It may be nil.
+	translate func(string) error
 }
 
 // guards reports whether the setting controls access, so that silently ignoring it would be a
@@ -60,7 +63,7 @@ func (c *Config) options() []option {
 	table = append(table, c.featureOptions()...)
 	table = append(table, c.kvdOptions()...)
 	table = append(table, c.tenantOptions()...)
-	return table
+	return append(table, c.olderOptions(named(table))...)
 }
 
 // named indexes the options by name.

@@ -22,7 +22,7 @@ func (c *Config) serviceOptions() []option {
 			usage: "List of URLs to listen on for metrics and health. https uses the certificates of the client port."},
 
 		{name: "logger", group: groupLogging, value: text(&c.logger),
-			usage: "Only 'zap'."},
+			usage: "Only 'zap'. etcd 3.4's 'capnslog' also selects zap."},
 		{name: "log-outputs", group: groupLogging, value: list(&c.LogOutputs),
 			usage: "Where to write logs: 'stdout', 'stderr' (the default), 'systemd/journal', or a list of file paths."},
 		{name: "log-level", group: groupLogging, value: text(&c.LogLevel),

@@ -181,6 +181,7 @@ func (c *Config) warnOfShadowed(set *flag.FlagSet, variables environment) {
 // finish completes and validates a parsed configuration. Its error includes the parse errors in
 // wrong.
 func finish(invocation *Invocation, cfg *Config, wrong problems) (*Invocation, error) {
+	cfg.translateOlder(&wrong)
 	cfg.Complete()
 	wrong = append(wrong, cfg.problems()...)
 	cfg.locate(wrong)

@@ -80,8 +80,8 @@ func (c *Config) Settings() []Setting {
 			source = Source{Origin: FromOtherValues, Name: others}
 		}
 		value := option.value.String()
-		if option.without != "" && source.set() {
-			value = source.text // Config does not store the values of ignored settings
+		if (option.without != "" || option.group == groupOlder) && source.set() {
+			value = source.text // Config does not store the values of these settings
 		}
 		settings[i] = Setting{Name: option.name, Group: string(option.group), Value: value, Source: source, Without: option.without}
 	}

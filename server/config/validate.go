@@ -320,11 +320,7 @@ func (c *Config) checkTracing(wrong *problems) {
 }
 
 func (c *Config) checkLogging(wrong *problems) {
-	switch c.logger {
-	case "zap":
-	case "capnslog":
-		wrong.about("logger").addf("--logger=capnslog is removed in v3.5")
-	default:
+	if c.logger != "zap" {
 		wrong.about("logger").addf("unknown logger option %q, must be zap", c.logger)
 	}
 	_, err := c.level()

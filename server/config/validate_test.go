@@ -80,7 +80,7 @@ func TestValidateRejectsInvalidSettings(t *testing.T) {
 		{"--tls-min-version=TLS1.3 --tls-max-version=TLS1.2", "min version (TLS1.3) is greater than max version (TLS1.2)"},
 		{"--tls-min-version=TLS1.3 --cipher-suites=TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256", "cipher suites cannot be configured when only TLS1.3 is enabled"},
 		{"--cipher-suites=ROT13", `unexpected TLS cipher suite "ROT13"`},
-		{"--logger=capnslog", "--logger=capnslog is removed in v3.5"},
+		{"--logger=logrus", `unknown logger option "logrus"`},
 		{"--logger=printf", `unknown logger option "printf"`},
 		{"--log-level=loud", `unknown log level "loud"`},
 		{"--log-format=xml", "unknown log format: xml, supported values json, console"},
