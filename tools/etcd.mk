@@ -19,3 +19,8 @@ $(ETCD_DIR)/3.4/etcd:
 	@command -v micromamba >/dev/null || { echo 'etcd 3.4 needs micromamba, or etcd and etcdctl in $(@D): https://github.com/etcd-io/etcd/releases' >&2; exit 1; }
 	micromamba create -y -q -p $(@D)/conda -c conda-forge etcd=3.4
 	cp $(@D)/conda/bin/etcd{ctl,} $(@D) && rm -rf $(@D)/conda
+
+.PHONY: test-etcds
+test-etcds: export KVD_TEST_ETCDS := $(CURDIR)/$(ETCD_DIR)
+test-etcds: build etcds ## Test kvd's snapshots, flags and data directory with etcd 3.4 to 3.7.
+	cd tests/backup && $(CLUSTER_ENV) go test -count=1 -timeout 5m -run EtcdReleases .
