@@ -16,6 +16,8 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
+var errTorn = errors.New("the record is incomplete")
+
 // position identifies a log entry.
 type position struct{ term, index uint64 }
 
@@ -29,6 +31,8 @@ type raftLog struct {
 	snapshots []position
 	// entries is the last run of consecutive entries.
 	entries []entry
+	// start is the index at which the first file that was read continued the log.
+	start uint64
 	// applied is the database's index. The writes up to it are not kept.
 	applied uint64
 
@@ -50,14 +54,14 @@ func readLog(ctx context.Context, dir string, from, applied uint64) (*raftLog, e
 			first = i
 		}
 	}
-	l := &raftLog{applied: applied}
+	l := &raftLog{start: segments[first].index, applied: applied}
 	for i := first; i < len(segments); i++ {
 		if i > first && segments[i].order != segments[i-1].order+1 {
 			return nil, fmt.Errorf("the WAL has a gap: the file before %s is missing", segments[i].path)
 		}
 		err := l.readFile(ctx, segments[i].path)
 		// A crash can tear the last record, which was then never synced. etcd discards it too.
-		if torn := errors.Is(err, io.ErrUnexpectedEOF) && i == len(segments)-1; err != nil && !torn {
+		if torn := errors.Is(err, errTorn) && i == len(segments)-1; err != nil && !torn {
 			return nil, fmt.Errorf("read %s at byte %d: %w", segments[i].path, l.end, err)
 		}
 	}
@@ -83,6 +87,8 @@ func (l *raftLog) readFile(ctx context.Context, path string) error {
 			return errors.New("the file has no records")
 		case errors.Is(err, io.EOF):
 			return nil
+		case errors.Is(err, io.ErrUnexpectedEOF):
+			return errTorn
 		case err != nil:
 			return err
 		case record.GetType() != wal.CrcType:
@@ -170,6 +176,9 @@ func (l *raftLog) after(index uint64) ([]entry, error) {
 	last := l.last().index
 	if max(last, index) < l.commit {
 		return nil, fmt.Errorf("the WAL has a gap: it ends at entry %d, but entry %d is committed", last, l.commit)
+	}
+	if len(l.entries) == 0 && index+1 < l.start {
+		return nil, fmt.Errorf("the WAL has a gap: entries %d to %d are missing", index+1, l.start-1)
 	}
 	if last <= index {
 		return nil, nil
