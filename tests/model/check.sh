@@ -102,5 +102,10 @@ for mutation in SERVES_UNTIL_FROZEN COPY_EARLY SEAL_AHEAD NO_ATTEMPT UNFREEZE_LA
   expect caught merge "$mutation"
 done
 
+expect holds adopt SELF
+for mutation in NO_FENCE ANY_SOURCE ANY_FENCE BUILDS_EARLY KEEPS_PLAN IGNORES_KVD; do
+  expect caught adopt "$mutation"
+done
+
 if [ "$failed" != 0 ]; then exit 1; fi
 echo "all models hold, and every mutation is caught"
