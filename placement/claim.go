@@ -202,7 +202,9 @@ func (c *claimant) claim(v *clusterstate.View) error {
 			return fmt.Errorf("this member leads a group without a first entry and has none to propose")
 		}
 		first := proto.CloneOf(c.cfg.Init)
-		first.Incarnation = newIncarnation(version.Level(first.Level))
+		if first.Incarnation == 0 { // members that were converted from etcd have agreed on an ID
+			first.Incarnation = newIncarnation(version.Level(first.Level))
+		}
 		if out := c.proposeInTerm(clusterstate.Command(first)); !out.ok() {
 			return c.failed("first entry", out)
 		}

@@ -1,6 +1,7 @@
 package placement
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -53,8 +54,10 @@ type cluster struct {
 	connections bool
 	disks       map[uint64]*memStorage
 	incarnation uint64
-	wires       sync.WaitGroup
-	latency     time.Duration
+	// init is the Config.Init of members that start from now on.
+	init    *kvdpb.PlacementInit
+	wires   sync.WaitGroup
+	latency time.Duration
 	// servings counts the log messages "this member is the sequencer".
 	servings atomic.Int64
 }
@@ -96,7 +99,7 @@ func (c *cluster) boot(id uint64) *Node {
 		n, err := NewNode(Config{
 			Alive:  alive,
 			Member: id, Replica: id, Incarnation: c.incarnation,
-			Raft: r, Open: c.disks[id].open, Init: testInit(c.t, len(c.disks)),
+			Raft: r, Open: c.disks[id].open, Init: cmp.Or(c.init, testInit(c.t, len(c.disks))),
 			Send:     func(to uint64, frame []byte) error { return c.send(id, to, frame) },
 			Conn:     func(to uint64) (grpc.ClientConnInterface, error) { return &fakeConn{c, id, to}, nil },
 			ReadMode: c.mode,

@@ -8,7 +8,7 @@ import "github.com/kvd-io/kvd/version"
 // three commands chooses:
 //
 //   - RaiseLevel, when a new, restored or upgraded cluster reaches level 7;
-//   - Init, for a tenant that starts at that level;
+//   - Init, for a tenant that starts at that level (a cluster converted from etcd brings its ID);
 //   - ForceNewCluster, which is the only command that replaces an ID.
 //
 // Snapshot files do not contain the ID. A copy of a data directory keeps it until the copy is

@@ -108,6 +108,8 @@ type Config struct {
 	MaxLearners int
 	// ForceNewCluster starts a single-member cluster from the data directory.
 	ForceNewCluster bool
+	// AdoptEtcd converts the data directory if it belongs to an etcd member.
+	AdoptEtcd bool
 
 	// MaxTxnOps limits the operations of one transaction, MaxRequestBytes the size of one request.
 	MaxTxnOps       uint

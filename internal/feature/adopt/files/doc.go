@@ -1,0 +1,10 @@
+// Package files changes a data directory from etcd's to kvd's, and back. Every change can be
+// interrupted and repeated, and at no time can both servers start on the directory.
+//
+//	member       etcd's data, or after the fence a regular file, which keeps etcd from starting
+//	etcd-member  etcd's data after the fence, until Finish deletes it
+//	adoption     the Record, and the snapshot file until the store is built
+//
+// With --wal-dir, etcd's log files stay where they are, and kvd uses a subdirectory next to them.
+// The package never writes to etcd's files.
+package files

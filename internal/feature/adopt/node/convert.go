@@ -1,0 +1,308 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/kvd-io/kvd/backup"
+	"github.com/kvd-io/kvd/backup/datadir"
+	"github.com/kvd-io/kvd/internal/base/activity"
+	"github.com/kvd-io/kvd/internal/base/backoff"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
+	"github.com/kvd-io/kvd/internal/feature/adopt"
+	"github.com/kvd-io/kvd/internal/feature/adopt/etcddir"
+	"github.com/kvd-io/kvd/internal/feature/adopt/files"
+	"github.com/kvd-io/kvd/placement/clusterstate"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/server/config"
+	"github.com/kvd-io/kvd/version"
+)
+
+const (
+	// The interval between rounds grows from pollFirst to pollMax. It is short because it adds to
+	// the time without writes.
+	pollFirst, pollMax = 10 * time.Millisecond, 100 * time.Millisecond
+	// fetchRetry is the wait after a failed transfer.
+	fetchRetry = time.Second
+	// A member repeats whom it waits for after remindEvery, and logs the progress of a long step
+	// after progressEvery.
+	remindEvery, progressEvery = 30 * time.Second, 5 * time.Second
+)
+
+// Run converts the data directory if it has etcd's data and --adopt-etcd is set. It returns once a
+// kvd member can start on the directory, which may take until the operator has replaced etcd on the
+// other members.
+func Run(ctx context.Context, cfg *config.Config, log *zap.Logger) error {
+	stage, err := files.Look(cfg.DataDir)
+	switch {
+	case stage == files.Fenced && !cfg.AdoptEtcd:
+		return fmt.Errorf("the conversion of etcd's data directory %q is not complete: "+
+			"start kvd with --adopt-etcd to continue, or run kvctl adopt undo to return to etcd", cfg.DataDir)
+	case stage == files.Unrelated && err == nil, !cfg.AdoptEtcd && stage != files.Converted:
+		return nil // opening the directory reports what is wrong with it
+	case err != nil:
+		return err
+	}
+	dir, err := files.Open(cfg.DataDir)
+	if err != nil {
+		return err
+	}
+	defer dir.Close()
+	if dir.Stage == files.Etcd || dir.Stage == files.Fenced {
+		c := &conversion{cfg: cfg, log: log, dir: dir}
+		if err := c.run(activity.With(ctx)); err != nil {
+			return fmt.Errorf("adopt etcd's data directory %q: %w", cfg.DataDir, err)
+		}
+	}
+	return dir.DiscardPlan()
+}
+
+// conversion is one attempt to convert a data directory.
+type conversion struct {
+	cfg    *config.Config
+	log    *zap.Logger
+	dir    *files.Dir
+	walDir string
+	info   *etcddir.Info
+	peers  *peers
+	// report is what other members see. It changes only after the change is durable.
+	report atomic.Pointer[adopt.Report]
+	// waitingFor is the last logged list of missing members, and waitLogged is its time.
+	waitingFor string
+	waitLogged time.Time
+}
+
+func (c *conversion) paths() etcddir.Paths {
+	return etcddir.Paths{Member: c.dir.EtcdMember(), WAL: c.walDir}
+}
+
+func (c *conversion) run(ctx context.Context) (err error) {
+	if err := etcddir.CanReplay(); err != nil {
+		return err
+	}
+	if c.walDir, err = walDir(c.cfg); err != nil {
+		return err
+	}
+	if r := c.dir.Record; r.Fence != 0 && r.WALDir != c.walDir {
+		return fmt.Errorf("the conversion began with --wal-dir=%q, and the flag is now %q: use the same value", r.WALDir, c.walDir)
+	}
+	lock, err := etcddir.Acquire(c.paths())
+	if err != nil {
+		return err
+	}
+	defer lock.Release()
+	stopProbes, err := serveProbes(c.cfg)
+	if err != nil {
+		return err
+	}
+	defer stopProbes()
+	defer c.logProgress(ctx)()
+	if err := c.inspect(ctx); err != nil {
+		return err
+	}
+	if c.peers, err = newPeers(c.cfg, c.info.ClusterID, c.info.MemberID); err != nil {
+		return err
+	}
+	defer c.peers.close()
+	stopServing, err := servePeers(c.cfg, c.report.Load, c.dir.Snapshot())
+	if err != nil {
+		return err
+	}
+	defer stopServing()
+	return c.follow(ctx)
+}
+
+// inspect reads etcd's files, and fails if they cannot be converted.
+func (c *conversion) inspect(ctx context.Context) (err error) {
+	activity.From(ctx).Phase("reading etcd's files")
+	if c.info, err = etcddir.Inspect(ctx, c.paths()); err != nil {
+		return err
+	}
+	if c.dir.Stage == files.Etcd {
+		err = errors.Join(c.info.Err(), Check(c.cfg, c.info))
+	} else if err = errors.Join(c.info.Err(), checkFlags(c.cfg, c.info)); err == nil {
+		err = c.dir.Fence(c.walDir) // completes an interrupted fence
+	}
+	if err != nil {
+		return err
+	}
+	for _, warning := range c.info.Warnings {
+		c.log.Warn("adopting etcd: check the cluster", zap.String("reason", warning))
+	}
+	c.log.Info("adopting etcd: read the data directory", zap.String("cluster-id", fmt.Sprintf("%x", c.info.ClusterID)),
+		zap.String("local-member-id", fmt.Sprintf("%x", c.info.MemberID)), zap.Uint64("last-term", c.info.LastTerm),
+		zap.Uint64("last-index", c.info.LastIndex), zap.Bool("fenced", c.dir.Stage == files.Fenced))
+	c.publish()
+	return nil
+}
+
+// publish updates the report from the directory's record.
+func (c *conversion) publish() {
+	convert := func(members []etcddir.Member) (to []adopt.Member) {
+		for _, m := range members {
+			to = append(to, adopt.Member{ID: m.ID, Name: m.Name, PeerURLs: m.PeerURLs})
+		}
+		return to
+	}
+	c.report.Store(&adopt.Report{
+		Cluster: c.info.ClusterID, Member: c.info.MemberID, Term: c.info.Term, LastTerm: c.info.LastTerm, LastIndex: c.info.LastIndex,
+		Members: convert(c.info.Members), Voters: convert(c.info.Voters), Fence: c.dir.Record.Fence, Plan: c.dir.Record.Plan,
+	})
+}
+
+// follow carries out decisions until the store is built.
+func (c *conversion) follow(ctx context.Context) error {
+	ask, delay := c.report.Load().Voters, backoff.New(pollFirst, pollMax)
+	for ctx.Err() == nil {
+		activity.From(ctx).Phase("")
+		round, silent := c.peers.ask(ctx, ask)
+		d := adopt.Decide(c.report.Load(), round)
+		ask = d.Ask
+		var err error
+		switch d.Action {
+		case adopt.Wait:
+			c.logWaiting(ctx, d.Missing, round, silent)
+			delay.Wait(ctx)
+			continue
+		case adopt.Fence:
+			if err = c.dir.Fence(c.walDir); err == nil {
+				c.log.Info("adopting etcd: fenced the data directory")
+			}
+		case adopt.Replay:
+			err = c.replay(ctx, d.Plan)
+		case adopt.Fetch:
+			err = c.fetch(ctx, d.Plan)
+		case adopt.Discard:
+			c.log.Warn("adopting etcd: starting over, because another member has undone its fence")
+			err = c.dir.DiscardPlan()
+		case adopt.Build:
+			return c.build(ctx, c.dir.Record.Plan)
+		case adopt.Leave:
+			return errors.New("another member's log shows that this member was removed from the cluster: " +
+				"once the others run kvd, add this member again with an empty data directory")
+		}
+		if err != nil {
+			return err
+		}
+		c.publish()
+		delay.Reset()
+	}
+	return context.Cause(ctx)
+}
+
+func (c *conversion) replay(ctx context.Context, plan *adopt.Plan) error {
+	c.log.Info("adopting etcd: replaying the log")
+	done, err := etcddir.Replay(ctx, c.paths(), c.dir.Snapshot(), func(p etcddir.Progress) {
+		activity.From(ctx).Count(p.Step, p.Done, p.Total)
+	})
+	if err != nil {
+		return err
+	}
+	plan.SHA256, plan.Size = done.SHA256, done.Size
+	return c.dir.StorePlan(plan)
+}
+
+// fetch returns an error only if the local disk fails. The next round repeats a failed transfer.
+func (c *conversion) fetch(ctx context.Context, plan *adopt.Plan) error {
+	c.log.Info("adopting etcd: fetching the data", zap.String("source", fmt.Sprintf("%x", plan.Source)), zap.Int64("bytes", plan.Size))
+	err := c.peers.fetch(ctx, plan, c.dir.Snapshot())
+	if errors.Is(err, errTransfer) {
+		c.log.Warn("adopting etcd: failed to fetch the data; retrying", zap.Error(err))
+		timeutil.Sleep(ctx, fetchRetry)
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	return c.dir.StorePlan(plan)
+}
+
+// build creates the store. Writing the identity file completes the conversion.
+func (c *conversion) build(ctx context.Context, plan *adopt.Plan) error {
+	c.log.Info("adopting etcd: building the store")
+	store, err := datadir.Lock(c.cfg.DataDir)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = store.Close() }() // only releases the lock
+	// Remove what an interrupted build or undo has left.
+	if err := store.Erase(); err != nil {
+		return err
+	}
+	if c.walDir != "" {
+		if err := os.RemoveAll(filepath.Join(c.walDir, files.LogName)); err != nil {
+			return err
+		}
+	}
+	init := &kvdpb.PlacementInit{ClusterId: c.info.ClusterID, Level: uint32(version.Level10), Incarnation: plan.ID()}
+	for i, m := range plan.Members {
+		init.Members = append(init.Members,
+			&kvdpb.Member{Id: m.ID, Name: m.Name, PeerUrls: m.PeerURLs, Replica: uint64(i) + 1, Votes: i < clusterstate.MaxVoters})
+	}
+	restored, err := backup.RestoreInPlace(ctx,
+		backup.RestoreConfig{File: c.dir.Snapshot(), DataDir: c.cfg.DataDir, WALDir: c.walDir, Logger: c.log}, init, c.info.MemberID)
+	if err != nil {
+		return err
+	}
+	err = store.WriteStamp(datadir.Stamp{
+		ClusterID: datadir.ID(c.info.ClusterID), MemberID: datadir.ID(c.info.MemberID), Name: c.cfg.Name,
+		Level: version.Level10, Incarnation: datadir.ID(plan.ID()),
+	})
+	if err == nil {
+		c.log.Info("adopting etcd: converted the data directory", zap.Int64("revision", restored.Revision), zap.Int("leases", restored.Leases))
+	}
+	return err
+}
+
+// logWaiting logs whom the member waits for, and why. silent holds the reasons of the members that
+// sent no report.
+func (c *conversion) logWaiting(ctx context.Context, missing []adopt.Member, round adopt.Round, silent map[uint64]string) {
+	var list []string
+	for _, m := range missing {
+		reason, r := silent[m.ID], round.Reports[m.ID]
+		switch {
+		case r == nil && reason == "":
+			return // the next round asks this member for the first time
+		case r == nil:
+		case r.Fence == 0:
+			reason = "has not fenced its directory yet"
+		case c.dir.Record.Plan != nil:
+			reason = "is fetching the data"
+		case r.Plan != nil:
+			reason = "has the data of an earlier attempt"
+		default:
+			reason = "has the newest log, and replays it"
+		}
+		list = append(list, fmt.Sprintf("%s (%s)", m.Name, reason))
+	}
+	if text := strings.Join(list, ", "); ctx.Err() == nil && (text != c.waitingFor || time.Since(c.waitLogged) >= remindEvery) {
+		c.waitingFor, c.waitLogged = text, time.Now()
+		c.log.Info("adopting etcd: waiting for other members", zap.String("waiting-for", text))
+	}
+}
+
+// logProgress periodically logs the activity of ctx until stop is called.
+func (c *conversion) logProgress(ctx context.Context) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		for timeutil.Sleep(ctx, progressEvery) {
+			if s := activity.From(ctx).State(); s.Phase != "" {
+				c.log.Info("adopting etcd: in progress", zap.String("step", strings.ToLower(s.Phase)), zap.Int64("done", s.Done), zap.Int64("total", s.Total))
+			}
+		}
+	}()
+	return func() {
+		cancel()
+		<-done
+	}
+}
