@@ -14,19 +14,21 @@ import (
 const trialSources = 3
 
 // TryFeed checks that a watch on this member would receive a shard's events up to r, a recent
-// response of the shard's owner. It returns nil for a shard whose events come from a local replica.
-// On failure, it also returns the member that should have sent the events, or 0 if that is unknown.
+// response of the shard's owner, from a local replica or from another member. On failure, it also
+// returns the member that should have sent the events, or 0 if that is unknown.
 func (h *Hub) TryFeed(ctx context.Context, r shard.Resolved) (member uint64, err error) {
 	span := r.Span.Intersect(keyspace.Users())
 	if span.Empty() {
 		return 0, nil
 	}
 	s := h.topology.Load().covering(span)[0]
-	if s.source.shard != r.Shard || !h.feeds.needed(s) {
+	switch {
+	case s.source.shard != r.Shard:
 		return 0, nil
-	}
-	if h.feeds.isOpen(s) {
+	case s.source.local, h.feeds.isOpen(s):
 		return 0, h.feeds.awaitApplied(ctx, s, r.Applied)
+	case !h.feeds.needed(s):
+		return 0, nil
 	}
 	for attempt := 0; attempt < trialSources && ctx.Err() == nil; attempt++ {
 		if member, err = h.feeds.pick(s, attempt); err != nil {
@@ -48,8 +50,9 @@ func (f *feeds) isOpen(s *segment) bool {
 	return f.mu.open[s] != nil
 }
 
-// awaitApplied waits until the open feed of a segment has delivered a Raft index. A feed that was
-// closed in the meantime has no watches that could miss events.
+// awaitApplied waits until the local replica or the open feed of a segment has delivered a Raft
+// index. A segment that was replaced in the meantime, or whose feed was closed, has no watches that
+// could miss events.
 func (f *feeds) awaitApplied(ctx context.Context, s *segment, index uint64) error {
 	changed := make(chan struct{}, 1)
 	t := f.hub.live.newTask(func() { notify.Wake(changed) })
@@ -59,11 +62,11 @@ func (f *feeds) awaitApplied(ctx context.Context, s *segment, index uint64) erro
 		s.source.mu.Lock()
 		applied := s.source.mu.applied
 		s.source.mu.Unlock()
-		if applied >= index || !f.isOpen(s) {
+		if applied >= index || s.isFrozen() || !s.source.local && !f.isOpen(s) {
 			return nil
 		}
 		if ctx.Err() != nil {
-			return fmt.Errorf("watch: the feed of shard %d is at index %d of %d", s.source.shard, applied, index)
+			return fmt.Errorf("watch: the events of shard %d have arrived up to index %d of %d", s.source.shard, applied, index)
 		}
 		select {
 		case <-changed:

@@ -3,6 +3,7 @@ package node
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
 	"sync"
 	"time"
@@ -108,6 +109,10 @@ const (
 	slowCheckMemory = time.Minute
 )
 
+// errSkipped is the result of a check that passes without having tried anything. No later probe
+// reuses it.
+var errSkipped = errors.New("the check does not apply now")
+
 // sharedCheck runs a check for probes, one run at a time. It keeps a check that is slow on all
 // members from timing out all probes of a load balancer.
 type sharedCheck struct {
@@ -155,6 +160,9 @@ func (c *sharedCheck) start() (running <-chan struct{}, impatient bool) {
 			defer c.mu.Unlock()
 			close(c.running)
 			c.running, c.ended, c.slow, c.err = nil, time.Now(), time.Since(began) > quickCheck, err
+			if errors.Is(err, errSkipped) {
+				c.ended, c.err = time.Time{}, nil
+			}
 		}()
 	}
 	return c.running, c.slow && age < slowCheckMemory
@@ -164,7 +172,7 @@ func (c *sharedCheck) start() (running <-chan struct{}, impatient bool) {
 // another member could serve its clients.
 func (h *Health) outdone() error {
 	if h.c.Placement.SequencerMember() == 0 {
-		return nil // the check linearizable_read reports this
+		return errSkipped // the check linearizable_read reports this
 	}
 	ctx := context.Background()                  // each step has its own timeout
 	infos, _, _ := h.c.Router.ShardsBriefly(ctx) // fails only if there are no shards

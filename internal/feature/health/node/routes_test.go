@@ -91,3 +91,11 @@ func TestProbesShareACheckAndWaitForASlowOneOnlyOnce(t *testing.T) {
 		require.EqualValues(t, 3, runs.Load())
 	})
 }
+
+func TestProbeDoesNotReuseACheckThatWasSkipped(t *testing.T) {
+	result := errSkipped
+	c := &sharedCheck{run: func() error { return result }}
+	require.NoError(t, c.check(t.Context()))
+	result = errors.New("no route")
+	require.Equal(t, result, c.check(t.Context()))
+}
