@@ -6,10 +6,6 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// lostAfter is how long a member must be disconnected before the scheduler cancels the replicas
-// that are being added to that member.
-const lostAfter = time.Minute
-
 // absences maps each disconnected member to the time at which it was first seen disconnected.
 type absences map[uint64]time.Time
 
@@ -23,9 +19,6 @@ func (a absences) observeMembers(members []*kvdpb.Member, alive func(uint64) boo
 		}
 	}
 }
-
-// lost reports whether a member has been disconnected for at least lostAfter.
-func (a absences) lost(member uint64, now time.Time) bool { return a.away(member, now, lostAfter) }
 
 // away reports whether a member has been disconnected for at least the given duration.
 func (a absences) away(member uint64, now time.Time, long time.Duration) bool {

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/kvd-io/kvd/multiraft"
+	"github.com/kvd-io/kvd/placement/balance"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/placement/scheduling"
 	"github.com/kvd-io/kvd/placement/sequencer"
@@ -80,3 +81,8 @@ func (n *Node) UpdateSelf(ctx context.Context, name string, clientURLs []string)
 	_, err := n.Publish(ctx, name, clientURLs, "")
 	return err
 }
+
+// Hold does nothing.
+//
+// Deprecated: The scheduler itself knows which replicas it has placed for load.
+func (n *Node) Hold(balance.Held) {}

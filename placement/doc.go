@@ -5,7 +5,7 @@
 //
 //   - [Node] runs the ownership lifecycle: it claims the group, waits for the previous owner's
 //     lease to expire, serves, renews its lease and releases the group. It also adds and removes
-//     members, raises the cluster compatibility level, and runs the replica scheduler.
+//     members, raises the cluster compatibility level, and runs the scheduler.
 //   - [Machine] is the raft state machine. It persists the state and publishes immutable snapshots
 //     (views) of it.
 //   - Package clusterstate is the state itself. Package sequencer assigns revisions and contains

@@ -24,7 +24,7 @@ type Node struct {
 	leaving    *leaving
 	updates    *updater
 	group      *groupKeeper
-	scheduler  *scheduler
+	scheduler  *schedulerLoop
 	raiser     *raiser
 	leader     *leaderWatch
 
@@ -58,7 +58,7 @@ func NewNode(cfg Config) (*Node, error) {
 		firstLease: n.sequencing.firstLease}
 	n.updates = &updater{local: l, removing: make(chan struct{}, 1)}
 	n.group = &groupKeeper{local: l, updates: n.updates, claimant: n.claimant, follow: newWake(), absent: n.Absences}
-	n.scheduler = &scheduler{local: l, updates: n.updates, checkVoters: n.group.follow, times: schedulerTimes{absences: absences{}}, lost: newWake()}
+	n.scheduler = newSchedulerLoop(l, n.updates, n.group.follow)
 	n.raiser = &raiser{local: l, updates: n.updates}
 	return n, nil
 }

@@ -51,11 +51,12 @@ func TestReplicaAdditionToUnreachableMemberIsCanceled(t *testing.T) {
 	lost[4] = true
 	require.Empty(t, decide(), "past the point of no return")
 
+	const lostAfter = time.Minute
 	a, now := absences{}, time.Unix(100, 0)
 	alive := false
 	look := func(at time.Time) bool {
 		a.observeMembers(in.Members[:1], func(uint64) bool { return alive }, at)
-		return a.lost(1, at)
+		return a.away(1, at, lostAfter)
 	}
 	require.False(t, look(now))
 	require.False(t, look(now.Add(lostAfter-1)))
@@ -66,16 +67,4 @@ func TestReplicaAdditionToUnreachableMemberIsCanceled(t *testing.T) {
 	require.False(t, look(now.Add(2*lostAfter)), "the count restarts")
 	require.Contains(t, a.among(in.Members), uint64(1))
 	require.Empty(t, a.among(in.Members[1:]), "a removed member is missed")
-}
-
-func TestReplicaBalancingWaitsForSustainedImbalance(t *testing.T) {
-	var a schedulerTimes
-	now := time.Now()
-	at := func(d time.Duration, uneven bool) bool { return a.unevenTooLong(uneven, now.Add(d)) }
-	require.False(t, at(0, true))
-	require.False(t, at(unevenAfter-1, true))
-	require.True(t, at(unevenAfter, true))
-	require.True(t, at(2*unevenAfter, true), "until all are even")
-	require.False(t, at(2*unevenAfter, false))
-	require.False(t, at(3*unevenAfter, true), "the period restarts")
 }

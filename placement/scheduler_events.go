@@ -2,38 +2,81 @@ package placement
 
 import (
 	"fmt"
+	"time"
+
+	"github.com/dustin/go-humanize"
 
 	"github.com/kvd-io/kvd/internal/store/eventlog"
-	"github.com/kvd-io/kvd/placement/clusterstate"
+	"github.com/kvd-io/kvd/internal/store/scheduler"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// replicaChange is a decision of the scheduler.
-type replicaChange struct {
-	command *kvdpb.PlacementCommand
-	reason  string
-	// view is the cluster state on which the decision is based.
-	view *clusterstate.View
+// An automatic operation is one entry in the event log, which is written when the operation ends.
+// The entries that its steps would cause as changes of the cluster state are left out.
+
+// Explains reports whether an event describes only a step of one of the scheduler's operations. It
+// does not block.
+func (n *Node) Explains(e *kvdpb.ClusterEvent) bool {
+	if e.Kind != kvdpb.ClusterEvent_SHARD || len(e.Shards) == 0 {
+		return false
+	}
+	op, held := n.scheduler.holders.Load(e.Shards[0])
+	// An operator's merge keeps its own event, but not those of its replicas.
+	return held && (!op.(*scheduler.Operation).Requested || e.MemberId != 0)
 }
 
-// event describes a change whose proposal has ended with err.
-func (c replicaChange) event(name func(member uint64) string, err error) *kvdpb.ClusterEvent {
-	if add := c.command.GetAddReplica(); add != nil {
-		d := c.view.Map.ByID(add.Shard)
-		what := fmt.Sprintf("add a replica of shard %d on %s", add.Shard, name(add.Member))
-		if old := d.ReplicaByID(add.Replaces); old != nil {
-			what = fmt.Sprintf("move a replica of shard %d from %s to %s", add.Shard, name(old.Member), name(add.Member))
-		} else if d.ReplicaOn(add.Member) != nil {
-			what = fmt.Sprintf("let the replica of shard %d on %s vote", add.Shard, name(add.Member))
+func (s *schedulerLoop) hold(op *scheduler.Operation) {
+	for _, shard := range op.Shards {
+		s.holders.Store(shard, op)
+	}
+}
+
+func (s *schedulerLoop) release(op *scheduler.Operation) {
+	for _, shard := range op.Shards {
+		s.holders.CompareAndDelete(shard, op)
+	}
+}
+
+// recordEnded records the operations that have ended.
+func (s *schedulerLoop) recordEnded() {
+	for _, op := range s.core.TakeEnded() {
+		s.release(op)
+		if !op.Requested || op.Err != nil && op.Attempt == 0 {
+			s.cfg.Events.Record(s.event(op))
 		}
-		return eventlog.Decision(what, c.reason, err, add.Shard)
 	}
-	if remove := c.command.GetRemoveReplica(); remove != nil {
-		member := c.view.Map.ByID(remove.Shard).ReplicaByID(remove.Replica).GetMember()
-		return eventlog.Decision(fmt.Sprintf("remove the replica of shard %d on %s", remove.Shard, name(member)), c.reason, err, remove.Shard)
+}
+
+func (s *schedulerLoop) event(op *scheduler.Operation) *kvdpb.ClusterEvent {
+	if op.Kind == scheduler.Transfer { // the owner hands the shard over later
+		return eventlog.Decision(op.What, op.Reason, op.Err, op.Shards...)
 	}
-	if c.command.GetLimitReplicas().GetLimited() {
-		return eventlog.Finished("keep three replicas per shard", "more replicas do not fit on the members' disks", err)
+	e := eventlog.Finished(op.What, op.Reason, op.Err, op.Shards...)
+	if op.Err != nil {
+		return e
 	}
-	return eventlog.Finished("lift the limit of three replicas per shard", "disk space no longer requires it", err)
+	for _, key := range op.SplitKeys {
+		e.Shards = append(e.Shards[:len(e.Shards):len(e.Shards)], s.View().Map.Lookup(key).GetShard())
+	}
+	if took := (time.Since(s.began) - op.Began).Round(100 * time.Millisecond); op.Bytes > 0 {
+		e.Message += fmt.Sprintf(" (%s in %v)", humanize.IBytes(uint64(op.Bytes)), took)
+	}
+	return e
+}
+
+// abandon gives up the table of operations when this member is no longer the sequencer. The next
+// leader does not know their reasons, so abandon records them as started.
+func (s *schedulerLoop) abandon() {
+	s.recordEnded()
+	for _, op := range s.core.Running() {
+		if !op.Requested {
+			s.cfg.Events.Record(eventlog.Decision(op.What, op.Reason, nil, op.Shards...))
+		}
+	}
+	s.holders.Clear()
+	for op, start := range s.merges {
+		start.err = errNoScheduler
+		close(start.done)
+		delete(s.merges, op)
+	}
 }

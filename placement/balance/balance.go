@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"slices"
 	"time"
+
+	"github.com/dustin/go-humanize"
 )
 
 // Shard is the observed state and load of one shard.
@@ -311,13 +313,13 @@ func (b *Balancer) split(o Observation) []Decision {
 		switch {
 		case b.tooLargeToMove(s, o):
 			all = append(all, candidate{Decision{Kind: Split, Shard: s.ID, Key: s.Middle,
-				Why: fmt.Sprintf("its size with history is %d bytes, above the limit of %d",
-					s.TotalBytes, o.Settings.MaxBytes)}, float64(s.TotalBytes) / float64(o.Settings.MaxBytes)})
+				Why: fmt.Sprintf("its size with history is %s, above the limit of %s",
+					size(s.TotalBytes), size(o.Settings.MaxBytes))}, float64(s.TotalBytes) / float64(o.Settings.MaxBytes)})
 		case !b.eligible(s):
 		case o.Settings.SplitBySize && s.Bytes > o.Settings.SplitBytes && s.Middle != nil:
 			all = append(all, candidate{Decision{Kind: Split, Shard: s.ID, Key: s.Middle,
-				Why: fmt.Sprintf("its size is %d bytes, above the limit of %d",
-					s.Bytes, o.Settings.SplitBytes)}, float64(s.Bytes) / float64(o.Settings.SplitBytes)})
+				Why: fmt.Sprintf("its size is %s, above the limit of %s",
+					size(s.Bytes), size(o.Settings.SplitBytes))}, float64(s.Bytes) / float64(o.Settings.SplitBytes)})
 		case o.Settings.SplitByLoad && hot && o.Now-since >= hotFor && s.Balanced != nil:
 			all = append(all, candidate{Decision{Kind: Split, Shard: s.ID, Key: s.Balanced,
 				Why: fmt.Sprintf("it has %.0f writes per second, above the limit of %.0f",
@@ -334,3 +336,6 @@ func (b *Balancer) split(o Observation) []Decision {
 	}
 	return decisions
 }
+
+// size formats a number of bytes with its unit.
+func size(bytes int64) string { return humanize.IBytes(uint64(max(bytes, 0))) }

@@ -20,8 +20,6 @@ type cluster struct {
 	Observation
 	nextShard uint64
 	log       []string
-	// impaired is a member that takes over no shards, or 0.
-	impaired uint64
 }
 
 func newCluster(members int, s Settings) *cluster {
@@ -70,9 +68,7 @@ func (c *cluster) carryOut(d Decision) {
 			s.Bytes += c.Shards[i+1].Bytes
 			c.Shards = append(c.Shards[:i+1], c.Shards[i+2:]...)
 		case HandOver:
-			if s.Preferred, s.Automatic = d.Member, true; d.Member != c.impaired {
-				s.Owner = d.Member
-			}
+			s.Owner, s.Preferred, s.Automatic = d.Member, d.Member, true
 		case Move:
 			s.Voters = slices.Clone(s.Voters)
 			s.Voters[slices.Index(s.Voters, d.From)] = d.Member
@@ -235,24 +231,19 @@ func TestShardOwnersAreSpreadOverMembersByLoad(t *testing.T) {
 	}
 }
 
-func TestImpairedMemberIsNotChosenAsOwnerAgainAndAgain(t *testing.T) {
+func TestImpairedMemberIsNotChosenAsOwner(t *testing.T) {
 	s := defaults
 	s.OwnersFollow, s.SplitByLoad = false, false
 	c, b := newCluster(3, s), New()
-	c.impaired = 2
+	c.Members[1].Impaired = true
 	for range 12 {
 		c.add(1, 10, 100)
 	}
-	chosen := slices.DeleteFunc(c.run(b, time.Hour), func(d Decision) bool { return d.Member != c.impaired })
-	require.Len(t, chosen, 1, "%v", c.log)
+	chosen := slices.DeleteFunc(c.run(b, time.Hour), func(d Decision) bool { return d.Member != 2 })
+	require.Empty(t, chosen, "%v", c.log)
 	require.GreaterOrEqual(t, c.load(3), 400.0, "the healthy member takes its share")
 
-	c.impaired = 0
-	for _, s := range c.Shards {
-		if s.Automatic {
-			c.carryOut(Decision{Kind: HandOver, Shard: s.ID, Member: s.Preferred})
-		}
-	}
+	c.Members[1].Impaired = false
 	c.run(b, time.Hour)
 	require.Equal(t, 400.0, c.load(2), "after its recovery")
 }

@@ -44,9 +44,6 @@ func (b *Balancer) merge(o Observation) (decisions []Decision) {
 		}
 		b.merges = append(b.merges, o.Now)
 		b.cooldown[right.ID] = o.Now
-		if b.placed[right.ID] != nil {
-			b.place(o, &left).mergingUntil, b.place(o, &right).mergingUntil = o.Now+holdForMerge, o.Now+holdForMerge
-		}
 		decisions = append(decisions, Decision{Kind: Merge, Shard: left.ID, Right: right.ID, Why: why})
 		i++
 	}
@@ -60,7 +57,7 @@ func (b *Balancer) whyMerge(o Observation, left, right Shard) string {
 	switch {
 	case set.MaxBytes > 0 && left.TotalBytes+right.TotalBytes > set.MaxBytes:
 	case set.MergeSmall && b.coldLong(left, o) && b.coldLong(right, o) && left.Bytes+right.Bytes <= limit:
-		return fmt.Sprintf("both are idle and total %d bytes, within the limit of %d", left.Bytes+right.Bytes, limit)
+		return fmt.Sprintf("both are idle and total %s, within the limit of %s", size(left.Bytes+right.Bytes), size(limit))
 	case !set.MergeEmpty || !right.SplitAutomatically || pinned(right):
 	case right.Empty && right.TotalBytes <= set.MergeBytes && b.coldLong(right, o) && b.eligible(left):
 		// A merge copies only the right shard, so the left one may be large.

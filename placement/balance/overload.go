@@ -31,7 +31,6 @@ type relief struct {
 	b         *Balancer
 	o         Observation
 	unsettled map[uint64]bool
-	awaited   map[uint64]bool
 	decisions []Decision
 }
 
@@ -66,7 +65,7 @@ func (b *Balancer) relieve(o Observation) (decisions []Decision) {
 }
 
 func (b *Balancer) newRelief(o Observation, r resource) *relief {
-	return &relief{costs: newCosts(o, r), b: b, o: o, unsettled: b.unsettled(o), awaited: awaitedOwners(o)}
+	return &relief{costs: newCosts(o, r), b: b, o: o, unsettled: b.unsettled(o)}
 }
 
 func (p *relief) run(overloaded []uint64, earlier []Bottleneck) {
@@ -199,7 +198,7 @@ func (p *relief) available(s *Shard) bool {
 
 // mayReceive reports whether a step's receiver is ready for more work, whatever its load.
 func (p *relief) mayReceive(s step) bool {
-	return s.to != nil && s.to != s.from && !p.unsettled[s.to.ID] && !p.awaited[s.to.ID] &&
+	return s.to != nil && s.to != s.from && !p.unsettled[s.to.ID] && !s.to.Impaired &&
 		!p.b.placed[s.shard.ID].recentlyLeft(s.to.ID, s.kind, p.o.Now)
 }
 

@@ -152,9 +152,6 @@ func TestSmallPiecesAreMergedWhenTheOverloadHasEnded(t *testing.T) {
 	require.Empty(t, c.run(b, calmFor))
 	c.run(b, time.Minute)
 	require.Len(t, c.Shards, 1)
-	require.True(t, b.Held(c.Observation).Has(100, 2))
-	c.run(b, holdForMerge)
-	require.False(t, b.Held(c.Observation).Has(100, 2))
 }
 
 func TestSplitKeysGiveEvenPiecesOrNone(t *testing.T) {

@@ -71,22 +71,9 @@ type spreading struct {
 	mean    float64
 	// own lists the movable shards that each member owns, as indexes into shards.
 	own map[uint64][]int
-	// busy holds the members that must not receive shards: those that are too close to overload,
-	// and those from [awaitedOwners].
+	// busy holds the members that must not receive shards: those that are impaired, or too
+	// close to overload.
 	busy map[uint64]bool
-}
-
-// awaitedOwners returns the members that the balancer has chosen as a shard's owner, but that do
-// not own it. Such a member may be impaired, for example by a slow disk. It then has no load and
-// looks like the best receiver, so it must not be chosen again until it has taken over.
-func awaitedOwners(o Observation) map[uint64]bool {
-	members := map[uint64]bool{}
-	for _, s := range o.Shards {
-		if s.Automatic && s.Owner != 0 && s.Owner != s.Preferred && slices.Contains(s.Voters, s.Preferred) {
-			members[s.Preferred] = true
-		}
-	}
-	return members
 }
 
 // survey computes each member's load, and lists the shards whose ownership may be moved to even out
@@ -96,10 +83,10 @@ func awaitedOwners(o Observation) map[uint64]bool {
 // sequencer. survey then leaves out that member and does not list the shards that it could own.
 // [Balancer.relieve] and [Balancer.gather] place those shards instead, by CPU utilization.
 func (b *Balancer) survey(o Observation) spreading {
-	p := spreading{shards: o.Shards, weights: b.weights, load: map[uint64]float64{}, own: map[uint64][]int{}, busy: awaitedOwners(o)}
+	p := spreading{shards: o.Shards, weights: b.weights, load: map[uint64]float64{}, own: map[uint64][]int{}, busy: map[uint64]bool{}}
 	for _, m := range o.Members {
 		if m.Alive && !(o.Settings.OwnersFollow && m.ID == o.Sequencer) {
-			p.load[m.ID], p.busy[m.ID] = 0, p.busy[m.ID] || m.CPU >= gatherBelow*o.Settings.SpreadCPU || o.Now < b.members[m.ID].sparedUntil
+			p.load[m.ID], p.busy[m.ID] = 0, m.Impaired || m.CPU >= gatherBelow*o.Settings.SpreadCPU || o.Now < b.members[m.ID].sparedUntil
 		}
 	}
 	for i, s := range o.Shards {
@@ -190,7 +177,7 @@ func (p spreading) best() (Decision, bool) {
 				if g := min(w, p.load[from]-to-w); g > gain {
 					at, gain = i, g
 					best = Decision{Kind: HandOver, Shard: s.ID, Member: m,
-						Why: fmt.Sprintf("its owner has a load of %.0f, the new owner %.0f", p.load[from], to)}
+						Why: fmt.Sprintf("its owner has a load equal to %.0f writes per second, the new owner %.0f", p.load[from], to)}
 				}
 			}
 		}

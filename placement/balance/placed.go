@@ -14,8 +14,6 @@ const (
 	maxBackoff = 12 * time.Hour
 	// A return to the sequencer's member has failed if the shard leaves again within returnFailsIn.
 	returnFailsIn = 5 * time.Minute
-	// holdForMerge covers the time between two attempts to bring two shards to the same members.
-	holdForMerge = 2 * cooldownPeriod
 )
 
 // backoff forbids a step for a time that quadruples with each repetition. Estimates can be wrong,
@@ -56,8 +54,6 @@ type placedShard struct {
 	// unseenPieces is the number of shards that a split has yet to add to the right.
 	unseenPieces int
 	lastSplit    loadSplit
-	// mergingUntil is when the replicas are no longer held for a merge.
-	mergingUntil time.Duration
 }
 
 // loadSplit records when a shard was split for load, and its part of the cluster's work before.
@@ -178,7 +174,7 @@ func (b *Balancer) Held(o Observation) Held {
 		if p.spread && b.decided[id] == Split {
 			held[0] = 0 // the IDs of the pieces are not known yet
 		}
-		if p.spread || o.Now < p.mergingUntil {
+		if p.spread {
 			held[id] = 0
 		} else if p.onSequencer && o.Settings.OwnersFollow {
 			held[id] = o.Sequencer

@@ -2,40 +2,33 @@ package operations
 
 import (
 	"context"
-	"fmt"
-	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"go.uber.org/zap"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	"github.com/kvd-io/kvd/internal/base/timeutil"
-	"github.com/kvd-io/kvd/internal/store/eventlog"
-	"github.com/kvd-io/kvd/mvcc/keyspace"
-	"github.com/kvd-io/kvd/placement/balance"
+	"github.com/kvd-io/kvd/internal/store/scheduler"
 	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/shard/manager"
 )
 
 const (
-	// balanceEvery is how often the sequencer's member runs the balancer.
+	// balanceEvery is how often the sequencer's member collects the members' load.
 	balanceEvery = 5 * time.Second
 	// reportTimeout limits the request for one member's load report.
 	reportTimeout = 2 * time.Second
-	// carryOutTimeout limits the wait for one balancing action. A split that takes longer continues
-	// in the background.
-	carryOutTimeout = 30 * time.Second
+	// splitTimeout limits the wait for a split. One that takes longer continues in the background.
+	splitTimeout = 30 * time.Second
 )
 
-// Balancer collects the members' load reports and carries out the decisions of package balance. It
-// is active only on the sequencer's member.
+// Balancer collects the members' load reports for the scheduler, and executes its splits. It is
+// active only on the sequencer's member.
 type Balancer struct {
 	kvdpb.UnimplementedLoadsServer
-	o     *Operations
-	began time.Time
+	o *Operations
 	// recent are the last decisions, for kvctl status.
 	recent decisions
 	// clients and own serve this member's load reports.
@@ -47,12 +40,11 @@ type Balancer struct {
 	mu struct {
 		// The mutex is held for a whole pass, so that passes never overlap.
 		sync.Mutex
-		core *balance.Balancer
+		// sample is true if the next reports should include possible split keys.
+		sample bool
 		// last holds each member's previous report, from which rates are computed.
 		last  map[uint64]timedReport
 		sizes memberSizes
-		// moves holds the replica moves of the current pass.
-		moves *replicaMoves
 	}
 }
 
@@ -62,12 +54,12 @@ type timedReport struct {
 }
 
 func newBalancer(o *Operations) *Balancer {
-	b := &Balancer{o: o, began: time.Now()}
-	b.mu.core, b.mu.last = balance.New(), map[uint64]timedReport{}
+	b := &Balancer{o: o}
+	b.mu.last = map[uint64]timedReport{}
 	return b
 }
 
-// Run runs balancing passes periodically, until ctx is canceled.
+// Run reports the load to the scheduler periodically, until ctx is canceled.
 func (b *Balancer) Run(ctx context.Context) {
 	tick := time.NewTicker(balanceEvery)
 	defer tick.Stop()
@@ -93,8 +85,7 @@ func (b *Balancer) Run(ctx context.Context) {
 		// This member is not the sequencer. Drop the load history, so that the balancer starts
 		// afresh if this member becomes the sequencer.
 		b.mu.Lock()
-		b.mu.core, b.mu.last = balance.New(), map[uint64]timedReport{}
-		b.o.placement.Hold(nil)
+		b.mu.sample, b.mu.last = false, map[uint64]timedReport{}
 		b.recent.setBottlenecks(nil)
 		b.mu.Unlock()
 		b.awaitServing(ctx)
@@ -113,77 +104,25 @@ func (b *Balancer) awaitServing(ctx context.Context) {
 	}
 }
 
-// pass runs the balancer once: it collects the load reports, makes decisions and executes them. It
-// returns a description of each decision.
+// pass collects the load reports and gives them to the scheduler. It returns a description of each
+// resulting decision.
 func (b *Balancer) pass(ctx context.Context) []string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	var told []string
-	seen := b.observe(ctx)
-	decided := b.mu.core.Decide(seen)
-	b.o.placement.Hold(b.mu.core.Held(seen))
-	b.recent.setBottlenecks(b.mu.core.Bottlenecks())
-	for _, d := range decided {
-		words := b.words(d) + ": " + d.Why
-		limited, cancel := context.WithTimeout(ctx, carryOutTimeout)
-		err := b.carryOut(limited, d)
-		cancel()
-		b.o.cfg.Events.Record(b.event(d, err))
-		if err != nil {
-			words += fmt.Sprintf(", which failed: %v", err)
-			b.o.cfg.Logger.Warn("an automatic shard operation failed", zap.String("decision", words))
-		} else {
-			b.o.cfg.Logger.Info("the cluster changed itself", zap.String("decision", words))
-		}
-		told = append(told, words)
+	load := &scheduler.Load{View: b.o.placement.View(), MergeLimit: manager.MergeLimit}
+	load.Observation = b.observe(ctx)
+	sum, err := b.o.placement.ReportLoad(ctx, load, func(shard uint64, keys [][]byte) error {
+		ctx, cancel := context.WithTimeout(ctx, splitTimeout)
+		defer cancel()
+		return b.o.splitAtAll(ctx, shard, keys)
+	})
+	if err != nil {
+		return nil // another member has become the sequencer, or ctx has ended
 	}
-	b.recent.note(time.Now(), told...)
-	return told
-}
-
-func (b *Balancer) words(d balance.Decision) string {
-	name := b.o.Name
-	switch d.Kind {
-	case balance.Split:
-		keys := []string{keyspace.Format(d.Key)}
-		for _, key := range d.MoreKeys {
-			keys = append(keys, keyspace.Format(key))
-		}
-		return fmt.Sprintf("split shard %d at %s", d.Shard, strings.Join(keys, " and "))
-	case balance.Move:
-		return fmt.Sprintf("move a replica of shard %d from %s to %s", d.Shard, name(d.From), name(d.Member))
-	case balance.Merge:
-		return fmt.Sprintf("merge shard %d into shard %d", d.Right, d.Shard)
-	case balance.HandOver:
-		return fmt.Sprintf("transfer shard %d to %s", d.Shard, name(d.Member))
-	}
-	return fmt.Sprintf("let any member own shard %d", d.Shard)
-}
-
-func (b *Balancer) event(d balance.Decision, err error) *kvdpb.ClusterEvent {
-	switch d.Kind {
-	case balance.Merge:
-		return eventlog.Decision(b.words(d), d.Why, err, d.Shard, d.Right)
-	case balance.Move, balance.HandOver:
-		return eventlog.Decision(b.words(d), d.Why, err, d.Shard)
-	}
-	return eventlog.Finished(b.words(d), d.Why, err, d.Shard)
-}
-
-func (b *Balancer) carryOut(ctx context.Context, d balance.Decision) error {
-	switch d.Kind {
-	case balance.Merge:
-		_, err := b.o.Merge(ctx, d.Shard, d.Right, false)
-		return err
-	case balance.Split:
-		return b.o.splitAtAll(ctx, d.Shard, slices.Concat([][]byte{d.Key}, d.MoreKeys))
-	case balance.Move:
-		_, err := b.o.update(ctx, b.mu.moves.plan.Reserved(d.Shard))
-		return err
-	}
-	_, err := b.o.placement.Update(ctx, &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_PreferOwner{
-		PreferOwner: &kvdpb.PreferOwner{Shard: d.Shard, Member: d.Member, Automatic: true}}})
-	return err
+	b.mu.sample = sum.NeedsBoundaries
+	b.recent.setBottlenecks(sum.Bottlenecks)
+	b.recent.note(time.Now(), sum.Decisions...)
+	return sum.Decisions
 }
 
 // Pass implements kvdpb.LoadsServer.

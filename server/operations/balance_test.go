@@ -1,7 +1,6 @@
 package operations
 
 import (
-	"context"
 	"testing"
 	"time"
 
@@ -42,23 +41,14 @@ func TestRequestRatesAreComputedFromTwoLoadReports(t *testing.T) {
 	require.InDelta(t, 1, utilization(report(0, 1, 1e6, 0), limited).CPU, 1e-9, "a container with half a CPU")
 }
 
-func TestBalancerExecutesTransferAndMergeDecisions(t *testing.T) {
-	c, o := newCluster(t, 3, "m")
-	b, ctx := o.Balancer(), context.Background()
-	seen := b.observe(ctx)
+func TestMembersThatDoNotReportCountAsDown(t *testing.T) {
+	_, o := newCluster(t, 3, "m")
+	seen := o.Balancer().observe(t.Context())
 	require.Len(t, seen.Shards, 2)
 	for _, m := range seen.Members {
 		require.False(t, m.Alive, "member %d did not answer", m.ID)
 	}
-	require.NoError(t, b.carryOut(ctx, balance.Decision{Kind: balance.HandOver, Shard: 2, Member: 3}))
-	d := c.Map().ByID(2)
-	require.Equal(t, uint64(3), d.PreferredOwner)
-	require.True(t, d.PreferredAutomatically)
-	c.do(prefer(2, 1))
-	require.Error(t, b.carryOut(ctx, balance.Decision{Kind: balance.HandOver, Shard: 2, Member: 3}), "somebody asked for the owner")
-	require.NoError(t, b.carryOut(ctx, balance.Decision{Kind: balance.Merge, Shard: 2, Right: 3}))
-	require.Len(t, c.Map().Live(), 1)
-	require.Error(t, b.carryOut(ctx, balance.Decision{Kind: balance.Split, Shard: 2, Key: []byte{0xff}}), "no user's key")
+	require.Error(t, o.splitAtAll(t.Context(), 2, [][]byte{{0xff}}), "no user's key")
 }
 
 func TestOperatorTakesOverAnAutomaticBoundary(t *testing.T) {
@@ -104,17 +94,4 @@ func TestWaitingTimesCountOnlyIfAllMembersReportThem(t *testing.T) {
 	require.Equal(t, 2.0, members[0].CPUWait)
 	keepComparable(members, map[uint64]timedReport{1: report(14, 1), 2: report(14, 0)})
 	require.Equal(t, utilization(report(10, 0), report(14, 0)), members[0])
-}
-
-func TestBalancerStartsAReservedMoveOnlyOnce(t *testing.T) {
-	c, o := newCluster(t, 4)
-	b, d := o.Balancer(), c.Map().ByID(2)
-	move := balance.Decision{Kind: balance.Move, Shard: 2, From: d.Replicas[1].Member, Member: 1}
-	for d.ReplicaOn(move.Member) != nil {
-		move.Member++
-	}
-	require.True(t, b.observe(t.Context()).Moves.Reserve(move.Shard, move.From, move.Member))
-	require.NoError(t, b.carryOut(t.Context(), move))
-	require.NotNil(t, c.Map().ByID(2).ReplicaOn(move.Member))
-	require.Error(t, b.carryOut(t.Context(), move), "the replicas have changed since the decision")
 }

@@ -2,7 +2,6 @@ package operations
 
 import (
 	"github.com/kvd-io/kvd/internal/store/capacity"
-	"github.com/kvd-io/kvd/placement/balance"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard"
@@ -47,20 +46,6 @@ func (known memberSizes) shardLimit(replicas int) int64 {
 		}
 	}
 	return capacity.ShardLimit(sizes, replicas)
-}
-
-// markFull marks the members whose shards take more than nine tenths of their disk.
-func markFull(o *balance.Observation, reports map[uint64]timedReport) {
-	held := map[uint64]int64{}
-	for _, s := range o.Shards {
-		for _, member := range s.Voters {
-			held[member] += s.TotalBytes
-		}
-	}
-	for i, m := range o.Members {
-		size := reports[m.ID].report.GetDiskBytes()
-		o.Members[i].Full = size != 0 && held[m.ID] > size-size/10
-	}
 }
 
 // reportSize adds the member's size to a report. A tenant has none, because its shards move between

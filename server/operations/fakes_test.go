@@ -13,9 +13,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvd-io/kvd/internal/store/replication"
+	"github.com/kvd-io/kvd/internal/store/scheduler"
 	"github.com/kvd-io/kvd/placement"
-	"github.com/kvd-io/kvd/placement/balance"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/placement/clustertest"
 	"github.com/kvd-io/kvd/placement/sequencer"
@@ -48,14 +47,17 @@ type cluster struct {
 	// full holds the members that have no capacity left.
 	full map[uint64]bool
 	// bytes is the size of every shard.
-	bytes int64
+	bytes  int64
+	leader uint64
+	// leaderErrors are the results of the next calls of SubmitMerge.
+	leaderErrors []error
 }
 
 // self is the member under test. It has no replica, so it must query other members.
 const self = 100
 
 func newCluster(t *testing.T, members int, splitKeys ...string) (*cluster, *Operations) {
-	c := &cluster{t: t, lost: map[uint64]bool{}, full: map[uint64]bool{}}
+	c := &cluster{t: t, leader: self, lost: map[uint64]bool{}, full: map[uint64]bool{}}
 	c.mu.state, c.mu.changed, c.mu.owners = clusterstate.NewState(), make(chan struct{}), map[uint64]uint64{}
 	c.carryOut = c.own
 	c.do(clustertest.Init(t, clusterstate.FirstShards, members, splitKeys...))
@@ -232,15 +234,44 @@ func (c *cluster) Serving() bool { return false }
 
 func (c *cluster) Counters() *sequencer.Counters { return &sequencer.Counters{} }
 
-func (c *cluster) SequencerMember() uint64 { return 0 }
+func (c *cluster) SequencerMember() uint64 { return c.leader }
 
 func (c *cluster) MoveSequencer(context.Context, uint64) error { return rpctypes.ErrGRPCNotLeader }
 
 func (c *cluster) ScheduleNow(func(uint64) string) []string { return nil }
 
-func (c *cluster) Hold(balance.Held) {}
+func (c *cluster) ReportLoad(context.Context, *scheduler.Load, func(uint64, [][]byte) error) (scheduler.Summary, error) {
+	return scheduler.Summary{}, nil
+}
 
-func (c *cluster) Space(bool) *replication.Space { return nil }
+// SubmitMerge runs a real scheduler until the merge has begun.
+func (c *cluster) SubmitMerge(ctx context.Context, left, right uint64) (uint64, error) {
+	if len(c.leaderErrors) > 0 {
+		err := c.leaderErrors[0]
+		c.leaderErrors = c.leaderErrors[1:]
+		return 0, err
+	}
+	s := scheduler.New()
+	op, err := s.Merge(left, right, 0)
+	require.NoError(c.t, err)
+	for !op.Ended && op.Attempt == 0 {
+		steps, _ := s.Decide(scheduler.Snapshot{View: c.View()}, 0)
+		require.True(c.t, op.Ended || len(steps) > 0, "the merge is stuck")
+		for _, step := range steps {
+			res, err := c.Update(ctx, step.Command)
+			s.Report(step, res, err)
+		}
+	}
+	return op.Attempt, op.Err
+}
+
+func (c *cluster) WithdrawMerge(context.Context, uint64) (left, right uint64, err error) {
+	return 0, 0, nil
+}
+
+func (c *cluster) ListOperations(context.Context) (*kvdpb.ListOperationsResponse, error) {
+	return nil, nil
+}
 
 func (c *cluster) Shard(ctx context.Context, id uint64) (router.ShardInfo, error) {
 	st, err := c.ask(ctx, c.owner(id), id)

@@ -3,12 +3,16 @@ package operations
 import (
 	"bytes"
 	"context"
+	"fmt"
+	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	"github.com/kvd-io/kvd/internal/base/timeutil"
+	"github.com/kvd-io/kvd/internal/store/scheduler"
 	"github.com/kvd-io/kvd/placement/clusterstate"
+	"github.com/kvd-io/kvd/placement/scheduling"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard"
 	"github.com/kvd-io/kvd/shard/manager"
@@ -24,81 +28,129 @@ func neighbour(m *clusterstate.Map, d *kvdpb.Descriptor) *kvdpb.Descriptor {
 
 // Merge implements api.Operations.
 func (o *Operations) Merge(ctx context.Context, id, rightID uint64, wait bool) (absorbed uint64, err error) {
-	merge, err := o.beginMerge(ctx, id, rightID)
+	left, right, err := o.mergeable(ctx, id, rightID)
+	if err != nil {
+		return 0, err
+	}
+	if err := o.checkMoves(ctx, left, right); err != nil {
+		return 0, err
+	}
+	attempt, err := o.submitMerge(ctx, id, right.Shard)
+	if status.Code(err) == codes.Unimplemented {
+		attempt, err = o.moveAndMerge(ctx, id, right.Shard)
+	}
 	if err != nil {
 		return 0, err
 	}
 	if !wait {
-		return merge.Right, nil
+		return right.Shard, nil
 	}
-	if err := o.awaitMerge(ctx, merge.Left, merge.Right, merge.Attempt); err != nil {
-		return 0, err
+	if attempt != 0 {
+		if err := o.awaitMerge(ctx, id, right.Shard, attempt); err != nil {
+			return 0, err
+		}
 	}
-	return merge.Right, o.awaitOwner(ctx, merge.Left)
+	return right.Shard, o.awaitOwner(ctx, id)
 }
 
-// beginMerge moves the right shard's replicas to the left shard's members, and then starts the
-// merge. The moves are ordinary replica moves and are not part of the merge. A call that is
-// interrupted during the moves therefore leaves no merge in progress, and a repeated call continues
-// with the remaining moves.
-func (o *Operations) beginMerge(ctx context.Context, id, rightID uint64) (*kvdpb.Merge, error) {
-	for moved := false; ; {
-		merge, err := o.stepTowardMerge(ctx, id, rightID)
-		if err == nil && merge != nil {
-			return merge, nil
-		}
-		moved = moved || err == nil
-		if err == nil {
-			continue
-		}
-		// Retry after a conflict with another shard operation, but only if this call has already
-		// moved a replica. The scheduler may then be moving that replica back to balance the
-		// members.
-		if c := status.Code(err); !moved || (c != codes.FailedPrecondition && c != codes.Aborted) {
-			return nil, err
-		}
-		if !timeutil.Sleep(ctx, pollInterval) {
-			return nil, err
-		}
+// mergeable returns a shard and its right neighbor, unless either is busy.
+func (o *Operations) mergeable(ctx context.Context, id, rightID uint64) (left, right *kvdpb.Descriptor, err error) {
+	if left, err = o.shard(ctx, id); err != nil {
+		return nil, nil, err
 	}
-}
-
-// stepTowardMerge starts merging a shard with its right neighbor if both have their replicas on the
-// same members. Otherwise it moves one replica toward that goal and returns nil.
-func (o *Operations) stepTowardMerge(ctx context.Context, id, rightID uint64) (*kvdpb.Merge, error) {
-	left, err := o.shard(ctx, id)
-	if err != nil {
-		return nil, err
-	}
-	right := neighbour(o.placement.Map(), left)
+	right = neighbour(o.placement.Map(), left)
 	switch {
 	case right == nil:
-		return nil, status.Errorf(codes.FailedPrecondition, "kvd: shard %d is the last shard, so it has no right neighbor", id)
+		return nil, nil, status.Errorf(codes.FailedPrecondition, "kvd: shard %d is the last shard, so it has no right neighbor", id)
 	case rightID != 0 && right.Shard != rightID:
-		return nil, status.Errorf(codes.FailedPrecondition, "kvd: the right neighbor of shard %d is shard %d, not shard %d",
+		return nil, nil, status.Errorf(codes.FailedPrecondition, "kvd: the right neighbor of shard %d is shard %d, not shard %d",
 			id, right.Shard, rightID)
 	}
-	if right, err = o.shard(ctx, right.Shard); err != nil {
-		return nil, err
-	}
-	from, to := nextMove(o.placement.View(), right, unmatchedMembers(right, left), unmatchedMembers(left, right))
-	switch {
+	right, err = o.shard(ctx, right.Shard)
+	return left, right, err
+}
+
+// checkMoves rejects a merge whose replica moves are impossible or would be in vain.
+func (o *Operations) checkMoves(ctx context.Context, left, right *kvdpb.Descriptor) error {
+	switch from, to := scheduling.NextMergeMove(o.placement.View(), left, right); {
 	case from == 0 && to == 0:
-		res, err := o.update(ctx, &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_BeginMerge{BeginMerge: &kvdpb.BeginMerge{
-			Left: left.Shard, LeftGeneration: left.Generation, Right: right.Shard, RightGeneration: right.Generation}}})
-		return res.GetDescriptor_().GetMerge(), err
+		return nil
 	case from == 0 || to == 0:
-		return nil, status.Errorf(codes.FailedPrecondition,
-			"kvd: shards %d and %d do not have the same number of replicas yet: try again later", id, right.Shard)
+		return status.Errorf(codes.FailedPrecondition,
+			"kvd: shards %d and %d do not have the same number of replicas yet: try again later", left.Shard, right.Shard)
 	}
 	if size := o.size(ctx, right.Shard); size > manager.MergeLimit {
-		return nil, status.Errorf(codes.FailedPrecondition,
+		return status.Errorf(codes.FailedPrecondition,
 			"kvd: shard %d is too large to be merged: it is about %d MiB, and the limit is %d MiB",
 			right.Shard, size>>20, manager.MergeLimit>>20)
 	}
-	_, err = o.Move(ctx, right.Shard, from, to, true)
-	return nil, err
+	var receivers []uint64
+	for _, r := range left.Replicas {
+		if right.ReplicaOn(r.Member) == nil {
+			if err := o.usable(r.Member); err != nil {
+				return err
+			}
+			receivers = append(receivers, r.Member)
+		}
+	}
+	return o.cfg.Room(ctx, receivers)
 }
+
+// submitMerge hands a merge to the leader's scheduler, and again to each new leader, until the
+// merge has begun. The attempt is 0 if the merge has already completed.
+func (o *Operations) submitMerge(ctx context.Context, left, right uint64) (attempt uint64, err error) {
+	resp, err := askLeader(ctx, o, &kvdpb.SubmitMergeRequest{Left: left, Right: right}, o.balancer.SubmitMerge, kvdpb.LoadsClient.SubmitMerge)
+	if status.Code(err) == codes.DeadlineExceeded {
+		return 0, status.Errorf(codes.DeadlineExceeded, "kvd: the merge of shard %d into shard %d has not begun yet; "+
+			"if kvctl shard rebalance lists it, it continues in the background", right, left)
+	}
+	if err != nil {
+		return 0, err
+	}
+	return resp.Attempt, o.placement.Barrier(ctx)
+}
+
+// moveAndMerge takes the steps of a merge for a leader of an older release, which cannot take them
+// itself. The moves end with the call.
+func (o *Operations) moveAndMerge(ctx context.Context, id, rightID uint64) (attempt uint64, err error) {
+	for {
+		left, right, err := o.mergeable(ctx, id, rightID)
+		if err != nil {
+			return 0, err
+		}
+		from, to := scheduling.NextMergeMove(o.placement.View(), left, right)
+		if from == 0 || to == 0 {
+			res, err := o.update(ctx, scheduler.BeginMerge(left, right))
+			return res.GetDescriptor_().GetMerge().GetAttempt(), err
+		}
+		if _, err := o.Move(ctx, right.Shard, from, to, true); err != nil {
+			return 0, err
+		}
+	}
+}
+
+// withdrawMerge cancels a shard's merge that is still moving replicas, and its current move. It
+// returns "" if the leader knows of no such merge, or cannot be asked.
+func (o *Operations) withdrawMerge(ctx context.Context, id uint64) (what string, err error) {
+	limited, cancel := context.WithTimeout(ctx, withdrawTimeout)
+	defer cancel()
+	resp, err := askLeader(limited, o, &kvdpb.WithdrawMergeRequest{Shard: id}, o.balancer.WithdrawMerge, kvdpb.LoadsClient.WithdrawMerge)
+	if err != nil || resp.Right == 0 {
+		return "", nil // canceling the move also ends its merge
+	}
+	what = fmt.Sprintf("merge of shard %d into shard %d", resp.Right, resp.Left)
+	if err := o.placement.Barrier(ctx); err != nil {
+		return what, err
+	}
+	m := o.placement.Map()
+	if d := m.ByID(resp.Right); d.Changing().GetReplaces() != 0 {
+		_, err = o.cancel(ctx, m, d)
+	}
+	return what, err
+}
+
+// withdrawTimeout limits the wait for the scheduler, which may be measuring disk space.
+const withdrawTimeout = 5 * time.Second
 
 // awaitMerge waits until a merge has completed or was aborted.
 func (o *Operations) awaitMerge(ctx context.Context, left, right, attempt uint64) error {
@@ -137,45 +189,6 @@ func (o *Operations) size(ctx context.Context, id uint64) int64 {
 		return 0
 	}
 	return info.Status.GetSizeBytes()
-}
-
-// unmatchedMembers returns the members that have a replica of a, but no replica of b with the same
-// voting status.
-func unmatchedMembers(a, b *kvdpb.Descriptor) (members []uint64) {
-	for _, r := range a.Replicas {
-		if other, ok := MemberOf(b, r.Member); !ok || other.NonVoting != r.NonVoting {
-			members = append(members, r.Member)
-		}
-	}
-	return members
-}
-
-// nextMove chooses the next replica move for shard d: the source member from givers, and the target
-// member from takers. It picks the move that leaves the fewest replicas of d in the same zone. from
-// is 0 if givers is empty, and to is 0 if takers is empty.
-func nextMove(v *clusterstate.View, d *kvdpb.Descriptor, givers, takers []uint64) (from, to uint64) {
-	if len(givers) > 0 {
-		from = givers[0]
-	}
-	if len(takers) > 0 {
-		to = takers[0]
-	}
-	// added returns by how much a move increases the number of replica pairs that are in the same
-	// zone.
-	added := func(from, to uint64) int {
-		if v.Zone(from) == v.Zone(to) {
-			return 0
-		}
-		return v.Neighbours(d, to) - v.Neighbours(d, from)
-	}
-	for _, giver := range givers {
-		for _, taker := range takers {
-			if added(giver, taker) < added(from, to) {
-				from, to = giver, taker
-			}
-		}
-	}
-	return from, to
 }
 
 // cancelMerge aborts a merge, unless the right shard has already handed over its keys.

@@ -33,9 +33,8 @@ func (b *Balancer) observe(ctx context.Context) balance.Observation {
 	if b.o.cfg.MaxShards != nil {
 		set.MaxShards = int(min(b.o.cfg.MaxShards(), math.MaxInt32))
 	}
-	b.mu.moves = &replicaMoves{o: b.o, view: v}
-	o := balance.Observation{Now: time.Since(b.began), Sequencer: b.o.cfg.Member, Settings: set, Moves: b.mu.moves}
-	now := b.ask(ctx, v.Members, &kvdpb.LoadRequest{SplitBytes: set.SplitBytes, MaxBytes: set.MaxBytes, Sample: b.mu.core.NeedsBoundaries()})
+	o := balance.Observation{Sequencer: b.o.cfg.Member, Settings: set}
+	now := b.ask(ctx, v.Members, &kvdpb.LoadRequest{SplitBytes: set.SplitBytes, MaxBytes: set.MaxBytes, Sample: b.mu.sample})
 	loads, owners, rates := map[uint64]*kvdpb.ShardLoad{}, map[uint64]uint64{}, map[uint64]requestRates{}
 	last := map[uint64]timedReport{}
 	for _, m := range v.Members {
@@ -44,6 +43,7 @@ func (b *Balancer) observe(ctx context.Context) balance.Observation {
 		member := balance.Member{CPU: -1}
 		if reported {
 			member = utilization(before, r)
+			member.Impaired = r.report.Impaired
 			maps.Copy(rates, ratesOf(before, r))
 			for _, s := range r.report.Shards {
 				loads[s.Shard], owners[s.Shard] = s, m.Id
@@ -76,7 +76,6 @@ func (b *Balancer) observe(ctx context.Context) balance.Observation {
 		}
 		o.Shards = append(o.Shards, s)
 	}
-	markFull(&o, now)
 	keepComparable(o.Members, now)
 	return o
 }

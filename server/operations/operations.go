@@ -16,10 +16,9 @@ import (
 	"github.com/kvd-io/kvd/internal/base/printable"
 	"github.com/kvd-io/kvd/internal/request/reqctx"
 	"github.com/kvd-io/kvd/internal/store/eventlog"
-	"github.com/kvd-io/kvd/internal/store/replication"
+	"github.com/kvd-io/kvd/internal/store/scheduler"
 	"github.com/kvd-io/kvd/multiraft/peer"
 	"github.com/kvd-io/kvd/placement"
-	"github.com/kvd-io/kvd/placement/balance"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/placement/sequencer"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -29,7 +28,7 @@ import (
 )
 
 // Operations executes an operator's requests to split, merge and move shards and to change
-// settings. Its [Balancer] starts shard operations automatically.
+// settings. Its [Balancer] reports the members' load to the scheduler.
 type Operations struct {
 	cfg       Config
 	placement placementNode
@@ -52,8 +51,10 @@ type placementNode interface {
 	SequencerMember() uint64
 	MoveSequencer(ctx context.Context, to uint64) error
 	ScheduleNow(name func(member uint64) string) []string
-	Hold(balance.Held)
-	Space(fresh bool) *replication.Space
+	ReportLoad(ctx context.Context, load *scheduler.Load, split func(shard uint64, keys [][]byte) error) (scheduler.Summary, error)
+	SubmitMerge(ctx context.Context, left, right uint64) (attempt uint64, err error)
+	WithdrawMerge(ctx context.Context, shard uint64) (left, right uint64, err error)
+	ListOperations(ctx context.Context) (*kvdpb.ListOperationsResponse, error)
 }
 
 // shardRouter is the part of *router.Router that Operations uses.
@@ -85,6 +86,8 @@ type Config struct {
 	QuotaBytes int64
 	// DiskDelay, which may be nil, returns the total time in which a busy disk has delayed writes.
 	DiskDelay func() time.Duration
+	// Impaired, which may be nil, reports whether this member should own no shards.
+	Impaired func() bool
 	// Share, which may be nil, takes this cluster's requests per second in this process. It returns
 	// the other clusters' part of all requests, and whether it is their turn to spread load.
 	Share func(rate float64) (others float64, yields bool)
@@ -92,7 +95,7 @@ type Config struct {
 	MaxShards func() uint64
 	// Tenant is set for a tenant, which shares its process with other clusters.
 	Tenant bool
-	// Events, which may be nil, receives the balancer's decisions.
+	// Events is not used. The scheduler records its decisions in placement.Config.Events.
 	Events *eventlog.Log
 	Logger *zap.Logger
 }
@@ -366,7 +369,17 @@ func (o *Operations) Cancel(ctx context.Context, id uint64) (what string, err er
 	if d == nil || d.Phase != kvdpb.Descriptor_LIVE {
 		return "", status.Errorf(codes.NotFound, "kvd: no shard %d", id)
 	}
-	doing := clusterstate.Doing(m, d)
+	if d.Merge == nil {
+		if what, err := o.withdrawMerge(ctx, id); what != "" {
+			return what, err
+		}
+	}
+	return o.cancel(ctx, m, d)
+}
+
+// cancel cancels the operation that a shard's descriptor or its owner knows about.
+func (o *Operations) cancel(ctx context.Context, m *clusterstate.Map, d *kvdpb.Descriptor) (what string, err error) {
+	id, doing := d.Shard, clusterstate.Doing(m, d)
 	what = o.words(doing, d)
 	if doing == "" || doing == clusterstate.Splitting {
 		if split := o.cancelSplits(ctx, d); split != "" {

@@ -181,6 +181,16 @@ func TestShardMergeMovesReplicasToSameMembersFirst(t *testing.T) {
 	require.Len(t, c.Map().Live(), 1)
 }
 
+func TestShardMergeSurvivesAChangeOfLeaderAndAnOlderLeader(t *testing.T) {
+	for _, code := range []codes.Code{codes.Unavailable, codes.Unimplemented} {
+		c, o := newCluster(t, 4, "m")
+		c.leaderErrors = []error{status.Error(code, "")}
+		_, err := o.Merge(t.Context(), 2, 3, true)
+		require.NoError(t, err, code)
+		require.Len(t, c.Map().Live(), 1, code)
+	}
+}
+
 func TestShardMergeCanBeAbortedUntilKeysAreHandedOver(t *testing.T) {
 	c, o := newCluster(t, 3, "m")
 	ctx := context.Background()
@@ -242,7 +252,8 @@ func TestChangeSettingValidatesAndKeepsConcurrentChanges(t *testing.T) {
 }
 
 func TestRebalanceFailsWithoutASequencer(t *testing.T) {
-	_, o := newCluster(t, 3)
+	c, o := newCluster(t, 3)
+	c.leader = 0
 	_, err := o.Rebalance(brief(t))
 	require.Equal(t, codes.Aborted, status.Code(err))
 	require.ErrorContains(t, err, "no sequencer is known")

@@ -15,7 +15,7 @@ import (
 
 // Report implements kvdpb.LoadsServer.
 func (b *Balancer) Report(ctx context.Context, req *kvdpb.LoadRequest) (*kvdpb.LoadReport, error) {
-	report := &kvdpb.LoadReport{Incarnation: b.o.cfg.Incarnation}
+	report := &kvdpb.LoadReport{Incarnation: b.o.cfg.Incarnation, Impaired: b.o.cfg.Impaired != nil && b.o.cfg.Impaired()}
 	b.o.cfg.Manager.Each(func(r *shard.Replica) bool {
 		if !r.Serving() {
 			r.SampleRequests(false)

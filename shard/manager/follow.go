@@ -204,9 +204,10 @@ func (m *Manager) handOver(id uint64, r *shard.Replica, to *kvdpb.Replica) {
 }
 
 // recordHandOver records a transfer to the preferred owner. It omits the owners that follow a new
-// leader, whose events would displace all others.
+// leader, whose events would displace all others, and the transfers that the scheduler has
+// recorded, unless they fail.
 func (m *Manager) recordHandOver(id, to uint64, err error) {
-	if to == m.placement.described(id).GetPreferredOwner() {
+	if d := m.placement.described(id); to == d.GetPreferredOwner() && (err != nil || !d.GetPreferredAutomatically()) {
 		name := m.cfg.Events.Name(to)
 		e := eventlog.Finished(fmt.Sprintf("hand shard %d over to %s", id, name), name+" is its preferred owner", err, id)
 		e.Kind, e.MemberId = kvdpb.ClusterEvent_SHARD, to

@@ -12,11 +12,11 @@ import (
 
 	"github.com/kvd-io/kvd/internal/store/capacity"
 	"github.com/kvd-io/kvd/internal/store/replication"
+	"github.com/kvd-io/kvd/internal/store/scheduler"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/placement/balance"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/placement/clustertest"
-	"github.com/kvd-io/kvd/placement/scheduling"
 	"github.com/kvd-io/kvd/placement/seating"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
@@ -34,16 +34,16 @@ func (m machine) size() int64 {
 	return m.disk
 }
 
-// diskCluster runs the real schedulers and the balancer on simulated disks, in steps of 5 seconds.
+// diskCluster runs the real scheduler on simulated disks, in steps of 5 seconds.
 // A copy takes its space at once, and the old replica frees its space a few steps later. Temporary
 // files take up to 2% of each disk.
 type diskCluster struct {
-	t        *testing.T
-	rng      *rand.Rand
-	state    *clusterstate.State
-	balancer *balance.Balancer
-	now      time.Duration
-	replicas int
+	t         *testing.T
+	rng       *rand.Rand
+	state     *clusterstate.State
+	scheduler *scheduler.Scheduler
+	now       time.Duration
+	replicas  int
 	// machines[i] belongs to the member i+1.
 	machines    []machine
 	tenants     []*kvdpb.Tenant
@@ -55,7 +55,7 @@ type diskCluster struct {
 }
 
 func newDiskCluster(t *testing.T, rng *rand.Rand, replicas int, machines []machine) *diskCluster {
-	c := &diskCluster{t: t, rng: rng, state: clusterstate.NewState(), balancer: balance.New(), replicas: replicas, machines: machines,
+	c := &diskCluster{t: t, rng: rng, state: clusterstate.NewState(), scheduler: scheduler.New(), replicas: replicas, machines: machines,
 		shardBytes: map[uint64]int64{clusterstate.FirstShard: 0}, tenantBytes: map[uint32]int64{}}
 	entry := clustertest.Init(t, clusterstate.FirstShards, len(machines))
 	for i, m := range entry.Members {
@@ -141,15 +141,21 @@ func (c *diskCluster) step() {
 		return
 	}
 	c.advanceReplicas()
-	c.splitShards()
-	plan := scheduling.NewPlan(c.view(), func(uint64) bool { return true }, func(uint64) bool { return false })
-	plan.Space = c.measure
-	for _, cmd := range plan.Decide(true) {
-		res, _ := c.state.ApplyElastic(cmd)
-		c.must(res)
-		c.copied += c.shardBytes[cmd.GetAddReplica().GetShard()]
+	v := c.view()
+	steps, _ := c.scheduler.Decide(scheduler.Snapshot{View: v, Load: c.load(v), Space: func(bool) *replication.Space { return c.measure() }}, c.now)
+	for _, step := range steps {
+		var res *kvdpb.PlacementResult
+		if step.Command == nil {
+			c.split(v.Map.ByID(step.Operation.Shards[0]))
+		} else {
+			res, _ = c.state.ApplyElastic(step.Command)
+			c.must(res)
+			c.copied += c.shardBytes[step.Command.GetAddReplica().GetShard()]
+		}
+		c.scheduler.Report(step, res, nil)
 		c.decisions++
 	}
+	c.scheduler.TakeEnded()
 }
 
 func (c *diskCluster) advanceReplicas() {
@@ -164,10 +170,9 @@ func (c *diskCluster) advanceReplicas() {
 	}
 }
 
-// splitShards reports all data as history, so that only the limit for the disks' size applies.
-func (c *diskCluster) splitShards() {
-	v := c.view()
-	o := balance.Observation{Now: c.now, Settings: clusterstate.BalanceSettings(v.Settings)}
+// load reports all data as history, so that only the limit for the disks' size applies.
+func (c *diskCluster) load(v *clusterstate.View) *scheduler.Load {
+	o := balance.Observation{Settings: clusterstate.BalanceSettings(v.Settings)}
 	var sizes []int64
 	for _, m := range c.machines {
 		sizes = append(sizes, m.size())
@@ -176,19 +181,19 @@ func (c *diskCluster) splitShards() {
 	for _, d := range v.Map.Live() {
 		o.Shards = append(o.Shards, balance.Shard{ID: d.Shard, Owner: 1, Busy: d.Changing() != nil, TotalBytes: c.shardBytes[d.Shard], Middle: []byte{}})
 	}
-	for _, decision := range c.balancer.Decide(o) {
-		d := v.Map.ByID(decision.Shard)
-		// The suffix falls with each split, so the key lies below the shard's end.
-		start, _ := keyspace.UserKey(d.Start)
-		key := keyspace.User(binary.BigEndian.AppendUint16(slices.Clone(start), ^uint16(c.state.NextShard)))
-		child := c.must(c.state.BeginSplit(&kvdpb.BeginSplit{Parent: d.Shard, Generation: d.Generation, Key: key}))
-		for _, r := range child.Replicas {
-			c.must(c.state.ConfirmSeed(&kvdpb.ConfirmSeed{Child: child.Shard, Member: r.Member}))
-		}
-		c.shardBytes[child.Shard] = c.shardBytes[d.Shard] / 2
-		c.shardBytes[d.Shard] -= c.shardBytes[child.Shard]
-		c.decisions++
+	return &scheduler.Load{Observation: o, View: v}
+}
+
+func (c *diskCluster) split(d *kvdpb.Descriptor) {
+	// The suffix falls with each split, so the key lies below the shard's end.
+	start, _ := keyspace.UserKey(d.Start)
+	key := keyspace.User(binary.BigEndian.AppendUint16(slices.Clone(start), ^uint16(c.state.NextShard)))
+	child := c.must(c.state.BeginSplit(&kvdpb.BeginSplit{Parent: d.Shard, Generation: d.Generation, Key: key}))
+	for _, r := range child.Replicas {
+		c.must(c.state.ConfirmSeed(&kvdpb.ConfirmSeed{Child: child.Shard, Member: r.Member}))
 	}
+	c.shardBytes[child.Shard] = c.shardBytes[d.Shard] / 2
+	c.shardBytes[d.Shard] -= c.shardBytes[child.Shard]
 }
 
 func (c *diskCluster) seating() *seating.Plan {

@@ -1,7 +1,6 @@
 // Package sim runs kvd's decision logic in virtual time, with more members and shards than one
-// machine can run. It uses the same code as a real member: scheduling.Schedule,
-// clusterstate.GiveUps, package placement/balance and the sequencer's core. It applies their
-// decisions to a clusterstate.State.
+// machine can run. It uses the same code as a real member: the scheduler's Decide, and the
+// sequencer's core. It applies the scheduler's steps to a clusterstate.State.
 //
 // # What is real and what is simulated
 //
@@ -9,7 +8,7 @@
 //
 //   - the placement group's state machine, including its rejection of commands, its read-only views
 //     and its maps from key ranges to shards
-//   - replica changes, shard splits and ownership transfers, with all their phases
+//   - replica changes, splits, merges and ownership transfers, with all their phases
 //   - the cluster settings, and the rate limits that they put on these operations
 //   - the sequencer, including its lease, its reservation of revisions and its responses
 //   - the sizes of messages and records

@@ -45,7 +45,7 @@ func (w *World) measure() {
 	}
 	for _, s := range w.shards {
 		w.measureShard(s)
-		for _, r := range w.descriptor(s).Replicas {
+		for _, r := range w.descriptor(s).GetReplicas() {
 			cost := w.cfg.WriteCPU * s.writes
 			if r.Member != s.owner {
 				cost *= cmp.Or(m.FollowerShare, 1.0/3)

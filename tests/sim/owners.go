@@ -1,13 +1,11 @@
 package sim
 
 import (
-	"maps"
 	"slices"
 	"time"
 
 	"github.com/kvd-io/kvd/placement/balance"
 	"github.com/kvd-io/kvd/placement/clusterstate"
-	"github.com/kvd-io/kvd/placement/scheduling"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -17,6 +15,7 @@ type split struct {
 	ready         time.Duration
 	// rest holds the keys at which to split the parent next.
 	rest [][]byte
+	done func(error)
 }
 
 // voters appends the IDs of the members whose replicas vote and are not leaving.
@@ -125,7 +124,7 @@ func (w *World) writesUpTo(position uint64) float64 {
 func (w *World) observe() balance.Observation {
 	w.measure()
 	v := w.currentView()
-	o := balance.Observation{Now: w.now, Sequencer: w.sequencer, Settings: clusterstate.BalanceSettings(v.Settings)}
+	o := balance.Observation{Sequencer: w.sequencer, Settings: clusterstate.BalanceSettings(v.Settings)}
 	for _, m := range v.Members {
 		o.Members = append(o.Members, w.observeMember(m.Id))
 	}
@@ -152,7 +151,7 @@ func (w *World) observe() balance.Observation {
 				b.Balanced = encodedKey(at)
 			}
 		}
-		if w.balancer.NeedsBoundaries() && s.writes > w.load.Writes*w.served/float64(len(w.members))/2 {
+		if w.scheduler.NeedsBoundaries() && s.writes > w.load.Writes*w.served/float64(len(w.members))/2 {
 			b.Boundaries = w.boundaries(s)
 		}
 		o.Shards = append(o.Shards, b)
@@ -160,52 +159,21 @@ func (w *World) observe() balance.Observation {
 	return o
 }
 
-// rebalance runs the balancer once and carries out its decisions.
-func (w *World) rebalance() {
-	if !w.alive(w.sequencer) {
-		return
-	}
-	o := w.observe()
-	var moves *scheduling.Plan
-	if w.cfg.WriteCPU > 0 { // otherwise no member can be overloaded
-		moves = w.plan()
-		o.Moves = moves
-	}
-	decisions := w.balancer.Decide(o)
-	if held := w.balancer.Held(o); !maps.Equal(held, w.held) {
-		w.held, w.settledAt.version = held, 0
-	}
-	for _, d := range decisions {
-		s := w.shard(d.Shard)
-		w.counts.LastDecision = w.now
-		switch d.Kind {
-		case balance.Split:
-			w.beginSplit(s, append([][]byte{d.Key}, d.MoreKeys...))
-		case balance.Move:
-			w.begin(moves.Reserved(d.Shard))
-		case balance.HandOver, balance.Forget:
-			w.apply(&kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_PreferOwner{
-				PreferOwner: &kvdpb.PreferOwner{Shard: d.Shard, Member: d.Member, Automatic: true}}})
-			w.counts.Transfers++
-			s.handed++
-			w.settleOwner(s)
-		}
-	}
-}
-
 // beginSplit proposes a shard split. Creating the child shard's initial data (its seed) on each
-// member takes seedTime. The keys are used one after another, highest first.
-func (w *World) beginSplit(s *simShard, keys [][]byte) {
+// member takes seedTime. The keys are used one after another, highest first. done is called
+// after the last split, or the first rejection.
+func (w *World) beginSplit(s *simShard, keys [][]byte, done func(error)) {
 	key, rest := keys[len(keys)-1], keys[:len(keys)-1]
 	res := w.apply(&kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_BeginSplit{
 		BeginSplit: &kvdpb.BeginSplit{Parent: s.id, Generation: w.descriptor(s).Generation, Key: key}}})
-	if res.Rejection != kvdpb.PlacementResult_NONE {
+	if err := rejection(res); err != nil {
+		done(err)
 		return
 	}
 	at := position(key)
 	child := &simShard{id: res.Descriptor_.Shard, low: at, high: s.high}
 	w.shards = append(w.shards, child)
-	w.splits = append(w.splits, &split{parent: s, child: child, ready: w.now + seedTime, rest: rest})
+	w.splits = append(w.splits, &split{parent: s, child: child, ready: w.now + seedTime, rest: rest, done: done})
 	w.counts.Splits++
 	s.split++
 }
@@ -237,7 +205,9 @@ func (w *World) advanceSplits() {
 		}
 		done := now.Phase == kvdpb.Descriptor_LIVE && seeded >= len(now.Replicas)
 		if done && len(sp.rest) > 0 {
-			w.At(w.now, func(w *World) { w.beginSplit(sp.parent, sp.rest) })
+			w.At(w.now, func(w *World) { w.beginSplit(sp.parent, sp.rest, sp.done) })
+		} else if done {
+			sp.done(nil)
 		}
 		return done
 	})

@@ -4,8 +4,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/kvd-io/kvd/placement/clusterstate"
-	"github.com/kvd-io/kvd/placement/scheduling"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -21,63 +19,9 @@ type change struct {
 	ready time.Duration
 }
 
-// schedule runs the scheduler once and starts the changes that it decides on.
-func (w *World) schedule() {
-	if !w.alive(w.sequencer) {
-		return
-	}
-	w.updateLiveness()
-	v := w.currentView()
-	if w.settledAt.version == v.Map.Version() && w.settledAt.livenessVersion == w.livenessVersion {
-		// Skip the scheduler. It is a pure function, and it decided nothing the last time it had
-		// this input.
-		return
-	}
-	commands := clusterstate.GiveUps(v, func(m uint64) bool { return w.downFor(m, lostAfter) })
-	commands = append(commands, w.plan().Decide(true)...)
-	for _, cmd := range commands {
-		w.begin(cmd)
-	}
-	if len(commands) == 0 {
-		w.settledAt.version, w.settledAt.livenessVersion = v.Map.Version(), w.livenessVersion
-	}
-}
-
-func (w *World) plan() *scheduling.Plan {
-	after := clusterstate.RepairAfter(w.view.Settings)
-	plan := scheduling.NewPlan(w.view, w.alive, func(m uint64) bool { return w.downFor(m, after) })
-	plan.Held = w.held
-	return plan
-}
-
-// updateLiveness increments livenessVersion if a member's liveness has changed since the last call,
-// so that the scheduler runs again. These events count as a change:
-//   - A member has been down for lostAfter.
-//   - A member has been down for the time after which its replicas are repaired.
-//   - A member has restarted after being down for that long.
-func (w *World) updateLiveness() {
-	after := clusterstate.RepairAfter(w.view.Settings)
-	for i, long := range []time.Duration{lostAfter, after} {
-		for _, m := range w.members {
-			at := int(m.id-1)*2 + i
-			for at >= len(w.lastGone) {
-				w.lastGone = append(w.lastGone, false)
-			}
-			if gone := w.downFor(m.id, long); gone != w.lastGone[at] {
-				w.lastGone[at] = gone
-				w.livenessVersion++
-			}
-		}
-	}
-}
-
-// begin applies a scheduler command, and starts simulating the replica change that the shard's
-// owner would carry out.
-func (w *World) begin(cmd *kvdpb.PlacementCommand) {
-	if w.apply(cmd).Rejection != kvdpb.PlacementResult_NONE {
-		return
-	}
-	w.counts.LastDecision = w.now
+// beginChange starts simulating the replica change that the shard's owner would carry out after a
+// command was applied.
+func (w *World) beginChange(cmd *kvdpb.PlacementCommand) {
 	switch c := cmd.Command.(type) {
 	case *kvdpb.PlacementCommand_AddReplica:
 		s := w.shard(c.AddReplica.Shard)
@@ -106,6 +50,7 @@ func (w *World) begin(cmd *kvdpb.PlacementCommand) {
 func (w *World) progress() {
 	w.advanceElections()
 	w.advanceSplits()
+	w.advanceMerges()
 	receives, sends := make([]int, len(w.members)), make([]int, len(w.members))
 	for _, c := range w.changes {
 		if w.copying(c) {

@@ -9,20 +9,18 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/kvd-io/kvd/placement/balance"
+	"github.com/kvd-io/kvd/internal/store/replication"
+	"github.com/kvd-io/kvd/internal/store/scheduler"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/version"
 )
 
 const (
-	// tick is the step of virtual time. The scheduler runs once per tick.
+	// tick is the step of virtual time. The scheduler runs at most once per tick.
 	tick = 500 * time.Millisecond
-	// balanceInterval is how often the balancer runs, as in package server.
+	// balanceInterval is how often the members report their load, as in package server.
 	balanceInterval = 5 * time.Second
-	// lostAfter is how long a member must be down before pending replica additions on that member
-	// are canceled. Package placement uses the same value.
-	lostAfter = time.Minute
 	// electionTime is how long a shard has no owner after its owner fails.
 	electionTime = time.Second
 	// stepTime is the duration of one step of adding or removing a replica, excluding the time to
@@ -102,10 +100,10 @@ type World struct {
 	members   []*member
 	shards    []*simShard
 	sequencer uint64
-	balancer  *balance.Balancer
-	held      balance.Held
+	scheduler *scheduler.Scheduler
 	changes   []*change
 	splits    []*split
+	merges    []merge
 	electing  []*simShard
 	events    []event
 
@@ -113,15 +111,18 @@ type World struct {
 	load       Load
 
 	// livenessVersion increases whenever a change of membership or liveness affects the scheduler.
-	// settledAt records livenessVersion and the cluster state's version at the last time that the
-	// scheduler found nothing to do. The scheduler does not run again until one of these two
-	// versions changes.
 	livenessVersion int
-	settledAt       struct {
+	// decided records the input of the scheduler's last call. The scheduler does not run again
+	// until that changes, the members report their load, or the time has reached until.
+	decided struct {
 		livenessVersion int
-		version         uint64
+		index           uint64
+		until           time.Duration
 	}
-	lastGone []bool
+	// space, which may be nil, measures the disks. onStep, which may be nil, is called before each
+	// of the scheduler's steps.
+	space  func(fresh bool) *replication.Space
+	onStep func(scheduler.Step)
 
 	counts  Counts
 	samples []Sample
@@ -148,7 +149,7 @@ type Counts struct {
 // Each shard starts with its first replica as the owner.
 func New(cfg Config) (*World, error) {
 	w := &World{cfg: cfg, rng: rand.New(rand.NewPCG(cfg.Seed, 0)), state: clusterstate.NewState(), sequencer: 1,
-		balancer: balance.New(), rejected: map[kvdpb.PlacementResult_Rejection]int{}}
+		scheduler: scheduler.New(), rejected: map[kvdpb.PlacementResult_Rejection]int{}}
 	w.data, w.heat = newDensity(w.rng, cfg.Skew), newDensity(w.rng, cfg.Skew)
 	in := &kvdpb.PlacementInit{ClusterId: 1}
 	for i := range cfg.Members {
@@ -247,6 +248,14 @@ func (w *World) apply(cmd *kvdpb.PlacementCommand) *kvdpb.PlacementResult {
 	return res
 }
 
+// rejection returns the reason for which a command was rejected, or nil.
+func rejection(res *kvdpb.PlacementResult) error {
+	if res.Rejection == kvdpb.PlacementResult_NONE {
+		return nil
+	}
+	return fmt.Errorf("%v: %s", res.Rejection, res.Reason)
+}
+
 // currentView updates and returns the view of the cluster state.
 func (w *World) currentView() *clusterstate.View {
 	w.view = w.state.View(w.view, w.index)
@@ -260,11 +269,6 @@ func (w *World) shard(id uint64) *simShard { return w.shards[id-clusterstate.Fir
 // alive reports whether a member is running.
 func (w *World) alive(id uint64) bool {
 	return id > 0 && id <= uint64(len(w.members)) && w.members[id-1].up
-}
-
-// downFor reports whether a member has been down for at least the given time.
-func (w *World) downFor(id uint64, long time.Duration) bool {
-	return !w.alive(id) && w.now-w.members[id-1].since >= long
 }
 
 // At schedules an action at a virtual time.
@@ -283,9 +287,6 @@ func (w *World) Run(until time.Duration) {
 		}
 		w.progress()
 		w.schedule()
-		if w.now%balanceInterval == 0 {
-			w.rebalance()
-		}
 		if w.now%w.cfg.Sample == 0 {
 			w.sample()
 		}
@@ -305,9 +306,7 @@ func (w *World) Kill(ids ...uint64) {
 				break
 			}
 		}
-		// The balancer runs on the sequencer's member, so it loses its state when the sequencer
-		// changes.
-		w.balancer = balance.New()
+		w.scheduler = scheduler.New() // the new leader knows nothing of the old one's operations
 	}
 	w.settleOwners()
 }

@@ -81,6 +81,14 @@ func (s *server) Rebalance(ctx context.Context, _ *kvdpb.RebalanceRequest) (*kvd
 	return &kvdpb.RebalanceResponse{Decisions: decisions}, err
 }
 
+// ListOperations implements kvdpb.ShardAdminServer.
+func (s *server) ListOperations(ctx context.Context, _ *kvdpb.ListOperationsRequest) (*kvdpb.ListOperationsResponse, error) {
+	if s.Scheduled == nil {
+		return nil, status.Error(codes.Unimplemented, "kvd: the scheduler's operations cannot be listed here")
+	}
+	return s.Scheduled(ctx)
+}
+
 // MoveLeader implements kvdpb.ShardAdminServer.
 func (s *server) MoveLeader(ctx context.Context, req *kvdpb.MoveLeaderRequest) (*kvdpb.MoveLeaderResponse, error) {
 	err := s.Operations.MoveLeader(ctx, req.MemberId)

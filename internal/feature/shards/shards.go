@@ -35,6 +35,8 @@ type Config struct {
 	Cluster    Cluster
 	Operations Operations
 	SplitAt    func(ctx context.Context, key []byte) (left, right *kvdpb.Descriptor, err error)
+	// Scheduled, which may be nil, lists the scheduler's running and waiting operations.
+	Scheduled func(ctx context.Context) (*kvdpb.ListOperationsResponse, error)
 	// Remove removes a member. ForceRemove, which may be nil, skips the safety checks.
 	Remove, ForceRemove func(ctx context.Context, id uint64) ([]*kvdpb.Member, error)
 	// Alive, which may be nil, reports whether a member is connected to this one.

@@ -48,7 +48,9 @@ func (c *Cluster) connectEventLog() {
 
 func (c *Cluster) recordChanges(old, now *clusterstate.View) {
 	for _, e := range events.Changes(old, now) {
-		c.EventLog.Record(e)
+		if !c.Placement.Explains(e) {
+			c.EventLog.Record(e)
+		}
 	}
 }
 

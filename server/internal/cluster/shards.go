@@ -90,6 +90,7 @@ func (c *Cluster) openShards() (err error) {
 		Placement: c.Placement, Router: c.Router, Manager: c.Manager, Conn: c.Mesh.Conn,
 		Alive: c.Alive, AskReplica: c.replicaStatus, Room: capacity.check, Logger: c.Log, Events: c.EventLog,
 		FreeBytes: c.freeBytes, QuotaBytes: c.QuotaBytes, DiskDelay: c.Host.Raft.DiskDelay, MaxShards: c.maxShards,
+		Impaired: c.Fitness.Impaired,
 		Share: func(rate float64) (float64, bool) {
 			return c.Host.Shares.Report(uint64(c.Groups.Cluster), rate, time.Now())
 		},

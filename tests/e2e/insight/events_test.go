@@ -129,9 +129,10 @@ func TestEventsExplainDecisionsAndSeparateTenants(t *testing.T) {
 	joined.SetArgs("--join=" + first.PeerURL)
 	require.NoError(t, joined.Start())
 	host := o.awaitEvents(t, first, "", `tenant team-a \(number \d+\) was created`, "m2 was promoted",
-		`add a replica of shard 2 on m2: the .* \(started\)`, "the replica of shard 2 on m2 is complete",
+		`add a replica of shard 2 on m2.*: the .*`,
 		`add tenant team-a to m2: the .* \(started\)`, "tenant team-a has a new member on m2")
 	require.NotContains(t, host, "private")
+	require.NotContains(t, host, "the replica of shard 2 on m2 is complete", "one operation is one event")
 	require.NotContains(t, o.awaitEvents(t, first, "--tenant=team-a", `begins at "private"`), "was created")
 
 	testcluster.EnableAuth(t, o.cli, "root", testcluster.User{Name: "reader", Password: "reader", Role: "reader"})

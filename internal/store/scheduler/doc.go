@@ -1,0 +1,26 @@
+// Package scheduler decides where data is stored. It is pure: it has no clock, goroutine, disk or
+// socket, so the leader (package placement) and the simulation (tests/sim) run the same code.
+//
+// It has three parts:
+//
+//   - A [Snapshot] is everything that the rules know about the cluster.
+//   - The table of operations (operation.go) holds what the scheduler has started. An [Operation]
+//     holds its shards from its first step to its last, and the rules count it as finished.
+//   - [Scheduler.Decide] applies one ordered list of rules (rules.go), and returns the next steps.
+//     To add a rule, write one function and add one line to that list.
+//
+// Packages scheduling, balance and seating contain the rules' calculations.
+//
+// # Invariants
+//
+//  1. A shard gets at most one step per call of Decide, from the first rule that wants one.
+//  2. Only cancellations and repairs change a shard that another operation holds. A merge waits for
+//     a repair, and fails if its copy is canceled.
+//  3. No repair depends on a load report.
+//  4. No copy is based on an old measurement of disk space.
+//  5. Every operation ends, or says what it is waiting for (see [Scheduler.List]).
+//
+// Nothing here is stored. A new leader starts with an empty table. Replica changes, splits and
+// merges that have begun continue, because the shards' descriptors record them. A merge that was
+// still moving replicas continues only if its caller submits it again.
+package scheduler
