@@ -112,7 +112,7 @@ func checkOutages(cells []cell) error {
 // failureTable returns the manual's table. Every cell must have results for etcd.
 func failureTable(cells []cell, runs int) string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "Times are the median of %d runs on %d cores. Lost leases are the sum of all runs.\n\n", runs, runtime.NumCPU())
+	fmt.Fprintf(&b, "Runs per cell: %d, on %d cores. Times are the median of the runs, and lost leases are their sum.\n\n", runs, runtime.NumCPU())
 	b.WriteString("| Failure | Target | Members | Puts, kvd | Puts, etcd | Slowest request, kvd | Slowest request, etcd " +
 		"| Leases lost, kvd | Leases lost, etcd |\n|---|---|--:|--:|--:|--:|--:|--:|--:|\n")
 	for _, c := range cells {
