@@ -40,6 +40,7 @@ type copier struct {
 func newCopier(h *Host) *copier {
 	c := &copier{h: h, limiter: transfer.NewLimiter(h.cfg.CopyRate)}
 	c.receiver = transfer.NewReceiver(&c.tracker, c.dataDisk, h.cfg.CopyRate)
+	c.receiver.Congested = h.DiskCongested
 	return c
 }
 

@@ -93,6 +93,13 @@ func (h *Host) DiskDelay() time.Duration {
 	return 0
 }
 
+// DiskCongested reports whether a busy disk has recently delayed writes to the Raft log for so long
+// that background work must slow down.
+func (h *Host) DiskCongested() bool {
+	logs := h.logs.Load()
+	return logs != nil && logs.DiskCongested()
+}
+
 // Stands reports a possible stall. It describes the Raft log write or call of Apply that has been
 // running the longest, and returns its duration so far. The duration is 0 if none is running.
 func (h *Host) Stands() (what string, long time.Duration) {

@@ -2,6 +2,7 @@ package mvcc
 
 import (
 	"fmt"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -103,6 +104,42 @@ func TestL0CompactionWaitsForManySublevelsManyReadsOrIdleStore(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestCompactionsYieldToACongestedDiskUnlessWritesWouldStall(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCompactionSlots(4)
+		defer c.close()
+		var congested atomic.Bool
+		congested.Store(true)
+		(&Engine{scheduler: c}).YieldDisk(congested.Load)
+		l := &layeredDB{fakeDB: fakeDB{allowed: 4, waiting: 4, slots: c.forDB(), started: make(chan float64, 5)}}
+		l.slots.Register(1, l)
+		defer l.slots.Unregister()
+		startedAfter := func(d time.Duration) int {
+			time.Sleep(d)
+			synctest.Wait()
+			return len(l.started)
+		}
+		l.slots.TrySchedule()
+		require.Equal(t, 1, startedAfter(3*time.Second), "one at a time")
+		l.slots.Done()
+		require.Equal(t, 1, startedAfter(3*time.Second-regrantInterval), "the rest is as long as the work")
+		require.Equal(t, 2, startedAfter(2*regrantInterval))
+
+		l.mu.Lock()
+		l.layers = maxLayers
+		l.mu.Unlock()
+		require.Equal(t, 4, startedAfter(regrantInterval))
+
+		l.mu.Lock()
+		l.layers, l.waiting = 0, 1
+		l.mu.Unlock()
+		l.slots.TrySchedule()
+		require.Equal(t, 4, startedAfter(time.Second))
+		congested.Store(false)
+		require.Equal(t, 5, startedAfter(regrantInterval))
+	})
 }
 
 // Enough reads trigger a delayed compaction in a real store.

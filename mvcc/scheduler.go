@@ -18,7 +18,7 @@ import (
 //
 // A database that requests a slot (TrySchedule) is marked as waiting. A single goroutine grants the
 // next free slot to the waiting database with the most urgent compaction. It skips compactions that
-// [compactionPacer] is still delaying.
+// [compactionPacer] is still delaying, and those that yield to a congested disk ([dbSlots.yields]).
 //
 // Pebble calls TrySchedule under its own locks. To avoid a deadlock, the scheduler never calls a
 // database while it holds mu. The exception is GetAllowedWithoutPermission, which takes no lock.
@@ -37,6 +37,11 @@ type compactionSlots struct {
 		dbs     []*dbSlots
 		// rested is when compactions were last paused for a split.
 		rested time.Time
+		// congested is the argument of [Engine.YieldDisk], or nil.
+		congested func() bool
+		// busySince is when running last rose from 0. On a congested disk, the next compaction waits
+		// until yieldUntil.
+		busySince, yieldUntil time.Time
 	}
 }
 
@@ -50,7 +55,28 @@ const (
 	// failurePause is how long a database starts no compaction after one has failed. Pebble would
 	// retry it at once, and a compaction of a missing or corrupt table fails every time.
 	failurePause = time.Second
+	// maxYield limits the rest between two compactions on a congested disk.
+	maxYield = 10 * time.Second
 )
+
+// YieldDisk slows down Pebble's compactions whenever congested returns true. The function must not
+// block or use the engine.
+func (e *Engine) YieldDisk(congested func() bool) {
+	e.scheduler.mu.Lock()
+	defer e.scheduler.mu.Unlock()
+	e.scheduler.mu.congested = congested
+}
+
+// yields reports whether the database's next compaction must wait for a congested disk. Compactions
+// then run one at a time, for half of the time. A database with many layers never yields, because
+// Pebble would finally stall its writes.
+func (d *dbSlots) yields() bool {
+	c := d.slots
+	c.mu.Lock()
+	congested, taken := c.mu.congested, c.mu.running > 0 || time.Now().Before(c.mu.yieldUntil)
+	c.mu.Unlock()
+	return taken && congested != nil && congested() && d.pacer.metrics != nil && d.pacer.metrics().Levels[0].Sublevels < maxLayers
+}
 
 // rest pauses new compactions for pauseDuration, unless a pause began within the last
 // minPauseInterval.
@@ -148,7 +174,7 @@ func (c *compactionSlots) grantOne() bool {
 		if waiting {
 			d.setWaiting()
 		}
-		if !d.due(waiting, w) || (best != nil && !moreUrgent(w, urgency)) {
+		if !d.due(waiting, w) || d.yields() || (best != nil && !moreUrgent(w, urgency)) {
 			d.leave()
 			continue
 		}
@@ -403,7 +429,12 @@ func (d *dbSlots) CumulativeStats(pebble.CompactionGrantHandleStats) {}
 func (d *dbSlots) Done() {
 	d.slots.mu.Lock()
 	d.running--
-	d.slots.mu.running--
+	// A rest lasts until the next poll at least, which would be out of proportion for short work.
+	if d.slots.mu.running--; d.slots.mu.running == 0 {
+		if worked := time.Since(d.slots.mu.busySince); worked >= regrantInterval {
+			d.slots.mu.yieldUntil = time.Now().Add(min(worked, maxYield))
+		}
+	}
 	d.slots.mu.Unlock()
 	d.slots.wake()
 }
@@ -420,7 +451,9 @@ func (d *dbSlots) acquire() bool {
 		return false
 	}
 	d.running++
-	d.slots.mu.running++
+	if d.slots.mu.running++; d.slots.mu.running == 1 {
+		d.slots.mu.busySince = time.Now()
+	}
 	return true
 }
 

@@ -14,6 +14,9 @@ func (s *Store) WriteLatency() histogram.Snapshot { return s.writes.Snapshot() }
 // DiskDelay returns the total time in which a busy disk has delayed writes.
 func (s *Store) DiskDelay() time.Duration { return s.delay.Total() }
 
+// DiskCongested reports whether a busy disk has recently delayed writes for long.
+func (s *Store) DiskCongested() bool { return s.delay.Congested(time.Now()) }
+
 func (s *Store) noteWrite(began time.Time) {
 	took := time.Since(began)
 	s.writes.Observe(took)

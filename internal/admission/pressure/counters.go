@@ -62,6 +62,13 @@ const (
 	latencyPeriod = time.Hour
 	// minLatency is the lower limit of the estimate.
 	minLatency = time.Millisecond
+
+	// A disk becomes congested when it delays a write by congestedFrom. A client's write can need
+	// several such writes in a row. Congestion ends when no write has been delayed by stillCongested
+	// for congestedFor. That bound is lower, because the background work has slowed down by then.
+	congestedFrom  = 250 * time.Millisecond
+	stillCongested = 50 * time.Millisecond
+	congestedFor   = 10 * time.Second
 )
 
 // DiskDelay adds up the time in which a synced write takes longer than on the unloaded disk. With
@@ -77,6 +84,7 @@ type DiskDelay struct {
 	windowWrites    int
 	total           time.Duration
 	countedUntil    time.Time
+	congestedUntil  time.Time
 }
 
 // Observe records a synced write. Time in which writes overlap counts once.
@@ -87,6 +95,9 @@ func (d *DiskDelay) Observe(began time.Time, took time.Duration) {
 		if ended := began.Add(took); ended.After(d.countedUntil) {
 			d.total += min(delay, ended.Sub(d.countedUntil))
 			d.countedUntil = ended
+			if delay >= congestedFrom || delay >= stillCongested && began.Before(d.congestedUntil) {
+				d.congestedUntil = ended.Add(congestedFor)
+			}
 		}
 	}
 	d.windowSum += took
@@ -105,4 +116,11 @@ func (d *DiskDelay) Total() time.Duration {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.total
+}
+
+// Congested reports whether background work must leave the disk to the clients' writes.
+func (d *DiskDelay) Congested(now time.Time) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return now.Before(d.congestedUntil)
 }

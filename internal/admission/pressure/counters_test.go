@@ -59,3 +59,21 @@ func TestBusyClustersTakeTurns(t *testing.T) {
 	require.Zero(t, others, "the others have stopped reporting")
 	require.False(t, yields)
 }
+
+func TestDiskIsCongestedFromALongDelayUntilDelaysAreShort(t *testing.T) {
+	const latency = 200 * time.Millisecond
+	var d DiskDelay
+	now := time.Now()
+	congestedAfter := func(period, took time.Duration) bool {
+		for end := now.Add(period); now.Before(end); now = now.Add(took) {
+			d.Observe(now, took)
+		}
+		return d.Congested(now)
+	}
+	const usual = usualJitter * latency
+	require.False(t, congestedAfter(time.Minute, latency), "the disk is slow, but not busy")
+	require.False(t, congestedAfter(time.Minute, usual+stillCongested))
+	require.True(t, congestedAfter(1, usual+congestedFrom))
+	require.True(t, congestedAfter(time.Minute, usual+stillCongested))
+	require.False(t, congestedAfter(congestedFor, latency))
+}

@@ -10,12 +10,18 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"github.com/kvd-io/kvd/internal/admission/pacer"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
 // syncBytes is how much of a file is written between syncs. A sync of the Raft log can wait for the
 // syncs of up to maxSteps files, and the member's shards accept no writes during that time.
 const syncBytes = maxPieceBytes
+
+// congestedPace leaves half of a congested disk's time to clients. The rest is bounded, so that a
+// repair still advances if the clients alone saturate the disk.
+var congestedPace = pacer.Pace{Idle: 0.5, MaxRest: 250 * time.Millisecond}
 
 // file is an offered file on the receiver.
 type file struct {
@@ -126,13 +132,7 @@ func (a *attempt) fetchPiece(ctx context.Context, f *file) error {
 	if need, spare := f.Size-f.have, a.spare(); need > spare {
 		return noSpace(need, spare)
 	}
-	err = a.write(f.part, func(out vfs.File) error {
-		if _, err := out.WriteAt(data, f.have); err != nil || f.have/syncBytes == (f.have+n)/syncBytes {
-			return err
-		}
-		return out.SyncData()
-	})
-	if err != nil {
+	if err := a.store(ctx, f, data); err != nil {
 		return err
 	}
 	a.advance(f, f.have+n)
@@ -141,6 +141,29 @@ func (a *attempt) fetchPiece(ctx context.Context, f *file) error {
 		a.pieceBytes.Store(next)
 	}
 	return err
+}
+
+// store appends a piece to a file. On a congested disk, all copies together write and sync one
+// piece at a time, and rest after it. A write to the Raft log then waits for at most one piece.
+func (a *attempt) store(ctx context.Context, f *file, data []byte) error {
+	write := func(sync bool) error {
+		return a.write(f.part, func(out vfs.File) error {
+			if _, err := out.WriteAt(data, f.have); err != nil || !sync {
+				return err
+			}
+			return out.SyncData()
+		})
+	}
+	if !a.Congested() {
+		return write(f.have/syncBytes != (f.have+int64(len(data)))/syncBytes)
+	}
+	return holding(ctx, a.diskTurn, func() error {
+		began := time.Now()
+		if err := write(true); err != nil {
+			return err
+		}
+		return timeutil.Wait(ctx, congestedPace.Rest(time.Since(began)))
+	})
 }
 
 // finish verifies a file whose pieces have all arrived, and gives it its final name.

@@ -22,17 +22,24 @@ const (
 
 // Receiver fetches the copies of one host.
 type Receiver struct {
+	// Congested reports whether clients' writes wait for the disk. It may be replaced before the
+	// first copy.
+	Congested func() bool
+
 	tracker *Tracker
 	disk    func() Disk
 	limiter *Limiter
 	ledger  ledger
 	steps   chan struct{}
+	// diskTurn is a lock that lets only one piece be written to a congested disk.
+	diskTurn chan struct{}
 }
 
 // NewReceiver returns a Receiver that writes to the given disk, at most at the given rate.
 func NewReceiver(tracker *Tracker, disk func() Disk, rate func() int64) *Receiver {
 	return &Receiver{tracker: tracker, disk: disk, limiter: NewLimiter(rate),
-		ledger: ledger{claims: map[fileKey]*claim{}}, steps: make(chan struct{}, maxSteps)}
+		ledger: ledger{claims: map[fileKey]*claim{}}, steps: make(chan struct{}, maxSteps),
+		Congested: func() bool { return false }, diskTurn: make(chan struct{}, 1)}
 }
 
 // Fits returns ErrNoSpace unless the given number of bytes fit next to the running copies.

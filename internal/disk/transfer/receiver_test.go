@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/stretchr/testify/require"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
@@ -67,6 +69,65 @@ func (f *fixture) fetch(late func(*kvdpb.CopyPiece) error) error {
 		require.True(f.t, bytes.Equal(f.content, got), "the copy differs")
 	}
 	return err
+}
+
+// slowDisk takes a tenth of a second for each sync, and records the most syncs that overlapped.
+type slowDisk struct {
+	vfs.FS
+	mu            sync.Mutex
+	syncing, most int
+	busy          time.Duration
+}
+
+type slowFile struct {
+	vfs.File
+	disk *slowDisk
+}
+
+func (d *slowDisk) OpenReadWrite(name string, c vfs.DiskWriteCategory, opts ...vfs.OpenOption) (vfs.File, error) {
+	f, err := d.FS.OpenReadWrite(name, c, opts...)
+	return slowFile{f, d}, err
+}
+
+func (f slowFile) SyncData() error {
+	const took = 100 * time.Millisecond
+	d := f.disk
+	d.mu.Lock()
+	d.syncing++
+	d.most, d.busy = max(d.most, d.syncing), d.busy+took
+	d.mu.Unlock()
+	<-time.After(took)
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.syncing--
+	return nil
+}
+
+func TestCopiesTakeTurnsAndRestOnlyOnACongestedDisk(t *testing.T) {
+	for _, congested := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			disk, began := &slowDisk{FS: vfs.Default}, time.Now()
+			receiver := NewReceiver(&Tracker{}, func() Disk { return Disk{Free: 1 << 40} }, func() int64 { return 0 })
+			receiver.Congested = func() bool { return congested }
+			var copies errgroup.Group
+			for group := range uint64(3) {
+				f := newFixture(t, nil)
+				f.to.FS = disk
+				copies.Go(func() error {
+					return receiver.Fetch(t.Context(), group, f.to, f.source.Files,
+						func(_ context.Context, req *kvdpb.CopyRead) (*kvdpb.CopyPiece, error) { return f.source.Read(req) })
+				})
+			}
+			require.NoError(t, copies.Wait())
+			if congested {
+				require.Equal(t, 1, disk.most)
+				require.Equal(t, 2*disk.busy, time.Since(began))
+			} else {
+				require.Equal(t, 3, disk.most)
+				require.Equal(t, disk.busy/3, time.Since(began))
+			}
+		})
+	}
 }
 
 func TestInterruptedCopyResumesWithinAFile(t *testing.T) {

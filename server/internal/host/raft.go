@@ -52,6 +52,7 @@ func (h *Host) openRaft(context.Context) (err error) {
 		return h.explain(fmt.Errorf("open raft log: %w", err))
 	}
 	h.OnClose(h.Raft.Close)
+	h.Engine.YieldDisk(h.Raft.DiskCongested)
 	h.Go(files.run)
 	h.OnClose(h.Disks.stopWaiting)
 	return nil
