@@ -101,6 +101,13 @@ func TestNothingMovesIfAllMembersWaitAlike(t *testing.T) {
 	}
 }
 
+func TestNothingMovesToAMemberThatWaitsItself(t *testing.T) {
+	c, b := waitingCluster(4), New()
+	c.eachMember(func(m *Member) { m.CPU, m.MachineCPU, m.CPUWait = 0.5/m.CPUs, 1, 0.6 })
+	c.Members[0].CPU, c.Members[0].CPUWait = 0.1/16, 1.2
+	require.Empty(t, c.run(b, time.Hour))
+}
+
 func TestShortOrSlightWaitForCPUIsNoOverload(t *testing.T) {
 	c, b := waitingCluster(4), New()
 	c.Members[0].MachineCPU = 1

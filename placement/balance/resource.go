@@ -57,9 +57,9 @@ func (r resource) describe(utilization float64) string {
 
 // cpuWait returns the part of the time in which a member's work waits for a CPU. If several threads
 // are runnable, it is the part of them that waits.
-func cpuWait(m Member) float64 {
-	return m.CPUWait / max(m.CPUWait+m.CPU*cmp.Or(m.CPUs, 1), 1)
-}
+func cpuWait(m Member) float64 { return waitShare(m.CPU*cmp.Or(m.CPUs, 1), m.CPUWait) }
+
+func waitShare(running, waiting float64) float64 { return waiting / max(running+waiting, 1) }
 
 // utilization returns how close a member is to exhausting the resource, from 0 to 1.
 func (r resource) utilization(m Member) float64 {
@@ -164,7 +164,10 @@ func (b *Balancer) noteMembers(o Observation) {
 			trackSince(&h.light, o.Now, measured(m) && below(m, o.Settings, calmBelow) && len(busy[m.ID]) == 0)
 		}
 		if measured(m) {
-			const weight = 2.0 / runsPerMinute
+			weight := 2.0 / runsPerMinute
+			if h.used == 0 { // this is the first measurement
+				weight = 1
+			}
 			h.used += weight * (processCPU.use(m) - h.used)
 			h.waited += weight * (m.CPUWait - h.waited)
 		}
@@ -186,11 +189,12 @@ func (h *memberHistory) noteShards(now time.Duration, owned []Shard) {
 
 // hasFasterCPU reports whether work would get a CPU much sooner on one member than on another. A
 // member that waits less only because it has less to do is no faster. On a shared machine, the
-// waiting would move with the work.
+// waiting would move with the work. Nor is a member that waits itself: a busier process runs for
+// longer after each wait, and only seems faster.
 func (b *Balancer) hasFasterCPU(m, than Member, s Settings) bool {
 	x, y := b.members[m.ID], b.members[than.ID]
 	idlerMachine := than.MachineCPU >= s.SpreadCPU && worthSpreading*m.MachineCPU <= than.MachineCPU
-	return idlerMachine || fasterBy*x.waited*y.used <= y.waited*x.used
+	return idlerMachine || fasterBy*x.waited*y.used <= y.waited*x.used && waitShare(x.used, x.waited) < maxWait
 }
 
 func (b *Balancer) calm(member uint64, now time.Duration) bool {
