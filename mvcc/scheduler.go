@@ -39,8 +39,8 @@ type compactionSlots struct {
 		rested time.Time
 		// congested is the argument of [Engine.YieldDisk], or nil.
 		congested func() bool
-		// busySince is when running last rose from 0. On a congested disk, the next compaction waits
-		// until yieldUntil.
+		// busySince is when running last rose from 0. On a congested disk, the next compaction
+		// waits until yieldUntil.
 		busySince, yieldUntil time.Time
 	}
 }

@@ -64,8 +64,9 @@ const (
 	minLatency = time.Millisecond
 
 	// A disk becomes congested when it delays a write by congestedFrom. A client's write can need
-	// several such writes in a row. Congestion ends when no write has been delayed by stillCongested
-	// for congestedFor. That bound is lower, because the background work has slowed down by then.
+	// several such writes in a row. Congestion ends when no write has been delayed by
+	// stillCongested for congestedFor. That bound is lower, because the background work has slowed
+	// down by then.
 	congestedFrom  = 250 * time.Millisecond
 	stillCongested = 50 * time.Millisecond
 	congestedFor   = 10 * time.Second
