@@ -179,7 +179,7 @@ func (s *schedulerLoop) carryOut(steps []scheduler.Step) (taken []takenStep) {
 			cancel()
 			timedOut = err != nil && res == nil
 			s.core.Report(step, res, err)
-			if err == nil && step.Operation.Kind != scheduler.Transfer {
+			if err == nil && step.Operation.Kind != scheduler.Transfer && step.Command.GetBeginMerge() == nil {
 				s.log.Info("placement: starting a replica change", zap.Stringer("command", step.Command), zap.String("reason", step.Operation.Reason))
 			}
 		}

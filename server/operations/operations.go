@@ -364,15 +364,15 @@ func (o *Operations) Cancel(ctx context.Context, id uint64) (what string, err er
 	if err := o.placement.Barrier(ctx); err != nil {
 		return "", err
 	}
+	if d := o.placement.Map().ByID(id); d != nil && d.Merge == nil {
+		if what, err := o.withdrawMerge(ctx, id); what != "" {
+			return what, err
+		}
+	}
 	m := o.placement.Map()
 	d := m.ByID(id)
 	if d == nil || d.Phase != kvdpb.Descriptor_LIVE {
 		return "", status.Errorf(codes.NotFound, "kvd: no shard %d", id)
-	}
-	if d.Merge == nil {
-		if what, err := o.withdrawMerge(ctx, id); what != "" {
-			return what, err
-		}
 	}
 	return o.cancel(ctx, m, d)
 }

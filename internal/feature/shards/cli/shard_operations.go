@@ -125,8 +125,10 @@ The neighbor must not be larger than 1 GiB, including history. If the two shards
 different members, the neighbor's replicas are moved first. If you specify <right-shard-id>, the
 merge runs only if that shard is the right neighbor.
 
-The merge continues if you interrupt this command or a member crashes. Use kvctl shard list to see
-its progress. kvctl shard cancel can cancel it until the neighbor has handed over its keys.`,
+The merge continues if you interrupt this command or a member crashes. Only if the leader changes
+after you have interrupted the command, and replicas are still moving, must you run it again. Use
+kvctl shard list to see its progress. kvctl shard cancel can cancel it until the neighbor has handed
+over its keys.`,
 		Args: cobra.RangeArgs(1, 2),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			ids := []uint64{0, 0}
@@ -176,35 +178,6 @@ point, after which it always runs to completion:
 					return err
 				}
 				_, err = fmt.Fprintf(cmd.OutOrStdout(), "Cancelled: %s\n", output.OneLine(response.Cancelled))
-				return err
-			})
-		},
-	}
-}
-
-func newShardRebalanceCommand(global *command.GlobalFlags) *cobra.Command {
-	return &cobra.Command{
-		Use:   "rebalance",
-		Short: "Runs the automatic balancer now and shows its decisions",
-		Long: `Runs the cluster's automatic operations now instead of at the next check, which happens every few
-seconds. These operations repair and rebalance replicas, split large shards and transfer ownerships.
-Only operations that are enabled in the cluster settings run, within their configured rates.
-
-The command lists the operations that it started and does not wait for them to finish.`,
-		Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			cli.SetDefaultTimeout(cmd, global, splitTimeout)
-			return cli.WithClient(cmd, global, func(ctx context.Context, _ *clientv3.Client, admin kvdpb.ShardAdminClient) error {
-				response, err := admin.Rebalance(ctx, &kvdpb.RebalanceRequest{})
-				if err != nil {
-					return err
-				}
-				if len(response.Decisions) == 0 {
-					_, err = fmt.Fprintln(cmd.OutOrStdout(), "There is nothing to do")
-				}
-				for _, d := range response.Decisions {
-					_, err = fmt.Fprintln(cmd.OutOrStdout(), output.OneLine(d))
-				}
 				return err
 			})
 		},
