@@ -203,7 +203,10 @@ func joinedAs(me *kvdpb.Member, resp *kvdpb.MembershipResponse) (*runningCluster
 	if HasServed(me) {
 		return nil, errAlreadyBootstrapped(me.Id)
 	}
-	return &runningCluster{id: resp.ClusterId, members: resp.Members, me: me, level: version.Level(resp.Level)}, nil
+	// A member that is being removed may still lead the placement group, so this member must be
+	// able to reach it. The exception is a former member whose address this member has taken over.
+	departing := slices.DeleteFunc(slices.Clone(resp.Departing), func(m *kvdpb.Member) bool { return SharesURL(m.PeerUrls, me.PeerUrls) })
+	return &runningCluster{id: resp.ClusterId, members: slices.Concat(resp.Members, departing), me: me, level: version.Level(resp.Level)}, nil
 }
 
 // HasServed reports whether a member has ever been ready, which is when it publishes its client

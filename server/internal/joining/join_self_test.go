@@ -45,3 +45,13 @@ func TestOnlyInitialMemberDoesNotBootstrapAgainIfPeersAreSlow(t *testing.T) {
 	_, _, err = firstIdentity(t.Context(), inv.Config)
 	require.ErrorContains(t, err, "has already been bootstrapped")
 }
+
+// The leader may be a member that is being removed.
+func TestNewMemberCanReachDepartingMembers(t *testing.T) {
+	member := func(id uint64, url string) *kvdpb.Member { return &kvdpb.Member{Id: id, PeerUrls: []string{url}} }
+	me, staying, departing, predecessor := member(1, "a"), member(2, "b"), member(3, "c"), member(4, "a")
+	j, err := joinedAs(me, &kvdpb.MembershipResponse{Members: []*kvdpb.Member{me, staying}, Departing: []*kvdpb.Member{departing, predecessor}})
+	require.NoError(t, err)
+	id, _ := j.identity("m1")
+	require.Equal(t, PeersOf([]*kvdpb.Member{me, staying, departing}), id.Peers)
+}
