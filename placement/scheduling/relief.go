@@ -17,6 +17,11 @@ func (s *Plan) relieve() {
 	if len(givers) == 0 {
 		return
 	}
+	// Restore the spread over zones first, without the usual delay. Otherwise these moves would
+	// fill a zone that has returned with replicas that do not improve the spread.
+	if s.SpreadZones(); len(s.commands) > 0 {
+		return
+	}
 	movable := s.movableBySize()
 	for len(givers) > 0 && len(s.commands) < s.budget {
 		slices.SortStableFunc(givers, func(a, b *memberState) int {
@@ -65,7 +70,7 @@ func (s *Plan) pickRelief(giver *memberState, shards []*kvdpb.Descriptor) (_ *kv
 		sameZone := s.inZone(d, giver.zone, from)
 		for _, st := range receivers {
 			if d.ReplicaOn(st.id) == nil && s.inZone(d, st.zone, from) <= sameZone && s.capacity.Relieves(giver.id, st.id, item) &&
-				(to == nil || s.rank(d, st) < s.rank(d, to)) {
+				!s.failed(d, st) && (to == nil || s.rank(d, st) < s.rank(d, to)) {
 				to = st
 			}
 		}

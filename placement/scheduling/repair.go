@@ -185,12 +185,12 @@ func (s *Plan) pickLearner(d *kvdpb.Descriptor) *memberState {
 // zones are busy receiving other replicas (maxIncoming). They will be free soon, so waiting is
 // better than using another zone.
 //
-// It skips the members on which the shard does not fit, unless it fits nowhere. The copy then waits
-// at its receiver, which reports the missing space.
+// It skips the members on which the shard does not fit. If it fits nowhere, the repair waits (see
+// Plan.Waiting). Members that were not measured, or on which a copy has failed, come last.
 func (s *Plan) pickReceiver(d *kvdpb.Descriptor, out *kvdpb.Replica) (to *memberState) {
 	fewest, choice := len(d.Replicas)+1, s.fitsElsewhere(d)
 	for _, st := range s.receivers {
-		if !st.alive || d.ReplicaOn(st.id) != nil || choice && !s.fits(d, st) {
+		if !st.alive || d.ReplicaOn(st.id) != nil || !s.fits(d, st) || choice && !s.promising(d, st) {
 			continue
 		}
 		n := s.inZone(d, st.zone, out)

@@ -22,14 +22,37 @@ func (s *Plan) measure() bool {
 	return true
 }
 
-// fits reports whether a member is known to have the space for a replica of a shard.
+// fits reports whether a repair may copy a shard to a member.
 func (s *Plan) fits(d *kvdpb.Descriptor, st *memberState) bool {
-	return !s.measure() || s.capacity.Measured(st.id) && s.after(d, st).Left() >= 0
+	if !s.measure() {
+		return true
+	}
+	if s.onlyHandsOver(d) {
+		return s.capacity.MayTakeOver(st.id, s.capacity.Shard(d.Shard))
+	}
+	return s.capacity.MayFit(st.id, s.capacity.Shard(d.Shard))
 }
 
-// after returns a member's space once it has received a shard. The plan must have measured.
-func (s *Plan) after(d *kvdpb.Descriptor, st *memberState) replication.Disk {
-	return s.capacity.After(st.id, s.capacity.Shard(d.Shard))
+// onlyHandsOver reports whether a shard has enough running voters, and needs a copy only because
+// one of their members is being removed.
+func (s *Plan) onlyHandsOver(d *kvdpb.Descriptor) bool {
+	return slices.ContainsFunc(d.Replicas, func(r *kvdpb.Replica) bool { return !s.stateOf(r.Member).belongs }) &&
+		replication.Voters(d, func(id uint64) bool { return s.stateOf(id).alive }) >= s.target
+}
+
+// failed reports whether a copy of the shard was stuck on the member recently, or whether stuck
+// copies keep the member from receiving another.
+func (s *Plan) failed(d *kvdpb.Descriptor, st *memberState) bool {
+	if !s.measure() {
+		return false
+	}
+	stuck := 0
+	for c, is := range s.space.Stuck {
+		if is && c.Member == st.id {
+			stuck++
+		}
+	}
+	return stuck >= maxIncoming || s.space.Failed[replication.Copy{Shard: d.Shard, Member: st.id}]
 }
 
 // rank orders the members by how full they would be with a replica of a shard.
@@ -53,29 +76,42 @@ func (s *Plan) allows(d *kvdpb.Descriptor, from, to *memberState) bool {
 	return !s.measure() || s.capacity.Allows(from.id, to.id, s.capacity.Shard(d.Shard))
 }
 
-// exceedsQuota reports whether a copy would stop a cluster that still accepts writes, because of
-// the receiver's quota.
+// exceedsQuota reports whether a copy would leave no space for writes in the receiver's quota.
 func (s *Plan) exceedsQuota(d *kvdpb.Descriptor, st *memberState) bool {
-	return len(s.view.Alarms) == 0 && s.measure() && s.after(d, st).OverQuota()
+	return s.measure() && !s.capacity.FitsQuota(st.id, s.capacity.Shard(d.Shard))
 }
 
-// fitsElsewhere reports whether a shard fits on a running member that has no replica of it.
+// promising reports whether a member is known to have the space for a shard, and no copy of the
+// shard has failed there.
+func (s *Plan) promising(d *kvdpb.Descriptor, st *memberState) bool {
+	return !s.measure() || s.capacity.Measured(st.id) && s.fits(d, st) && !s.failed(d, st)
+}
+
+// fitsElsewhere reports whether a running member without a replica of the shard is promising.
 func (s *Plan) fitsElsewhere(d *kvdpb.Descriptor) bool {
-	return slices.ContainsFunc(s.receivers, func(st *memberState) bool { return st.alive && d.ReplicaOn(st.id) == nil && s.fits(d, st) })
+	return slices.ContainsFunc(s.receivers, func(st *memberState) bool { return st.alive && d.ReplicaOn(st.id) == nil && s.promising(d, st) })
 }
 
-// leavesHeadroom is a stricter version of fits, for copies that are not repairs.
+// leavesHeadroom is a stricter version of fits, for copies that are not repairs. A move that
+// restores the spread over zones needs no more space than a repair.
 func (s *Plan) leavesHeadroom(d *kvdpb.Descriptor, st *memberState) bool {
 	if !s.measure() {
 		return true
 	}
 	_, known := s.space.Shards[d.Shard]
-	return known && s.capacity.Measured(st.id) && s.after(d, st).HasHeadroom()
+	return known && s.promising(d, st) && (s.spreads(d, st) || s.capacity.After(st.id, s.capacity.Shard(d.Shard)).HasHeadroom())
 }
 
-// cancelStuck cancels the copies that wait for disk space, unless they are repairs for which there
-// is no better place. A stuck copy blocks its shard and counts toward the limit on concurrent
-// changes.
+// spreads reports whether a move to the member can spread the shard's replicas over more zones.
+func (s *Plan) spreads(d *kvdpb.Descriptor, st *memberState) bool {
+	return st.zone != "" && slices.ContainsFunc(d.Replicas, func(r *kvdpb.Replica) bool {
+		return s.inZone(d, s.stateOf(r.Member).zone, r) > s.inZone(d, st.zone, r)
+	})
+}
+
+// cancelStuck cancels the copies that wait for disk space or make no progress, so that they are
+// planned again. A repair for which there is no better place continues, but no longer counts toward
+// the limit on concurrent changes.
 func (s *Plan) cancelStuck() {
 	for _, d := range s.view.Map.Live() {
 		r := d.Changing()
@@ -84,13 +120,15 @@ func (s *Plan) cancelStuck() {
 		}
 		sound := replication.Voters(d, func(id uint64) bool { return id != r.Member && s.stateOf(id).belongs && !s.stateOf(id).gone })
 		needed := sound < s.target || r.Learner && s.planned > s.target
-		if !needed || s.fitsElsewhere(d) {
-			s.remove(d, r, "the copy does not fit on the member's disk")
+		if !needed || !r.Learner && s.fitsElsewhere(d) {
+			s.remove(d, r, "the copy does not fit on the member's disk, or makes no progress")
+		} else {
+			s.budget++
 		}
 	}
 }
 
-// stuck reports whether a joining replica waits for disk space. A member below its reserve pauses
+// stuck reports whether a joining replica's copy has stopped. A member below its reserve pauses
 // its replicas, and then reports no copy. A learner's replica has nowhere else to go.
 func (s *Plan) stuck(d *kvdpb.Descriptor, r *kvdpb.Replica) bool {
 	return s.space.Stuck[replication.Copy{Shard: d.Shard, Member: r.Member}] || !r.Learner && s.space.Disks[r.Member].Free < 0

@@ -2,6 +2,7 @@ package scheduling
 
 import (
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -20,6 +21,9 @@ type sizedCluster struct {
 	stuck map[replication.Copy]bool
 	down  uint64
 	quota int64
+	// lost is a zone that has been down for too long.
+	lost     string
+	failures replication.Failures
 }
 
 func newSizedCluster(t *testing.T, members, shards int, disk int64) *sizedCluster {
@@ -46,7 +50,7 @@ func (c *sizedCluster) add(id uint64, disk int64, learner bool) {
 	}
 }
 
-func (c *sizedCluster) decide() []*kvdpb.PlacementCommand {
+func (c *sizedCluster) plan() *Plan {
 	space := &replication.Space{Disks: map[uint64]replication.Disk{}, Shards: map[uint64]int64{}, Held: map[replication.Copy]int64{}, Stuck: c.stuck}
 	stored := map[uint64]int64{}
 	for _, d := range c.Shards {
@@ -58,11 +62,20 @@ func (c *sizedCluster) decide() []*kvdpb.PlacementCommand {
 			}
 		}
 	}
+	gone := func(id uint64) bool { return c.lost != "" && c.Members[id].GetZone() == c.lost }
 	for id, size := range c.disks {
-		space.Disks[id] = replication.Disk{Free: size, Quota: c.quota}.With(stored[id])
+		if !gone(id) {
+			space.Disks[id] = replication.Disk{Free: size, Quota: c.quota}.With(stored[id])
+		}
 	}
-	plan := NewPlan(c.view(), func(id uint64) bool { return id != c.down }, noMembers)
+	c.failures.Observe(space, time.Time{})
+	plan := NewPlan(c.view(), func(id uint64) bool { return id != c.down && !gone(id) }, gone)
 	plan.Space = func() *replication.Space { return space }
+	return plan
+}
+
+func (c *sizedCluster) decide() []*kvdpb.PlacementCommand {
+	plan := c.plan()
 	commands := plan.Decide(true)
 	for _, command := range commands {
 		require.True(c.t, plan.Reason(command) != "" || command.GetLimitReplicas() != nil, "no reason for %v", command)
@@ -130,7 +143,7 @@ func TestFullMemberIsRelievedUnlessTheOperatorObjects(t *testing.T) {
 
 func TestStuckRepairMovesToMemberWithSpace(t *testing.T) {
 	c := newSizedCluster(t, 3, 1, 1000)
-	c.add(4, 50, false)
+	c.add(4, 1000, false)
 	c.RemoveMember(&kvdpb.RemoveMember{Id: 3})
 	begin(t, c.State, c.decide())
 	c.stuck = map[replication.Copy]bool{{Shard: clusterstate.FirstShard, Member: 4}: true}
@@ -140,6 +153,7 @@ func TestStuckRepairMovesToMemberWithSpace(t *testing.T) {
 	c.add(5, 1000, false)
 	begin(t, c.State, c.decide())
 	carryOut(c.State, c.Shards[clusterstate.FirstShard])
+	c.stuck = nil // the receiver forgets a canceled copy
 	c.settle()
 	require.Equal(t, []int{0, 0, 1}, []int{c.replicasOn(3), c.replicasOn(4), c.replicasOn(5)})
 }
@@ -161,4 +175,71 @@ func TestMoveIsCanceledIfItsReceiverFallsBelowTheReserve(t *testing.T) {
 	commands := c.decide()
 	require.Len(t, commands, 1)
 	require.NotNil(t, commands[0].GetRemoveReplica())
+}
+
+func TestStuckCopiesDoNotDelayOtherRepairs(t *testing.T) {
+	c := newSizedCluster(t, 4, 24, 10000)
+	c.RemoveMember(&kvdpb.RemoveMember{Id: 4})
+	commands := c.decide()
+	begin(t, c.State, commands)
+	require.Empty(t, c.decide(), "the copies use up max-changes")
+	c.stuck = map[replication.Copy]bool{}
+	for _, command := range commands {
+		c.stuck[replication.Copy{Shard: command.GetAddReplica().Shard, Member: command.GetAddReplica().Member}] = true
+	}
+	require.NotNil(t, c.decide()[0].GetAddReplica())
+}
+
+func TestRepairOfZoneLeavesSpaceForWritesAndSpreadsAgain(t *testing.T) {
+	for _, size := range []int64{1500, 1600, 1750, 2000} { // 80% to 60% full
+		for _, quota := range []bool{false, true} {
+			c := newSizedCluster(t, 6, 24, 10000)
+			c.Elastic.Settings = &kvdpb.ClusterSettings{Replicas: new(uint32(3))}
+			for id, m := range c.Members {
+				m.Zone = string(rune('a' + id%3))
+			}
+			c.settle()
+			if c.quota = size; !quota {
+				for id := range c.disks {
+					c.disks[id], c.quota = size, 0
+				}
+			}
+			c.lost = "c"
+			c.settle()
+			for id := range c.disks {
+				require.LessOrEqual(t, int64(100*c.replicasOn(id)), size*9/10, "member %d of size %d", id, size)
+			}
+			require.Equal(t, size < 2000, len(c.plan().Waiting()) > 0, "size %d", size)
+
+			c.lost = ""
+			c.settle()
+			for _, d := range c.Shards {
+				require.Zero(t, c.view().Crowding(d), "shard %d on members of size %d", d.Shard, size)
+			}
+			require.Empty(t, c.plan().Waiting())
+		}
+	}
+}
+
+func TestRemovalThatCannotFinishCopiesNothingUntilAMemberIsAdded(t *testing.T) {
+	c := newSizedCluster(t, 4, 12, 1150)
+	c.RemoveMember(&kvdpb.RemoveMember{Id: 4})
+	require.Empty(t, c.decide())
+	require.Len(t, c.plan().Waiting(), 9)
+	c.add(5, 1150, false)
+	c.settle()
+	require.Zero(t, c.replicasOn(4))
+}
+
+func TestMemberOfNearlyFullClusterIsReplaceableByOneOfTheSameSize(t *testing.T) {
+	for _, quota := range []int64{0, 1250, 1150} {
+		c := newSizedCluster(t, 3, 12, 1250)
+		if c.quota = quota; quota == 1150 {
+			c.Alarms = []*kvdpb.Alarm{{Member: 1, Type: kvdpb.Alarm_NO_SPACE, Cause: kvdpb.Alarm_QUOTA}}
+		}
+		c.add(4, 1250, false)
+		c.RemoveMember(&kvdpb.RemoveMember{Id: 3})
+		c.settle()
+		require.Equal(t, 12, c.replicasOn(4), "quota %d", quota)
+	}
 }

@@ -163,6 +163,10 @@ func (p *Plan) Decide(even bool) (next []*kvdpb.Tenant) {
 	}
 	each(p.repair)
 	if even {
+		if p.Capacity != nil && p.Capacity.Crowded() {
+			// Moves for space would fill a zone that has returned with the wrong tenants.
+			each(func(t *kvdpb.Tenant) *kvdpb.Tenant { return p.improve(t, false) })
+		}
 		moved := p.relieve(next, room)
 		next, room = append(next, moved...), room-len(moved)
 	}
@@ -195,11 +199,11 @@ func (p *Plan) runs(t *kvdpb.Tenant) bool {
 }
 
 // spare returns the best running host for one more member of a tenant, among the hosts that do not
-// run a member of that tenant yet.
-func (p *Plan) spare(t *kvdpb.Tenant, beside []Host) (Host, bool) {
+// run a member of that tenant yet and have the space for it. handover is described at fits.
+func (p *Plan) spare(t *kvdpb.Tenant, beside []Host, handover bool) (Host, bool) {
 	return p.best(t.Number, beside, func(h Host) bool {
 		_, seat := clusterstate.SeatOn(t, h.ID)
-		return h.Alive && seat == nil
+		return h.Alive && seat == nil && p.fits(t.Number, h, handover)
 	})
 }
 
@@ -226,7 +230,7 @@ func (p *Plan) repair(t *kvdpb.Tenant) (next *kvdpb.Tenant) {
 		return next
 	}
 	var staying []Host
-	seats := 0
+	seats, handovers := 0, 0
 	for member, seat := range clusterstate.Seats(t) {
 		if learner, ok := p.learner(seat.Host); ok {
 			if seat.State != kvdpb.Seat_LEAVING && (learner.Lost || !p.ForLearners(t)) {
@@ -239,17 +243,19 @@ func (p *Plan) repair(t *kvdpb.Tenant) (next *kvdpb.Tenant) {
 			continue
 		}
 		h, stays := p.host(seat.Host)
-		if old, _ := find(p.departing, seat.Host); old.Alive && seat.State == kvdpb.Seat_SEATED && p.vacates(t) {
-			// The tenant is still moving off another host, which may be the only possible
+		if old, _ := find(p.departing, seat.Host); old.Alive && seat.State == kvdpb.Seat_SEATED {
+			// The tenant may still be moving off another host, which may be the only possible
 			// successor. Leaving both hosts at once would drop a replica before its successor
-			// exists.
-			h, stays = old, true
+			// exists. So would leaving while no host has the space.
+			if h, stays = old, p.vacates(t) || p.lacksSuccessors(t); !stays {
+				handovers++
+			}
 		}
 		if stays && h.Lost {
 			// The host is lost: it has been down for too long. Keep the tenant's member there
 			// anyway if no other host can replace it, or if the tenant has no quorum. Without
 			// quorum, a tenant can only wait for its hosts to return.
-			_, replaceable := p.spare(t, nil)
+			_, replaceable := p.spare(t, nil, false)
 			replaceable = replaceable || p.vacates(t)
 			stays = seat.State == kvdpb.Seat_SEATED && (!replaceable || !p.runs(t))
 		}
@@ -263,7 +269,7 @@ func (p *Plan) repair(t *kvdpb.Tenant) (next *kvdpb.Tenant) {
 		}
 	}
 	for low, high := p.bounds(t); len(staying) < low && seats <= high; seats++ {
-		h, ok := p.spare(cmp.Or(next, t), staying)
+		h, ok := p.spare(cmp.Or(next, t), staying, len(staying)+handovers >= low)
 		if !ok {
 			break
 		}

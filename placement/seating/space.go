@@ -10,10 +10,38 @@ import (
 
 // overflow returns 1 if a member of the tenant is known not to fit on the host, and otherwise 0.
 func (p *Plan) overflow(tenant uint32, h Host) int {
-	if c := p.Capacity; c != nil && c.After(h.ID, c.Tenant(tenant)).Left() < 0 {
+	if c := p.Capacity; c != nil && c.Measured(h.ID) && !c.Fits(h.ID, c.Tenant(tenant)) {
 		return 1
 	}
 	return 0
+}
+
+// fits reports whether a repair may copy a tenant to a host. handover means that the copy only
+// replaces a running host that is being removed.
+func (p *Plan) fits(tenant uint32, h Host, handover bool) bool {
+	c := p.Capacity
+	if c != nil && handover {
+		return c.MayTakeOver(h.ID, c.Tenant(tenant))
+	}
+	return c == nil || c.MayFit(h.ID, c.Tenant(tenant))
+}
+
+// lacksSuccessors reports whether a tenant's members on removed hosts need successors for which the
+// other hosts have no space.
+func (p *Plan) lacksSuccessors(t *kvdpb.Tenant) bool {
+	missing, _ := p.bounds(t)
+	free, fitting := 0, 0
+	for _, h := range p.hosts {
+		switch _, seat := clusterstate.SeatOn(t, h.ID); {
+		case seat != nil && seat.State != kvdpb.Seat_LEAVING:
+			missing--
+		case seat == nil && h.Alive:
+			if free++; p.fits(t.Number, h, true) {
+				fitting++
+			}
+		}
+	}
+	return fitting < min(missing, free)
 }
 
 // rank orders the hosts by how full they would be with a member of the tenant.
@@ -38,7 +66,7 @@ func (p *Plan) worthMoving(t *kvdpb.Tenant, from, to Host, others []Host, even b
 	c := p.Capacity
 	switch zones := cmp.Compare(inZone(others, to), inZone(others, from)); {
 	case zones < 0:
-		return c == nil || c.Measured(to.ID) && c.After(to.ID, c.Tenant(t.Number)).HasHeadroom()
+		return c == nil || c.Fits(to.ID, c.Tenant(t.Number))
 	case zones > 0 || !even:
 		return false
 	}

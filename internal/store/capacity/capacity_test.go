@@ -5,6 +5,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/kvd-io/kvd/internal/base/copyspace"
 	"github.com/kvd-io/kvd/internal/store/replication"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
@@ -54,8 +55,8 @@ func TestRemainingSpace(t *testing.T) {
 
 func TestShortfallOfRemoval(t *testing.T) {
 	d := disk{Free: 50, Stored: 300}
-	require.EqualValues(t, 150, cluster("", d, d, d, d).Shortfall(1))
-	require.Zero(t, cluster("", d, d, d, disk{Free: 300}).Shortfall(1))
+	require.EqualValues(t, 255, cluster("", d, d, d, d).Shortfall(1), "each member keeps a tenth for writes")
+	require.Zero(t, cluster("", d, d, d, disk{Free: 340}).Shortfall(1))
 	require.Zero(t, cluster("", d, d, d).Shortfall(1), "the replica count falls")
 }
 
@@ -136,4 +137,28 @@ func TestShardLimitFollowsTheDisks(t *testing.T) {
 	require.EqualValues(t, 3*gib, ShardLimit([]int64{0, 256 * gib, 256 * gib, 256 * gib}, 3))
 	require.EqualValues(t, minShardLimit, ShardLimit([]int64{1}, 3))
 	require.EqualValues(t, maxShardLimit, ShardLimit(nil, 3))
+}
+
+func TestCopyFitsOnlyIfItLeavesSpaceForWrites(t *testing.T) {
+	for name, c := range map[string]struct {
+		disk
+		largest int64
+	}{
+		"a tenth of the disk":  {disk{Free: 400, Stored: 600}, 300},
+		"a tenth of the quota": {disk{Free: 9000, Stored: 600, Quota: 1000}, 300},
+		"a stale store size":   {disk{Free: 9000, Stored: 500, Shards: 600, Quota: 1000}, 300},
+		"the margin":           {disk{Free: 400, Stored: 600, Margin: 250}, 150},
+	} {
+		require.True(t, cluster("", c.disk).Fits(1, Item{Bytes: c.largest}), name)
+		require.False(t, cluster("", c.disk).Fits(1, Item{Bytes: c.largest + 1}), name)
+	}
+}
+
+func TestNoCopyFitsThatItsReceiverWouldReject(t *testing.T) {
+	const free, reserve = 30 << 20, 20 << 20
+	space := replication.NewSpace()
+	space.AddReport(1, &kvdpb.MemberReport{Disks: []*kvdpb.DiskRoom{{Free: free, Reserve: reserve}}})
+	spare := free - reserve - copyspace.Margin(reserve)
+	require.True(t, cluster("", space.Disks[1]).Fits(1, Item{Bytes: spare}))
+	require.False(t, cluster("", space.Disks[1]).Fits(1, Item{Bytes: spare + 1}))
 }

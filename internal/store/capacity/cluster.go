@@ -14,6 +14,8 @@ type Layout struct {
 	Tenants []*kvdpb.Tenant
 	// Replicas is the wanted number of replicas per shard.
 	Replicas int
+	// NoSpace is set while the NOSPACE alarm stops writes.
+	NoSpace bool
 }
 
 // Cluster holds the space of all members, including the effect of the copies in progress.
@@ -24,6 +26,12 @@ type Cluster struct {
 	members map[uint64]*member
 	// stored is the result of Stored, which planned moves do not change.
 	stored int64
+	// tightest is the least space that is left on a member that holds all data, or Unlimited.
+	// overQuota is set if such a member exceeds its quota, and writes have stopped.
+	tightest  int64
+	overQuota bool
+	// blocked caches the result of RemovalBlocked.
+	blocked *bool
 }
 
 type member struct {
@@ -32,6 +40,9 @@ type member struct {
 	// stored is the size of the member's replicas as its quota counts them, and tenants is the
 	// measured size of its tenant members.
 	stored, tenants int64
+	// margin is Disk.Margin. items is the number of replicas and tenant members that have arrived.
+	margin int64
+	items  int
 }
 
 // account is the use of one file system or quota, in bytes.
@@ -65,6 +76,7 @@ func New(layout Layout, space *replication.Space) *Cluster {
 	c.addShards()
 	c.addTenants()
 	c.stored = c.sumStored()
+	c.findTightest()
 	return c
 }
 
@@ -88,7 +100,7 @@ func (c *Cluster) addMembers() {
 		if d.FileSystem == 0 || shared[key] == nil {
 			shared[key] = &account{size: d.Free, low: min(d.Total/lowDivisor, maxLow)}
 		}
-		m := &member{disk: shared[key], stored: d.Stored}
+		m := &member{disk: shared[key], stored: d.Stored, margin: d.Margin}
 		m.disk.size += data
 		m.disk.data += data
 		m.disk.arrivingSurplus += d.ArrivingSurplus
@@ -109,6 +121,8 @@ func (c *Cluster) addShards() {
 			c.Add(r.Member, Item{Bytes: max(size-c.space.Held[replication.Copy{Shard: d.Shard, Member: r.Member}], 0)})
 			if r.Leaving && !r.Rebuild || r.Replica == replaced {
 				c.Remove(r.Member, Item{Bytes: size})
+			} else if m := c.members[r.Member]; m != nil && !r.Joining {
+				m.items++
 			}
 		}
 	}
@@ -143,6 +157,8 @@ func (c *Cluster) addTenants() {
 			c.Add(seat.Host, item)
 			if seat.State == kvdpb.Seat_LEAVING || seat.State == kvdpb.Seat_GONE {
 				c.Remove(seat.Host, item)
+			} else if held {
+				m.items++
 			}
 		}
 	}
@@ -179,6 +195,14 @@ func (c *Cluster) eachAccount(id uint64, item Item, f func(*account)) {
 	}
 }
 
+// TenantBytes returns the size of the tenant members on a host.
+func (c *Cluster) TenantBytes(id uint64) int64 {
+	if m := c.members[id]; m != nil {
+		return m.tenants
+	}
+	return 0
+}
+
 // Measured reports whether a member's space is known.
 func (c *Cluster) Measured(id uint64) bool { return c.members[id] != nil }
 
@@ -189,11 +213,12 @@ func (c *Cluster) After(id uint64, item Item) replication.Disk {
 	if m == nil {
 		return replication.Disk{}
 	}
-	d := replication.Disk{Free: m.disk.size - m.disk.data, Stored: m.stored}
+	d := replication.Disk{Free: m.disk.size - m.disk.data, Stored: m.stored, Margin: m.margin}
 	if item.Tenant {
 		d.Stored = m.disk.data
 	} else if m.quota != nil {
-		d.Quota = m.quota.size
+		// The size that the member has reported may be older than its last copy.
+		d.Quota, d.Stored = m.quota.size, max(m.stored, m.quota.data)
 	}
 	return d.With(item.Bytes)
 }

@@ -93,7 +93,7 @@ func (c *Cluster) Tolerates(from, to uint64, item Item) bool {
 // compare returns the giver's fullness before a move and the receiver's after it. It considers only
 // the accounts that the move changes noticeably.
 func (c *Cluster) compare(from, to uint64, item Item) (giver, receiver float64) {
-	if !c.Measured(from) || !c.Measured(to) || c.members[to].disk.fullness(item.Bytes) > ceiling {
+	if !c.Measured(from) || !c.Fits(to, item) || c.members[to].disk.fullness(item.Bytes) > ceiling {
 		return 0, 1
 	}
 	c.eachAccount(from, item, func(a *account) {

@@ -1,6 +1,8 @@
 package capacity
 
 import (
+	"cmp"
+	"maps"
 	"slices"
 
 	"github.com/kvd-io/kvd/internal/store/replication"
@@ -36,7 +38,7 @@ func (c *Cluster) sumStored() int64 {
 // Remaining returns how much Stored could grow if the replicas were placed ideally, while they stay
 // spread over the zones. known is false unless all members that can hold replicas were measured.
 func (c *Cluster) Remaining() (bytes int64, known bool) {
-	zones, members := c.sizes(0)
+	zones, members := c.sizes(func(_ *member, a *account) int64 { return a.size }, nil)
 	if members == 0 {
 		return 0, false
 	}
@@ -54,28 +56,63 @@ func (c *Cluster) Remaining() (bytes int64, known bool) {
 // Shortfall returns how many bytes of a member's data fit on no other member, in any zone. It is 0
 // if that is unknown, or if the member's removal lowers the replica count and so copies nothing.
 func (c *Cluster) Shortfall(id uint64) int64 {
-	zones, members := c.sizes(id)
+	zones, members := c.sizes(c.forCopies, []uint64{id})
 	if members < c.layout.Replicas {
 		return 0
 	}
-	stored := c.Stored()
-	missing := stored * int64(c.layout.Replicas)
-	for _, sizes := range zones {
-		missing -= usable(sizes, stored)
-	}
+	missing := c.missing(zones, c.layout.Replicas)
 	if m := c.members[id]; m != nil {
 		missing = min(missing, c.space.Disks[id].Stored+m.tenants)
 	}
-	return max(missing, 0)
+	return missing
 }
 
-// sizes returns how much data each member other than except can hold, grouped by zone. A member
+// RepairShortfall returns how many bytes repair could not place if the given members failed. It is
+// 0 if that is unknown, or if every member already has a replica of every shard.
+func (c *Cluster) RepairShortfall(failed []uint64) int64 {
+	zones, members := c.sizes(c.forCopies, failed)
+	if _, all := c.sizes(c.forCopies, nil); all <= c.layout.Replicas {
+		return 0
+	}
+	return c.missing(zones, min(c.layout.Replicas, members))
+}
+
+// Largest returns the n members that can hold the most data. It omits learners.
+func (c *Cluster) Largest(n int) []uint64 {
+	sizes := map[uint64]int64{}
+	for _, listed := range c.layout.Members {
+		if m := c.members[listed.Id]; m != nil && !listed.Learner {
+			sizes[listed.Id] = c.size(m, c.forCopies, 1)
+		}
+	}
+	ids := slices.SortedFunc(maps.Keys(sizes), func(a, b uint64) int { return cmp.Or(cmp.Compare(sizes[b], sizes[a]), cmp.Compare(a, b)) })
+	return ids[:min(n, len(ids))]
+}
+
+// missing returns how many bytes of that many replicas of all data exceed the given sizes.
+func (c *Cluster) missing(zones [][]int64, replicas int) int64 {
+	return max(c.Stored()*int64(replicas)-usable(slices.Concat(zones...), c.Stored()), 0)
+}
+
+// limit returns how much data one of a member's accounts can hold.
+type limit func(m *member, a *account) int64
+
+// size returns how much data a member can hold if that many members share its disk.
+func (c *Cluster) size(m *member, of limit, sharing int64) int64 {
+	size := max(of(m, m.disk)+m.disk.surplus, 0) / sharing
+	if m.quota != nil {
+		size = min(size, of(m, m.quota)+m.tenants)
+	}
+	return size
+}
+
+// sizes returns how much data each member that is not in except can hold, grouped by zone. A member
 // without a zone is its own zone. The result is empty if any size is unknown.
-func (c *Cluster) sizes(except uint64) (zones [][]int64, members int) {
+func (c *Cluster) sizes(of limit, except []uint64) (zones [][]int64, members int) {
 	var grouped [][]*member
 	index, sharing := map[string]int{}, map[*account]int64{}
 	for _, listed := range c.layout.Members {
-		if listed.Id == except || listed.Learner || listed.Name == "" {
+		if slices.Contains(except, listed.Id) || listed.Learner || listed.Name == "" {
 			continue
 		}
 		m := c.members[listed.Id]
@@ -92,11 +129,7 @@ func (c *Cluster) sizes(except uint64) (zones [][]int64, members int) {
 	zones = make([][]int64, len(grouped))
 	for i, zone := range grouped {
 		for _, m := range zone {
-			size := max(m.disk.size+m.disk.surplus, 0) / sharing[m.disk]
-			if m.quota != nil {
-				size = min(size, m.quota.size+m.tenants)
-			}
-			zones[i] = append(zones[i], size)
+			zones[i] = append(zones[i], c.size(m, of, sharing[m.disk]))
 		}
 	}
 	return zones, members

@@ -2,7 +2,9 @@ package replication
 
 import (
 	"cmp"
+	"strings"
 
+	"github.com/kvd-io/kvd/internal/base/copyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -15,8 +17,9 @@ type Space struct {
 	Tenants map[uint32]int64
 	// Held is how much of a shard was already on a member's disk.
 	Held map[Copy]int64
-	// Stuck holds the copies that have stopped, and whose remainder does not fit.
-	Stuck map[Copy]bool
+	// Stuck holds the copies that wait for disk space, or have made no progress for minutes. Failed
+	// holds the copies that were stuck recently (see Failures).
+	Stuck, Failed map[Copy]bool
 	// Records are the tenants' records at the time of the measurement. They may be omitted if the
 	// measurement is used at once.
 	Records []*kvdpb.Tenant
@@ -36,6 +39,7 @@ func (s *Space) AddReport(member uint64, report *kvdpb.MemberReport) {
 	if len(report.Disks) > 0 {
 		d := report.Disks[0] // the disk of the data directory
 		disk.Free, disk.Total, disk.FileSystem = min(d.Free-d.Reserve, Unlimited), d.Total, d.FileSystem
+		disk.Margin = copyspace.Margin(d.Reserve)
 	}
 	for _, d := range report.Disks {
 		// Until both the data disk and the WAL disk have 1.25 times their reserve, the member
@@ -53,7 +57,9 @@ func (s *Space) AddReport(member uint64, report *kvdpb.MemberReport) {
 		s.Held[key] += min(c.DoneBytes, size)
 		disk.Surplus += max(c.DoneBytes-size, 0)
 		disk.ArrivingSurplus += max(c.TotalBytes-max(c.DoneBytes, size), 0)
-		s.Stuck[key] = c.Waiting != "" && max(c.TotalBytes, size)-c.DoneBytes > disk.Free
+		// The receiver has the last word, because only it knows the size of the copy's files.
+		rejected := strings.Contains(c.Waiting, copyspace.ErrNoSpace.Error())
+		s.Stuck[key] = c.Stalled || rejected || c.Waiting != "" && !disk.With(max(c.TotalBytes, size)-c.DoneBytes).Accepts()
 	}
 	s.Disks[member] = disk
 }
@@ -66,6 +72,8 @@ type Disk struct {
 	// Free is the space above the disk reserve, and Stored the size of the member's replicas. Free
 	// is negative if any disk of the member is too full for copies.
 	Free, Stored int64
+	// Margin is the part of Free that the member gives to no copy.
+	Margin int64
 	// Quota limits Stored. Zero means no limit.
 	Quota int64
 	// Shards is the sum of the member's entries in Space.Held, or 0 if some are missing. Unlike
@@ -88,6 +96,9 @@ func (d Disk) With(bytes int64) Disk {
 	d.Free, d.Stored = d.Free-bytes, d.Stored+bytes
 	return d
 }
+
+// Accepts reports whether the member would have accepted the copies that were added with With.
+func (d Disk) Accepts() bool { return d.Free >= d.Margin }
 
 // Left returns how much more the member can store before it raises the NOSPACE alarm.
 func (d Disk) Left() int64 {

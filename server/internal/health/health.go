@@ -38,6 +38,7 @@ type Health struct {
 	sources   Sources
 	condition *healthnode.Condition
 	syncs     recentSyncs
+	failures  replication.Failures
 }
 
 // Open creates the health checks. It must be called before the cluster starts.

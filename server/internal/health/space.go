@@ -8,7 +8,6 @@ import (
 	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/internal/net/poll"
 	"github.com/kvd-io/kvd/internal/store/replication"
-	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -22,8 +21,7 @@ func (h *Health) measureSpace(ctx context.Context) *replication.Space {
 	timeout := timeutil.ScaleTimeout(spaceTimeout, h.c.Config.ElectionTimeout)
 	var tenants sync.WaitGroup
 	defer tenants.Wait()
-	// In a smaller cluster, every member runs every tenant, whatever its size.
-	if s.Records = v.Tenants(); len(s.Records) > 0 && len(v.Members) > clusterstate.DefaultReplicas {
+	if s.Records = v.Tenants(); len(s.Records) > 0 && v.TenantsNeedSpace() {
 		tenants.Go(func() {
 			ctx, cancel := context.WithTimeout(ctx, timeout)
 			defer cancel()
@@ -49,5 +47,6 @@ func (h *Health) measureSpace(ctx context.Context) *replication.Space {
 			s.Disks[key.Member] = disk
 		}
 	}
+	h.failures.Observe(s, time.Now())
 	return s
 }

@@ -141,11 +141,11 @@ func (c *Config) plan(v *clusterstate.View) *seating.Plan {
 	return seating.ForCluster(hosts, v)
 }
 
-// planWithSpace is like plan, but also considers disk space if there is a choice of hosts. fresh is
+// planWithSpace is like plan, but also considers disk space if tenants may be copied. fresh is
 // described at [placement.Node.Space].
 func (c *Config) planWithSpace(v *clusterstate.View, fresh bool) *seating.Plan {
 	p := c.plan(v)
-	if len(v.Members) > seating.Seats {
+	if v.TenantsNeedSpace() {
 		if space := c.HostCluster.Space(fresh); space != nil {
 			p.Capacity = v.Capacity(space)
 		}
