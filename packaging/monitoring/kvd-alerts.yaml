@@ -40,7 +40,7 @@ groups:
           description: "Run kvctl status to see the cause. Free up disk space, compact the history or raise --quota-backend-bytes, then run kvctl alarm disarm."
           runbook_url: https://github.com/kvd-io/kvd/blob/main/docs/runbook.md#kvdnospace
       - alert: KvdCapacityLow
-        expr: max by (job) (kvd_capacity_stored_bytes / (kvd_capacity_stored_bytes + kvd_capacity_free_bytes > 0)) >= 0.7
+        expr: max by (job) (kvd_capacity_stored_bytes / (kvd_capacity_stored_bytes + kvd_capacity_free_bytes > 0)) >= 0.7 or max by (job) (kvd_capacity_stored_bytes / (kvd_capacity_stored_bytes + kvd_capacity_free_bytes > 0) and kvd_capacity_repair_shortfall_bytes > 0)
         for: 5m
         labels: {severity: warning}
         annotations:

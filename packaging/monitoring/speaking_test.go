@@ -141,6 +141,8 @@ func TestAlertsFireOnlyWhenTheirConditionsHold(t *testing.T) {
 		{"in 15 days", "KvdTenantCertificateEnds", tenantCA, time.Hour, false},
 		{"in 13 days", "KvdTenantCertificateEnds", tenantCA, 2 * day, true},
 		{"half full", "KvdCapacityLow", fillingCluster, 50 * time.Minute, false},
+		{"half full, without the space for a repair", "KvdCapacityLow", fillingCluster + `
+	kvd_capacity_repair_shortfall_bytes{job="kvd",instance="a"} 5x100`, 50 * time.Minute, true},
 		{"four fifths full", "KvdCapacityLow", fillingCluster, 80 * time.Minute, true},
 		{"none paused", "KvdDiskFull", `kvd_paused_replicas{job="kvd"} 0x100`, time.Hour, false},
 		{"some paused", "KvdDiskFull", `kvd_paused_replicas{job="kvd"} 3x100`, time.Hour, true},

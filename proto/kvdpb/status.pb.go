@@ -1593,9 +1593,12 @@ type StoreCapacity struct {
 	// free_bytes is how much more fits, once the replicas are spread over the members.
 	FreeBytes int64 `protobuf:"varint,2,opt,name=free_bytes,json=freeBytes,proto3" json:"free_bytes,omitempty"`
 	// add_member is set while the status advises adding a member, in the warning CAPACITY_LOW.
-	AddMember     bool `protobuf:"varint,3,opt,name=add_member,json=addMember,proto3" json:"add_member,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	AddMember bool `protobuf:"varint,3,opt,name=add_member,json=addMember,proto3" json:"add_member,omitempty"`
+	// repair_shortfall_bytes is how much data repair could not place after the worst failure of
+	// members or of a zone that the cluster survives.
+	RepairShortfallBytes int64 `protobuf:"varint,4,opt,name=repair_shortfall_bytes,json=repairShortfallBytes,proto3" json:"repair_shortfall_bytes,omitempty"`
+	unknownFields        protoimpl.UnknownFields
+	sizeCache            protoimpl.SizeCache
 }
 
 func (x *StoreCapacity) Reset() {
@@ -1649,14 +1652,23 @@ func (x *StoreCapacity) GetAddMember() bool {
 	return false
 }
 
+func (x *StoreCapacity) GetRepairShortfallBytes() int64 {
+	if x != nil {
+		return x.RepairShortfallBytes
+	}
+	return 0
+}
+
 // MemberRemoval describes a member that is handing over its data.
 type MemberRemoval struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	MemberId uint64                 `protobuf:"varint,1,opt,name=member_id,json=memberId,proto3" json:"member_id,omitempty"`
 	Name     string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	// replicas and tenants count the shard replicas and tenant members that it still has.
-	Replicas      uint32 `protobuf:"varint,3,opt,name=replicas,proto3" json:"replicas,omitempty"`
-	Tenants       uint32 `protobuf:"varint,4,opt,name=tenants,proto3" json:"tenants,omitempty"`
+	Replicas uint32 `protobuf:"varint,3,opt,name=replicas,proto3" json:"replicas,omitempty"`
+	Tenants  uint32 `protobuf:"varint,4,opt,name=tenants,proto3" json:"tenants,omitempty"`
+	// down means that the member is not connected to the responding member.
+	Down          bool `protobuf:"varint,5,opt,name=down,proto3" json:"down,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1717,6 +1729,13 @@ func (x *MemberRemoval) GetTenants() uint32 {
 		return x.Tenants
 	}
 	return 0
+}
+
+func (x *MemberRemoval) GetDown() bool {
+	if x != nil {
+		return x.Down
+	}
+	return false
 }
 
 // FaultTolerance reports how many members can fail at the same time, whichever they are.
@@ -1966,8 +1985,11 @@ type MemberStatus struct {
 	// shortfall_bytes is how much of the member's data would fit on no other member if it were
 	// removed.
 	ShortfallBytes int64 `protobuf:"varint,20,opt,name=shortfall_bytes,json=shortfallBytes,proto3" json:"shortfall_bytes,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// tenant_bytes estimates the size of the tenants' data on the member, which report.store_bytes
+	// omits.
+	TenantBytes   int64 `protobuf:"varint,21,opt,name=tenant_bytes,json=tenantBytes,proto3" json:"tenant_bytes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *MemberStatus) Reset() {
@@ -2094,6 +2116,13 @@ func (x *MemberStatus) GetLossCosts() uint32 {
 func (x *MemberStatus) GetShortfallBytes() int64 {
 	if x != nil {
 		return x.ShortfallBytes
+	}
+	return 0
+}
+
+func (x *MemberStatus) GetTenantBytes() int64 {
+	if x != nil {
+		return x.TenantBytes
 	}
 	return 0
 }
@@ -2650,18 +2679,20 @@ const file_kvdpb_status_proto_rawDesc = "" +
 	"\vbottlenecks\x18P \x03(\tR\vbottlenecksB\b\n" +
 	"\x06_zonesB\x12\n" +
 	"\x10_fault_toleranceB\v\n" +
-	"\t_capacity\"p\n" +
+	"\t_capacity\"\xa6\x01\n" +
 	"\rStoreCapacity\x12!\n" +
 	"\fstored_bytes\x18\x01 \x01(\x03R\vstoredBytes\x12\x1d\n" +
 	"\n" +
 	"free_bytes\x18\x02 \x01(\x03R\tfreeBytes\x12\x1d\n" +
 	"\n" +
-	"add_member\x18\x03 \x01(\bR\taddMember\"v\n" +
+	"add_member\x18\x03 \x01(\bR\taddMember\x124\n" +
+	"\x16repair_shortfall_bytes\x18\x04 \x01(\x03R\x14repairShortfallBytes\"\x8a\x01\n" +
 	"\rMemberRemoval\x12\x1b\n" +
 	"\tmember_id\x18\x01 \x01(\x04R\bmemberId\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1a\n" +
 	"\breplicas\x18\x03 \x01(\rR\breplicas\x12\x18\n" +
-	"\atenants\x18\x04 \x01(\rR\atenants\"\xc5\x01\n" +
+	"\atenants\x18\x04 \x01(\rR\atenants\x12\x12\n" +
+	"\x04down\x18\x05 \x01(\bR\x04down\"\xc5\x01\n" +
 	"\x0eFaultTolerance\x12\x1a\n" +
 	"\bfailures\x18\x01 \x01(\rR\bfailures\x12,\n" +
 	"\x0ftenant_failures\x18\x02 \x01(\rH\x00R\x0etenantFailures\x88\x01\x01\x12#\n" +
@@ -2679,7 +2710,7 @@ const file_kvdpb_status_proto_rawDesc = "" +
 	"\n" +
 	"member_ids\x18\x02 \x03(\x04R\tmemberIds\x12#\n" +
 	"\rstops_cluster\x18\x03 \x01(\bR\fstopsCluster\x12!\n" +
-	"\fstops_shards\x18\x04 \x01(\rR\vstopsShards\"\xa5\x03\n" +
+	"\fstops_shards\x18\x04 \x01(\rR\vstopsShards\"\xc8\x03\n" +
 	"\fMemberStatus\x12\x1b\n" +
 	"\tmember_id\x18\x01 \x01(\x04R\bmemberId\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x18\n" +
@@ -2697,7 +2728,8 @@ const file_kvdpb_status_proto_rawDesc = "" +
 	"stop_costs\x18\f \x01(\rR\tstopCosts\x12\x1d\n" +
 	"\n" +
 	"loss_costs\x18\r \x01(\rR\tlossCosts\x12'\n" +
-	"\x0fshortfall_bytes\x18\x14 \x01(\x03R\x0eshortfallBytes\"\xce\x01\n" +
+	"\x0fshortfall_bytes\x18\x14 \x01(\x03R\x0eshortfallBytes\x12!\n" +
+	"\ftenant_bytes\x18\x15 \x01(\x03R\vtenantBytes\"\xce\x01\n" +
 	"\vShardCounts\x12\x14\n" +
 	"\x05total\x18\x01 \x01(\rR\x05total\x12\x18\n" +
 	"\aserving\x18\x02 \x01(\rR\aserving\x12\x1a\n" +

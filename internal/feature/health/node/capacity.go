@@ -5,15 +5,19 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/dustin/go-humanize"
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/kvd-io/kvd/internal/base/suggest"
 	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/internal/store/capacity"
 	"github.com/kvd-io/kvd/internal/store/replication"
 	"github.com/kvd-io/kvd/placement/clusterstate"
+	"github.com/kvd-io/kvd/placement/scheduling"
 	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/version"
 )
 
 const (
@@ -30,7 +34,7 @@ const (
 )
 
 // measureData returns the sizes that the members' reports lack: those of the tenants, and those of
-// the shards while a removed member still holds replicas.
+// the shards while a removed member still holds replicas or a shard needs a copy.
 func (h *Health) measureData(ctx context.Context) *replication.Space {
 	ctx, cancel := context.WithTimeout(ctx, timeutil.ScaleTimeout(2*reportTimeout, h.c.Config.ElectionTimeout))
 	defer cancel()
@@ -40,10 +44,29 @@ func (h *Health) measureData(ctx context.Context) *replication.Space {
 	if len(v.Tenants()) > 0 {
 		asking.Go(func() { s.Tenants = h.c.Tenants.Sizes(ctx) })
 	}
-	if len(v.Departing) > 0 {
+	if len(v.Departing) > 0 || h.plan(v).NeedsCopies() {
 		h.MeasureShards(ctx, s)
 	}
 	return s
+}
+
+// plan returns the scheduler's view of the replicas, with the absences that this member has seen.
+func (h *Health) plan(v *clusterstate.View) *scheduling.Plan {
+	absences := h.c.Placement.Absences()
+	return scheduling.NewPlan(v, h.c.Alive, func(member uint64) bool {
+		since, away := absences[member]
+		return away && time.Since(since) >= clusterstate.RepairAfter(v.Settings)
+	})
+}
+
+// waitingCopies returns the copies that the scheduler cannot start for lack of space.
+func (h *Health) waitingCopies(v *clusterstate.View, space *replication.Space) []scheduling.Wait {
+	if len(space.Shards) == 0 { // see measureData
+		return nil
+	}
+	plan := h.plan(v)
+	plan.Space = func() *replication.Space { return space }
+	return plan.Waiting()
 }
 
 // MeasureShards fills in s.Shards and s.Held, and reports whether every shard was measured.
@@ -76,31 +99,91 @@ func capacityOf(c *capacity.Cluster) *kvdpb.StoreCapacity {
 
 // describeCapacity adds the capacity and its warning to a status. It compares the data with the
 // free space, not with the size of the disks, which other programs may share.
-func describeCapacity(status *kvdpb.StatusResponse, c *capacity.Cluster, replicas int) {
+func describeCapacity(status *kvdpb.StatusResponse, c *capacity.Cluster, replicas int, waiting []scheduling.Wait) {
 	for _, m := range status.Members {
-		m.ShortfallBytes = c.Shortfall(m.MemberId)
+		m.ShortfallBytes, m.TenantBytes = c.Shortfall(m.MemberId), c.TenantBytes(m.MemberId)
 	}
-	if status.Capacity = capacityOf(c); status.Capacity == nil {
-		return
-	}
+	// Each finding replaces the less urgent ones before it.
 	warning := &kvdpb.Problem{Kind: kvdpb.Problem_CAPACITY_LOW}
-	stored, free := status.Capacity.StoredBytes, status.Capacity.FreeBytes
-	used := float64(stored) / float64(max(stored+free, 1))
-	providers := slices.DeleteFunc(slices.Clone(status.Members), addsNoCapacityYet)
-	freePerMember := free / int64(max(len(providers), 1)) * int64(replicas)
-	if used >= adviseAt || used >= adviseEarliestAt && freePerMember < workingBytes {
-		warning.What = fmt.Sprintf("the cluster is %.0f%% full: it can hold about %s more", 100*used, humanize.Bytes(uint64(free)))
+	if status.Capacity = capacityOf(c); status.Capacity != nil {
+		warning.What = describeFullness(status, c, replicas)
+	}
+	if len(waiting) > 0 {
+		warning.What = fmt.Sprintf("copies of %d of %d shards cannot start: %s", len(waiting), status.Shards.GetTotal(), waiting[0].Reason)
+		warning.ShardCount = uint32(len(waiting))
+		for _, w := range waiting[:min(len(waiting), maxShards)] {
+			warning.Shards = append(warning.Shards, w.Shard)
+		}
 	}
 	for _, m := range status.Removals {
 		if missing := c.Shortfall(m.MemberId); missing > 0 && m.Replicas+m.Tenants > 0 {
 			warning.MemberId = m.MemberId
 			warning.What = fmt.Sprintf("the removal of %s cannot finish: about %s of data fits on no other member",
 				m.Name, humanize.Bytes(uint64(missing)))
+			if !m.Down && version.Level(status.Level) >= version.Level10 {
+				warning.Command = suggest.Host.Command("member remove --cancel %x", m.MemberId)
+			}
 		}
 	}
-	if warning.What != "" {
-		warning.Advice, status.Capacity.AddMember = capacityAdvice(status, replicas)
-		status.Warnings = append(status.Warnings, warning)
+	if warning.What == "" {
+		return
+	}
+	advice, addMember := capacityAdvice(status, replicas)
+	if status.Capacity != nil {
+		status.Capacity.AddMember = addMember
+	}
+	if warning.Advice = advice; warning.Command != "" {
+		warning.Advice += "; to keep the member instead, run"
+	}
+	status.Warnings = append(status.Warnings, warning)
+	correctAdvice(status, waiting, advice)
+}
+
+// describeFullness fills in the repair shortfall of status.Capacity. It returns why the cluster
+// needs more capacity, or an empty string.
+func describeFullness(status *kvdpb.StatusResponse, c *capacity.Cluster, replicas int) string {
+	stored, free := status.Capacity.StoredBytes, status.Capacity.FreeBytes
+	used := float64(stored) / float64(max(stored+free, 1))
+	providers := slices.DeleteFunc(slices.Clone(status.Members), addsNoCapacityYet)
+	freePerMember := free / int64(max(len(providers), 1)) * int64(replicas)
+	what := fmt.Sprintf("the cluster is %.0f%% full: it can hold about %s more", 100*used, humanize.Bytes(uint64(free)))
+	lost, missing := worstFailure(status, c)
+	switch status.Capacity.RepairShortfallBytes = missing; {
+	case missing > 0:
+		return fmt.Sprintf("%s, but after the loss of %s, repair would lack about %s", what, lost, humanize.Bytes(uint64(missing)))
+	case used >= adviseAt, used >= adviseEarliestAt && freePerMember < workingBytes:
+		return what
+	}
+	return ""
+}
+
+// worstFailure considers the failures that the status says the cluster survives. It names the one
+// after which repair would lack the most space, and returns that space.
+func worstFailure(status *kvdpb.StatusResponse, c *capacity.Cluster) (lost string, missing int64) {
+	if n := int(status.FaultTolerance.GetFailures()); n > 0 {
+		if lost, missing = "a member", c.RepairShortfall(c.Largest(n)); n > 1 {
+			lost = fmt.Sprint(n, " members")
+		}
+	}
+	for _, z := range status.Zones.GetEach() {
+		if bytes := c.RepairShortfall(z.MemberIds); !z.StopsCluster && z.StopsShards == 0 && bytes > missing {
+			lost, missing = fmt.Sprintf("zone %q", z.Name), bytes
+		}
+	}
+	return lost, missing
+}
+
+// correctAdvice replaces the advice to start the scheduler, which cannot help while its copies wait
+// for space.
+func correctAdvice(status *kvdpb.StatusResponse, waiting []scheduling.Wait, advice string) {
+	if len(waiting) > 0 && status.Zones.GetCommand() == suggest.Host.Command("shard rebalance") {
+		status.Zones.Advice, status.Zones.Command = "the replicas need more space to spread across zones: "+advice, ""
+	}
+	for _, p := range status.Problems {
+		waits := func(w scheduling.Wait) bool { return !w.ForZones && slices.Contains(p.Shards, w.Shard) }
+		if p.Kind == kvdpb.Problem_UNDER_REPLICATED && slices.ContainsFunc(waiting, waits) {
+			p.Advice, p.Command = "no member has the space for the missing replicas: "+advice, ""
+		}
 	}
 }
 
@@ -129,6 +212,9 @@ func (h *Health) capacityMetrics() []prometheus.Collector {
 			func() int64 { return h.capacity.Load().GetStoredBytes() }),
 		gauge("kvd_capacity_free_bytes", "How much more data the cluster can hold; 0 except on the leader.",
 			func() int64 { return h.capacity.Load().GetFreeBytes() }),
+		gauge("kvd_capacity_repair_shortfall_bytes",
+			"Data that repair could not place after the worst failure that the cluster survives; 0 except on the leader.",
+			func() int64 { return h.capacity.Load().GetRepairShortfallBytes() }),
 		gauge("kvd_paused_replicas", "Replicas on this member that take no writes because its disk is full.", h.c.PausedReplicas),
 	}
 }

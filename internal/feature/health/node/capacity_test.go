@@ -7,6 +7,7 @@ import (
 
 	"github.com/kvd-io/kvd/internal/store/capacity"
 	"github.com/kvd-io/kvd/internal/store/replication"
+	"github.com/kvd-io/kvd/placement/scheduling"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -26,7 +27,7 @@ func describeDisksIn(unit int64, status *kvdpb.StatusResponse, disks ...[2]int64
 		status.Members = append(status.Members, &kvdpb.MemberStatus{MemberId: id, Name: "m"})
 		s.Disks[id] = replication.Disk{Stored: d[0] * unit, Free: d[1] * unit, Total: unit << 20}
 	}
-	describeCapacity(status, capacity.New(layout, s), layout.Replicas)
+	describeCapacity(status, capacity.New(layout, s), layout.Replicas, nil)
 	return status
 }
 
@@ -64,9 +65,59 @@ func TestStatusAdvisesAMemberEarlierOnSmallDisks(t *testing.T) {
 func TestStatusReportsDataThatFitsOnNoOtherMember(t *testing.T) {
 	large, small := [2]int64{700, 5000}, [2]int64{0, 100}
 	s := describeDisks(&kvdpb.StatusResponse{}, large, large, large, small)
-	require.EqualValues(t, 600_000_000, s.Members[0].ShortfallBytes)
+	require.EqualValues(t, 610_000_000, s.Members[0].ShortfallBytes)
 	require.Zero(t, s.Members[3].ShortfallBytes)
 
 	s = describeDisks(&kvdpb.StatusResponse{Removals: []*kvdpb.MemberRemoval{{MemberId: 9, Name: "m9", Replicas: 1}}}, large, large, small)
-	require.Equal(t, "the removal of m9 cannot finish: about 600 MB of data fits on no other member", s.Warnings[0].What)
+	require.Equal(t, "the removal of m9 cannot finish: about 610 MB of data fits on no other member", s.Warnings[0].What)
+}
+
+func TestStatusAdvisesCancelingARemovalOnlyIfThatWorks(t *testing.T) {
+	command := func(level uint32, down bool) string {
+		removal := &kvdpb.MemberRemoval{MemberId: 9, Name: "m9", Replicas: 1, Down: down}
+		large, small := [2]int64{700, 5000}, [2]int64{0, 100}
+		return describeDisks(&kvdpb.StatusResponse{Level: level, Removals: []*kvdpb.MemberRemoval{removal}}, large, large, small).Warnings[0].Command
+	}
+	require.Equal(t, "kvctl member remove --cancel 9", command(10, false))
+	require.Empty(t, command(9, false))
+	require.Empty(t, command(10, true))
+}
+
+func TestCapacityWarningAllowsForTheFailuresThatTheClusterSurvives(t *testing.T) {
+	describe := func(free int64, survivesZone bool) *kvdpb.StatusResponse {
+		d, zones := [2]int64{350, free}, &kvdpb.Zones{}
+		for i, name := range []string{"a", "b", "c"} {
+			zones.Each = append(zones.Each, &kvdpb.ZoneStatus{Name: name, MemberIds: []uint64{uint64(i + 1), uint64(i + 4)}, StopsCluster: !survivesZone})
+		}
+		return describeDisks(&kvdpb.StatusResponse{Zones: zones, FaultTolerance: &kvdpb.FaultTolerance{Failures: 1}}, d, d, d, d, d, d)
+	}
+	require.Empty(t, describe(250, true).Warnings, "58% full")
+	require.Empty(t, describe(200, false).Warnings, "64% full, and five members can hold the data")
+	s := describe(200, true)
+	require.Equal(t, `the cluster is 64% full: it can hold about 400 MB more, but after the loss of zone "a", repair would lack about 120 MB`, s.Warnings[0].What)
+	require.EqualValues(t, 120e6, s.Capacity.RepairShortfallBytes)
+
+	d := [2]int64{525, 240}
+	s = describeDisks(&kvdpb.StatusResponse{FaultTolerance: &kvdpb.FaultTolerance{Failures: 1}}, d, d, d, d)
+	require.Contains(t, s.Warnings[0].What, "69% full: it can hold about 320 MB more, but after the loss of a member")
+}
+
+func TestStatusExplainsCopiesThatWaitForSpace(t *testing.T) {
+	s := &kvdpb.StatusResponse{
+		Shards: &kvdpb.ShardCounts{Total: 5}, Zones: &kvdpb.Zones{Command: "kvctl shard rebalance"},
+		Problems: []*kvdpb.Problem{{Kind: kvdpb.Problem_UNDER_REPLICATED, Shards: []uint64{2}, Command: "kvctl shard rebalance"}},
+	}
+	describeCapacity(s, capacity.New(capacity.Layout{}, replication.NewSpace()), 3, []scheduling.Wait{{Shard: 2, Reason: "no space"}})
+	require.Equal(t, "copies of 1 of 5 shards cannot start: no space", s.Warnings[0].What)
+	require.Empty(t, s.Zones.Command+s.Problems[0].Command, "the scheduler cannot help")
+}
+
+func TestStatusCountsTenantsForEachMember(t *testing.T) {
+	space := replication.NewSpace()
+	space.Disks[1], space.Tenants = replication.Disk{Free: 1000}, map[uint32]int64{7: 40}
+	s := &kvdpb.StatusResponse{Members: []*kvdpb.MemberStatus{{MemberId: 1}}}
+	describeCapacity(s, capacity.New(capacity.Layout{
+		Members: []*kvdpb.Member{{Id: 1}}, Tenants: []*kvdpb.Tenant{{Number: 7, Seats: []*kvdpb.Seat{{Host: 1}}}},
+	}, space), 1, nil)
+	require.EqualValues(t, 40, s.Members[0].TenantBytes)
 }

@@ -46,7 +46,9 @@ func (c *Condition) describe(g *gathered, busiest int) *kvdpb.StatusResponse {
 	out.FaultTolerance = tolerance(g.safety, suggest.Cluster(out.Tenant))
 	out.Shards, out.Operations = k.counts, k.operations
 	for _, m := range v.Departing {
-		out.Removals = append(out.Removals, &kvdpb.MemberRemoval{MemberId: m.Id, Name: m.Name, Replicas: k.replicas[m.Id], Tenants: uint32(v.SeatsOn(m.Id))})
+		out.Removals = append(out.Removals, &kvdpb.MemberRemoval{
+			MemberId: m.Id, Name: m.Name, Replicas: k.replicas[m.Id], Tenants: uint32(v.SeatsOn(m.Id)), Down: !up[m.Id],
+		})
 	}
 	for _, m := range v.Members {
 		s := &kvdpb.MemberStatus{

@@ -53,7 +53,7 @@ func (h *Health) hostStatusOf(ctx context.Context, req *kvdpb.StatusRequest, of 
 			}
 		}
 		v := h.c.Placement.View()
-		describeCapacity(resp, v.Capacity(space), v.WantedReplicas())
+		describeCapacity(resp, v.Capacity(space), v.WantedReplicas(), h.waitingCopies(v, space))
 	}
 	explainInodeAlarms(resp.Problems)
 	resp.Problems = slices.Concat(resp.Problems, stalledCopies(resp), h.stalledOperations(pendingSteps, resp, copies), ofTenants)
