@@ -184,7 +184,7 @@ func (k *groupKeeper) stepGroup(v *clusterstate.View) (acted, waiting bool, err 
 			k.cfg.Events.Record(extraVoterEvent(k.cfg.Events.Name(m.Id)))
 		}
 	case groupRemove:
-		err = k.cfg.Raft.Remove(ctx, m.Replica, g.ConfigChangeID)
+		err = k.removeReplica(ctx, v, m, g.ConfigChangeID)
 	case groupHandOver:
 		err = k.handOverToAny(ctx, v, g)
 	case groupForget:

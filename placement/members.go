@@ -80,7 +80,11 @@ func (n *Node) RemoveMemberUnchecked(ctx context.Context, id uint64) ([]*kvdpb.M
 
 func (n *Node) removeMember(ctx context.Context, id uint64, unchecked bool) ([]*kvdpb.Member, error) {
 	_, err := n.updates.remove(ctx, id, unchecked)
-	return n.awaitChange(ctx, err, rpctypes.ErrGRPCMemberNotFound, func(v *clusterstate.View) bool { return n.lists(v, id) })
+	all, err := n.awaitChange(ctx, err, rpctypes.ErrGRPCMemberNotFound, func(v *clusterstate.View) bool { return v.Departs(id) && n.lists(v, id) })
+	if (err == nil || errors.Is(err, rpctypes.ErrGRPCMemberNotFound)) && n.View().Member(id) != nil {
+		return nil, status.Errorf(codes.FailedPrecondition, "kvd: the removal of member %x was canceled", id)
+	}
+	return all, err
 }
 
 // ForceRemoveMember removes a member without the safety check, and takes it off the member list

@@ -50,20 +50,20 @@ func (u *updater) removes(cmd *kvdpb.PlacementCommand) (id uint64, ok bool) {
 // and returns a rejection if it is not.
 func (u *updater) checkAndPropose(ctx context.Context, cmd *kvdpb.PlacementCommand,
 	propose func() (*kvdpb.PlacementResult, bool, error)) (res *kvdpb.PlacementResult, ambiguous bool, err error) {
+	if c := cmd.GetCancelRemoval(); c != nil {
+		return u.checkAndCancel(ctx, c.Id, propose)
+	}
 	id, ok := u.removes(cmd)
 	if !ok {
 		return propose()
 	}
 	ctx, cancel := context.WithTimeout(ctx, removalTimeout) // older releases send no deadline
 	defer cancel()
-	select {
-	case u.removing <- struct{}{}:
-		defer func() { <-u.removing }()
-	case <-ctx.Done():
-		return nil, false, ctx.Err()
-	case <-u.ctx.Done():
-		return nil, false, sequencer.ErrClosed
+	unlock, err := u.lockRemovals(ctx)
+	if err != nil {
+		return nil, false, err
 	}
+	defer unlock()
 	refusal, err := u.cfg.Removal(ctx, id)
 	if err != nil {
 		return nil, false, fmt.Errorf("find out whether member %016x is needed: %w", id, err)
@@ -83,6 +83,17 @@ func (u *updater) checkAndPropose(ctx context.Context, cmd *kvdpb.PlacementComma
 		return nil, false, err // the caller has given up
 	}
 	return propose()
+}
+
+func (u *updater) lockRemovals(ctx context.Context) (unlock func(), err error) {
+	select {
+	case u.removing <- struct{}{}:
+		return func() { <-u.removing }, nil
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	case <-u.ctx.Done():
+		return nil, sequencer.ErrClosed
+	}
 }
 
 // removeOnce makes one attempt to remove a member through the owner of the group.

@@ -78,6 +78,7 @@ const (
 	// overlap.
 	Level9
 	// Level10 is not settled yet, so no cluster rises to it by default.
+	// From this level on, a member's removal can be canceled.
 	Level10
 
 	// Newest is the highest compatibility level that this build supports.

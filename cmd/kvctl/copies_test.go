@@ -81,4 +81,6 @@ func TestUnfinishedRemovalDoesNotAskToKeepADeadMemberRunning(t *testing.T) {
 	require.Contains(t, unfinishedRemoval(s, 1), "keep the member running")
 	require.Contains(t, unfinishedRemoval(s, 2), "is down")
 	require.NotContains(t, unfinishedRemoval(s, 2), "running")
+	destroyed := &kvdpb.StatusResponse{Removals: []*kvdpb.MemberRemoval{{MemberId: 3, Down: true}}}
+	require.NotContains(t, unfinishedRemoval(destroyed, 3), "running")
 }

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -10,6 +11,8 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"github.com/kvd-io/kvd/internal/base/activity"
 	"github.com/kvd-io/kvd/internal/cli"
@@ -23,14 +26,20 @@ import (
 // progress.
 func extendMemberRemove(cmd *cobra.Command, global *command.GlobalFlags) {
 	force := cmd.Flags().Bool("force", false, "remove the member even if shards lose quorum, and with it their data")
+	keep := cmd.Flags().Bool("cancel", false, "cancel the member's unfinished removal, and keep the member (requires cluster level 10)")
 	cmd.Long = `Removes a member from the cluster. If a shard would lose quorum, the request is rejected and nothing
 changes.
 
 The command waits for the member to hand over its replicas and tenants, for up to 10 minutes by
 default. On a terminal, it shows the progress of the copies. The removal continues
 after a timeout: keep the member running while kvctl member list shows it. The member exits when
-the handover is complete.`
-	acceptMemberName(cmd, global, func(_ context.Context, client *clientv3.Client, id uint64) error {
+the handover is complete. If its data does not fit on the other members, it keeps serving its
+replicas until you add a member, free up space or use --cancel.`
+	cmd.MarkFlagsMutuallyExclusive("cancel", "force")
+	acceptMemberName(cmd, global, func(short context.Context, client *clientv3.Client, id uint64) error {
+		if *keep {
+			return cancelRemoval(short, cmd, client, id)
+		}
 		remove := client.MemberRemove
 		if *force {
 			remove = forceRemove(client)
@@ -69,6 +78,19 @@ the handover is complete.`
 		return nil
 	})
 	tolerateMissing(cmd)
+	cmd.MarkFlagsMutuallyExclusive("cancel", "if-exists")
+}
+
+func cancelRemoval(ctx context.Context, cmd *cobra.Command, client *clientv3.Client, id uint64) error {
+	_, err := kvdpb.NewMemberAdminClient(client.ActiveConnection()).CancelRemoval(ctx, &kvdpb.CancelRemovalRequest{MemberId: id})
+	if status.Code(err) == codes.Unimplemented {
+		return errors.New("cannot cancel a removal: the endpoint is a tenant, or runs an older release. " +
+			"Keep the member running until it exits; if its data does not fit elsewhere, add a member or free up space")
+	} else if err != nil {
+		return rpctypes.Error(err)
+	}
+	output.Note(cmd.ErrOrStderr(), fmt.Sprintf("member %x stays in the cluster", id))
+	return nil
 }
 
 // shortfallWarning returns a warning if the other members have no space for a member's data. s may
@@ -87,7 +109,8 @@ func shortfallWarning(s *kvdpb.StatusResponse, member uint64) string {
 // nil.
 func unfinishedRemoval(s *kvdpb.StatusResponse, member uint64) string {
 	const again = "to wait for the removal, repeat this command with a longer --command-timeout"
-	if slices.ContainsFunc(s.GetMembers(), func(m *kvdpb.MemberStatus) bool { return m.MemberId == member && !m.Up }) {
+	if slices.ContainsFunc(s.GetMembers(), func(m *kvdpb.MemberStatus) bool { return m.MemberId == member && !m.Up }) ||
+		slices.ContainsFunc(s.GetRemovals(), func(r *kvdpb.MemberRemoval) bool { return r.MemberId == member && r.Down }) {
 		return fmt.Sprintf("Member %x is down, and its removal continues if the cluster has accepted it. "+
 			"The removal needs quorum in the member's shards: kvctl status reports whether they have it, and what to do if not", member)
 	}

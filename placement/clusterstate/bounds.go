@@ -97,6 +97,10 @@ func CheckProposal(v *View, cmd *kvdpb.PlacementCommand) error {
 		return proposedSettings(v, c.SetClusterSettings.GetSettings())
 	case *kvdpb.PlacementCommand_ChangeLimit:
 		return proposedLimit(v, c.ChangeLimit)
+	case *kvdpb.PlacementCommand_CancelRemoval:
+		if v.Level() < version.Level10 { // an older member would exit on this command
+			return errCannotCancel(v.Level())
+		}
 	case *kvdpb.PlacementCommand_ChangeTenants:
 		if v.Level() < version.Level4 { // an older member would exit on this command
 			return fmt.Errorf("tenants require level %d, but the cluster is at level %d: run `kvctl cluster versions` to see why",

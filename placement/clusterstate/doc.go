@@ -56,6 +56,7 @@
 //	PromoteMember      promotes a learner to a voter           a client              member, which
 //	RemoveMember       starts removing a member                a client              changes the
 //	                                                                                 group
+//	CancelRemoval      keeps a member that is being removed    a client              all members
 //	FinishPromotion    lists a promoted member as a voter      the sequencer's       api
 //	UnlistMember       hides a member that is being removed    member, a client      api
 //	ForgetMember       finishes removing a member              the sequencer's       all members

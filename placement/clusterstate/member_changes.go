@@ -1,6 +1,7 @@
 package clusterstate
 
 import (
+	"fmt"
 	"maps"
 	"slices"
 
@@ -43,6 +44,8 @@ func (s *State) ApplyElastic(cmd *kvdpb.PlacementCommand) (res *kvdpb.PlacementR
 		res = s.promoteMember(c.PromoteMember)
 	case *kvdpb.PlacementCommand_RemoveMember:
 		res = s.RemoveMember(c.RemoveMember)
+	case *kvdpb.PlacementCommand_CancelRemoval:
+		res = s.cancelRemoval(c.CancelRemoval)
 	case *kvdpb.PlacementCommand_FinishPromotion:
 		res = s.finishPromotion(c.FinishPromotion)
 	case *kvdpb.PlacementCommand_UnlistMember:
@@ -85,7 +88,8 @@ func ElasticCommand(cmd *kvdpb.PlacementCommand) bool {
 		*kvdpb.PlacementCommand_RebuildReplica, *kvdpb.PlacementCommand_PreferOwner, *kvdpb.PlacementCommand_SetClusterSettings,
 		*kvdpb.PlacementCommand_BeginMerge, *kvdpb.PlacementCommand_AbortMerge, *kvdpb.PlacementCommand_MergeAborted,
 		*kvdpb.PlacementCommand_MergeSurrendered, *kvdpb.PlacementCommand_MergeDone, *kvdpb.PlacementCommand_MarkSplit,
-		*kvdpb.PlacementCommand_FinishPromotion, *kvdpb.PlacementCommand_UnlistMember, *kvdpb.PlacementCommand_LimitReplicas:
+		*kvdpb.PlacementCommand_FinishPromotion, *kvdpb.PlacementCommand_UnlistMember, *kvdpb.PlacementCommand_LimitReplicas,
+		*kvdpb.PlacementCommand_CancelRemoval:
 		return true
 	}
 	return false
@@ -222,7 +226,7 @@ func (s *State) promoteMember(c *kvdpb.PromoteMember) *kvdpb.PlacementResult {
 }
 
 // RemoveMember starts removing a member: it moves the member from the member list to the departing
-// members. This cannot be undone.
+// members. Only cancelRemoval undoes this.
 func (s *State) RemoveMember(c *kvdpb.RemoveMember) *kvdpb.PlacementResult {
 	if r := s.refuseRemoved(c.GetId()); r != nil {
 		return r
@@ -246,6 +250,43 @@ func (s *State) RemoveMember(c *kvdpb.RemoveMember) *kvdpb.PlacementResult {
 	s.assignVotes()
 	s.Changed()
 	return s.memberList()
+}
+
+// cancelRemoval makes a departing member a member again, with the vote that it had. The replicas
+// that have left it stay where they are. Once the member holds no data, the sequencer may be
+// removing its replica of the placement group, so the removal must finish.
+func (s *State) cancelRemoval(c *kvdpb.CancelRemoval) *kvdpb.PlacementResult {
+	m := s.Elastic.departing[c.GetId()]
+	switch {
+	case s.Level < version.Level10:
+		return Reject(kvdpb.PlacementResult_INVALID, "%v", errCannotCancel(s.Level))
+	case s.Members[c.GetId()] != nil: // a repeated command
+		return s.memberList()
+	case m == nil:
+		return Reject(kvdpb.PlacementResult_NOT_FOUND, "member %016x does not exist", c.GetId())
+	case m.Unlisted || ReplicasOn(s.Shards, m.Id)+seatsOn(s.tenants, m.Id) == 0:
+		return TooLateToCancel(m.Id)
+	}
+	if r := s.refuseURLs(m.Id, m.PeerUrls); r != nil {
+		return r
+	}
+	delete(s.Elastic.departing, m.Id)
+	s.setMember(m)
+	s.assignVotes()
+	s.Changed()
+	return s.memberList()
+}
+
+// TooLateToCancel rejects the cancellation of a removal that has passed its point of no return.
+func TooLateToCancel(member uint64) *kvdpb.PlacementResult {
+	return Reject(kvdpb.PlacementResult_INVALID, "cannot cancel the removal of member %x: it is too far advanced. "+
+		"Wait until the member exits, then start it with --join to add it again", member)
+}
+
+func errCannotCancel(level version.Level) error {
+	return fmt.Errorf("cannot cancel a removal: that requires cluster level %d, and the cluster is at level %d. "+
+		"Keep the member running: it serves its replicas until they have moved. If they do not fit, "+
+		"add a member or free up space, and the removal finishes automatically", version.Level10, level)
 }
 
 // ForgetMember completes the removal of a member, once it has no shard replicas or tenant members

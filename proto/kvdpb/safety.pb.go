@@ -575,6 +575,86 @@ func (x *RemoveMemberResponse) GetClusterId() uint64 {
 	return 0
 }
 
+type CancelRemovalRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	MemberId      uint64                 `protobuf:"varint,1,opt,name=member_id,json=memberId,proto3" json:"member_id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CancelRemovalRequest) Reset() {
+	*x = CancelRemovalRequest{}
+	mi := &file_kvdpb_safety_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CancelRemovalRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CancelRemovalRequest) ProtoMessage() {}
+
+func (x *CancelRemovalRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_kvdpb_safety_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CancelRemovalRequest.ProtoReflect.Descriptor instead.
+func (*CancelRemovalRequest) Descriptor() ([]byte, []int) {
+	return file_kvdpb_safety_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *CancelRemovalRequest) GetMemberId() uint64 {
+	if x != nil {
+		return x.MemberId
+	}
+	return 0
+}
+
+type CancelRemovalResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CancelRemovalResponse) Reset() {
+	*x = CancelRemovalResponse{}
+	mi := &file_kvdpb_safety_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CancelRemovalResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CancelRemovalResponse) ProtoMessage() {}
+
+func (x *CancelRemovalResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_kvdpb_safety_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CancelRemovalResponse.ProtoReflect.Descriptor instead.
+func (*CancelRemovalResponse) Descriptor() ([]byte, []int) {
+	return file_kvdpb_safety_proto_rawDescGZIP(), []int{8}
+}
+
 var File_kvdpb_safety_proto protoreflect.FileDescriptor
 
 const file_kvdpb_safety_proto_rawDesc = "" +
@@ -627,9 +707,14 @@ const file_kvdpb_safety_proto_rawDesc = "" +
 	"\x05force\x18\x02 \x01(\bR\x05force\"5\n" +
 	"\x14RemoveMemberResponse\x12\x1d\n" +
 	"\n" +
-	"cluster_id\x18\x01 \x01(\x04R\tclusterId2B\n" +
+	"cluster_id\x18\x01 \x01(\x04R\tclusterId\"3\n" +
+	"\x14CancelRemovalRequest\x12\x1b\n" +
+	"\tmember_id\x18\x01 \x01(\x04R\bmemberId\"\x17\n" +
+	"\x15CancelRemovalResponse2B\n" +
 	"\x06Safety\x128\n" +
-	"\aReached\x12\x15.kvdpb.ReachedRequest\x1a\x16.kvdpb.ReachedResponseB#Z!github.com/kvd-io/kvd/proto/kvdpbb\x06proto3"
+	"\aReached\x12\x15.kvdpb.ReachedRequest\x1a\x16.kvdpb.ReachedResponse2Y\n" +
+	"\vMemberAdmin\x12J\n" +
+	"\rCancelRemoval\x12\x1b.kvdpb.CancelRemovalRequest\x1a\x1c.kvdpb.CancelRemovalResponseB#Z!github.com/kvd-io/kvd/proto/kvdpbb\x06proto3"
 
 var (
 	file_kvdpb_safety_proto_rawDescOnce sync.Once
@@ -644,24 +729,28 @@ func file_kvdpb_safety_proto_rawDescGZIP() []byte {
 }
 
 var file_kvdpb_safety_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_kvdpb_safety_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
+var file_kvdpb_safety_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
 var file_kvdpb_safety_proto_goTypes = []any{
-	(FailedRoute_Kind)(0),        // 0: kvdpb.FailedRoute.Kind
-	(*ReachedRequest)(nil),       // 1: kvdpb.ReachedRequest
-	(*ReachedResponse)(nil),      // 2: kvdpb.ReachedResponse
-	(*FailedRoute)(nil),          // 3: kvdpb.FailedRoute
-	(*SafeToStopRequest)(nil),    // 4: kvdpb.SafeToStopRequest
-	(*SafeToStopResponse)(nil),   // 5: kvdpb.SafeToStopResponse
-	(*RemoveMemberRequest)(nil),  // 6: kvdpb.RemoveMemberRequest
-	(*RemoveMemberResponse)(nil), // 7: kvdpb.RemoveMemberResponse
+	(FailedRoute_Kind)(0),         // 0: kvdpb.FailedRoute.Kind
+	(*ReachedRequest)(nil),        // 1: kvdpb.ReachedRequest
+	(*ReachedResponse)(nil),       // 2: kvdpb.ReachedResponse
+	(*FailedRoute)(nil),           // 3: kvdpb.FailedRoute
+	(*SafeToStopRequest)(nil),     // 4: kvdpb.SafeToStopRequest
+	(*SafeToStopResponse)(nil),    // 5: kvdpb.SafeToStopResponse
+	(*RemoveMemberRequest)(nil),   // 6: kvdpb.RemoveMemberRequest
+	(*RemoveMemberResponse)(nil),  // 7: kvdpb.RemoveMemberResponse
+	(*CancelRemovalRequest)(nil),  // 8: kvdpb.CancelRemovalRequest
+	(*CancelRemovalResponse)(nil), // 9: kvdpb.CancelRemovalResponse
 }
 var file_kvdpb_safety_proto_depIdxs = []int32{
 	3, // 0: kvdpb.ReachedResponse.failed_routes:type_name -> kvdpb.FailedRoute
 	0, // 1: kvdpb.FailedRoute.kind:type_name -> kvdpb.FailedRoute.Kind
 	1, // 2: kvdpb.Safety.Reached:input_type -> kvdpb.ReachedRequest
-	2, // 3: kvdpb.Safety.Reached:output_type -> kvdpb.ReachedResponse
-	3, // [3:4] is the sub-list for method output_type
-	2, // [2:3] is the sub-list for method input_type
+	8, // 3: kvdpb.MemberAdmin.CancelRemoval:input_type -> kvdpb.CancelRemovalRequest
+	2, // 4: kvdpb.Safety.Reached:output_type -> kvdpb.ReachedResponse
+	9, // 5: kvdpb.MemberAdmin.CancelRemoval:output_type -> kvdpb.CancelRemovalResponse
+	4, // [4:6] is the sub-list for method output_type
+	2, // [2:4] is the sub-list for method input_type
 	2, // [2:2] is the sub-list for extension type_name
 	2, // [2:2] is the sub-list for extension extendee
 	0, // [0:2] is the sub-list for field type_name
@@ -678,9 +767,9 @@ func file_kvdpb_safety_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvdpb_safety_proto_rawDesc), len(file_kvdpb_safety_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   7,
+			NumMessages:   9,
 			NumExtensions: 0,
-			NumServices:   1,
+			NumServices:   2,
 		},
 		GoTypes:           file_kvdpb_safety_proto_goTypes,
 		DependencyIndexes: file_kvdpb_safety_proto_depIdxs,

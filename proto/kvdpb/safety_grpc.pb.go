@@ -129,3 +129,117 @@ var Safety_ServiceDesc = grpc.ServiceDesc{
 	Streams:  []grpc.StreamDesc{},
 	Metadata: "kvdpb/safety.proto",
 }
+
+const (
+	MemberAdmin_CancelRemoval_FullMethodName = "/kvdpb.MemberAdmin/CancelRemoval"
+)
+
+// MemberAdminClient is the client API for MemberAdmin service.
+//
+// For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
+//
+// MemberAdmin has the membership changes that etcd's API lacks. It is served on the client port of
+// a host cluster. Older releases do not implement it.
+type MemberAdminClient interface {
+	// CancelRemoval keeps a member whose removal has not finished. It succeeds and changes nothing if
+	// the member is not being removed. It fails with FailedPrecondition if it is too late, if the
+	// member is down, or below cluster level 10.
+	CancelRemoval(ctx context.Context, in *CancelRemovalRequest, opts ...grpc.CallOption) (*CancelRemovalResponse, error)
+}
+
+type memberAdminClient struct {
+	cc grpc.ClientConnInterface
+}
+
+func NewMemberAdminClient(cc grpc.ClientConnInterface) MemberAdminClient {
+	return &memberAdminClient{cc}
+}
+
+func (c *memberAdminClient) CancelRemoval(ctx context.Context, in *CancelRemovalRequest, opts ...grpc.CallOption) (*CancelRemovalResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(CancelRemovalResponse)
+	err := c.cc.Invoke(ctx, MemberAdmin_CancelRemoval_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+// MemberAdminServer is the server API for MemberAdmin service.
+// All implementations must embed UnimplementedMemberAdminServer
+// for forward compatibility.
+//
+// MemberAdmin has the membership changes that etcd's API lacks. It is served on the client port of
+// a host cluster. Older releases do not implement it.
+type MemberAdminServer interface {
+	// CancelRemoval keeps a member whose removal has not finished. It succeeds and changes nothing if
+	// the member is not being removed. It fails with FailedPrecondition if it is too late, if the
+	// member is down, or below cluster level 10.
+	CancelRemoval(context.Context, *CancelRemovalRequest) (*CancelRemovalResponse, error)
+	mustEmbedUnimplementedMemberAdminServer()
+}
+
+// UnimplementedMemberAdminServer must be embedded to have
+// forward compatible implementations.
+//
+// NOTE: this should be embedded by value instead of pointer to avoid a nil
+// pointer dereference when methods are called.
+type UnimplementedMemberAdminServer struct{}
+
+func (UnimplementedMemberAdminServer) CancelRemoval(context.Context, *CancelRemovalRequest) (*CancelRemovalResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method CancelRemoval not implemented")
+}
+func (UnimplementedMemberAdminServer) mustEmbedUnimplementedMemberAdminServer() {}
+func (UnimplementedMemberAdminServer) testEmbeddedByValue()                     {}
+
+// UnsafeMemberAdminServer may be embedded to opt out of forward compatibility for this service.
+// Use of this interface is not recommended, as added methods to MemberAdminServer will
+// result in compilation errors.
+type UnsafeMemberAdminServer interface {
+	mustEmbedUnimplementedMemberAdminServer()
+}
+
+func RegisterMemberAdminServer(s grpc.ServiceRegistrar, srv MemberAdminServer) {
+	// If the following call panics, it indicates UnimplementedMemberAdminServer was
+	// embedded by pointer and is nil.  This will cause panics if an
+	// unimplemented method is ever invoked, so we test this at initialization
+	// time to prevent it from happening at runtime later due to I/O.
+	if t, ok := srv.(interface{ testEmbeddedByValue() }); ok {
+		t.testEmbeddedByValue()
+	}
+	s.RegisterService(&MemberAdmin_ServiceDesc, srv)
+}
+
+func _MemberAdmin_CancelRemoval_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(CancelRemovalRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(MemberAdminServer).CancelRemoval(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: MemberAdmin_CancelRemoval_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(MemberAdminServer).CancelRemoval(ctx, req.(*CancelRemovalRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+// MemberAdmin_ServiceDesc is the grpc.ServiceDesc for MemberAdmin service.
+// It's only intended for direct use with grpc.RegisterService,
+// and not to be introspected or modified (even as a copy)
+var MemberAdmin_ServiceDesc = grpc.ServiceDesc{
+	ServiceName: "kvdpb.MemberAdmin",
+	HandlerType: (*MemberAdminServer)(nil),
+	Methods: []grpc.MethodDesc{
+		{
+			MethodName: "CancelRemoval",
+			Handler:    _MemberAdmin_CancelRemoval_Handler,
+		},
+	},
+	Streams:  []grpc.StreamDesc{},
+	Metadata: "kvdpb/safety.proto",
+}

@@ -70,6 +70,8 @@ func (d *diff) members() {
 	}
 	for _, m := range d.now.Members {
 		switch old := d.old.Member(m.Id); {
+		case d.old.Departs(m.Id):
+			add(m, "stays in the cluster: its removal was canceled")
 		case old == nil && m.Learner:
 			add(m, "was added as a learner")
 		case old == nil:

@@ -11,6 +11,7 @@ import (
 	"github.com/kvd-io/kvd/api"
 	"github.com/kvd-io/kvd/internal/feature"
 	diagnosticsservice "github.com/kvd-io/kvd/internal/feature/diagnostics/service"
+	"github.com/kvd-io/kvd/internal/feature/members"
 	"github.com/kvd-io/kvd/internal/feature/shards"
 	tenantservice "github.com/kvd-io/kvd/internal/feature/tenant/service"
 	"github.com/kvd-io/kvd/placement"
@@ -68,6 +69,7 @@ func hostRole(c *cluster.Cluster, hosted Hosted) (r role, err error) {
 		tenancy: api.Tenancy{Room: c.Host.Responses, CheckAuthDisable: tenants.CheckAuthDisable},
 		features: []feature.Feature{
 			tenantservice.New(tenants.Admin),
+			members.New(c.Placement.CancelRemoval),
 			hosted.Recovery,
 			{Metrics: []prometheus.Collector{tenants}},
 			diagnosticsservice.NewDebug(diagnosticsservice.DebugConfig{

@@ -1,0 +1,74 @@
+package placement
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/kvd-io/kvd/placement/clusterstate"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/version"
+)
+
+// Raft never takes back a replica that it has removed. The cluster state does not record whether
+// the placement group has dropped the replica of a departing member that is down (see nextListing).
+// So the sequencer's member checks Raft's membership before it proposes a cancellation, and holds
+// updater.removing both for that and while it removes a replica.
+
+// CancelRemoval keeps a running member whose removal has not finished. It does nothing if the
+// member is not being removed.
+func (n *Node) CancelRemoval(ctx context.Context, id uint64) error {
+	if err := n.Barrier(ctx); err != nil {
+		return err
+	}
+	cmd := clusterstate.Command(&kvdpb.CancelRemoval{Id: id})
+	// Check the level here too, because a sequencer of an older release does not know the command.
+	if err := clusterstate.CheckProposal(n.View(), cmd); err != nil {
+		return memberError(&RejectedError{kvdpb.PlacementResult_INVALID, err.Error()})
+	}
+	_, err := n.updates.changeMembers(ctx, kvdpb.PlacementResult_NONE, cmd)
+	return err
+}
+
+// checkAndCancel calls propose if a member can stay in the cluster.
+func (u *updater) checkAndCancel(ctx context.Context, id uint64,
+	propose func() (*kvdpb.PlacementResult, bool, error)) (res *kvdpb.PlacementResult, ambiguous bool, err error) {
+	unlock, err := u.lockRemovals(ctx)
+	if err != nil {
+		return nil, false, err
+	}
+	defer unlock()
+	if v := u.View(); v.Departs(id) {
+		g, err := u.cfg.Raft.Group(ctx)
+		if err != nil {
+			return nil, false, fmt.Errorf("read the group's membership: %w", err)
+		}
+		if _, removed := g.Removed[v.Peer(id).Replica]; removed {
+			return clusterstate.TooLateToCancel(id), false, nil
+		}
+		if u.cfg.Alive != nil && !u.alive(id) {
+			return clusterstate.Reject(kvdpb.PlacementResult_INVALID,
+				"cannot cancel the removal of member %x: the member is down. Start it and try again", id), false, nil
+		}
+	}
+	return propose()
+}
+
+// removeReplica removes a departing member's replica from the placement group, unless the removal
+// was canceled since the view v.
+func (k *groupKeeper) removeReplica(ctx context.Context, v *clusterstate.View, m *kvdpb.Member, configChange uint64) error {
+	if v.Level() >= version.Level10 {
+		unlock, err := k.updates.lockRemovals(ctx)
+		if err != nil {
+			return err
+		}
+		defer unlock()
+		if err := k.Barrier(ctx); err != nil {
+			return err
+		}
+		if !k.View().Departs(m.Id) {
+			return errors.New("its removal was canceled")
+		}
+	}
+	return k.cfg.Raft.Remove(ctx, m.Replica, configChange)
+}
