@@ -32,6 +32,8 @@ type EngineOptions struct {
 	// per store. Other stores are not affected. It may be called from any goroutine and must not
 	// block. See Store.Damage.
 	OnDamage func(dir string, err error)
+	// DiskFull, if set, reports whether writes are waiting for disk space. It must not block.
+	DiskFull func() bool
 	// Contended is ignored.
 	//
 	// Deprecated: Flushes and compactions no longer pause for requests.
@@ -95,6 +97,8 @@ type Engine struct {
 		// keyed by directory.
 		ahead map[string]*earlyStore
 	}
+	// unclosed holds the same stores as mu.stores, and also those that are still closing.
+	unclosed sync.Map
 	// opening tracks the goroutines of OpenAhead.
 	opening sync.WaitGroup
 	// inspecting keeps Open from running while Inspect has opened a store.
@@ -172,6 +176,7 @@ func (e *Engine) addStore(s *Store) error {
 		return ErrClosed
 	}
 	e.mu.stores[s] = struct{}{}
+	e.unclosed.Store(s, nil)
 	return nil
 }
 

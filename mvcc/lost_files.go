@@ -60,11 +60,19 @@ func (s *Store) fileResized(cause error) error {
 }
 
 // storeFS marks a store as failed when a write finds its directory missing. As with other
-// corruption, the remaining stores keep running.
+// corruption, the remaining stores keep running. It also tracks the open files for [Engine.Discard].
 type storeFS struct {
 	vfs.FS
 	store *Store
 	dir   string
+}
+
+// Open implements vfs.FS.
+func (f storeFS) Open(name string, opts ...vfs.OpenOption) (vfs.File, error) {
+	if !isDataFile(name) {
+		return f.FS.Open(name, opts...)
+	}
+	return f.store.openFiles.open(f.FS, name, opts...)
 }
 
 // Create implements vfs.FS.

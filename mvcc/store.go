@@ -49,6 +49,7 @@ type Store struct {
 	copies           storeCopies
 	marker           *atomicfs.Marker
 	pins             pinSet
+	openFiles        openFiles
 	valueCompression valueCompression
 	rewrites         blobRewrites
 }
@@ -187,6 +188,7 @@ func (s *Store) Close() error {
 		if s.marker != nil {
 			s.closeErr = errors.Join(s.closeErr, s.marker.Close())
 		}
+		s.engine.unclosed.Delete(s)
 	})
 	return s.closeErr
 }

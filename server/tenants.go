@@ -3,6 +3,7 @@ package server
 import (
 	"context"
 	"fmt"
+	"path/filepath"
 
 	"github.com/dustin/go-humanize"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -16,6 +17,7 @@ import (
 	"github.com/kvd-io/kvd/server/internal/groups"
 	"github.com/kvd-io/kvd/server/internal/serving"
 	"github.com/kvd-io/kvd/server/space"
+	"github.com/kvd-io/kvd/shard/manager"
 )
 
 // newTenants creates the tenant manager of this host, and the TLS configuration of the client port.
@@ -44,6 +46,10 @@ func newTenants(c *cluster.Cluster) (serving.Hosted, error) {
 		},
 		DeleteLogs: func(ctx context.Context, number uint32) error {
 			return groups.Set{Raft: h.Raft, Cluster: number}.RemoveAll(ctx)
+		},
+		DiscardIfDiskFills: func(dir string) func() {
+			// Leave the tenant's placement store intact, because an error in it would be fatal.
+			return h.Engine.DiscardIfDiskFills(filepath.Join(dir, manager.Dir))
 		},
 		Logger: h.Log.Named("tenants"),
 	})}, nil

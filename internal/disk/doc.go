@@ -7,7 +7,7 @@
 //
 //	mvcc.rewriteCheckFS   verifies a blob file before Pebble rewrites it
 //	inventory.FS          records the files that the database needs, and checks their sizes
-//	mvcc.storeFS          marks the store as failed if its directory is missing
+//	mvcc.storeFS          fails the store if its directory is missing, and tracks its open files
 //	mvcc.buildFS          defers the syncs in a directory that is under construction
 //	bufferedfs            writes tables and blob files in large chunks
 //

@@ -2,11 +2,14 @@ package manager
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"sync"
 	"time"
 
 	"go.uber.org/zap"
+
+	"github.com/kvd-io/kvd/internal/disk/scratch"
 )
 
 // retire stops a replica that the placement group no longer lists, and deletes its data. Only a
@@ -15,12 +18,17 @@ import (
 // The placement group drops a replica only after the replica has left its raft group, or if its
 // shard never went live or was merged away. This member's copy of the placement state may be older
 // than the replica, so retire first reads that state again, linearizably.
+//
+// Writing the marker, stopping the replica and removing its log can all need disk space. If there
+// is none, the store's data is deleted first. After a crash in between, the store is merely corrupt,
+// and is retired again.
 func (m *Manager) retire(ctx context.Context, a action) error {
 	if dropped, err := m.confirmDropped(ctx, a); !dropped {
 		return err
 	}
-	if err := m.disk.setMark(a.shard, a.replica, markRemoved); err != nil {
-		return err
+	marking := m.disk.setMark(a.shard, a.replica, markRemoved)
+	if marking != nil && !scratch.IsFull(marking) {
+		return marking
 	}
 	m.mu.Lock()
 	// Record the replica as present on disk, so that its removal is retried if it fails below.
@@ -30,6 +38,13 @@ func (m *Manager) retire(ctx context.Context, a action) error {
 	m.mu.Unlock()
 	m.splits.setProposed(a.shard, proposal{})
 	m.cfg.Changed(a.shard)
+	store := m.disk.store(a.shard, a.replica)
+	if marking != nil {
+		if err := errors.Join(m.cfg.Engine.Discard(store), m.disk.setMark(a.shard, a.replica, markRemoved)); err != nil {
+			return err
+		}
+	}
+	defer m.cfg.Engine.DiscardIfDiskFills(store)()
 	if err := m.cfg.Raft.StopReplica(ctx, a.shard, a.replica); err != nil {
 		return err
 	}
@@ -38,7 +53,7 @@ func (m *Manager) retire(ctx context.Context, a action) error {
 			return fmt.Errorf("remove the raft log: %w", err)
 		}
 	}
-	if err := m.cfg.Engine.Forget(m.disk.store(a.shard, a.replica)); err != nil {
+	if err := m.cfg.Engine.Forget(store); err != nil {
 		return err
 	}
 	if err := m.disk.removeStore(a.shard, a.replica); err != nil {

@@ -41,6 +41,7 @@ func New(fs vfs.FS, r Relief) vfs.FS {
 		// the freed space before the first retry.
 		FS:    vfs.OnDiskFull(vfs.OnDiskFull(fs, urgent), urgent),
 		later: vfs.OnDiskFull(fs, func() { r.Full(false) }),
+		plain: fs,
 		free:  r.Free,
 		wait:  urgent,
 	}
@@ -95,13 +96,31 @@ func (s *splitFS) Remove(name string) error { return s.at(name).Remove(name) }
 func (s *splitFS) Rename(from, to string) error { return s.at(to).Rename(from, to) }
 
 // fullFS handles a full disk. Compactions may fail and run again later; all other writes wait for
-// free space.
+// free space. Deletions do not wait for those writes.
 type fullFS struct {
 	vfs.FS
-	later vfs.FS
-	free  func() int64
+	// later is for the writes that may fail, and plain never waits.
+	later, plain vfs.FS
+	free         func() int64
 	// wait blocks until the disk has free space again.
 	wait func()
+}
+
+// Remove implements vfs.FS. vfs.OnDiskFull would block it while any write waits for space, although
+// it may free that space. It waits only if the file system needs space for the deletion itself.
+func (f *fullFS) Remove(name string) error {
+	if err := f.plain.Remove(name); !errors.Is(err, syscall.ENOSPC) {
+		return err
+	}
+	return f.FS.Remove(name)
+}
+
+// RemoveAll implements vfs.FS, like Remove.
+func (f *fullFS) RemoveAll(name string) error {
+	if err := f.plain.RemoveAll(name); !errors.Is(err, syscall.ENOSPC) {
+		return err
+	}
+	return f.FS.RemoveAll(name)
 }
 
 // OpenReadWrite implements vfs.FS. It retries on a full disk, because the call may create the file

@@ -4,6 +4,7 @@ import (
 	"io/fs"
 	"syscall"
 	"testing"
+	"testing/synctest"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/stretchr/testify/require"
@@ -167,4 +168,27 @@ func TestOpenRetriesUntilFileDescriptorIsFree(t *testing.T) {
 		_, err = store.Open("b")
 		require.ErrorIs(t, err, lacks, "there is no use in trying again")
 	}
+}
+
+func TestDeletionsDoNotWaitBehindAWriteThatWaitsForSpace(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		disk, freed := &failingFS{FS: vfs.NewMem(), lacks: syscall.ENOSPC}, make(chan struct{})
+		require.NoError(t, disk.MkdirAll("a", 0o700))
+		require.NoError(t, disk.MkdirAll("b/c", 0o700))
+		store := New(disk, Relief{Full: func(bool) { <-freed }})
+		go func() {
+			if f, err := store.Create("table", "pebble-memtable-flush"); err == nil {
+				_ = f.Close()
+			}
+		}()
+		synctest.Wait()
+		require.NoError(t, store.Remove("a"))
+		require.NoError(t, store.RemoveAll("b"))
+		disk.lacks = nil
+		close(freed)
+		synctest.Wait()
+		names, err := disk.List("")
+		require.NoError(t, err)
+		require.Equal(t, []string{"table"}, names)
+	})
 }

@@ -131,6 +131,7 @@ func (l *localSeat) set(r *run, failure error) {
 // the tenant's record no longer lists the member. In the second case, it deletes the member's data
 // and returns true.
 func (l *localSeat) runUntilRetired() (gone bool) {
+	defer l.discardOnceRetired()()
 	for l.awaitRecord() {
 		err := l.runOnce()
 		if l.ctx.Err() != nil {
@@ -158,6 +159,23 @@ func (l *localSeat) runUntilRetired() (gone bool) {
 		timeutil.Sleep(l.k.ctx, retryInterval)
 	}
 	return false
+}
+
+// discardOnceRetired keeps a full disk from blocking the deletion of a retired tenant member, which
+// writes to the disk when it closes. Call stop only after l.ctx has ended.
+func (l *localSeat) discardOnceRetired() (stop func()) {
+	stops := make(chan func(), 1)
+	context.AfterFunc(l.ctx, func() {
+		if discard := l.k.cfg.DiscardIfDiskFills; discard != nil && l.retired.Load() {
+			stops <- discard(l.dir)
+		}
+		close(stops)
+	})
+	return func() {
+		if stop := <-stops; stop != nil {
+			stop()
+		}
+	}
 }
 
 // awaitRecord waits until the tenant's record has everything that this member needs to start. It
