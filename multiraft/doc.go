@@ -44,6 +44,7 @@
 //     timeout (silence.go), over connections that are already open (neighbors.go).
 //   - A leader never waits for its slowest follower. A member with a slow disk limits its own
 //     memory by dropping entries, which the leader sends again later (filter.Backlog).
+//   - A snapshot is recorded only after the batch of entries in which it began (snapshot_race.go).
 //
 // # Replica copies
 //

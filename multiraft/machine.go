@@ -87,6 +87,7 @@ func (m *machine) explain(doing string, err error) error {
 }
 
 func (m *machine) Open(stop <-chan struct{}) (uint64, error) {
+	m.r.stopping = stop
 	if m.r.broken.Load() {
 		// Do not open a broken state machine. Dragonboat still requires an applied index that is
 		// not below the last snapshot, so return the index that the snapshot has recorded.
