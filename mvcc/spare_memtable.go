@@ -14,7 +14,8 @@ import (
 //
 // In the Go heap, freeing a spare saves no memory (see [pebblemem.FreeSpareMemtable]), and its
 // replacement creates garbage. There, spares are kept while all memtables of the process, including
-// the Raft log's, fit in the memtable budget. Beyond that, they might displace cached blocks.
+// the Raft log's, fit in the memtable budget. Beyond that, they displace cached blocks. Even a
+// nearly idle store has a spare of 256 KiB, so the spares of 300 stores take 75 MiB of the cache.
 
 // keepsSpares reports whether spare memtables should be left for Pebble to reuse.
 func (e *Engine) keepsSpares() bool {
