@@ -96,6 +96,23 @@ type setting struct {
 	check func(c *kvdpb.ClusterSettings) error
 	// since is the lowest compatibility level at which the setting can be set.
 	since version.Level
+	// auto means that the cluster behaves differently if the default value is set explicitly.
+	auto bool
+}
+
+func (s setting) withAutoDefault() setting {
+	s.auto = true
+	return s
+}
+
+// Auto is shown in place of the default of a setting for which [HasAutoDefault] is true.
+const Auto = "auto"
+
+// HasAutoDefault reports whether the named setting, while it is unset, behaves unlike any value
+// that can be set. [Setting] then holds only the closest value. The console has its own list of
+// these settings.
+func HasAutoDefault(name string) bool {
+	return slices.ContainsFunc(settings, func(s setting) bool { return s.name == name && s.auto })
 }
 
 func (s setting) from(level version.Level) setting {
@@ -105,9 +122,9 @@ func (s setting) from(level version.Level) setting {
 
 // settings are all settings, in the order in which they are shown.
 var settings = []setting{
-	number("replicas", "number of replicas per shard, if there are enough members; new clusters default to 5 once five members vote",
+	number("replicas", "number of replicas per shard, if there are enough members; auto is 3, and in new clusters 5 once five members vote",
 		DefaultReplicas, 1, maxReplicasSetting,
-		func(c *kvdpb.ClusterSettings) **uint32 { return &c.Replicas }, plain),
+		func(c *kvdpb.ClusterSettings) **uint32 { return &c.Replicas }, plain).withAutoDefault(),
 	toggle("repair", "replace replicas that are missing or are on removed members", true,
 		func(c *kvdpb.ClusterSettings) **bool { return &c.Repair }),
 	number("repair-after-seconds",
@@ -126,19 +143,22 @@ var settings = []setting{
 		func(c *kvdpb.ClusterSettings) **uint32 { return &c.SpreadOwnersCpu }, plain),
 	toggle("split-by-size", "split shards that have grown larger than split-bytes", true,
 		func(c *kvdpb.ClusterSettings) **bool { return &c.SplitBySize }),
-	number("split-bytes", "shard size that triggers a split; the default grows with the store, up to 4GiB; if unset, small disks lower the limit",
+	number("split-bytes", "shard size that triggers a split; auto grows with the store from 512MiB to 4GiB, and is lower on small disks",
 		defaultSplitBytes, minSplitBytes, maxSplitBytes,
-		func(c *kvdpb.ClusterSettings) **uint64 { return &c.SplitBytes }, size),
+		func(c *kvdpb.ClusterSettings) **uint64 { return &c.SplitBytes }, size).withAutoDefault(),
 	toggle("split-by-load",
-		"split shards whose write rate stays above split-writes; the shards of overloaded members are split unless this is explicitly off", false,
-		func(c *kvdpb.ClusterSettings) **bool { return &c.SplitByLoad }),
+		"split shards whose write rate stays above split-writes; auto splits only the shards of overloaded members, which on does too", false,
+		func(c *kvdpb.ClusterSettings) **bool { return &c.SplitByLoad }).withAutoDefault(),
 	number("split-writes", "writes per second that trigger a split", defaultSplitWrites, minSplitWrites, maxSplitWrites,
 		func(c *kvdpb.ClusterSettings) **uint64 { return &c.SplitWrites }, plain),
-	toggle("merge-small", "merge neighboring shards that have been idle for merge-after-seconds and together fit in merge-bytes", false,
-		func(c *kvdpb.ClusterSettings) **bool { return &c.MergeSmall }),
-	number("merge-bytes", "maximum combined size of idle shards to merge, at most a quarter of split-bytes",
+	toggle("merge-small",
+		"merge neighboring shards that have been idle for merge-after-seconds and together fit in merge-bytes; "+
+			"auto only undoes automatic splits", false,
+		func(c *kvdpb.ClusterSettings) **bool { return &c.MergeSmall }).withAutoDefault(),
+	number("merge-bytes",
+		"maximum combined size of idle shards to merge, at most a quarter of split-bytes; auto is 16MiB, and 256MiB after an overload",
 		defaultMergeBytes, minMergeBytes, maxMergeBytes,
-		func(c *kvdpb.ClusterSettings) **uint64 { return &c.MergeBytes }, size),
+		func(c *kvdpb.ClusterSettings) **uint64 { return &c.MergeBytes }, size).withAutoDefault(),
 	number("merge-after-seconds", "how long neighboring shards must be idle before they are merged",
 		defaultMergeAfter, minMergeAfter, maxMergeAfter,
 		func(c *kvdpb.ClusterSettings) **uint32 { return &c.MergeAfterSeconds }, plain),

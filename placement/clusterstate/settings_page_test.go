@@ -27,6 +27,9 @@ Cluster settings apply to all members and take effect without a restart. List th
 change them with 'kvctl cluster settings set NAME VALUE' or 'kvctl cluster settings reset NAME'.
 [Automatic balancing](balancing.md) explains most of them. Flags are in [Member configuration](configuration.md).
 
+The default 'auto' [differs from every other value](balancing.md#defaults-that-are-auto). With '-w json', such a setting has '"auto": true'
+until you set it, and 'value' and 'default' hold the closest fixed value.
+
 'make generate' writes this page from the table in 'placement/clusterstate/settings.go'. The Level column is the
 [cluster compatibility level](upgrades.md#the-cluster-compatibility-level) that a setting requires.
 
@@ -40,7 +43,11 @@ func settingsPage() string {
 	out.WriteString(strings.ReplaceAll(settingsHead, "'", "`"))
 	for _, s := range settings {
 		value := s.shown(&kvdpb.ClusterSettings{}).Default
-		fmt.Fprintf(&out, "| `%s` | %s | %s | %d | %s |\n", s.name, value, acceptedValues(s, value), s.since,
+		accepted := acceptedValues(s, value)
+		if s.auto {
+			value, accepted = Auto, Auto+", "+accepted
+		}
+		fmt.Fprintf(&out, "| `%s` | %s | %s | %d | %s |\n", s.name, value, accepted, s.since,
 			strings.ToUpper(s.description[:1])+strings.ReplaceAll(s.description[1:], "|", `\|`))
 	}
 	return out.String()

@@ -28,6 +28,17 @@ func TestEverySettingStartsAtDefaultAndCanBeSetAndReset(t *testing.T) {
 	}
 }
 
+func TestSettingIsAutoIfSettingItsDefaultChangesTheBalancer(t *testing.T) {
+	unset := &kvdpb.ClusterSettings{}
+	for _, s := range Settings(unset) {
+		typed, _, err := ChangeSetting(unset, s.Name, s.Default, false)
+		require.NoError(t, err)
+		// The defaults of these two depend on the cluster, which BalanceSettings does not see.
+		differs := s.Name == "replicas" || s.Name == "split-bytes" || BalanceSettings(typed) != BalanceSettings(unset)
+		require.Equal(t, differs, HasAutoDefault(s.Name), s.Name)
+	}
+}
+
 func TestInvalidOrStaleSettingChangesAreRejected(t *testing.T) {
 	for _, c := range []struct{ name, text, wrong string }{
 		{"replicas", "0", "is not between 1 and 7"},

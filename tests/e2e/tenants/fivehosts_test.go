@@ -28,7 +28,7 @@ func TestTenantsOnFiveHostsSurviveTwoHostFailures(t *testing.T) {
 	h.put(h.client("resized", nil), "k", "before")
 	file := filepath.Join(t.TempDir(), "snapshot.db")
 	h.run("--tenant resized snapshot save " + file)
-	require.Regexp(t, `(?m)^replicas +5 `, h.run("cluster settings"))
+	require.Regexp(t, `(?m)^replicas +auto .*\(now 5\)$`, h.run("cluster settings"))
 
 	h.run("cluster settings set replicas 3")
 	h.waitForMembers(3)

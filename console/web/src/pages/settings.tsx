@@ -16,6 +16,11 @@ function changeable({ name }: Setting): boolean {
   return !inTenant() || name === 'history-seconds' || (byKvctl() && name !== 'replicas' && name !== 'repair')
 }
 
+/** hasAutoDefault mirrors clusterstate.HasAutoDefault: while unset, these settings behave unlike any value. */
+const hasAutoDefault = ({ name }: Setting) => ['replicas', 'split-bytes', 'split-by-load', 'merge-small', 'merge-bytes'].includes(name)
+const isAuto = (one: Setting) => !one.set && hasAutoDefault(one)
+const shown = (one: Setting) => isAuto(one) ? 'auto' : printable(one.value ?? '')
+
 export function Settings() {
   const polled = usePoll(async signal => (await call<{ settings?: Setting[] }>('shardadmin/settings', {}, signal)).settings ?? [], 15_000)
   const [changing, setChanging] = useState<Setting>()
@@ -34,7 +39,7 @@ export function Settings() {
               {settings.map(one => (
                 <li key={one.name}>
                   <div><b class="mono">{printable(one.name)}</b><p class="faint">{printable(one.description ?? '')}</p></div>
-                  <span class="mono">{printable(one.value ?? '')}</span>
+                  <span class="mono">{shown(one)}</span>
                   {one.set ? <Badge tone="warn">set</Badge> : <Badge>default</Badge>}
                   <button type="button" class={changeable(one) ? '' : 'absent'} aria-label={`Change ${printable(one.name)}`} onClick={() => setChanging(one)}>Change</button>
                 </li>
@@ -54,13 +59,13 @@ function Change({ setting, close }: { setting: Setting, close: () => void }) {
   const choices = ['on', 'off'].includes(setting.default ?? '') ? ['on', 'off'] : undefined
   const name = printable(setting.name)
   return (
-    <Doing close={close} ready={reset ? setting.set === true : value !== '' && value !== setting.value} deed={{
+    <Doing close={close} ready={reset ? setting.set === true : value !== '' && (value !== setting.value || isAuto(setting))} deed={{
       title: `Change ${name}`, button: reset ? 'Reset to default' : 'Change',
       command: reset ? `kvctl cluster settings reset ${word(setting.name)}` : `kvctl cluster settings set ${word(setting.name)} ${value ? word(value) : 'VALUE'}`,
       what: <p>{printable(setting.description ?? '')}</p>,
       act: async () => {
         const { setting: now } = await call<{ setting?: Setting }>('shardadmin/changesetting', reset ? { name: setting.name, reset } : { name: setting.name, value })
-        return `${name} is ${printable(now?.value ?? '')}.`
+        return `${name} is ${now ? shown(now) : ''}.`
       },
     }}>
       <Field label="Value">
@@ -68,7 +73,7 @@ function Change({ setting, close }: { setting: Setting, close: () => void }) {
           ? <select value={value} disabled={reset} onChange={event => setValue(event.currentTarget.value)}>{choices.map(one => <option key={one}>{one}</option>)}</select>
           : <input value={value} disabled={reset} onInput={event => setValue(event.currentTarget.value)} autocomplete="off" spellcheck={false} autofocus />}
       </Field>
-      {setting.set && <label class="check"><input type="checkbox" checked={reset} onChange={event => setReset(event.currentTarget.checked)} /> Reset to the default{setting.default && ` (${printable(setting.default)})`}</label>}
+      {setting.set && <label class="check"><input type="checkbox" checked={reset} onChange={event => setReset(event.currentTarget.checked)} /> Reset to the default{setting.default && ` (${hasAutoDefault(setting) ? 'auto' : printable(setting.default)})`}</label>}
     </Doing>
   )
 }

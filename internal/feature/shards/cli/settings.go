@@ -15,6 +15,7 @@ import (
 	"github.com/kvd-io/kvd/internal/cli"
 	"github.com/kvd-io/kvd/internal/cli/exitcode"
 	"github.com/kvd-io/kvd/internal/cli/output"
+	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -41,7 +42,7 @@ automatic operations are enabled. Changes take effect without a restart.`,
 		&cobra.Command{
 			Use: "set <name> <value>", Short: "Changes a setting", Args: cobra.ExactArgs(2),
 			RunE: func(cmd *cobra.Command, args []string) error {
-				return changeSetting(cmd, global, &kvdpb.ChangeSettingRequest{Name: args[0], Value: args[1]})
+				return changeSetting(cmd, global, setRequest(args[0], args[1]))
 			},
 		},
 		&cobra.Command{
@@ -53,6 +54,14 @@ automatic operations are enabled. Changes take effect without a restart.`,
 	)
 	cluster.AddCommand(settings, newVersionsCommand(global))
 	return cluster
+}
+
+// setRequest returns the request that gives a setting a value, as the list of settings shows it.
+func setRequest(name, value string) *kvdpb.ChangeSettingRequest {
+	if value == clusterstate.Auto && clusterstate.HasAutoDefault(name) {
+		return &kvdpb.ChangeSettingRequest{Name: name, Reset_: true}
+	}
+	return &kvdpb.ChangeSettingRequest{Name: name, Value: value}
 }
 
 func listSettings(cmd *cobra.Command, global *command.GlobalFlags) error {
@@ -82,6 +91,8 @@ type settingJSON struct {
 	Default     string `json:"default"`
 	Set         bool   `json:"set"`
 	Description string `json:"description"`
+	// Auto is set if the table shows the value as auto.
+	Auto bool `json:"auto,omitempty"`
 }
 
 func showSettings(w io.Writer, format string, settings []*kvdpb.Setting) error {
@@ -89,7 +100,7 @@ func showSettings(w io.Writer, format string, settings []*kvdpb.Setting) error {
 	case "json":
 		all := make([]settingJSON, len(settings))
 		for i, s := range settings {
-			all[i] = settingJSON{s.Name, s.Value, s.Default, s.Set, s.Description}
+			all[i] = settingJSON{s.Name, s.Value, s.Default, s.Set, s.Description, !s.Set && clusterstate.HasAutoDefault(s.Name)}
 		}
 		return json.NewEncoder(w).Encode(all)
 	case "simple", "table":
@@ -99,8 +110,17 @@ func showSettings(w io.Writer, format string, settings []*kvdpb.Setting) error {
 	columns := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(columns, "NAME\tVALUE\tDEFAULT\tWHAT IT IS")
 	for _, s := range settings {
-		fmt.Fprintf(columns, "%s\t%s\t%s\t%s\n", output.OneLine(s.Name), output.OneLine(s.Value),
-			output.OneLine(s.Default), output.OneLine(s.Description))
+		value, standard, description := s.Value, s.Default, s.Description
+		if clusterstate.HasAutoDefault(s.Name) {
+			if standard = clusterstate.Auto; !s.Set {
+				value = standard
+			}
+			if !s.Set && (s.Name == "replicas" || s.Name == "split-bytes") { // these depend on the cluster
+				description += " (now " + s.Value + ")"
+			}
+		}
+		fmt.Fprintf(columns, "%s\t%s\t%s\t%s\n", output.OneLine(s.Name), output.OneLine(value),
+			output.OneLine(standard), output.OneLine(description))
 	}
 	return columns.Flush()
 }

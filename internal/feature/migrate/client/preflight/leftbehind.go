@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -53,7 +54,7 @@ func LeftBehind(ctx context.Context, client *clientv3.Client) ([]string, error) 
 		switch {
 		case s.Name == "backup-target" && s.Set && s.Value != "":
 			items = append(items, "the continuous backup: start one in the destination after the cutover, with a new target")
-		case s.Set && s.Value != s.Default && !strings.HasPrefix(s.Name, "backup-"):
+		case s.Set && (s.Value != s.Default || clusterstate.HasAutoDefault(s.Name)) && !strings.HasPrefix(s.Name, "backup-"):
 			settingNames = append(settingNames, s.Name)
 		}
 	}
