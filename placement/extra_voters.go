@@ -140,7 +140,7 @@ func (t *voterTally) add(m *kvdpb.Member, running bool) {
 }
 
 // spare returns how many more voters can fail without the loss of quorum.
-func (t *voterTally) spare() int { return t.running - (t.all/2 + 1) }
+func (t *voterTally) spare() int { return t.running - replication.Quorum(t.all) }
 
 // survivesZone reports whether the group keeps its quorum if one zone is down and all other voters
 // are running.

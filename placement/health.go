@@ -5,6 +5,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
+	"github.com/kvd-io/kvd/internal/store/replication"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -50,10 +51,10 @@ func (h Health) healthy(members []*kvdpb.Member) int {
 func (h Health) MayAdd(members []*kvdpb.Member, learner bool) error {
 	voters, begun := started(members, 0)
 	// A single-member cluster may always add a second member.
-	if alone := begun == 1 && voters == 1; !learner && !alone && begun < (voters+1)/2+1 {
+	if alone := begun == 1 && voters == 1; !learner && !alone && begun < replication.Quorum(voters+1) {
 		return rpctypes.ErrGRPCMemberNotEnoughStarted
 	}
-	if voters > 1 && h.healthy(members) < (voters+1)/2+1 {
+	if voters > 1 && h.healthy(members) < replication.Quorum(voters+1) {
 		return rpctypes.ErrGRPCUnhealthy
 	}
 	return nil
@@ -67,7 +68,7 @@ func (h Health) MayRemove(members []*kvdpb.Member, id uint64) error {
 		}
 	}
 	left, begun := started(members, id)
-	if begun < left/2+1 {
+	if begun < replication.Quorum(left) {
 		return rpctypes.ErrGRPCMemberNotEnoughStarted
 	}
 	// Removing a member that is down cannot break the quorum.
@@ -75,7 +76,7 @@ func (h Health) MayRemove(members []*kvdpb.Member, id uint64) error {
 		return nil
 	}
 	voters, _ := started(members, 0)
-	if h.healthy(members)-1 < 1+(voters-1)/2 {
+	if h.healthy(members)-1 < replication.Quorum(voters-1) {
 		return rpctypes.ErrGRPCUnhealthy
 	}
 	return nil
@@ -84,7 +85,7 @@ func (h Health) MayRemove(members []*kvdpb.Member, id uint64) error {
 // MayPromote rejects a promotion if too few voters would be running afterward.
 func (h Health) MayPromote(members []*kvdpb.Member) error {
 	voters, begun := started(members, 0)
-	if begun+1 < (voters+1)/2+1 {
+	if begun+1 < replication.Quorum(voters+1) {
 		return rpctypes.ErrGRPCMemberNotEnoughStarted
 	}
 	return nil

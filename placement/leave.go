@@ -11,6 +11,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/kvd-io/kvd/internal/store/replication"
 	"github.com/kvd-io/kvd/placement/sequencer"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
@@ -92,7 +93,7 @@ func (l *leaving) majorityStays() bool {
 			stay++
 		}
 	}
-	return stay > len(voters)/2
+	return replication.IsQuorum(stay, len(voters))
 }
 
 func (l *leaving) stage() sequencer.LeaveStage {

@@ -3,6 +3,9 @@ package clusterstate
 import (
 	"maps"
 	"slices"
+
+	"github.com/kvd-io/kvd/internal/store/replication"
+	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
 // Needs reports whether a member that is being removed must keep running, because the cluster could
@@ -29,22 +32,13 @@ func (v *View) needs(member uint64, alive func(member uint64) bool) bool {
 			here = here || m.Id == member
 		}
 	}
-	if here && staying <= votes/2 {
+	if here && !replication.IsQuorum(staying, votes) {
 		return true
 	}
+	stays := func(r *kvdpb.Replica) bool { return v.Member(r.Member) != nil && !r.Leaving && alive(r.Member) }
+	votesHere := func(r *kvdpb.Replica) bool { return r.Member == member && !r.NonVoting }
 	for _, d := range v.Map.All() {
-		votes, staying, here = 0, 0, false
-		for _, r := range d.Replicas {
-			if r.NonVoting {
-				continue
-			}
-			votes++
-			if v.Member(r.Member) != nil && !r.Leaving && alive(r.Member) {
-				staying++
-			}
-			here = here || r.Member == member
-		}
-		if here && staying <= votes/2 {
+		if slices.ContainsFunc(d.Replicas, votesHere) && !replication.HasQuorum(d.Replicas, stays) {
 			return true
 		}
 	}

@@ -5,6 +5,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/kvd-io/kvd/internal/store/replication"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -79,17 +80,7 @@ func (s *State) refuseRebuild(d *kvdpb.Descriptor, r *kvdpb.Replica) *kvdpb.Plac
 // SoundMajority reports whether more than half of a shard's voters, not counting the given replica,
 // are intact. It calls sound(member) to find out whether a member's replica is intact.
 func SoundMajority(d *kvdpb.Descriptor, replica uint64, sound func(member uint64) bool) bool {
-	rest, good := 0, 0
-	for _, o := range d.Replicas {
-		if o.Replica == replica || o.NonVoting {
-			continue
-		}
-		rest++
-		if sound(o.Member) {
-			good++
-		}
-	}
-	return good > rest/2
+	return replication.HasQuorumWithout(d.Replicas, replica, func(r *kvdpb.Replica) bool { return sound(r.Member) })
 }
 
 // Corrupt reports whether an alarm says that a member's replica of a shard has diverged and has not

@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/kvd-io/kvd/internal/store/replication"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/version"
@@ -119,17 +120,7 @@ func (s *State) activateChild(child *kvdpb.Descriptor) {
 // seededMajority reports whether a majority of the shard's initial voters has the seed, the initial
 // copy of the data from the parent shard.
 func seededMajority(d *kvdpb.Descriptor) bool {
-	voters, seeded := 0, 0
-	for _, r := range d.Initial {
-		if r.NonVoting {
-			continue
-		}
-		voters++
-		if slices.Contains(d.Seeded, r.Member) {
-			seeded++
-		}
-	}
-	return seeded > voters/2
+	return replication.HasQuorum(d.Initial, func(r *kvdpb.Replica) bool { return slices.Contains(d.Seeded, r.Member) })
 }
 
 // AbortSplit cancels a split, provided that no member has confirmed an initial copy (seed) of the

@@ -10,6 +10,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/kvd-io/kvd/internal/store/replication"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/version"
 )
@@ -75,7 +76,7 @@ func (v *View) tenantsNeed(host uint64, alive func(host uint64) bool) bool {
 			}
 			here = here || seat.Host == host
 		}
-		return here && staying <= votes/2
+		return here && !replication.IsQuorum(staying, votes)
 	})
 }
 

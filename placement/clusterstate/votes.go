@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/kvd-io/kvd/internal/store/replication"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -89,7 +90,7 @@ func chooseByZone(voters, waiting []*kvdpb.Member) []*kvdpb.Member {
 	var chosen []*kvdpb.Member
 	best := -1
 	for n := len(voters); ; n++ {
-		if n-most > n/2 {
+		if replication.IsQuorum(n-most, n) {
 			best = len(chosen)
 		}
 		if n >= MaxVoters {

@@ -3,6 +3,7 @@ package integrity
 import (
 	"fmt"
 
+	"github.com/kvd-io/kvd/internal/store/replication"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -65,7 +66,7 @@ func (c *comparison) wrong() map[uint64]bool {
 			counts[h]++
 		}
 		for h, n := range counts {
-			if n > c.replicas/2 {
+			if replication.IsQuorum(n, c.replicas) {
 				right = h
 			}
 		}

@@ -1,6 +1,10 @@
 package safety
 
-import "slices"
+import (
+	"slices"
+
+	"github.com/kvd-io/kvd/internal/store/replication"
+)
 
 // Standing describes whether a voting replica can contribute to a quorum: it is Absent, Behind or
 // Current.
@@ -71,7 +75,7 @@ func (g *Group) holds(least Standing, without Members) bool {
 			count++
 		}
 	}
-	return count > voters/2 || voters == 0 && moving > 0
+	return replication.IsQuorum(count, voters) || voters == 0 && moving > 0
 }
 
 // voter returns a member's voter, or nil.

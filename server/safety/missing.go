@@ -190,17 +190,7 @@ func votingMembers(v *clusterstate.View) []*kvdpb.Member {
 
 // elects reports whether a shard has enough running voters to elect an owner.
 func (s *Safety) elects(d *kvdpb.Descriptor) bool {
-	voters, up := 0, 0
-	for _, r := range d.Replicas {
-		if r.NonVoting {
-			continue
-		}
-		voters++
-		if s.cfg.Alive(r.Member) {
-			up++
-		}
-	}
-	return up > voters/2
+	return replication.HasQuorum(d.Replicas, func(r *kvdpb.Replica) bool { return s.cfg.Alive(r.Member) })
 }
 
 // lagOf returns the error for local replicas that are behind.

@@ -151,7 +151,7 @@ func (s *Safety) isLastResort(ctx context.Context, unreadySince time.Time) bool 
 		})
 	}
 	wg.Wait()
-	return !better.Load() && int(responded.Load()) > len(all)/2
+	return !better.Load() && replication.IsQuorum(int(responded.Load()), len(all))
 }
 
 // InSync returns nil if a learner confirms that it has all the data that it needs as a voter.

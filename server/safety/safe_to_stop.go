@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvd-io/kvd/internal/base/printable"
+	"github.com/kvd-io/kvd/internal/store/replication"
 	"github.com/kvd-io/kvd/placement"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -153,7 +154,7 @@ func (p *Picture) mayRecover(g *Group, gone Members, least Standing) bool {
 	// All remaining voters are healthy, so waiting for them to catch up would not help. Only new
 	// replicas can help. The group must have fewer voters than it should, and the missing voters
 	// together with the remaining ones must form a quorum.
-	return g.Wanted > len(g.Voters) && staying+g.Wanted-len(g.Voters) > g.Wanted/2
+	return g.Wanted > len(g.Voters) && replication.IsQuorum(staying+g.Wanted-len(g.Voters), g.Wanted)
 }
 
 // Name returns a member's name or, if it has none, its ID in hexadecimal like etcdctl.

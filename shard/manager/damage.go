@@ -14,6 +14,7 @@ import (
 	"github.com/kvd-io/kvd/internal/base/backoff"
 	"github.com/kvd-io/kvd/internal/base/monotime"
 	"github.com/kvd-io/kvd/internal/store/eventlog"
+	"github.com/kvd-io/kvd/internal/store/replication"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -134,17 +135,10 @@ func (rp *repairer) count() int {
 // spared reports whether the shard can do without this member's replica: more than half of its
 // other voters are alive and have not diverged.
 func (rp *repairer) spared(id uint64) bool {
-	rest, up := 0, 0
-	for _, r := range rp.placement.described(id).GetReplicas() {
-		if r.Member == rp.member || r.NonVoting {
-			continue
-		}
-		rest++
-		if rp.alive(r.Member) && !rp.placement.Corrupt(id, r.Member) {
-			up++
-		}
-	}
-	return up > rest/2
+	d := rp.placement.described(id)
+	return replication.HasQuorumWithout(d.GetReplicas(), d.ReplicaOn(rp.member).GetReplica(), func(r *kvdpb.Replica) bool {
+		return rp.alive(r.Member) && !rp.placement.Corrupt(id, r.Member)
+	})
 }
 
 // advance starts the replacement of corrupt replicas.

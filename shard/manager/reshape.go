@@ -11,6 +11,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/kvd-io/kvd/internal/base/timeutil"
+	"github.com/kvd-io/kvd/internal/store/replication"
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard"
@@ -136,7 +137,7 @@ func survives(g multiraft.Membership, r *kvdpb.Replica, alive func(uint64) bool)
 			up++
 		}
 	}
-	return up > rest/2
+	return replication.IsQuorum(up, rest)
 }
 
 // reshapePause is the delay before a blocked replica change is checked again.
@@ -290,7 +291,7 @@ func (m *Manager) canSpare(
 		}
 	}
 	wg.Wait()
-	if n := int(ready.Load()); n <= rest/2 {
+	if n := int(ready.Load()); !replication.IsQuorum(n, rest) {
 		return fmt.Errorf("only %d of the %d other replicas are intact and caught up", n, rest)
 	}
 	return nil

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/kvd-io/kvd/internal/store/eventlog"
+	"github.com/kvd-io/kvd/internal/store/replication"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -107,7 +108,7 @@ func (n *Node) ForgetProblems() { n.unconfirmed = nil }
 // judges reports whether a status is evidence for or against a problem. A member without quorum may
 // itself be cut off, so it judges only the members that it reaches.
 func judges(s *kvdpb.StatusResponse, id problemID) bool {
-	return s.VotersUp > s.Voters/2 || memberIn(s, id.member).GetUp()
+	return replication.IsQuorum(s.VotersUp, s.Voters) || memberIn(s, id.member).GetUp()
 }
 
 // lacksReport reports whether a problem may be missing from a status only because its member has
@@ -118,7 +119,7 @@ func lacksReport(s *kvdpb.StatusResponse, id problemID) bool {
 		kvdpb.Problem_ALARM_NO_SPACE, kvdpb.Problem_ALARM_CORRUPT:
 		return false
 	case kvdpb.Problem_NO_MAJORITY:
-		return s.VotersUp <= s.Voters/2 && s.MemberId == id.member
+		return !replication.IsQuorum(s.VotersUp, s.Voters) && s.MemberId == id.member
 	}
 	m := memberIn(s, id.member)
 	return m != nil && m.Report == nil && !m.OlderRelease

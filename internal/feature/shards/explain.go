@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/kvd-io/kvd/internal/store/replication"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard"
 )
@@ -49,7 +50,7 @@ func (s *server) explain(shown *kvdpb.ShardInfo) string {
 		are = strings.Join(down, ", ") + " are down"
 	}
 	switch {
-	case up <= voters/2:
+	case !replication.IsQuorum(up, voters):
 		return fmt.Sprintf("no majority, because %s: the shard cannot be read or written", are)
 	case words == "":
 		return fmt.Sprintf("%s; the other replicas serve the shard", are)

@@ -3,6 +3,7 @@ package crossshard
 import (
 	"context"
 
+	"github.com/kvd-io/kvd/internal/store/replication"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -38,5 +39,5 @@ func HasQuorum(d *kvdpb.Descriptor, connected func(member uint64) bool) bool {
 			down++
 		}
 	}
-	return down == 0 || up > down
+	return down == 0 || replication.IsQuorum(up, up+down)
 }

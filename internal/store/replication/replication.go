@@ -45,6 +45,3 @@ func WithScalingDefault(entry *kvdpb.PlacementInit, explicit bool) *kvdpb.Placem
 	}
 	return entry
 }
-
-// Tolerates returns how many of its voters a Raft group can lose without losing quorum.
-func Tolerates(voters int) int { return max(voters-1, 0) / 2 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/kvd-io/kvd/internal/store/replication"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -73,7 +74,7 @@ func (g *group) majority(voters []uint64) bool {
 			left++
 		}
 	}
-	return left > len(voters)/2
+	return replication.IsQuorum(left, len(voters))
 }
 
 // runs reports whether the replica with the given ID has survived, and has data.

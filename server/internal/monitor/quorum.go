@@ -3,6 +3,7 @@ package monitor
 import (
 	"slices"
 
+	"github.com/kvd-io/kvd/internal/store/replication"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/server/internal/fitness"
 )
@@ -39,7 +40,7 @@ func supportOf(voters []uint64, report func(member uint64) *kvdpb.FitnessRespons
 		}
 	}
 	slices.Sort(each)
-	return each[(len(each)-1)/2] // the weakest member of the best quorum
+	return each[replication.Tolerates(len(each))] // the weakest member of the best quorum
 }
 
 // pauses reports whether a replica on a full disk should be paused. One that is already paused

@@ -202,7 +202,7 @@ func (w *spaceWatch) decide(c *cluster.Cluster, next *fitness.Shortage) (alone [
 			continue
 		}
 		// Without any quorum, the outdated replica is all that serializable reads have.
-		r.Bypassed = outdated && 2*replication.Voters(d, c.Alive) > len(votersOf(d)) || r.Paused
+		r.Bypassed = outdated && replication.IsQuorum(replication.Voters(d, c.Alive), len(votersOf(d))) || r.Paused
 		if s == noQuorum && !mine.NonVoting {
 			alone = append(alone, group)
 			r.MustVote = w.alone.Age(time.Now(), group) >= w.scaled(giveUpAfter)

@@ -18,6 +18,7 @@ import (
 	"github.com/kvd-io/kvd/internal/cli/exitcode"
 	"github.com/kvd-io/kvd/internal/cli/output"
 	"github.com/kvd-io/kvd/internal/cli/parse"
+	"github.com/kvd-io/kvd/internal/store/replication"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -142,7 +143,7 @@ func (q *safeQuestion) askOlderRelease(ctx context.Context, conn *grpc.ClientCon
 	if err != nil {
 		return nil, err
 	}
-	answer := &kvdpb.SafeToStopResponse{Majority: s.VotersUp > s.Voters/2}
+	answer := &kvdpb.SafeToStopResponse{Majority: replication.IsQuorum(s.VotersUp, s.Voters)}
 	switch {
 	case len(q.req.Members) > 1 || q.req.ForGood:
 		return nil, status.Error(codes.InvalidArgument,

@@ -17,6 +17,7 @@ import (
 	"github.com/kvd-io/kvd/internal/cli"
 	"github.com/kvd-io/kvd/internal/cli/exitcode"
 	"github.com/kvd-io/kvd/internal/cli/reach"
+	"github.com/kvd-io/kvd/internal/store/replication"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -59,7 +60,7 @@ func (a *StatusQuery) status(ctx context.Context, busiest int) (*kvdpb.StatusRes
 	s, err := firstWithMajority(ctx, a, func(ctx context.Context, conn *grpc.ClientConn) (*kvdpb.StatusResponse, error) {
 		return kvdpb.NewShardAdminClient(conn).Status(ctx, &kvdpb.StatusRequest{Busiest: uint32(busiest)})
 	}, func(s *kvdpb.StatusResponse) (bool, uint32) {
-		return s.VotersUp > s.Voters/2 && s.Groups > 0, s.VotersUp
+		return replication.IsQuorum(s.VotersUp, s.Voters) && s.Groups > 0, s.VotersUp
 	})
 	if different := <-apart; different != nil {
 		return nil, different

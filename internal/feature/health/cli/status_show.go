@@ -10,6 +10,7 @@ import (
 
 	"github.com/kvd-io/kvd/internal/base/suggest"
 	"github.com/kvd-io/kvd/internal/cli/output"
+	"github.com/kvd-io/kvd/internal/store/replication"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -274,7 +275,7 @@ func showTolerance(w io.Writer, s *kvdpb.StatusResponse) {
 	switch {
 	case t == nil:
 		return
-	case s.VotersUp <= s.Voters/2:
+	case !replication.IsQuorum(s.VotersUp, s.Voters):
 		fmt.Fprintln(w, "Quorum\tlost")
 		return
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/kvd-io/kvd/internal/base/suggest"
 	"github.com/kvd-io/kvd/internal/feature/backup/timelines"
 	"github.com/kvd-io/kvd/internal/store/alarmid"
+	"github.com/kvd-io/kvd/internal/store/replication"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -23,7 +24,7 @@ const (
 // findProblems lists the cluster's problems, worst first. It works only from its arguments and
 // sends no requests.
 func findProblems(s *kvdpb.StatusResponse, k *census, name func(uint64) string) []*kvdpb.Problem {
-	j := &problemFinder{s: s, k: k, name: name, to: suggest.Cluster(s.Tenant), majority: s.VotersUp > s.Voters/2}
+	j := &problemFinder{s: s, k: k, name: name, to: suggest.Cluster(s.Tenant), majority: replication.IsQuorum(s.VotersUp, s.Voters)}
 	j.cluster()
 	j.shards()
 	for _, a := range s.Alarms {

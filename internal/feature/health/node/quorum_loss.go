@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/kvd-io/kvd/internal/base/suggest"
+	"github.com/kvd-io/kvd/internal/store/replication"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/server/safety"
@@ -42,10 +43,10 @@ func lossOf(v *clusterstate.View, groups []safety.Group, up map[uint64]bool) (l 
 				}
 			}
 		}
-		if len(down) == 0 || len(g.Voters)-len(down) > len(g.Voters)/2 {
+		if len(down) == 0 || replication.IsQuorum(len(g.Voters)-len(down), len(g.Voters)) {
 			continue
 		}
-		l.permanent = l.permanent || len(g.Voters)-removed <= len(g.Voters)/2
+		l.permanent = l.permanent || !replication.IsQuorum(len(g.Voters)-removed, len(g.Voters))
 		l.ofTenants = l.ofTenants || g.Tenant != ""
 		for _, id := range down {
 			needed[id] = true

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/kvd-io/kvd/internal/store/replication"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/router"
@@ -78,7 +79,7 @@ func count(infos []router.ShardInfo, up map[uint64]bool, want int, name func(uin
 		}
 		k.revision = max(k.revision, i.Status.GetRevision())
 		switch {
-		case votersUp <= voters/2:
+		case !replication.IsQuorum(votersUp, voters):
 			k.counts.Lost++
 			k.lost.add(d.Shard)
 		case len(i.Status.GetAwaitedKeys()) > 0:

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/kvd-io/kvd/internal/base/suggest"
+	"github.com/kvd-io/kvd/internal/store/replication"
 	"github.com/kvd-io/kvd/placement"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -61,7 +62,7 @@ func (r *risk) note(g *safety.Group, zone safety.Members) {
 			r.absent = true
 		}
 	}
-	if 2*inside >= len(g.Voters) {
+	if !replication.IsQuorum(len(g.Voters)-inside, len(g.Voters)) {
 		r.voters = r.voters || g.ID == placement.Shard
 		r.shards = r.shards || g.ID != placement.Shard
 	}
@@ -83,7 +84,7 @@ func (r risk) advice(v *clusterstate.View, to suggest.Cluster) (advice, command 
 	wanted, fits := safety.Wanted(v), takers[""]
 	for zone, n := range takers {
 		if zone != "" {
-			fits += min(n, (wanted-1)/2)
+			fits += min(n, replication.Tolerates(wanted))
 		}
 	}
 	switch {

@@ -17,6 +17,7 @@ import (
 	"github.com/kvd-io/kvd/internal/base/notify"
 	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/internal/disk/durable"
+	"github.com/kvd-io/kvd/internal/store/replication"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
@@ -256,7 +257,7 @@ func (l *localSeat) releaseStartSlot(ctx context.Context, seat Seat) {
 			alive++
 		}
 	}
-	if seat == nil || 2*alive <= seatCount(t) {
+	if seat == nil || !replication.IsQuorum(alive, seatCount(t)) {
 		return
 	}
 	for range overloadFactor {

@@ -115,7 +115,7 @@ func (c *Config) mayHaveQuorum(t *kvdpb.Tenant) bool {
 			}
 		}
 	}
-	return up > voters/2
+	return replication.IsQuorum(up, voters)
 }
 
 // tenantCopies is what one host knows about the copies of a tenant's data.

@@ -12,6 +12,7 @@ import (
 
 	"github.com/kvd-io/kvd/internal/base/debounce"
 	"github.com/kvd-io/kvd/internal/store/eventlog"
+	"github.com/kvd-io/kvd/internal/store/replication"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
@@ -134,7 +135,7 @@ func majorityOfClocksPassed(answered []*kvdpb.HostFacts, hosts int, unix int64) 
 			passed++
 		}
 	}
-	return passed > hosts/2
+	return replication.IsQuorum(passed, hosts)
 }
 
 // holdsRemovedHost reports whether tenant t is still being restored and has a member on a host that
