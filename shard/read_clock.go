@@ -3,6 +3,7 @@ package shard
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -12,24 +13,29 @@ import (
 )
 
 // readings fetches the current revision from the sequencer for an owner's linearizable reads. If
-// the sequencer is local, that is a function call. Otherwise all waiting reads share one request.
-// Reads that arrive during that request share the next request, because a response is valid only
-// for reads that arrived before it was requested. If the sequencer is far away, the next request
-// does not wait for the previous response.
+// the sequencer is local, that is a function call. Otherwise the reads share requests.
+//
+// A response is valid only for reads that arrived before its request was sent. So reads join the
+// newest request until the sequencer's client sends it, and the next read begins another. That
+// client paces and overlaps the requests of all owners on the member.
 type readings struct {
 	t *tenure
 
 	mu struct {
 		sync.Mutex
-		waiting []reading
-		// running counts the goroutines that are sending requests to the sequencer. armed is set
-		// while a timer waits to start another such goroutine.
-		running int
-		armed   bool
-		// sent is when the newest request began, and latency how long the last successful one took.
-		sent    time.Time
-		latency time.Duration
+		// waiting holds the reads that have no request yet. starting is set while a goroutine is
+		// responsible for them.
+		waiting  []reading
+		starting bool
+		// open is the newest request, or nil if that has ended.
+		open *readingBatch
 	}
+}
+
+// readingBatch is one request to the sequencer. readings.mu guards reads.
+type readingBatch struct {
+	reads []reading
+	sent  atomic.Bool
 }
 
 type reading struct {
@@ -42,10 +48,6 @@ const (
 	// slow disks. After a timeout, canceled reads are dropped and the request is retried.
 	readingTimeout = 3 * time.Second
 	readingRetry   = 10 * time.Millisecond
-	// If a request to the sequencer takes at least minOverlapLatency, up to maxReadings requests
-	// run concurrently. Their starts are spread evenly over one round trip.
-	minOverlapLatency = time.Millisecond
-	maxReadings       = 8
 )
 
 // get calls done with a current revision that was requested after this call began.
@@ -57,70 +59,66 @@ func (q *readings) get(ctx context.Context, done func(ownership.Grant, error)) {
 	}
 	q.t.readLease.renewWithSequencer()
 	q.mu.Lock()
-	if len(q.mu.waiting) >= q.t.cfg.Limits.Reads {
+	queue := q.queueLocked()
+	if len(*queue) >= q.t.cfg.Limits.Reads {
 		q.mu.Unlock()
 		done(ownership.Grant{}, rpctypes.ErrGRPCRequestTooManyRequests)
 		return
 	}
-	q.mu.waiting = append(q.mu.waiting, reading{ctx: ctx, done: done})
+	*queue = append(*queue, reading{ctx: ctx, done: done})
 	q.startLocked()
 	q.mu.Unlock()
 }
 
-// startLocked starts a request to the sequencer for the waiting reads. If a request is already
-// running and the sequencer is far away, it starts an overlapping request, now or with a timer.
-func (q *readings) startLocked() {
-	if q.mu.running > 0 {
-		if q.mu.armed || q.mu.running == maxReadings || q.mu.latency < minOverlapLatency {
-			return
-		}
-		if wait := max(q.mu.latency/maxReadings, minOverlapLatency/2) - q.t.cfg.now().Sub(q.mu.sent); wait > 0 {
-			q.mu.armed = true
-			time.AfterFunc(wait, q.overlap)
-			return
-		}
+// queueLocked returns the reads of the request that has not been sent, or else the waiting reads.
+func (q *readings) queueLocked() *[]reading {
+	if b := q.mu.open; b != nil && !b.sent.Load() {
+		return &b.reads
 	}
-	q.mu.running++
-	q.mu.sent = q.t.cfg.now()
-	go q.run()
+	return &q.mu.waiting
 }
 
-func (q *readings) overlap() {
+// startLocked ensures that the waiting reads get a request.
+func (q *readings) startLocked() {
+	if len(q.mu.waiting) > 0 && !q.mu.starting {
+		q.mu.starting = true
+		go q.run()
+	}
+}
+
+// run makes one request for the waiting reads, and completes them.
+func (q *readings) run() {
+	b := &readingBatch{}
+	wait := q.t.cfg.Sequencer.Current
+	sharing, shares := q.t.cfg.Sequencer.(ownership.SharingSequencer)
+	b.sent.Store(!shares)
 	q.mu.Lock()
-	defer q.mu.Unlock()
-	if q.mu.armed = false; len(q.mu.waiting) > 0 {
+	b.reads, q.mu.waiting = q.mu.waiting, nil
+	q.mu.open, q.mu.starting = b, !shares
+	q.mu.Unlock()
+	if shares {
+		wait = sharing.BeginCurrent(&b.sent)
+	}
+	ctx, cancel := context.WithTimeout(q.t.ctx, q.t.cfg.scaled(readingTimeout))
+	g, err := wait(ctx)
+	cancel()
+
+	q.mu.Lock()
+	if q.mu.open == b {
+		q.mu.open = nil
+	}
+	if !shares {
+		q.mu.starting = false
 		q.startLocked()
 	}
-}
-
-// run sends requests until no read is waiting.
-func (q *readings) run() {
-	for {
-		q.mu.Lock()
-		waiting := q.mu.waiting
-		q.mu.waiting = nil
-		if len(waiting) == 0 {
-			q.mu.running--
-			q.mu.Unlock()
-			return
-		}
-		sent := q.t.cfg.now()
-		q.mu.sent = sent
-		q.mu.Unlock()
-		ctx, cancel := context.WithTimeout(q.t.ctx, q.t.cfg.scaled(readingTimeout))
-		g, err := q.t.cfg.Sequencer.Current(ctx)
-		cancel()
-		if err == nil {
-			q.mu.Lock()
-			q.mu.latency = q.t.cfg.now().Sub(sent)
-			q.mu.Unlock()
-			q.t.readLease.observe(g.Stamp)
-			for _, w := range waiting {
-				w.done(g, nil)
-			}
-			continue
-		}
-		q.again(waiting)
+	q.mu.Unlock()
+	if err != nil {
+		q.again(b.reads)
+		return
+	}
+	q.t.readLease.observe(g.Stamp)
+	for _, w := range b.reads {
+		w.done(g, nil)
 	}
 }
 
@@ -144,5 +142,7 @@ func (q *readings) again(waiting []reading) {
 	timeutil.Sleep(q.t.ctx, readingRetry)
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.mu.waiting = append(rest, q.mu.waiting...)
+	queue := q.queueLocked()
+	*queue = append(rest, *queue...)
+	q.startLocked()
 }

@@ -140,7 +140,16 @@ type waiter struct {
 	// auth is the version of the users and roles against which the caller's permissions were
 	// checked. It matters only if the caller requests new revisions.
 	auth uint64
+	// sent, if not nil, is set when the caller joins a message.
+	sent *atomic.Bool
 	done chan outcome
+}
+
+// markSent must be called before the first message with the caller's request is sent.
+func (w *waiter) markSent() {
+	if w.sent != nil {
+		w.sent.Store(true)
+	}
 }
 
 type outcome struct {
@@ -151,11 +160,27 @@ type outcome struct {
 // Request asks the sequencer for n revisions, or for the current revision if n is zero. The result
 // always comes from a message that was sent after the call began.
 func (c *Client) Request(ctx context.Context, l Lane, n int64, auth uint64) (ownership.Grant, error) {
-	w, err := c.admit(l, n, auth)
+	w, err := c.admit(l, n, auth, nil)
 	if err != nil {
 		return ownership.Grant{}, err
 	}
 	return c.wait(ctx, l, w)
+}
+
+// BeginCurrent implements [ownership.SharingSequencer].
+func (c *Client) BeginCurrent(sent *atomic.Bool) func(context.Context) (ownership.Grant, error) {
+	w, err := c.admit(MainLane, 0, 0, sent)
+	return c.waitFunc(w, err)
+}
+
+// waitFunc returns a function that waits for a caller of [MainLane], or fails with err.
+func (c *Client) waitFunc(w *waiter, err error) func(context.Context) (ownership.Grant, error) {
+	return func(ctx context.Context) (ownership.Grant, error) {
+		if err != nil {
+			return ownership.Grant{}, err
+		}
+		return c.wait(ctx, MainLane, w)
+	}
 }
 
 func (c *Client) wait(ctx context.Context, l Lane, w *waiter) (ownership.Grant, error) {
@@ -174,20 +199,20 @@ func (c *Client) wait(ctx context.Context, l Lane, w *waiter) (ownership.Grant, 
 // admit queues a caller and returns its waiter. If possible, a request for the current revision is
 // pipelined: it does not wait for earlier messages to be answered (see type readings). All other
 // requests join the queue of the message stream l.
-func (c *Client) admit(l Lane, n int64, auth uint64) (*waiter, error) {
+func (c *Client) admit(l Lane, n int64, auth uint64, sent *atomic.Bool) (*waiter, error) {
 	if l == ProbeLane {
 		defer c.stopReadings()
 	} else if n == 0 && !c.Quorum {
-		if w := c.enqueueReading(); w != nil {
+		if w := c.enqueueReading(sent); w != nil {
 			return w, nil
 		}
 	}
-	return c.enqueue(l, n, auth)
+	return c.enqueue(l, n, auth, sent)
 }
 
 // enqueue adds a caller to the queue of the message stream l. If that stream has no message in
 // flight, enqueue sends the caller's request to the sequencer immediately.
-func (c *Client) enqueue(l Lane, n int64, auth uint64) (*waiter, error) {
+func (c *Client) enqueue(l Lane, n int64, auth uint64, sent *atomic.Bool) (*waiter, error) {
 	if n < 0 || n > MaxAllocate {
 		return nil, fmt.Errorf("placement: allocation of %d revisions", n)
 	}
@@ -197,7 +222,7 @@ func (c *Client) enqueue(l Lane, n int64, auth uint64) (*waiter, error) {
 		c.mu.Unlock()
 		return nil, ErrBusy
 	}
-	w := c.newWaiter(n, auth)
+	w := c.newWaiter(n, auth, sent)
 	ls.queue = append(ls.queue, w)
 	c.countLocked(l, 1)
 	ready := c.nextLocked(l)
@@ -208,12 +233,12 @@ func (c *Client) enqueue(l Lane, n int64, auth uint64) (*waiter, error) {
 	return w, nil
 }
 
-func (c *Client) newWaiter(n int64, auth uint64) *waiter {
+func (c *Client) newWaiter(n int64, auth uint64, sent *atomic.Bool) *waiter {
 	w, _ := c.waiters.Get().(*waiter)
 	if w == nil {
 		w = &waiter{done: make(chan outcome, 1)}
 	}
-	w.n, w.offset, w.auth = n, 0, auth
+	w.n, w.offset, w.auth, w.sent = n, 0, auth, sent
 	return w
 }
 
@@ -273,6 +298,7 @@ func (c *Client) batchLocked(l Lane, number uint64, callers []*waiter) (Ask, []*
 		if w.n > 0 {
 			auth = w.auth
 		}
+		w.markSent()
 		w.offset = count
 		count += w.n
 		taken++

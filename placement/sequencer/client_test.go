@@ -11,12 +11,12 @@ func TestSequencerClientReturnsErrBusyWhenQueueIsFull(t *testing.T) {
 	c := &Client{Closed: make(chan struct{}), Stats: &stats, NewTimer: func(func()) timer { return noopTimer{} },
 		Sequencer: func() (uint64, uint64) { return 0, 0 }}
 	for range maxWaiting + 1 {
-		_, err := c.enqueue(MainLane, 1, 0)
+		_, err := c.enqueue(MainLane, 1, 0, nil)
 		require.NoError(t, err)
 	}
-	_, err := c.enqueue(MainLane, 1, 0)
+	_, err := c.enqueue(MainLane, 1, 0, nil)
 	require.ErrorIs(t, err, ErrBusy)
-	_, err = c.enqueue(ProbeLane, 0, 0)
+	_, err = c.enqueue(ProbeLane, 0, 0, nil)
 	require.NoError(t, err)
 	require.EqualValues(t, 1, c.mu.lanes[MainLane].ask.Count)
 	require.NotPanics(t, func() { c.PeerDown(3) })
@@ -34,7 +34,7 @@ func TestSequencerClientBacksOffBeforeResendAfterConnectionLoss(t *testing.T) {
 		Post:     func(uint64, Ask) (Answer, bool, error) { posts++; return Answer{}, false, nil },
 	}
 	for l := range lanes {
-		_, err := c.enqueue(l, 0, 0)
+		_, err := c.enqueue(l, 0, 0, nil)
 		require.NoError(t, err)
 	}
 	c.PeerDown(2)

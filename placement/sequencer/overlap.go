@@ -41,14 +41,9 @@ func (c *Client) OverlapRoundTrip() time.Duration { return time.Duration(c.round
 
 // BeginAllocate implements [ownership.OverlappingSequencer].
 func (c *Client) BeginAllocate(n int, auth uint64) func(context.Context) (ownership.Grant, error) {
-	w, err := c.enqueue(MainLane, int64(n), auth)
+	w, err := c.enqueue(MainLane, int64(n), auth, nil)
 	c.overlap()
-	return func(ctx context.Context) (ownership.Grant, error) {
-		if err != nil {
-			return ownership.Grant{}, err
-		}
-		return c.wait(ctx, MainLane, w)
-	}
+	return c.waitFunc(w, err)
 }
 
 // measureLocked records the round trip of the main lane's oldest message, which has its response.

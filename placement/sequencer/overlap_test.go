@@ -32,7 +32,7 @@ func newOverlapRun(t *testing.T, seed uint64, allowed bool, roundTripMillis int)
 }
 
 func (r *overlapRun) begin(n int64, auth uint64) {
-	w, err := r.owner.client.enqueue(MainLane, n, auth)
+	w, err := r.owner.client.enqueue(MainLane, n, auth, nil)
 	require.NoError(r.t, err)
 	r.owner.client.overlap()
 	r.calls = append(r.calls, w)

@@ -2,6 +2,7 @@ package sequencer
 
 import (
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/kvd-io/kvd/shard/ownership"
@@ -81,14 +82,14 @@ func (a *Ask) slot() uint64 {
 // enqueueReading queues a caller for the next pipelined current-revision request, and returns its
 // waiter. It returns nil if pipelining is unavailable, in which case the caller must use
 // [MainLane].
-func (c *Client) enqueueReading() *waiter {
+func (c *Client) enqueueReading(sent *atomic.Bool) *waiter {
 	c.mu.Lock()
 	r := &c.mu.readings
 	if r.target == 0 || c.mu.lanes[ProbeLane].busy || len(r.queue) >= maxWaiting {
 		c.mu.Unlock()
 		return nil
 	}
-	w := c.newWaiter(0, 0)
+	w := c.newWaiter(0, 0, sent)
 	r.queue = append(r.queue, w)
 	first := len(r.queue) == 1
 	c.mu.Unlock()
@@ -112,6 +113,9 @@ func (c *Client) advanceReadings() {
 	}
 	target, number := r.target, uint64(0)
 	if due, ok := r.nextSend(); ok && !due.After(now) {
+		for _, w := range r.queue {
+			w.markSent()
+		}
 		r.count++
 		number = firstReading + r.count
 		r.inFlight, r.queue = append(r.inFlight, reading{number: number, sent: now, callers: r.queue}), nil

@@ -5,6 +5,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -37,16 +38,21 @@ func (r *lossyRun) current() int64 { return r.sequencer.seq.mu.next - 1 }
 
 func (r *lossyRun) call(m *scenarioMember, n int64) {
 	current := r.current()
-	w, err := m.client.admit(MainLane, n, 0)
+	w, err := m.client.admit(MainLane, n, 0, new(atomic.Bool))
 	require.NoError(r.t, err)
 	r.waiting[w] = current
 }
 
 func (r *lossyRun) check() {
 	for w, current := range r.waiting {
+		if w.n == 0 && !w.sent.Load() { // a read may still join this call
+			current = r.current()
+			r.waiting[w] = current
+		}
 		select {
 		case o := <-w.done:
 			require.NoError(r.t, o.err)
+			require.True(r.t, w.sent.Load())
 			require.GreaterOrEqual(r.t, o.grant.First, current, "the response is older than the call")
 			require.LessOrEqual(r.t, o.grant.First, r.current())
 			for i := range w.n {

@@ -333,7 +333,7 @@ func (s *scenario) run(d *datadriven.TestData) string {
 		if d.Cmd == "reading" || l == ProbeLane {
 			enqueue = m.client.admit
 		}
-		w, err := enqueue(l, n, auth)
+		w, err := enqueue(l, n, auth, nil)
 		if err != nil {
 			s.say("%v", err)
 			break
