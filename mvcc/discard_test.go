@@ -85,7 +85,7 @@ func TestStoreThatWillBeDeletedClosesOnAFullDisk(t *testing.T) {
 		disk.filled.Store(true)
 		flushed := make(chan error)
 		go func() { flushed <- kept.Flush() }()
-		require.ErrorIs(t, old.Close(), ErrCorrupt)
+		require.NoError(t, old.Close())
 		require.NoError(t, <-flushed)
 		require.Len(t, list(t, kept, keyspace.All(), RangeOptions{}), 2)
 		require.Empty(t, damaged)

@@ -189,6 +189,9 @@ func (s *Store) Close() error {
 			s.closeErr = errors.Join(s.closeErr, s.marker.Close())
 		}
 		s.engine.unclosed.Delete(s)
+		if errors.Is(s.failure(), errDiscarded) {
+			s.closeErr = nil // nothing had to be saved
+		}
 	})
 	return s.closeErr
 }

@@ -97,6 +97,8 @@ type situation struct {
 	local  map[uint64]observed
 	// here lists the replicas that are running or stored on this member.
 	here []replicaID
+	// dropped holds those of here that have left their shards, although shards may still list them.
+	dropped map[replicaID]bool
 }
 
 // rests reports whether no shard has a change in progress and all local replicas are running.
@@ -124,7 +126,7 @@ func decide(v situation) []action {
 		}
 	}
 	for _, p := range v.here {
-		if byID[p.shard].ReplicaByID(p.replica) == nil {
+		if byID[p.shard].ReplicaByID(p.replica) == nil || v.dropped[p] {
 			actions = append(actions, action{kind: retire, shard: p.shard, replica: p.replica})
 		}
 	}

@@ -45,6 +45,8 @@ type Manager struct {
 		records perShard[record]
 		// found holds the replicas that were on disk at startup.
 		found map[replicaID]bool
+		// dropped holds the local replicas that [Manager.RetireDropped] has reported.
+		dropped map[replicaID]bool
 	}
 }
 
@@ -87,6 +89,7 @@ func assemble(cfg Config, d *disk) *Manager {
 		cfg: cfg, log: cfg.Logger, disk: d, starting: make(chan struct{}, maxConcurrentStarts),
 		runner: newRunner(), placement: placementView{cfg.Placement, cfg.Member}, peers: peers{cfg.Ask, cfg.scaled(askTimeout)},
 	}
+	m.mu.dropped = map[replicaID]bool{}
 	m.replicas.byShard.Store(&map[uint64]*local{})
 	m.splits = splitter{
 		member: cfg.Member, placement: m.placement, replicas: &m.replicas, runner: m.runner, log: m.log,

@@ -10,6 +10,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/kvd-io/kvd/internal/disk/scratch"
+	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
 // retire stops a replica that the placement group no longer lists, and deletes its data. Only a
@@ -61,23 +62,59 @@ func (m *Manager) retire(ctx context.Context, a action) error {
 	}
 	m.mu.Lock()
 	delete(m.mu.found, replicaID{a.shard, a.replica})
+	delete(m.mu.dropped, replicaID{a.shard, a.replica})
 	m.mu.Unlock()
 	m.log.Info("removed a replica that left its shard", zap.Uint64("shard", a.shard), zap.Uint64("replica", a.replica))
 	return nil
 }
 
+// RetireDropped retires the local replicas that have left their shards according to another
+// member's descriptors. It is for a member whose own placement state cannot advance. The descriptors
+// may be of any age: a replica ID that was assigned and is no longer listed never returns.
+func (m *Manager) RetireDropped(shards []*kvdpb.Descriptor) {
+	byID := make(map[uint64]*kvdpb.Descriptor, len(shards))
+	for _, d := range shards {
+		byID[d.Shard] = d
+	}
+	note := func(p replicaID) {
+		d := byID[p.shard]
+		if d != nil && d.ReplicaByID(p.replica) == nil && (p.replica < d.NextReplica || began(d, p.replica)) {
+			m.mu.dropped[p] = true
+		}
+	}
+	m.mu.Lock()
+	known := len(m.mu.dropped)
+	for p := range m.mu.found {
+		note(p)
+	}
+	for id, l := range m.replicas.all() {
+		note(replicaID{id, l.replica})
+	}
+	news := len(m.mu.dropped) > known
+	m.mu.Unlock()
+	if news {
+		m.Wake()
+	}
+}
+
 // confirmDropped reports whether the current placement state omits a replica. It stops waiting for
 // the placement group once this member's copy lists the replica, as happens while a restarted
-// member replays its log. Without a quorum, the wait would keep the replica from starting.
+// member replays its log. Without a quorum, the wait would keep the replica from starting. It also
+// stops waiting once [Manager.RetireDropped] has reported the replica.
 func (m *Manager) confirmDropped(ctx context.Context, a action) (bool, error) {
 	listed := func() bool { return m.placement.described(a.shard).ReplicaByID(a.replica) != nil }
+	reported := func() bool {
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		return m.mu.dropped[replicaID{a.shard, a.replica}]
+	}
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer cancel()
 	wg.Go(func() {
 		defer cancel()
-		for changed := m.runner.next(); !listed(); changed = m.runner.next() {
+		for changed := m.runner.next(); !listed() && !reported(); changed = m.runner.next() {
 			select {
 			case <-changed:
 			case <-ctx.Done():
@@ -86,6 +123,9 @@ func (m *Manager) confirmDropped(ctx context.Context, a action) (bool, error) {
 		}
 	})
 	d, err := m.placement.current(ctx, a.shard, a.replica)
+	if reported() {
+		return true, nil
+	}
 	if listed() {
 		return false, nil
 	}

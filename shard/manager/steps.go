@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -62,6 +63,9 @@ func (m *Manager) look(only uint64) (situation, error) {
 		busy = m.runner.busyShards()
 	}
 	m.mu.Lock()
+	if len(m.mu.dropped) > 0 {
+		v.dropped = maps.Clone(m.mu.dropped)
+	}
 	for p := range m.mu.found {
 		if l := running[p.shard]; (only == 0 || p.shard == only) && (l == nil || l.replica != p.replica) {
 			v.here = append(v.here, p)

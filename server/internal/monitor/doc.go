@@ -25,6 +25,9 @@
 // store them before the shard can commit again. If they fill the disk, they block the log that all
 // groups on the host share, and reads fail until space or the other voter returns.
 //
+// Another program can use up the reserve too, and block the log. The host then asks other members
+// which of its replicas have moved away, and deletes those.
+//
 // To Raft, a pause is only message loss. A wrong decision can therefore delay or reject requests,
 // but every acknowledged write is in the logs of a quorum. Below level 8, members do not report
 // their space, so a full disk always raises the alarm.

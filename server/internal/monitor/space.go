@@ -52,7 +52,10 @@ func (m *Monitor) watchSpace(ctx context.Context) {
 	var once sync.Once
 	for range timeutil.Every(ctx, sampleInterval) {
 		if w.check(ctx); w.fullDir != "" {
-			once.Do(func() { m.wg.Go(func() { m.recoverReplicas(ctx) }) })
+			once.Do(func() {
+				m.wg.Go(func() { m.recoverReplicas(ctx) })
+				m.wg.Go(func() { m.findDroppedReplicas(ctx) })
+			})
 		}
 	}
 }
