@@ -78,15 +78,14 @@ func (e *Engine) Discard(dir string) error {
 		}
 	}
 	for _, s := range stores {
-		// Only the first damage and the first failure are reported, so these two suppress all reports.
+		// Only the first damage and the first failure are reported, so this suppresses both.
 		s.damage.CompareAndSwap(nil, &errDiscarded)
 		if s.failed.CompareAndSwap(nil, &errDiscarded) {
 			close(s.failing)
 		}
 		s.openFiles.revoke()
 	}
-	// Bypass e.fs, whose lock may be held by a write that waits for space.
-	if err := removeDataFiles(e.opts.FS, dir); err != nil {
+	if err := e.removeDataFiles(dir); err != nil {
 		return fmt.Errorf("mvcc: discard %s: %w", dir, err)
 	}
 	return nil
@@ -108,7 +107,8 @@ func isDataFile(name string) bool {
 
 // removeDataFiles removes the tables and blob files in or below path. Pebble may remove some of
 // them at the same time.
-func removeDataFiles(fs vfs.FS, path string) error {
+func (e *Engine) removeDataFiles(path string) error {
+	fs := e.opts.FS // the lock of e.fs may be held by a write that waits for space
 	info, err := fs.Stat(path)
 	var names []string
 	switch {
@@ -116,13 +116,15 @@ func removeDataFiles(fs vfs.FS, path string) error {
 	case info.IsDir():
 		names, err = fs.List(path)
 	case isDataFile(path):
-		err = fs.Remove(path)
+		if err = fs.Remove(path); err == nil && e.opts.OnDiscard != nil {
+			e.opts.OnDiscard(info.Size())
+		}
 	}
 	if errors.Is(err, os.ErrNotExist) {
 		return nil
 	}
 	for _, name := range names {
-		err = errors.Join(err, removeDataFiles(fs, fs.PathJoin(path, name)))
+		err = errors.Join(err, e.removeDataFiles(fs.PathJoin(path, name)))
 	}
 	return err
 }

@@ -34,6 +34,8 @@ type EngineOptions struct {
 	OnDamage func(dir string, err error)
 	// DiskFull, if set, reports whether writes are waiting for disk space. It must not block.
 	DiskFull func() bool
+	// OnDiscard, if set, is called with the size of each file that Discard has removed.
+	OnDiscard func(bytes int64)
 	// Contended is ignored.
 	//
 	// Deprecated: Flushes and compactions no longer pause for requests.

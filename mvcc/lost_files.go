@@ -60,7 +60,7 @@ func (s *Store) fileResized(cause error) error {
 }
 
 // storeFS marks a store as failed when a write finds its directory missing. As with other
-// corruption, the remaining stores keep running. It also tracks the open files for [Engine.Discard].
+// corruption, the remaining stores keep running. It also tracks open files for [Engine.Discard].
 type storeFS struct {
 	vfs.FS
 	store *Store

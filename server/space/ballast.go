@@ -74,6 +74,10 @@ type Ballast struct {
 	// again is the earliest time for the next attempt to grow the ballast file back to its full
 	// size after a file system quota was hit.
 	again time.Time
+	// fullAt is when a write last found the disk full. nextRelease is the latest time for the next
+	// release of surplus ballast (surplus.go).
+	fullAt      atomic.Pointer[time.Time]
+	nextRelease time.Time
 
 	ctx    context.Context
 	cancel context.CancelFunc
@@ -172,6 +176,7 @@ func (b *Ballast) disk() (Disk, bool) {
 // pauses any other write briefly.
 func (b *Ballast) Full(urgent bool) {
 	b.on.Load().doubted.Store(true)
+	b.on.Load().fullAt.Store(new(time.Now()))
 	b.await(urgent)
 }
 
@@ -226,9 +231,12 @@ func (b *Ballast) enough() bool {
 	if !ok {
 		return true
 	}
-	need := min(maxEnough, disk.Total/enoughShare)
+	need := enoughFor(disk)
 	return disk.Free >= need && b.on.Load().proves(need)
 }
+
+// enoughFor returns the free bytes at which a write that found the disk full is retried.
+func enoughFor(disk Disk) int64 { return min(maxEnough, disk.Total/enoughShare) }
 
 // proves reports whether need bytes can really be allocated. It tests this only if a file system
 // quota is suspected, and otherwise returns true.
@@ -276,7 +284,12 @@ func (b *Ballast) give() bool {
 	if held == 0 {
 		return false
 	}
-	b.size = max(b.size, held)
+	if b.size == 0 {
+		b.size = held
+		if disk, ok := b.disk(); ok { // the file may have a surplus
+			b.size = min(held, ballastFor(disk.Total))
+		}
+	}
 	left, err := b.cut(max(held-b.size/ballastSteps-1, 0))
 	if err != nil {
 		b.log.Error("could not release the ballast", zap.String("file", b.file()), zap.Error(err))
@@ -334,6 +347,10 @@ func (b *Ballast) take() {
 		want = min(want, b.size)
 	}
 	missing := want - held
+	if -missing > want/ballastSteps {
+		b.releaseSurplusLocked(disk, want)
+		return
+	}
 	if !quota && missing <= 0 || disk.Free < missing+want || time.Now().Before(b.again) {
 		return
 	}

@@ -21,8 +21,8 @@ import (
 // than the replica, so retire first reads that state again, linearizably.
 //
 // Writing the marker, stopping the replica and removing its log can all need disk space. If there
-// is none, the store's data is deleted first. After a crash in between, the store is merely corrupt,
-// and is retired again.
+// is none, the store's data is deleted first. After a crash in between, the store is merely
+// corrupt, and is retired again.
 func (m *Manager) retire(ctx context.Context, a action) error {
 	if dropped, err := m.confirmDropped(ctx, a); !dropped {
 		return err
@@ -49,13 +49,13 @@ func (m *Manager) retire(ctx context.Context, a action) error {
 	if err := m.cfg.Raft.StopReplica(ctx, a.shard, a.replica); err != nil {
 		return err
 	}
+	if err := errors.Join(m.cfg.Engine.Forget(store), m.cfg.Engine.Discard(store)); err != nil {
+		return err
+	}
 	if m.cfg.Raft.HasReplica(a.shard, a.replica) {
 		if err := m.cfg.Raft.RemoveReplicaData(ctx, a.shard, a.replica); err != nil {
 			return fmt.Errorf("remove the raft log: %w", err)
 		}
-	}
-	if err := m.cfg.Engine.Forget(store); err != nil {
-		return err
 	}
 	if err := m.disk.removeStore(a.shard, a.replica); err != nil {
 		return err
@@ -69,8 +69,8 @@ func (m *Manager) retire(ctx context.Context, a action) error {
 }
 
 // RetireDropped retires the local replicas that have left their shards according to another
-// member's descriptors. It is for a member whose own placement state cannot advance. The descriptors
-// may be of any age: a replica ID that was assigned and is no longer listed never returns.
+// member's descriptors. It is for a member whose own placement state cannot advance. The
+// descriptors may be of any age: a replica ID that was assigned and then dropped never returns.
 func (m *Manager) RetireDropped(shards []*kvdpb.Descriptor) {
 	byID := make(map[uint64]*kvdpb.Descriptor, len(shards))
 	for _, d := range shards {

@@ -89,6 +89,9 @@ func (d *Disks) stopWaiting() {
 // Waiting reports whether writes are waiting for space.
 func (d *Disks) Waiting() bool { return slices.ContainsFunc(d.ballasts, (*space.Ballast).Waits) }
 
+// keep protects space that was freed in the data directory from a program that fills the disk.
+func (d *Disks) keep(bytes int64) { d.ballasts[0].Keep(bytes) }
+
 // BallastBytes returns the total size of the ballast files.
 func (d *Disks) BallastBytes() int64 {
 	sum := int64(0)

@@ -180,7 +180,7 @@ func (h *Host) openEngine(context.Context) error {
 	h.Admission = admission.NewHost(0)
 	engine, err := mvcc.NewEngine(mvcc.EngineOptions{
 		CacheBytes: h.Config.BlockCacheBytes, MemtableBudget: space.MemtableShare(h.Config.DataDir, h.Config.MemtableBytes),
-		FS: h.Disks.storeFS(h.Descriptors), DiskFull: h.Disks.Waiting, OpenTables: h.Descriptors.Tables,
+		FS: h.Disks.storeFS(h.Descriptors), OpenTables: h.Descriptors.Tables, DiskFull: h.Disks.Waiting, OnDiscard: h.Disks.keep,
 		Logger: h.Log.Named("mvcc"), OnFailure: h.Fail, OnDamage: h.residents.storeCorrupt,
 	})
 	if err != nil {

@@ -39,11 +39,11 @@ type Config struct {
 	LimitListener func(net.Listener) net.Listener
 	// DeleteLogs deletes the Raft logs of a tenant whose member on this host has been closed.
 	DeleteLogs func(ctx context.Context, number uint32) error
-	// DiscardIfDiskFills deletes the shards' data in a tenant member's directory whenever writes wait
-	// for disk space, even if the member is still open. It does so until stop is called, and may be
-	// nil.
+	// DiscardIfDiskFills deletes the shards' data in a tenant member's directory whenever writes
+	// wait for disk space, even if the member is still open. It does so until stop is called, and
+	// may be nil.
 	DiscardIfDiskFills func(dir string) (stop func())
-	Logger     *zap.Logger
+	Logger             *zap.Logger
 	// Events, which may be nil, receives the scheduler's decisions.
 	Events *eventlog.Log
 }
