@@ -224,7 +224,7 @@ func showStates(w io.Writer, s *kvdpb.StatusResponse) {
 			version = "?"
 		}
 		if m.Report != nil {
-			store = output.Size(m.Report.StoreBytes)
+			store = output.Size(m.Report.StoreBytes + m.TenantBytes)
 		}
 		fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%d\t%s\t%s\t%s\n",
 			output.MemberName(m.Name, m.MemberId), state, output.OneLine(version), m.Owned, m.Replicas,

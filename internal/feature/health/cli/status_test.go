@@ -199,3 +199,11 @@ func TestStatusShowsIncarnation(t *testing.T) {
 	showCluster(&out, &kvdpb.StatusResponse{Incarnation: 0xabc})
 	require.Contains(t, out.String(), "incarnation 0000000000000abc\n")
 }
+
+func TestStoreColumnCountsTenants(t *testing.T) {
+	s := clitest.HealthyStatus()
+	s.Members[0].TenantBytes = 41e6
+	var out bytes.Buffer
+	showStates(&out, s)
+	require.Contains(t, out.String(), "\t42 MB\t")
+}
