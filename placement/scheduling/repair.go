@@ -156,7 +156,7 @@ func (s *Plan) survives(d *kvdpb.Descriptor, r *kvdpb.Replica) bool {
 			up++
 		}
 	}
-	return up > len(all)/2
+	return replication.IsQuorum(up, len(all))
 }
 
 // voters returns a shard's replicas without those that were added to learners.

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/kvd-io/kvd/internal/store/capacity"
+	"github.com/kvd-io/kvd/internal/store/replication"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
@@ -195,7 +196,7 @@ func (p *Plan) runs(t *kvdpb.Tenant) bool {
 		}
 		seats++
 	}
-	return seats-down > seats/2
+	return replication.IsQuorum(seats-down, seats)
 }
 
 // spare returns the best running host for one more member of a tenant, among the hosts that do not

@@ -27,7 +27,7 @@ func (c *Cluster) sumStored() int64 {
 	if !complete {
 		shards = max(shards, reported/replicas)
 		// The average is too low while replicas are missing or outdated, but a quorum is current.
-		if quorum := int(replicas/2 + 1); len(each) >= quorum {
+		if quorum := replication.Quorum(int(replicas)); len(each) >= quorum {
 			slices.Sort(each)
 			shards = max(shards, each[len(each)-quorum])
 		}
