@@ -114,9 +114,11 @@ func (n *Node) applied(v *clusterstate.View) {
 func (n *Node) Learner() bool { return n.learner.Load() }
 
 // Term returns the placement group's raft term, which clients see as the cluster's term. It never
-// decreases, and stays the same while there is no leader.
+// decreases, and stays the same while there is no leader. In a cluster that was converted from
+// etcd, it continues after etcd's last term.
 func (n *Node) Term() uint64 {
 	_, term := n.cfg.Raft.Leader()
+	term += n.View().BaseTerm
 	for {
 		last := n.term.Load()
 		if term <= last {

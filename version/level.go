@@ -78,7 +78,8 @@ const (
 	// overlap.
 	Level9
 	// Level10 is not settled yet, so no cluster rises to it by default.
-	// From this level on, a member's removal can be canceled.
+	// From this level on, a member's removal can be canceled. A cluster that is converted from
+	// etcd starts at this level, and continues etcd's Raft term.
 	Level10
 
 	// Newest is the highest compatibility level that this build supports.

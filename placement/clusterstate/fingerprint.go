@@ -33,6 +33,7 @@ func (v *View) Hash() (uint64, error) {
 		Standby: v.standby, Origin: v.origin, HistoryFloor: v.historyFloor, Times: v.times.blocks, Backup: v.backup,
 		Limits: v.limits, Tenants: v.tenants, LastTenant: v.lastTenant, UsedTenantPorts: v.usedPorts,
 		ReplicasLimited: v.ReplicasLimited, ReplicasScale: v.replicasScale, MergedEntries: v.MergedEntries, Incarnation: v.Incarnation,
+		BaseTerm: v.BaseTerm,
 	})
 	for _, id := range slices.Sorted(maps.Keys(v.Map.byID)) {
 		if err != nil {

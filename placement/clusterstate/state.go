@@ -31,6 +31,7 @@ const FirstRevision = 1
 type State struct {
 	clusterID   uint64
 	incarnation uint64
+	baseTerm    uint64
 	initialized bool
 	// Level is the cluster compatibility level. It selects the behavior of commands that changed
 	// between releases.
@@ -205,7 +206,7 @@ func (s *State) init(c *kvdpb.PlacementInit) *kvdpb.PlacementResult {
 		return Reject(kvdpb.PlacementResult_INVALID, "%v", err)
 	}
 	s.initialized = true
-	s.clusterID = c.ClusterId
+	s.clusterID, s.baseTerm = c.ClusterId, c.BaseTerm
 	s.NextShard = FirstShard
 	for _, m := range c.Members {
 		s.setMember(m)
@@ -348,6 +349,7 @@ func (s *State) meta() *kvdpb.PlacementState {
 	p := &kvdpb.PlacementState{
 		ClusterId:       s.clusterID,
 		Incarnation:     s.incarnation,
+		BaseTerm:        s.baseTerm,
 		Version:         s.version,
 		NextShard:       s.NextShard,
 		WindowEnd:       s.WindowEnd,
@@ -401,7 +403,7 @@ func StateFromProto(p *kvdpb.PlacementState) (*State, error) {
 }
 
 func (s *State) setMeta(p *kvdpb.PlacementState) {
-	s.clusterID, s.incarnation = p.GetClusterId(), p.GetIncarnation()
+	s.clusterID, s.incarnation, s.baseTerm = p.GetClusterId(), p.GetIncarnation(), p.GetBaseTerm()
 	s.version = p.GetVersion()
 	s.NextShard = p.GetNextShard()
 	s.WindowEnd = p.GetWindowEnd()

@@ -19,6 +19,8 @@ type View struct {
 	// Incarnation tells this cluster from others with the same ClusterID (see incarnation.go). It
 	// is zero below level 7.
 	Incarnation uint64
+	// BaseTerm is the last Raft term of the etcd cluster that this one was converted from, or 0.
+	BaseTerm uint64
 	// Index is the raft index of the last applied entry.
 	Index uint64
 	// Map maps keys to shards. It is never nil.
@@ -151,6 +153,7 @@ func (s *State) View(old *View, index uint64) *View {
 	v := &View{
 		ClusterID:       s.clusterID,
 		Incarnation:     s.incarnation,
+		BaseTerm:        s.baseTerm,
 		Index:           index,
 		Ownership:       s.Own,
 		WindowEnd:       s.WindowEnd,

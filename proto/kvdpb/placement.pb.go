@@ -1113,13 +1113,15 @@ type PlacementInit struct {
 	CompactRevision int64 `protobuf:"varint,71,opt,name=compact_revision,json=compactRevision,proto3" json:"compact_revision,omitempty"`
 	// auth holds the users and roles of a cluster that is restored from a snapshot file.
 	Auth *AuthState `protobuf:"bytes,72,opt,name=auth,proto3" json:"auth,omitempty"`
-	// level is a tenant's initial compatibility level. Other clusters start at level 0. Since level
-	// 4.
+	// level is the initial compatibility level of a tenant, or of a cluster that was converted from
+	// etcd. Other clusters start at level 0. Since level 4.
 	Level uint32 `protobuf:"varint,73,opt,name=level,proto3" json:"level,omitempty"`
-	// incarnation is the incarnation ID of a tenant that starts at level 7 or above.
+	// incarnation is the incarnation ID of a cluster that starts at level 7 or above.
 	Incarnation uint64 `protobuf:"fixed64,74,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
 	// replicas_scale initializes PlacementState.replicas_scale. Since level 8.
 	ReplicasScale bool `protobuf:"varint,90,opt,name=replicas_scale,json=replicasScale,proto3" json:"replicas_scale,omitempty"`
+	// base_term initializes PlacementState.base_term. Since level 10.
+	BaseTerm      uint64 `protobuf:"varint,104,opt,name=base_term,json=baseTerm,proto3" json:"base_term,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1215,6 +1217,13 @@ func (x *PlacementInit) GetReplicasScale() bool {
 		return x.ReplicasScale
 	}
 	return false
+}
+
+func (x *PlacementInit) GetBaseTerm() uint64 {
+	if x != nil {
+		return x.BaseTerm
+	}
+	return 0
 }
 
 // PlacementServing records that the epoch's sequencer has waited until its predecessors' leases
@@ -1944,6 +1953,9 @@ type PlacementState struct {
 	// replicas_scale means that the default replica count rises to five once five members vote. Since
 	// level 8; package internal/store/replication describes the older form.
 	ReplicasScale bool `protobuf:"varint,90,opt,name=replicas_scale,json=replicasScale,proto3" json:"replicas_scale,omitempty"`
+	// base_term is the last Raft term of the etcd cluster that this cluster was converted from. It is
+	// added to the term that clients see. Since level 10.
+	BaseTerm      uint64 `protobuf:"varint,104,opt,name=base_term,json=baseTerm,proto3" json:"base_term,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2209,6 +2221,13 @@ func (x *PlacementState) GetReplicasScale() bool {
 	return false
 }
 
+func (x *PlacementState) GetBaseTerm() uint64 {
+	if x != nil {
+		return x.BaseTerm
+	}
+	return 0
+}
+
 type LastWriteRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// term is the Raft term of the calling sequencer.
@@ -2412,7 +2431,7 @@ const file_kvdpb_placement_proto_rawDesc = "" +
 	"\vunix_millis\x18\x02 \x01(\x03R\n" +
 	"unixMillis\x12\x12\n" +
 	"\x04more\x18\x03 \x01(\fR\x04more\x12\x14\n" +
-	"\x05count\x18\x04 \x01(\rR\x05count\"\xce\x02\n" +
+	"\x05count\x18\x04 \x01(\rR\x05count\"\xeb\x02\n" +
 	"\rPlacementInit\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x04R\tclusterId\x12'\n" +
@@ -2423,7 +2442,8 @@ const file_kvdpb_placement_proto_rawDesc = "" +
 	"\x04auth\x18H \x01(\v2\x10.kvdpb.AuthStateR\x04auth\x12\x14\n" +
 	"\x05level\x18I \x01(\rR\x05level\x12 \n" +
 	"\vincarnation\x18J \x01(\x06R\vincarnation\x12%\n" +
-	"\x0ereplicas_scale\x18Z \x01(\bR\rreplicasScale\"G\n" +
+	"\x0ereplicas_scale\x18Z \x01(\bR\rreplicasScale\x12\x1b\n" +
+	"\tbase_term\x18h \x01(\x04R\bbaseTerm\"G\n" +
 	"\x10PlacementServing\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x1d\n" +
 	"\n" +
@@ -2485,7 +2505,7 @@ const file_kvdpb_placement_proto_rawDesc = "" +
 	"\x0fPEER_URL_EXISTS\x10)\x12\x0f\n" +
 	"\vNOT_LEARNER\x10*\x12\x15\n" +
 	"\x11TOO_MANY_LEARNERS\x10+\x12\b\n" +
-	"\x04BUSY\x10,\"\x87\n" +
+	"\x04BUSY\x10,\"\xa4\n" +
 	"\n" +
 	"\x0ePlacementState\x12\x1d\n" +
 	"\n" +
@@ -2525,7 +2545,8 @@ const file_kvdpb_placement_proto_rawDesc = "" +
 	"\x10replicas_limited\x18Q \x01(\bR\x0freplicasLimited\x12%\n" +
 	"\x0emerged_entries\x18R \x01(\x04R\rmergedEntries\x12 \n" +
 	"\vincarnation\x18S \x01(\x06R\vincarnation\x12%\n" +
-	"\x0ereplicas_scale\x18Z \x01(\bR\rreplicasScale\"&\n" +
+	"\x0ereplicas_scale\x18Z \x01(\bR\rreplicasScale\x12\x1b\n" +
+	"\tbase_term\x18h \x01(\x04R\bbaseTerm\"&\n" +
 	"\x10LastWriteRequest\x12\x12\n" +
 	"\x04term\x18\x01 \x01(\x04R\x04term\"\xba\x01\n" +
 	"\x11LastWriteResponse\x12\x1f\n" +

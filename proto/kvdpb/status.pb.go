@@ -95,6 +95,8 @@ const (
 	Problem_CORRUPTION_CHECK_UNFINISHED Problem_Kind = 171
 	// SETTINGS_DIFFER: a setting that should be equal on all members is not. It is a warning.
 	Problem_SETTINGS_DIFFER Problem_Kind = 180
+	// ETCD_FILES_KEPT: members that were converted from etcd still have its files. It is a warning.
+	Problem_ETCD_FILES_KEPT Problem_Kind = 204
 )
 
 // Enum value maps for Problem_Kind.
@@ -133,6 +135,7 @@ var (
 		170: "CAPACITY_LOW",
 		171: "CORRUPTION_CHECK_UNFINISHED",
 		180: "SETTINGS_DIFFER",
+		204: "ETCD_FILES_KEPT",
 	}
 	Problem_Kind_value = map[string]int32{
 		"UNKNOWN":                     0,
@@ -168,6 +171,7 @@ var (
 		"CAPACITY_LOW":                170,
 		"CORRUPTION_CHECK_UNFINISHED": 171,
 		"SETTINGS_DIFFER":             180,
+		"ETCD_FILES_KEPT":             204,
 	}
 )
 
@@ -367,8 +371,11 @@ type MemberReport struct {
 	// shared_settings holds the settings that should be equal on all members, by flag name. It is
 	// empty in a tenant, and from older releases.
 	SharedSettings map[string]string `protobuf:"bytes,110,rep,name=shared_settings,json=sharedSettings,proto3" json:"shared_settings,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// kept_etcd_dir is the member's data directory while it still has the files of the etcd member
+	// that it was converted from.
+	KeptEtcdDir   string `protobuf:"bytes,140,opt,name=kept_etcd_dir,json=keptEtcdDir,proto3" json:"kept_etcd_dir,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *MemberReport) Reset() {
@@ -567,6 +574,13 @@ func (x *MemberReport) GetSharedSettings() map[string]string {
 		return x.SharedSettings
 	}
 	return nil
+}
+
+func (x *MemberReport) GetKeptEtcdDir() string {
+	if x != nil {
+		return x.KeptEtcdDir
+	}
+	return ""
 }
 
 // ReplicaCopy is the progress of a copy of a shard's data, as its receiver sees it.
@@ -2544,7 +2558,7 @@ const file_kvdpb_status_proto_rawDesc = "" +
 	"\rReportRequest\x12\x18\n" +
 	"\abusiest\x18\x01 \x01(\rR\abusiest\x12!\n" +
 	"\fwith_surplus\x18\x02 \x01(\bR\vwithSurplus\x12!\n" +
-	"\ffor_operator\x18\x03 \x01(\bR\vforOperator\"\x81\t\n" +
+	"\ffor_operator\x18\x03 \x01(\bR\vforOperator\"\xa6\t\n" +
 	"\fMemberReport\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x12%\n" +
 	"\x0euptime_seconds\x18\x02 \x01(\x03R\ruptimeSeconds\x12%\n" +
@@ -2574,7 +2588,8 @@ const file_kvdpb_status_proto_rawDesc = "" +
 	"\rsurplus_bytes\x18Z \x01(\x03R\fsurplusBytes\x12$\n" +
 	"\vfirst_epoch\x18d \x01(\x04H\x01R\n" +
 	"firstEpoch\x88\x01\x01\x12P\n" +
-	"\x0fshared_settings\x18n \x03(\v2'.kvdpb.MemberReport.SharedSettingsEntryR\x0esharedSettings\x1aA\n" +
+	"\x0fshared_settings\x18n \x03(\v2'.kvdpb.MemberReport.SharedSettingsEntryR\x0esharedSettings\x12#\n" +
+	"\rkept_etcd_dir\x18\x8c\x01 \x01(\tR\vkeptEtcdDir\x1aA\n" +
 	"\x13SharedSettingsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x10\n" +
@@ -2749,7 +2764,7 @@ const file_kvdpb_status_proto_rawDesc = "" +
 	"\fend_internal\x18\x05 \x01(\bR\vendInternal\x12&\n" +
 	"\x0fowner_member_id\x18\x06 \x01(\x04R\rownerMemberId\x12*\n" +
 	"\x11owner_member_name\x18\a \x01(\tR\x0fownerMemberName\x12(\n" +
-	"\atraffic\x18\b \x01(\v2\x0e.kvdpb.TrafficR\atraffic\"\x84\a\n" +
+	"\atraffic\x18\b \x01(\v2\x0e.kvdpb.TrafficR\atraffic\"\x9a\a\n" +
 	"\aProblem\x12'\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x13.kvdpb.Problem.KindR\x04kind\x12\x1b\n" +
 	"\tmember_id\x18\x02 \x01(\x04R\bmemberId\x12\x16\n" +
@@ -2758,7 +2773,7 @@ const file_kvdpb_status_proto_rawDesc = "" +
 	"shardCount\x12\x12\n" +
 	"\x04what\x18\x05 \x01(\tR\x04what\x12\x16\n" +
 	"\x06advice\x18\x06 \x01(\tR\x06advice\x12\x18\n" +
-	"\acommand\x18\a \x01(\tR\acommand\"\xb3\x05\n" +
+	"\acommand\x18\a \x01(\tR\acommand\"\xc9\x05\n" +
 	"\x04Kind\x12\v\n" +
 	"\aUNKNOWN\x10\x00\x12\x0f\n" +
 	"\vNO_MAJORITY\x10\x01\x12\r\n" +
@@ -2794,7 +2809,8 @@ const file_kvdpb_status_proto_rawDesc = "" +
 	"\rAUTH_DISABLED\x10[\x12\x11\n" +
 	"\fCAPACITY_LOW\x10\xaa\x01\x12 \n" +
 	"\x1bCORRUPTION_CHECK_UNFINISHED\x10\xab\x01\x12\x14\n" +
-	"\x0fSETTINGS_DIFFER\x10\xb4\x012A\n" +
+	"\x0fSETTINGS_DIFFER\x10\xb4\x01\x12\x14\n" +
+	"\x0fETCD_FILES_KEPT\x10\xcc\x012A\n" +
 	"\n" +
 	"Conditions\x123\n" +
 	"\x06Report\x12\x14.kvdpb.ReportRequest\x1a\x13.kvdpb.MemberReportB#Z!github.com/kvd-io/kvd/proto/kvdpbb\x06proto3"

@@ -242,7 +242,7 @@ func (c *conversion) build(ctx context.Context, plan *adopt.Plan) error {
 			return err
 		}
 	}
-	init := &kvdpb.PlacementInit{ClusterId: c.info.ClusterID, Level: uint32(version.Level10), Incarnation: plan.ID()}
+	init := &kvdpb.PlacementInit{ClusterId: c.info.ClusterID, Level: uint32(version.Level10), Incarnation: plan.ID(), BaseTerm: plan.Term}
 	for i, m := range plan.Members {
 		init.Members = append(init.Members,
 			&kvdpb.Member{Id: m.ID, Name: m.Name, PeerUrls: m.PeerURLs, Replica: uint64(i) + 1, Votes: i < clusterstate.MaxVoters})

@@ -89,7 +89,9 @@ type Config struct {
 	Copies func() []*kvdpb.ReplicaCopy
 	// SharedSettings holds the settings that should be equal on all members. It may be nil.
 	SharedSettings map[string]string
-	Logger         *zap.Logger
+	// DataDir is the member's data directory. It is empty in a tenant.
+	DataDir string
+	Logger  *zap.Logger
 }
 
 // Condition reports the cluster's health as one member sees it.

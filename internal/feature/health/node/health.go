@@ -101,7 +101,7 @@ func NewHealth(c Cluster, quorum safety.Config, report Config) *Health {
 	report.Certificates, report.Damaged = h.Certificates, c.Manager.Damaged
 	report.Election, report.Logger = c.Config.ElectionTimeout, c.Log.Named("condition")
 	if c.Tenant == nil {
-		report.SharedSettings = c.Config.Shared()
+		report.SharedSettings, report.DataDir = c.Config.Shared(), c.Config.DataDir
 	}
 	h.Condition = New(report)
 	return h

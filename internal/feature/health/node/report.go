@@ -56,7 +56,7 @@ func (c *Condition) report(ctx context.Context, req *kvdpb.ReportRequest) *kvdpb
 		Version:    version.Version, UptimeSeconds: int64(time.Since(c.began).Seconds()),
 		StoreBytes: c.storeBytes(), QuotaBytes: c.cfg.Space.Quota(),
 		Certificates: c.cfg.Certificates(), DamagedReplicas: uint32(c.cfg.Damaged()), Decisions: c.cfg.Decisions(),
-		SharedSettings: c.cfg.SharedSettings,
+		SharedSettings: c.cfg.SharedSettings, KeptEtcdDir: keptEtcdDir(c.cfg.DataDir),
 	}
 	if c.cfg.Bottlenecks != nil {
 		r.Bottlenecks = c.cfg.Bottlenecks()

@@ -58,7 +58,7 @@ func (h *Health) hostStatusOf(ctx context.Context, req *kvdpb.StatusRequest, of 
 	explainInodeAlarms(resp.Problems)
 	resp.Problems = slices.Concat(resp.Problems, stalledCopies(resp), h.stalledOperations(pendingSteps, resp, copies), ofTenants)
 	resp.Warnings = slices.Concat(resp.Warnings, warnings, h.c.Tenants.Warnings(), h.accessWarnings(resp.Members),
-		differingSettings(resp.Members, len(h.c.Placement.View().Tenants()) > 0))
+		keptEtcdFiles(resp.Members), differingSettings(resp.Members, len(h.c.Placement.View().Tenants()) > 0))
 	return resp, nil
 }
 
