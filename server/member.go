@@ -8,6 +8,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/kvd-io/kvd/internal/admission/memlimit"
+	adoptnode "github.com/kvd-io/kvd/internal/feature/adopt/node"
 	tenantnode "github.com/kvd-io/kvd/internal/feature/tenant/node"
 	"github.com/kvd-io/kvd/server/config"
 	"github.com/kvd-io/kvd/server/internal/cluster"
@@ -39,6 +40,9 @@ type Member struct {
 // Start starts a member and returns when it is ready: the sequencer has responded, and the member
 // has published its client URLs. Start gives up when ctx ends.
 func Start(ctx context.Context, cfg *config.Config) (*Member, error) {
+	if err := adoptnode.Run(ctx, cfg, cmp.Or(cfg.Logger, zap.NewNop())); err != nil {
+		return nil, err
+	}
 	m, err := startRuns(ctx, cfg, nil)
 	if err == nil {
 		m.process = supervise(m)

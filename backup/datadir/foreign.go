@@ -97,7 +97,7 @@ func checkContents(path string) (others []string, err error) {
 				"missing: restore that file, or use a different data directory", path, name, stampName)
 		case foreign && store == "etcd":
 			return nil, fmt.Errorf("data directory %q contains an etcd member (%q), which kvd cannot open; "+
-				"use a new directory for kvd, and migrate the data with a snapshot or kvctl migrate", path, name)
+				"convert it with --adopt-etcd, or use a new directory for kvd, and migrate the data with a snapshot or kvctl migrate", path, name)
 		case foreign:
 			return nil, fmt.Errorf("data directory %q is not a kvd data directory: it contains %q, "+
 				"which looks like the data of %s; use a separate directory for kvd", path, name, store)

@@ -93,7 +93,7 @@ func TestEveryCommandExplainsConnectionFailure(t *testing.T) {
 			return
 		}
 		switch path[0] {
-		case "cert", "context": // these work on local files
+		case "adopt", "cert", "context": // these work on local files
 			return
 		case "backup", "shard", "cluster", "migrate", "snapshot", "txn", "undo", "history", "limit", "tenant": // these validate arguments first
 			return

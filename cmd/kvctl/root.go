@@ -10,6 +10,7 @@ import (
 	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
 
 	"github.com/kvd-io/kvd/internal/cli"
+	adoptcli "github.com/kvd-io/kvd/internal/feature/adopt/cli"
 	backupcli "github.com/kvd-io/kvd/internal/feature/backup/cli"
 	diagnosticscli "github.com/kvd-io/kvd/internal/feature/diagnostics/cli"
 	eventscli "github.com/kvd-io/kvd/internal/feature/events/cli"
@@ -59,6 +60,7 @@ func newRoot() *cobra.Command {
 	describeGroups(root)
 	cli.Guard(root, global)
 	root.AddCommand(
+		adoptcli.NewCommand(),
 		backupcli.NewCommand(global),
 		healthcli.NewStatusCommand(global),
 		healthcli.NewTopCommand(global),

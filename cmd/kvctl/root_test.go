@@ -30,7 +30,7 @@ func TestEveryEtcdctlCommandExists(t *testing.T) {
 	}
 	require.Equal(t, map[string]bool{"backup": true, "cluster": true, "console": true, "events": true, "heat": true, "history": true, "limit": true,
 		"migrate": true, "recover": true, "shard": true, "slow": true, "space": true, "status": true, "support-bundle": true,
-		"cert": true, "context": true, "tenant": true, "top": true, "tree": true, "undo": true}, mounted)
+		"adopt": true, "cert": true, "context": true, "tenant": true, "top": true, "tree": true, "undo": true}, mounted)
 }
 
 // Usage is printed only for usage errors, so that it does not bury an error from the server.

@@ -47,6 +47,8 @@ type tenantUse struct {
 func tenantUses() map[string]tenantUse {
 	const ignored = "selects tenant a, but"
 	uses := map[string]tenantUse{
+		"adopt finish":          {args: "missing", says: ignored},
+		"adopt undo":            {args: "missing", says: ignored},
 		"backup list":           {args: "$BACKUP", says: "kvd-tenants/a-", omits: "gone"},
 		"backup prefer":         {args: "$BACKUP --line 8edbb0fcdf80fb92-0000", says: "tenant a is selected"},
 		"backup restore":        {args: "$BACKUP -o out.db", says: "kvd-tenants/a-"},
@@ -79,6 +81,7 @@ func tenantUses() map[string]tenantUse {
 		"context set":     {args: "team", says: "Saved"},
 		"context unset":   {says: "No context"},
 		"context use":     {args: "team", says: "current context"},
+		"adopt":           {says: "Available Commands"},
 		"cert":            {says: "Available Commands"},
 		"context":         {says: "Available Commands"},
 		"shard":           {says: "Available Commands"},

@@ -42,6 +42,7 @@ var scopes = map[string]scope{
 	"backup prefer":  backupScope,
 	"backup restore": backupScope,
 
+	"adopt":            directoryScope,
 	"cert":             directoryScope,
 	"snapshot restore": directoryScope,
 

@@ -49,6 +49,9 @@ func (c *Config) kvdOptions() []option {
 		{name: "initial-split-keys", group: groupKvd, value: keys(&c.InitialSplitKeys),
 			usage: "Comma-separated keys at which to split a new cluster into shards, escaped as in Go strings (\\x00, " +
 				"or \\x2c for a comma). Must be the same on all members."},
+		{name: "adopt-etcd", group: groupKvd, value: boolean(&c.AdoptEtcd),
+			usage: "Convert the data directory of a stopped etcd member in place, once all members run kvd with this flag. " +
+				"It has no effect on other data directories."},
 		{name: "block-cache-bytes", group: groupKvd, value: size(&c.BlockCacheBytes),
 			usage: "Size in bytes of the block cache that all shards of this member share."},
 		{name: "memtable-bytes", group: groupKvd, value: size(&c.MemtableBytes),

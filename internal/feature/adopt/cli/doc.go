@@ -1,0 +1,2 @@
+// Package cli has the commands of kvctl adopt, which work on a member's data directory.
+package cli
