@@ -105,15 +105,12 @@ func dailyGuides(t *testing.T, programs string) {
 	sh, address := p.sh, []string{"10.0.0.1:2379", p.address("m1")}
 	sh.run(t, "kvctl put /registry/pods/web running")
 	follow(t, "status.md", sh, nil, func(t *testing.T, g *guide) {
-		g.needs("jq")
 		require.Contains(t, g.run("kvctl status"), "m1")
-		require.Empty(t, g.run("jq"))
-	})
-	follow(t, "diagnostics.md", sh, nil, func(t *testing.T, g *guide) {
 		require.Contains(t, g.run("kvctl top"), "/registry/pods/")
-	})
-	follow(t, "events.md", sh, nil, func(t *testing.T, g *guide) {
 		require.Contains(t, g.run("kvctl events"), "became the leader")
+		consoleGuide(t, g, p)
+		g.needs("jq")
+		require.Empty(t, g.run("jq"))
 	})
 	follow(t, "configuration.md", sh, nil, func(t *testing.T, g *guide) {
 		require.NoError(t, os.WriteFile(filepath.Join(sh.dir, "kvd.yaml"), []byte("name: checked\n"), 0o600))
@@ -136,7 +133,6 @@ func dailyGuides(t *testing.T, programs string) {
 		g.needs("curl")
 		require.Contains(t, g.run("curl"), `"debug"`)
 	})
-	follow(t, "console.md", sh, nil, func(t *testing.T, g *guide) { consoleGuide(t, g, p) })
 	p.requireSecured(t)
 }
 
