@@ -30,7 +30,7 @@ func setAside(path string, discardTenants bool) (*replacedDir, error) {
 		}
 		if len(tenants) > 0 && !discardTenants {
 			return nil, fmt.Errorf("cannot replace %s: it holds the data of tenants (%d), which a snapshot does not contain. "+
-				"Back up the tenants first (docs/backup-tenants.md), then add --discard-tenants", dir, len(tenants))
+				"Back up the tenants first (docs/backup.md#back-up-all-tenants), then add --discard-tenants", dir, len(tenants))
 		}
 	}
 	stamp, err := datadir.Look(path)

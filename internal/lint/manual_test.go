@@ -66,7 +66,10 @@ func TestDocsIndexListsEveryPage(t *testing.T) {
 	index := readFile(t, "docs/README.md")
 	for _, name := range files(t) {
 		page, found := strings.CutPrefix(name, "docs/")
-		if found && strings.HasSuffix(page, ".md") && page != "README.md" && !strings.Contains(index, "]("+page) {
+		if !found || !strings.HasSuffix(page, ".md") || page == "README.md" || strings.HasPrefix(readFile(t, name), "# Moved\n") {
+			continue
+		}
+		if !strings.Contains(index, "]("+page) {
 			t.Errorf("docs/README.md does not list %s", page)
 		}
 	}
@@ -119,4 +122,18 @@ func TestTroubleshootingGuideQuotesOnlyMessagesThatExistInCode(t *testing.T) {
 		}
 	}
 	require.NotZero(t, checked)
+}
+
+// citedByReleases lists the pages and sections that released binaries, charts and alerts name.
+const citedByReleases = `backup-tenants.md kubernetes.md past.md replica-copies.md runbook.md security.md upgrades.md recovery.md
+recovery.md#when-a-majority-is-lost recovery.md#members-started-without-their-volumes recovery.md#restore-from-volume-snapshots
+backup.md#back-up-all-tenants tenants.md#route-by-dns-name`
+
+func TestPagesThatReleasesCiteExist(t *testing.T) {
+	for cited := range strings.FieldsSeq(citedByReleases) {
+		name, section, _ := strings.Cut(cited, "#")
+		if page := readFile(t, "docs/"+name); section != "" && !anchors(page)[section] {
+			t.Errorf("docs/%s has no section #%s", name, section)
+		}
+	}
 }

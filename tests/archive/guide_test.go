@@ -38,14 +38,16 @@ func testGuides(t *testing.T, w *seaweed) {
 		return string(out)
 	}
 	recipient, revision := writeKey(t, filepath.Join(dir, "key.txt")), 1
-	for _, page := range []string{"backup-s3.md", "backup.md"} {
-		content, err := os.ReadFile(filepath.Join("..", "..", "docs", page))
-		require.NoError(t, err)
-		commands := commandLine.FindAllString(string(content), -1)
-		require.NotEmpty(t, commands, page)
+	content, err := os.ReadFile(filepath.Join("..", "..", "docs", "backup.md"))
+	require.NoError(t, err)
+	for _, heading := range []string{"Back up to S3", "Encrypt a backup"} {
+		_, section, _ := strings.Cut(string(content), "\n## "+heading+"\n")
+		section, _, _ = strings.Cut(section, "\n## ")
+		commands := commandLine.FindAllString(section, -1)
+		require.NotEmpty(t, commands, heading)
 		for _, command := range commands {
 			run(strings.NewReplacer(
-				"s3://bucket/store", "s3://"+bucketName+"/"+page, "https://s3.example.com", endpoint,
+				"s3://bucket/store", "s3://"+bucketName+"/"+strings.ReplaceAll(heading, " ", "-"), "https://s3.example.com", endpoint,
 				"--at 14:05", fmt.Sprint("--rev ", revision),
 			).Replace(regexp.MustCompile(`age1\w+`).ReplaceAllString(command, recipient)))
 			if !strings.Contains(command, "backup start") {

@@ -72,7 +72,7 @@ func openClusterGuides(t *testing.T, programs string) {
 	})
 	sh.exports += endpoints
 	sh.run(t, "rm -r m1.etcd m2.etcd m3.etcd")
-	snapshots := openGuide(t, "snapshots.md", sh, ports)
+	snapshots := openGuide(t, "snapshots", sh, ports)
 	snapshots.run("m$i.etcd")
 	snapshots.startMembers(start)
 	require.Equal(t, "world\n", sh.run(t, "kvctl get hello --print-value-only"))
@@ -147,7 +147,7 @@ func topologyGuides(t *testing.T, programs string) {
 	p := securedCluster(t, programs, members...)
 	sh, m4 := p.sh, p.reserve(t, "m4")
 	sh.run(t, "kvctl put hello world")
-	follow(t, "snapshots.md", sh, nil, func(t *testing.T, g *guide) {
+	follow(t, "snapshots", sh, nil, func(t *testing.T, g *guide) {
 		g.run("snapshot save store.db")
 		g.run("--keep")
 		g.commands("m$i.etcd") // see openClusterGuides
@@ -270,7 +270,7 @@ func backupGuides(t *testing.T, programs string) {
 		`--to "2026-12-01 14:05"`, "--to-rev 2", "--to 14:05", "--to-rev 2",
 	}
 	sh.run(t, "kvctl put /app/config good") // revision 2
-	follow(t, "backup.md", sh, values, func(t *testing.T, g *guide) {
+	follow(t, "continuous backup", sh, values, func(t *testing.T, g *guide) {
 		g.run("backup start file:")
 		g.retry("backup restore file:")
 		sh.run(t, "kvctl snapshot status store.db")

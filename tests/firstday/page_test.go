@@ -76,9 +76,10 @@ type guide struct {
 	replacements []string
 }
 
-// openGuide reads the page docs/name. Unlike follow, it does not require that all blocks are run.
+// openGuide reads the page docs/name, or the sections of the task with that name. Unlike follow, it
+// does not require that all blocks are run.
 func openGuide(t *testing.T, name string, sh *shell, replacements []string) *guide {
-	return &guide{t: t, page: readPage(t, "docs/"+name), sh: sh, replacements: replacements}
+	return &guide{t: t, page: parsePage(guideText(t, name)), sh: sh, replacements: replacements}
 }
 
 // follow tests the page docs/name in a subtest, by calling steps to run the page's commands. The
@@ -89,7 +90,7 @@ func follow(t *testing.T, name string, sh *shell, replacements []string, steps f
 		g := openGuide(t, name, sh, replacements)
 		steps(t, g)
 		for block := range g.page.pending {
-			t.Errorf("no test runs this block of docs/%s:\n%s", name, block)
+			t.Errorf("no test runs this block of %s:\n%s", name, block)
 		}
 	})
 	if !passed {

@@ -64,13 +64,13 @@ func TestCommandsInTLSGuideWorkUnchanged(t *testing.T) {
 	})
 }
 
-// restorePackagedMembers follows docs/snapshots.md on the hosts of m1, m2 and m4.
+// restorePackagedMembers follows docs/restore.md on the hosts of m1, m2 and m4.
 func restorePackagedMembers(t *testing.T, sh *shell) {
 	sh.retry(t, "kvctl put restored yes && kvctl snapshot save store.db")
 	sh.run(t, "kvctl del restored; for i in 1 2 4; do scp store.db root@10.0.0.$i:/var/lib/; done")
 	for _, step := range []string{"systemctl stop", "chown", "systemctl start"} {
 		for _, i := range []string{"1", "2", "4"} {
-			g := openGuide(t, "snapshots.md", sh, []string{
+			g := openGuide(t, "snapshots", sh, []string{
 				"store.db", "/var/lib/store.db", "m3=https://10.0.0.3", "m4=https://10.0.0.4",
 				"--name m1", "--name m" + i, "urls https://10.0.0.1", "urls https://10.0.0." + i,
 			})

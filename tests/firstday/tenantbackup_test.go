@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// tenantBackupGuide runs the commands of docs/backup-tenants.md. It drops the guide's --at flag, so
+// tenantBackupGuide runs the commands that back up and restore tenants. It drops the --at flag, so
 // that restores use the newest state instead of the example time.
 func tenantBackupGuide(t *testing.T, programs string) {
 	target := "file://" + t.TempDir() // the directory is removed after the member has stopped
@@ -20,7 +20,7 @@ func tenantBackupGuide(t *testing.T, programs string) {
 		require.Equal(t, "good\n", sh.run(t, "kvctl --tenant team-a get k --print-value-only"))
 		require.Equal(t, definitions, sh.run(t, "kvctl tenant export"))
 	}
-	follow(t, "backup-tenants.md", sh, []string{"s3://bucket/store", target, ` --at "2026-12-01 14:05"`, ""}, func(t *testing.T, g *guide) {
+	follow(t, "tenant backup", sh, []string{"s3://bucket/store", target, ` --at "2026-12-01 14:05"`, ""}, func(t *testing.T, g *guide) {
 		sh.run(t, "! kvctl backup start "+target+"/unmounted --tenants")
 		require.Contains(t, sh.run(t, "kvctl backup status"), "There is no continuous backup")
 		g.run("backup start")
