@@ -19,6 +19,9 @@ import (
 // syncs of up to maxSteps files, and the member's shards accept no writes during that time.
 const syncBytes = maxPieceBytes
 
+// slowSync is the duration of a sync from which the next ones no longer overlap.
+const slowSync = 100 * time.Millisecond
+
 // congestedPace leaves half of a congested disk's time to clients. The rest is bounded, so that a
 // repair still advances if the clients alone saturate the disk.
 var congestedPace = pacer.Pace{Idle: 0.5, MaxRest: 250 * time.Millisecond}
@@ -143,27 +146,33 @@ func (a *attempt) fetchPiece(ctx context.Context, f *file) error {
 	return err
 }
 
-// store appends a piece to a file. On a congested disk, all copies together write and sync one
-// piece at a time, and rest after it. A write to the Raft log then waits for at most one piece.
+// store appends a piece to a file. Syncs overlap only on a disk that has proved fast, because a
+// write to the Raft log waits for all of them. On a congested disk, all copies together write and
+// sync one piece at a time, and rest after it.
 func (a *attempt) store(ctx context.Context, f *file, data []byte) error {
-	write := func(sync bool) error {
-		return a.write(f.part, func(out vfs.File) error {
+	congested := a.Congested()
+	sync := congested || f.have/syncBytes != (f.have+int64(len(data)))/syncBytes
+	write := func() error {
+		began := time.Now()
+		err := a.write(f.part, func(out vfs.File) error {
 			if _, err := out.WriteAt(data, f.have); err != nil || !sync {
 				return err
 			}
 			return out.SyncData()
 		})
-	}
-	if !a.Congested() {
-		return write(f.have/syncBytes != (f.have+int64(len(data)))/syncBytes)
-	}
-	return holding(ctx, a.diskTurn, func() error {
-		began := time.Now()
-		if err := write(true); err != nil {
+		if err != nil || !sync {
 			return err
 		}
-		return timeutil.Wait(ctx, congestedPace.Rest(time.Since(began)))
-	})
+		took := time.Since(began)
+		if a.fastDisk.Store(!congested && took < slowSync); congested {
+			return timeutil.Wait(ctx, congestedPace.Rest(took))
+		}
+		return nil
+	}
+	if congested || sync && !a.fastDisk.Load() {
+		return holding(ctx, a.diskTurn, write)
+	}
+	return write()
 }
 
 // finish verifies a file whose pieces have all arrived, and gives it its final name.

@@ -31,8 +31,10 @@ type Receiver struct {
 	limiter *Limiter
 	ledger  ledger
 	steps   chan struct{}
-	// diskTurn is a lock that lets only one piece be written to a congested disk.
+	// diskTurn is a lock that lets only one piece be written to a slow or congested disk.
 	diskTurn chan struct{}
+	// fastDisk is true if the last sync took less than slowSync.
+	fastDisk atomic.Bool
 }
 
 // NewReceiver returns a Receiver that writes to the given disk, at most at the given rate.

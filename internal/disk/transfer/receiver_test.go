@@ -71,12 +71,12 @@ func (f *fixture) fetch(late func(*kvdpb.CopyPiece) error) error {
 	return err
 }
 
-// slowDisk takes a tenth of a second for each sync, and records the most syncs that overlapped.
+// slowDisk takes a fixed time for each sync, and records the most syncs that overlapped.
 type slowDisk struct {
 	vfs.FS
 	mu            sync.Mutex
 	syncing, most int
-	busy          time.Duration
+	took, busy    time.Duration
 }
 
 type slowFile struct {
@@ -90,8 +90,7 @@ func (d *slowDisk) OpenReadWrite(name string, c vfs.DiskWriteCategory, opts ...v
 }
 
 func (f slowFile) SyncData() error {
-	const took = 100 * time.Millisecond
-	d := f.disk
+	d, took := f.disk, f.disk.took
 	d.mu.Lock()
 	d.syncing++
 	d.most, d.busy = max(d.most, d.syncing), d.busy+took
@@ -103,12 +102,15 @@ func (f slowFile) SyncData() error {
 	return nil
 }
 
-func TestCopiesTakeTurnsAndRestOnlyOnACongestedDisk(t *testing.T) {
-	for _, congested := range []bool{false, true} {
+func TestCopiesTakeTurnsOnASlowDiskAndRestOnACongestedOne(t *testing.T) {
+	for _, tt := range []struct {
+		took      time.Duration
+		congested bool
+	}{{slowSync / 2, false}, {slowSync, false}, {slowSync / 2, true}} {
 		synctest.Test(t, func(t *testing.T) {
-			disk, began := &slowDisk{FS: vfs.Default}, time.Now()
+			disk, began := &slowDisk{FS: vfs.Default, took: tt.took}, time.Now()
 			receiver := NewReceiver(&Tracker{}, func() Disk { return Disk{Free: 1 << 40} }, func() int64 { return 0 })
-			receiver.Congested = func() bool { return congested }
+			receiver.Congested = func() bool { return tt.congested }
 			var copies errgroup.Group
 			for group := range uint64(3) {
 				f := newFixture(t, nil)
@@ -119,12 +121,15 @@ func TestCopiesTakeTurnsAndRestOnlyOnACongestedDisk(t *testing.T) {
 				})
 			}
 			require.NoError(t, copies.Wait())
-			if congested {
+			switch {
+			case tt.congested:
 				require.Equal(t, 1, disk.most)
 				require.Equal(t, 2*disk.busy, time.Since(began))
-			} else {
-				require.Equal(t, 3, disk.most)
-				require.Equal(t, disk.busy/3, time.Since(began))
+			case tt.took == slowSync:
+				require.Equal(t, 1, disk.most)
+				require.Equal(t, disk.busy, time.Since(began))
+			default:
+				require.Greater(t, disk.most, 1)
 			}
 		})
 	}
