@@ -173,6 +173,7 @@ func (n *Node) ListOperations(ctx context.Context) (list *kvdpb.ListOperationsRe
 // Snapshot returns the cluster as this member's scheduler sees it, without load. It requires
 // Config.Alive.
 func (n *Node) Snapshot(v *clusterstate.View) scheduler.Snapshot {
+	n.Absences() // wakes the loop if a member has just disconnected
 	snap := n.scheduler.snapshot(v)
 	if n.cfg.Space != nil {
 		snap.Space = func(fresh bool) *replication.Space { return n.Space(fresh) }

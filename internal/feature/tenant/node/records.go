@@ -3,7 +3,6 @@ package node
 import (
 	"context"
 	"errors"
-	"slices"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -14,7 +13,6 @@ import (
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/placement/seating"
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/version"
 )
 
 // changeTimeout limits one change of the tenant records, including its retries.
@@ -125,30 +123,13 @@ func changeSeat(ctx context.Context, hostCluster *placement.Node, number uint32,
 // plan returns the planner that assigns tenant members to hosts, based on v and on the hosts'
 // health as this host sees it.
 func (c *Config) plan(v *clusterstate.View) *seating.Plan {
-	absences := c.HostCluster.Absences()
-	repairs := clusterstate.OrDefault(v.Settings.Repair, true)
-	var hosts []seating.Host
-	for _, m := range slices.Concat(v.Members, v.Departing) {
-		if m.Learner && v.Level() < version.Level7 || m.Name == "" {
-			continue
-		}
-		h := seating.Host{ID: m.Id, Zone: m.Zone, Alive: c.Alive(m.Id)}
-		if since, away := absences[m.Id]; away && !h.Alive {
-			h.Lost = repairs && time.Since(since) >= clusterstate.RepairAfter(v.Settings)
-		}
-		hosts = append(hosts, h)
-	}
-	return seating.ForCluster(hosts, v)
+	snap := c.HostCluster.Snapshot(v)
+	return snap.Seating()
 }
 
 // planWithSpace is like plan, but also considers disk space if tenants may be copied. fresh is
 // described at [placement.Node.Space].
 func (c *Config) planWithSpace(v *clusterstate.View, fresh bool) *seating.Plan {
-	p := c.plan(v)
-	if v.TenantsNeedSpace() {
-		if space := c.HostCluster.Space(fresh); space != nil {
-			p.Capacity = v.Capacity(space)
-		}
-	}
-	return p
+	snap := c.HostCluster.Snapshot(v)
+	return snap.SeatingWithSpace(fresh)
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/kvd-io/kvd/internal/base/debounce"
 	"github.com/kvd-io/kvd/internal/store/eventlog"
 	"github.com/kvd-io/kvd/internal/store/replication"
+	storescheduler "github.com/kvd-io/kvd/internal/store/scheduler"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
@@ -80,12 +81,7 @@ func (s *scheduler) step(ctx context.Context, v *clusterstate.View) bool {
 			}
 		}
 	}
-	even := clusterstate.OrDefault(v.Settings.BalanceReplicas, true)
-	if len(s.cfg.planWithSpace(v, false).Decide(even)) == 0 {
-		return false
-	}
-	plan := s.cfg.planWithSpace(v, true) // the measurement may have been too old to act on
-	next := plan.Decide(even)
+	next, plan := storescheduler.MoveTenants(s.cfg.HostCluster.Snapshot(v))
 	if len(next) == 0 {
 		return false
 	}
