@@ -81,7 +81,7 @@ export function Shards({ query }: { query: URLSearchParams }) {
       {rebalance && (
         <Doing close={() => { setRebalance(false); polled.refresh() }} deed={{
           title: 'Rebalance', button: 'Run now', command: 'kvctl shard rebalance',
-          what: <p>Runs the cluster’s automatic operations now instead of at the next check: repairing and rebalancing replicas, splitting large shards and transferring ownerships. Only operations that are enabled in the settings run.</p>,
+          what: <><p>Runs the cluster’s automatic operations now instead of at the next check: repairing and rebalancing replicas, splitting large shards and transferring ownerships. Only operations that are enabled in the settings run.</p><Scheduled /></>,
           act: async () => {
             const { decisions } = await call<{ decisions?: string[] }>('shardadmin/rebalance')
             return decisions?.length ? <ul>{decisions.map((one, i) => <li key={i}>{printable(one)}</li>)}</ul> : 'There is nothing to do.'
@@ -89,6 +89,27 @@ export function Shards({ query }: { query: URLSearchParams }) {
         }} />
       )}
     </>
+  )
+}
+
+interface Operations { operations?: { what?: string, reason?: string, waiting?: string }[], omitted?: number }
+
+/** Scheduled lists the scheduler's running and waiting operations with their reasons. */
+function Scheduled() {
+  const { data, error } = usePoll(signal => call<Operations>('shardadmin/listoperations', {}, signal), 2000)
+  if (error !== undefined) return <p class="faint">The operations cannot be listed: {explain(error)}</p>
+  if (data === undefined) return null
+  if (!data.operations?.length) return <p class="faint">No operation is running or waiting.</p>
+  return (
+    <ul class="doings" aria-label="Operations">
+      {data.operations.map(({ what = '', reason = '', waiting }, i) => (
+        <li key={i}>
+          <Badge tone={waiting ? 'warn' : 'plain'}>{waiting ? 'waiting' : 'running'}</Badge>
+          <span>{printable(what)}: {printable(reason)}{waiting && <span class="faint"><br />Cannot proceed yet: {printable(waiting)}</span>}</span>
+        </li>
+      ))}
+      {data.omitted ? <li class="faint">and {many(data.omitted, 'more operation')}</li> : null}
+    </ul>
   )
 }
 
