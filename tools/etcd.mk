@@ -24,3 +24,8 @@ $(ETCD_DIR)/3.4/etcd:
 test-etcds: export KVD_TEST_ETCDS := $(CURDIR)/$(ETCD_DIR)
 test-etcds: build etcds ## Test kvd's snapshots, flags and data directory with etcd 3.4 to 3.7.
 	cd tests/backup && $(CLUSTER_ENV) go test -count=1 -timeout 5m -run EtcdReleases .
+
+.PHONY: test-adopt
+test-adopt: export KVD_TEST_ETCDS := $(CURDIR)/$(ETCD_DIR)
+test-adopt: build etcds ## Convert clusters of etcd 3.4 to 3.7 in place, and compare them with a restarted etcd.
+	$(CLUSTER_ENV) go test -count=1 -parallel 3 -timeout 10m ./tests/adopt $(ARGS)

@@ -66,15 +66,15 @@ func (r *checkReport) warn(setting, format string, args ...any) {
 // member adds the member's identity to the report. The identity comes from the data directory or,
 // if the directory is new, from the configuration.
 func (r *checkReport) member(cfg *config.Config) {
+	if cfg.AdoptEtcd && r.adoption(cfg) {
+		return
+	}
 	stamp, err := datadir.Look(cfg.DataDir)
 	if err != nil {
 		r.wrong("data-dir", err)
 		return
 	}
-	r.wrong("data-dir", writable(cfg.DataDir))
-	if cfg.WALDir != "" {
-		r.wrong("wal-dir", writable(cfg.WALDir))
-	}
+	r.writableDirs(cfg)
 	ctx, cancel := context.WithTimeout(context.Background(), lookupTimeout)
 	defer cancel()
 	if err := server.CheckDataDir(ctx, cfg); err != nil {
@@ -106,6 +106,13 @@ func (r *checkReport) member(cfg *config.Config) {
 	}
 	r.means("member", "%s starts in %s and joins the running cluster of %s; add it there first (kvctl member add)",
 		cfg.Name, cfg.DataDir, strings.Join(slices.DeleteFunc(names, func(name string) bool { return name == cfg.Name }), ", "))
+}
+
+func (r *checkReport) writableDirs(cfg *config.Config) {
+	r.wrong("data-dir", writable(cfg.DataDir))
+	if cfg.WALDir != "" {
+		r.wrong("wal-dir", writable(cfg.WALDir))
+	}
 }
 
 // writable returns an error if a directory cannot be written to or created.
