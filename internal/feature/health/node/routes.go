@@ -3,7 +3,6 @@ package node
 import (
 	"cmp"
 	"context"
-	"errors"
 	"slices"
 	"sync"
 	"time"
@@ -101,17 +100,13 @@ func (r routes) leases(ctx context.Context, d *kvdpb.Descriptor) *kvdpb.FailedRo
 }
 
 const (
-	// verdictReuse is how long probes share the result of one check.
-	verdictReuse = time.Second
+	// failureReuse is how long probes share the result of a failed check.
+	failureReuse = time.Second
 	// A check that takes longer than quickCheck is slow. For slowCheckMemory after a slow check, a
 	// probe waits only for quickCheck, and then uses that check's result.
 	quickCheck      = 250 * time.Millisecond
 	slowCheckMemory = time.Minute
 )
-
-// errSkipped is the result of a check that passes without having tried anything. No later probe
-// reuses it.
-var errSkipped = errors.New("the check does not apply now")
 
 // sharedCheck runs a check for probes, one run at a time. It keeps a check that is slow on all
 // members from timing out all probes of a load balancer.
@@ -121,15 +116,25 @@ type sharedCheck struct {
 	mu sync.Mutex
 	// running is closed when the current run ends. It is nil between runs.
 	running chan struct{}
+	// started and finished count the runs.
+	started, finished uint64
 	// ended, slow and err describe the last run.
 	ended time.Time
 	slow  bool
 	err   error
 }
 
+// check passes only on the result of a run that began after the call, or after a slow run. An
+// earlier success proves nothing, even if it seems recent: the machine may have been suspended.
 func (c *sharedCheck) check(ctx context.Context) error {
-	running, impatient := c.start()
-	if running != nil {
+	c.mu.Lock()
+	needed := c.started + 1
+	c.mu.Unlock()
+	for {
+		running, impatient, err := c.start(needed)
+		if running == nil {
+			return err
+		}
 		var enough <-chan time.Time
 		if impatient {
 			enough = time.After(quickCheck)
@@ -137,42 +142,43 @@ func (c *sharedCheck) check(ctx context.Context) error {
 		select {
 		case <-running:
 		case <-enough:
+			return err
 		case <-ctx.Done():
 			return ctx.Err()
 		}
 	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.err
 }
 
-// start starts a run unless one is in progress. It returns nil if the last result is recent enough.
-func (c *sharedCheck) start() (running <-chan struct{}, impatient bool) {
+// start returns the last result. Unless that is a recent failure or the result of the needed run,
+// it also returns the current run, which it starts if necessary.
+func (c *sharedCheck) start(needed uint64) (running <-chan struct{}, impatient bool, last error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	age := time.Since(c.ended)
-	if c.running == nil && age >= verdictReuse {
+	if c.finished >= needed || c.err != nil && age < failureReuse {
+		return nil, false, c.err
+	}
+	if c.running == nil {
 		c.running = make(chan struct{})
+		c.started++
 		go func() {
 			began := time.Now()
 			err := c.run()
 			c.mu.Lock()
 			defer c.mu.Unlock()
 			close(c.running)
-			c.running, c.ended, c.slow, c.err = nil, time.Now(), time.Since(began) > quickCheck, err
-			if errors.Is(err, errSkipped) {
-				c.ended, c.err = time.Time{}, nil
-			}
+			c.running, c.finished = nil, c.started
+			c.ended, c.slow, c.err = time.Now(), time.Since(began) > quickCheck, err
 		}()
 	}
-	return c.running, c.slow && age < slowCheckMemory
+	return c.running, c.slow && age < slowCheckMemory, c.err
 }
 
 // outdone is the check shard_routes of /readyz. It fails if a route fails on this member, and
 // another member could serve its clients.
 func (h *Health) outdone() error {
 	if h.c.Placement.SequencerMember() == 0 {
-		return errSkipped // the check linearizable_read reports this
+		return nil // the check linearizable_read reports this
 	}
 	ctx := context.Background()                  // each step has its own timeout
 	infos, _, _ := h.c.Router.ShardsBriefly(ctx) // fails only if there are no shards

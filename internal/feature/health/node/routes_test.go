@@ -84,18 +84,32 @@ func TestProbesShareACheckAndWaitForASlowOneOnlyOnce(t *testing.T) {
 		}
 		probe(failure, slow)
 		probe(failure, 0)
-		time.Sleep(verdictReuse)
+		time.Sleep(failureReuse)
 		probe(failure, quickCheck)
-		time.Sleep(slow + verdictReuse)
+		time.Sleep(slow + failureReuse)
 		probe(nil, 0)
 		require.EqualValues(t, 3, runs.Load())
 	})
 }
 
-func TestProbeDoesNotReuseACheckThatWasSkipped(t *testing.T) {
-	result := errSkipped
-	c := &sharedCheck{run: func() error { return result }}
-	require.NoError(t, c.check(t.Context()))
-	result = errors.New("no route")
-	require.Equal(t, result, c.check(t.Context()))
+func TestProbeDoesNotPassOnAnEarlierSuccess(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		results, failure := make(chan error, 2), errors.New("no route")
+		c := &sharedCheck{run: func() error { return <-results }}
+		go func() { require.NoError(t, c.check(t.Context())) }()
+		synctest.Wait()
+		second := make(chan error)
+		go func() { second <- c.check(t.Context()) }()
+		synctest.Wait()
+		results <- nil
+		synctest.Wait()
+		results <- failure
+		require.Equal(t, failure, <-second, "the first run began before this probe")
+
+		time.Sleep(failureReuse)
+		results <- nil
+		require.NoError(t, c.check(t.Context()))
+		results <- failure
+		require.Equal(t, failure, c.check(t.Context()))
+	})
 }
