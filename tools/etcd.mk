@@ -20,9 +20,15 @@ $(ETCD_DIR)/3.4/etcd:
 	micromamba create -y -q -p $(@D)/conda -c conda-forge etcd=3.4
 	cp $(@D)/conda/bin/etcd{ctl,} $(@D) && rm -rf $(@D)/conda
 
+HELM := .tools/helm/bin/helm
+
+$(HELM):
+	micromamba create -y -q -p .tools/helm -c conda-forge kubernetes-helm
+
 .PHONY: test-etcds
 test-etcds: export KVD_TEST_ETCDS := $(CURDIR)/$(ETCD_DIR)
-test-etcds: build etcds ## Test kvd's snapshots, flags and data directory with etcd 3.4 to 3.7.
+test-etcds: build etcds $(HELM) ## Test kvd's snapshots, flags and data directory with etcd 3.4 to 3.7, and the guide to replacing etcd.
+	PATH=$(CURDIR)/$(dir $(HELM)):$$PATH $(CLUSTER_ENV) go test -count=1 -timeout 5m -run ReplaceEtcd ./tests/firstday
 	cd tests/backup && $(CLUSTER_ENV) go test -count=1 -timeout 5m -run EtcdReleases .
 
 .PHONY: test-adopt

@@ -106,7 +106,7 @@ func (m *machine) must(command ...string) string {
 	m.t.Helper()
 	output, err := m.run(command...)
 	if err != nil {
-		journal, _ := m.run("journalctl", "--no-pager", "--lines=30", "--unit=kvd")
+		journal, _ := m.run("journalctl", "--no-pager", "--lines=30", "--unit=kvd", "--unit=etcd")
 		require.NoError(m.t, err, "%s\n%s\n%s", strings.Join(command, " "), output, journal)
 	}
 	return output

@@ -22,6 +22,7 @@ contents:
   - {src: "${TREE}/kvd", dst: /usr/bin/kvd, expand: true, file_info: {mode: 0755}}
   - {src: "${TREE}/kvctl", dst: /usr/bin/kvctl, expand: true, file_info: {mode: 0755}}
   - {src: packaging/package/kvd.service, dst: /usr/lib/systemd/system/kvd.service, file_info: {mode: 0644}}
+  - {src: packaging/package/etcd-dropin.conf, dst: /usr/share/kvd/etcd-dropin.conf, file_info: {mode: 0644}}
   - {src: packaging/package/sysusers.conf, dst: /usr/lib/sysusers.d/kvd.conf, file_info: {mode: 0644}}
   - {src: packaging/package/tmpfiles.conf, dst: /usr/lib/tmpfiles.d/kvd.conf, file_info: {mode: 0644}}
   - {src: packaging/package/kvd.yaml, dst: /etc/kvd/kvd.yaml, type: config|noreplace, file_info: {mode: 0644}}

@@ -5,6 +5,11 @@ replicas: 3
 # Number of members that bootstrap the cluster. Never change it after the first installation.
 initialMembers: 3
 
+# The name of the StatefulSet and the client Service (RELEASE-kvd if empty), and what the members' Service
+# appends to it. Never change them after the first installation. values-bitnami.yaml uses them.
+fullnameOverride: ""
+peerServiceSuffix: peers
+
 image:
   repository: kvd
   tag: ""            # the chart's appVersion if empty

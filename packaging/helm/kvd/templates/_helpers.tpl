@@ -1,5 +1,7 @@
 {{- define "kvd.name" -}}
-{{- if contains .Chart.Name .Release.Name -}}
+{{- if .Values.fullnameOverride -}}
+{{ .Values.fullnameOverride }}
+{{- else if contains .Chart.Name .Release.Name -}}
 {{ .Release.Name | trunc 40 | trimSuffix "-" }}
 {{- else -}}
 {{ printf "%s-%s" .Release.Name .Chart.Name | trunc 40 | trimSuffix "-" }}
@@ -22,9 +24,13 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" | 
 {{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}
 {{- end -}}
 
+{{- define "kvd.peerService" -}}
+{{ include "kvd.name" . }}-{{ .Values.peerServiceSuffix | default "peers" }}
+{{- end -}}
+
 {{/* The domain in which each member has its name. */}}
 {{- define "kvd.peers" -}}
-{{ include "kvd.name" . }}-peers.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
+{{ include "kvd.peerService" . }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
 {{- end -}}
 
 {{/* The domain in which each tenant has its name, as kvd reads it. An upgrade that reuses the

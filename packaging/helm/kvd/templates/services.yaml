@@ -17,7 +17,7 @@ spec:
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ include "kvd.name" . }}-peers
+  name: {{ include "kvd.peerService" . }}
   labels: {{- include "kvd.labels" . | nindent 4 }}
 spec:
   clusterIP: None

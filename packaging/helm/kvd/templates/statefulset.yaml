@@ -19,7 +19,7 @@ metadata:
   name: {{ include "kvd.name" . }}
   labels: {{- include "kvd.labels" . | nindent 4 }}
 spec:
-  serviceName: {{ include "kvd.name" . }}-peers
+  serviceName: {{ include "kvd.peerService" . }}
   replicas: {{ .Values.replicas }}
   # A member is ready only once the cluster has quorum, so the pods must start in parallel.
   podManagementPolicy: Parallel
