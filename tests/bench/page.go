@@ -39,7 +39,7 @@ func render(docs string) error {
 			return err
 		}
 	}
-	fmt.Printf("generated %s and %s\nkvd is clearly worse than etcd in these figures; compare them with docs/limitations.md:\n", pageFile, chartFile)
+	fmt.Printf("generated %s and %s\nkvd is clearly worse than etcd in these figures; compare them with docs/evaluate.md:\n", pageFile, chartFile)
 	for _, note := range all.losses() {
 		fmt.Println(" ", note)
 	}

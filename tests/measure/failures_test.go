@@ -39,7 +39,7 @@ func TestEachFailureGoalCanBeMissed(t *testing.T) {
 }
 
 func TestFailureTableFitsIntoTheManual(t *testing.T) {
-	page, err := os.ReadFile("../../docs/safety.md")
+	page, err := os.ReadFile("../../docs/evaluate.md")
 	require.NoError(t, err)
 	table := failureTable([]cell{{3, allFailures[1], targetLeader, uniform(0, time.Second), uniform(2, never)}}, 1)
 	written, err := replaceFailureTable(string(page), table)
