@@ -209,7 +209,9 @@ func checkBackup(r *round) {
 		for _, m := range status.Members {
 			if report := m.GetReport().GetArchiver(); report.GetWriting() {
 				gap := report.GapTo != 0 && !r.mayRunOutOfSpace()
-				if report.Revision < r.watchers.Position() || report.Error != "" || gap {
+				// With slow copies, the first snapshot can take longer than the episodes.
+				noSnapshot := report.BaseRevision == 0 && !r.mayRunOutOfSpace()
+				if report.Revision < r.watchers.Position() || report.Error != "" || gap || noSnapshot {
 					return fmt.Errorf("the store is at revision %d, and %s reports {%v}", r.watchers.Position(), m.Name, report)
 				}
 				stored = report.Revision
