@@ -25,9 +25,9 @@ const settingsHead = `# Cluster settings
 
 Cluster settings apply to all members and take effect without a restart. List them with 'kvctl cluster settings', and
 change them with 'kvctl cluster settings set NAME VALUE' or 'kvctl cluster settings reset NAME'.
-[Automatic balancing](balancing.md) explains most of them. Flags are in [Member configuration](configuration.md).
+[Scale and capacity](scaling.md#tune-or-stop-the-scheduler) explains most of them. Flags are in [Member configuration](configuration.md).
 
-The default 'auto' [differs from every other value](balancing.md#defaults-that-are-auto). With '-w json', such a setting has '"auto": true'
+The default 'auto' [differs from every other value](scaling.md#defaults-that-are-auto). With '-w json', such a setting has '"auto": true'
 until you set it, and 'value' and 'default' hold the closest fixed value.
 
 'make generate' writes this page from the table in 'placement/clusterstate/settings.go'. The Level column is the

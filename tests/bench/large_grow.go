@@ -216,7 +216,7 @@ func (l *largeRun) waitForSplits(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		limit := cmp.Or(l.o.large.splitBytes, int64(min(len(shards), 8))*512<<20) // docs/balancing.md
+		limit := cmp.Or(l.o.large.splitBytes, int64(min(len(shards), 8))*512<<20) // docs/internals/scheduler.md
 		if i := slices.IndexFunc(shards, func(s cluster.Shard) bool { return s.SizeBytes > limit*5/2 }); i >= 0 {
 			return fmt.Errorf("shard %d has %d bytes and was not split", shards[i].ID, shards[i].SizeBytes)
 		}

@@ -119,9 +119,11 @@ func dailyGuides(t *testing.T, programs string) {
 	follow(t, "resources.md", sh, nil, func(t *testing.T, g *guide) {
 		require.Contains(t, g.run("limit set"), "/team-a/")
 	})
-	follow(t, "balancing.md", sh, nil, func(t *testing.T, g *guide) {
+	follow(t, "scheduler", sh, nil, func(t *testing.T, g *guide) {
+		g.run("shard rebalance")
 		require.Contains(t, g.run("split-bytes"), "1GiB")
 		require.Contains(t, g.run("split-by-load"), "balance-replicas")
+		require.Contains(t, g.run("copy-bytes-per-second"), "50MiB")
 	})
 	follow(t, "disk-space.md", sh, nil, func(t *testing.T, g *guide) {
 		g.needs("jq")
@@ -193,7 +195,7 @@ func topologyGuides(t *testing.T, programs string) {
 		g.commands("--join") // see openClusterGuides
 		sh.run(t, "kvctl cert add-member prod "+m4)
 		p.serve(t, "", "m4")
-		follow(t, "shards.md", sh, values, func(t *testing.T, g *guide) {
+		follow(t, "shards", sh, values, func(t *testing.T, g *guide) {
 			g.run("shard show")
 			g.retry("shard split")
 			require.Len(t, listShards(t, sh), 2)

@@ -7,8 +7,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// tasks lists the sections of the guides that span two pages, because a test must restore what it
-// has backed up.
+// tasks lists the guides that are not exactly one page. A test must restore what it has backed up,
+// and the sections of one page can need different clusters.
 var tasks = map[string][]section{
 	"snapshots": {{"backup.md", "Save a snapshot"}, {"restore.md", "Restore a snapshot"}},
 	"continuous backup": {
@@ -16,6 +16,8 @@ var tasks = map[string][]section{
 		{"restore.md", "Restore to a point in time"},
 	},
 	"tenant backup": {{"backup.md", "Back up all tenants"}, {"restore.md", "Rebuild a cluster with tenants"}, {"restore.md", "Restore one tenant"}},
+	"scheduler":     {{"scaling.md", "Inspect the scheduler"}, {"scaling.md", "Tune or stop the scheduler"}, {"scaling.md", "Replica copies"}},
+	"shards":        {{"scaling.md", "Manage shards manually"}},
 }
 
 // section names a second-level heading of a page.
