@@ -70,10 +70,15 @@ func (c *copier) heard(all []raftpb.Message, now time.Time) {
 	}
 }
 
-// run ends holds and deletes abandoned partial copies until the host closes.
+// run ends holds and needless copies, and deletes abandoned partial copies, until the host closes.
 func (c *copier) run() {
 	for timeutil.Sleep(c.h.ctx, copyCheckInterval) {
 		now, disks := time.Now(), sync.OnceValue(c.h.cfg.Disks)
+		for _, p := range c.tracker.Incoming() {
+			if r := c.h.replica(p.Group); r != nil {
+				c.tracker.CaughtUp(p.Group, r.batchEnd.index.Load())
+			}
+		}
 		for _, v := range c.h.replicas.Range {
 			r := v.(*replica)
 			if r.holds.count.Load() > 0 {

@@ -76,7 +76,7 @@ func (c *copier) Offer(ctx context.Context, offer *kvdpb.CopyOffer) (*kvdpb.Copy
 	select {
 	case r.inbox.turn <- struct{}{}:
 		defer func() { <-r.inbox.turn }()
-		c.tracker.Begin(r.shard, r.id, from)
+		c.tracker.Begin(r.shard, r.id, from, chunks[0].Index)
 		if err = c.fetch(ctx, r, from, ref, offer.Files); err == nil {
 			err = c.handOver(r, ref, chunks)
 		}

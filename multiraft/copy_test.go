@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/lni/dragonboat/v4/raftpb"
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvd-io/kvd/internal/disk/transfer"
@@ -189,6 +190,27 @@ func TestOnlyTheSyncThatFollowsACopyBlocksTheReceiver(t *testing.T) {
 	require.NoError(t, err)
 	require.False(t, received.Dummy)
 	eventually(t, "later syncs run in the background", r.machine.Load().defersSync)
+}
+
+// A sender repeats a copy if the reply was lost. The member is not ready while a copy is listed.
+func TestFailedCopyIsNotListedOnceTheReplicaHasItsData(t *testing.T) {
+	c := newCopyCluster(t, version.Level7, 1000)
+	c.join()
+	c.converged(1, c.want, c.joiner)
+	h := c.joiner.host
+	fail := func(index uint64) {
+		in := &incomingStream{t: h.transport, from: 1}
+		err := in.take(&raftpb.Chunk{ShardID: 1, ReplicaID: 2, Index: index, ChunkId: 1})
+		require.ErrorIs(t, err, errChunkRefused)
+		in.end(err)
+	}
+	applied := h.replica(1).applied.Load()
+	fail(applied + 1000)
+	h.Copies().CaughtUp(1, applied)
+	require.Len(t, h.Copies().Incoming(), 1, "the replica still needs this copy")
+	fail(applied)
+	eventually(t, "the copy is no longer listed", func() bool { return len(h.Copies().Incoming()) == 0 })
+	require.NotZero(t, h.SnapshotAdvancedAt(1), "the record has not merely expired")
 }
 
 func TestCopyWaitsForDiskSpace(t *testing.T) {

@@ -71,7 +71,7 @@ func (in *incomingStream) take(chunk *raftpb.Chunk) error {
 			return ErrNotFound
 		}
 		in.r = r
-		c.tracker.Begin(r.shard, r.id, in.from)
+		c.tracker.Begin(r.shard, r.id, in.from, chunk.Index)
 	}
 	c.tracker.Received.Add(size)
 	// A small snapshot is always accepted. Without the cluster state, a member with a full disk

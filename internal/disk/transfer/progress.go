@@ -57,6 +57,8 @@ type Tracker struct {
 
 type tracked struct {
 	Progress
+	// index is the Raft index of the last attempt's snapshot.
+	index uint64
 	// furthest is the largest Done of any attempt from the current sender.
 	furthest int64
 	// ended is when the last attempt ended. It is zero while an attempt runs.
@@ -71,8 +73,8 @@ type sample struct {
 	done int64
 }
 
-// Begin records the start of an attempt.
-func (t *Tracker) Begin(group, replica, sender uint64) {
+// Begin records the start of an attempt to copy the snapshot at a Raft index.
+func (t *Tracker) Begin(group, replica, sender, index uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	now := time.Now()
@@ -91,7 +93,7 @@ func (t *Tracker) Begin(group, replica, sender uint64) {
 		c.furthest = 0 // another replica has other files, so starting over is no sign of a loop
 	}
 	c.Attempts++
-	c.Sender, c.ended, c.complete, c.older = sender, time.Time{}, false, sample{}
+	c.Sender, c.index, c.ended, c.complete, c.older = sender, index, time.Time{}, false, sample{}
 }
 
 // Advance records how far the running attempt has got.
@@ -122,7 +124,13 @@ func (t *Tracker) End(group uint64, err error) {
 	})
 }
 
-// Forget drops the copy of a replica that has stopped, or that no longer needs one.
+// CaughtUp records a replica's applied index. A failed attempt is not repeated if the replica has
+// reached its index in another way, so that copy then counts as complete.
+func (t *Tracker) CaughtUp(group, applied uint64) {
+	t.update(group, func(c *tracked, _ time.Time) { c.complete = c.complete || !c.ended.IsZero() && applied >= c.index })
+}
+
+// Forget drops the copy of a replica that has stopped.
 func (t *Tracker) Forget(group uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

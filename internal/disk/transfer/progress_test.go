@@ -12,12 +12,12 @@ func TestRepeatedCopyIsAnAttemptAndNotProgress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var tracker Tracker
 		began := time.Now()
-		tracker.Begin(1, 2, 3)
+		tracker.Begin(1, 2, 3, 4)
 		tracker.Advance(1, 100, 100)
 		tracker.End(1, nil)
 		require.Empty(t, tracker.Incoming())
 
-		tracker.Begin(1, 2, 3)
+		tracker.Begin(1, 2, 3, 4)
 		tracker.Advance(1, 0, 100)
 		<-time.After(2 * time.Second)
 		tracker.Advance(1, 40, 100)
