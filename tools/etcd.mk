@@ -35,3 +35,8 @@ test-etcds: build etcds $(HELM) ## Test kvd's snapshots, flags and data director
 test-adopt: export KVD_TEST_ETCDS := $(CURDIR)/$(ETCD_DIR)
 test-adopt: build etcds ## Convert clusters of etcd 3.4 to 3.7 in place, and compare them with a restarted etcd.
 	$(CLUSTER_ENV) go test -count=1 -parallel 3 -timeout 10m ./tests/adopt $(ARGS)
+
+.PHONY: adopt-pause
+adopt-pause: export KVD_TEST_ETCDS := $(CURDIR)/$(ETCD_DIR)
+adopt-pause: build $(ETCD_DIR)/3.6/etcd ## Measure how long writes pause while etcd is converted, e.g. ARGS='-megabytes 2000 -members 1'.
+	$(CLUSTER_ENV) go test -count=1 -timeout 30m -v -run '^TestPause$$' ./tests/adopt -args -megabytes 100 $(ARGS)

@@ -55,6 +55,8 @@ type member struct {
 	name, dir, clientURL, peerURL string
 	process                       *exec.Cmd
 	exited                        chan struct{}
+	// log is the path of the latest process's output.
+	log string
 }
 
 // startEtcd starts a cluster, and waits until it has decided its version.
@@ -145,7 +147,7 @@ func (c *cluster) run(m *member, program string, flags ...string) {
 	process, exited := exec.Command(program, append(c.args(m), flags...)...), make(chan struct{})
 	process.Stdout, process.Stderr = log, log
 	require.NoError(c, process.Start())
-	m.process, m.exited = process, exited
+	m.process, m.exited, m.log = process, exited, log.Name()
 	go func() {
 		defer close(exited)
 		_ = process.Wait() // tests end their members with signals
