@@ -201,7 +201,8 @@ test-archive: build $(SEAWEEDFS) ## Test the continuous backup against a real S3
 	$(CLUSTER_ENV) KVD_TEST_SEAWEEDFS=$(CURDIR)/$(SEAWEEDFS) go test -count=1 -timeout 5m ./tests/archive
 
 .PHONY: test-kubernetes
-test-kubernetes: build ## Migrate a Kubernetes API server's storage from etcd to kvd while its informers run.
+test-kubernetes: export KVD_TEST_ETCDS := $(CURDIR)/.tools/etcd
+test-kubernetes: build .tools/etcd/3.6/etcd ## Migrate and convert a Kubernetes API server's etcd to kvd while its informers run.
 	cd tests/kubernetes && $(CLUSTER_ENV) go test -count=1 -timeout 5m .
 
 # The kvd image that the test's pods run.

@@ -63,13 +63,7 @@ func TestReplaceEtcdGuideOnControlPlaneNodes(t *testing.T) {
 	sh := newShell(t, programs)
 	pki := filepath.Join(sh.dir, "pki")
 	require.NoError(t, os.Mkdir(pki, 0o700))
-	certs, err := cluster.NewCerts(pki)
-	require.NoError(t, err)
-	_, _, err = certs.Issue(pki, "healthcheck-client", cluster.Subject{CommonName: "kube-etcd-healthcheck-client"})
-	require.NoError(t, err)
-	c := testcluster.Start(t, cluster.Options{Binary: etcd, Members: 3, ClientTLS: certs, PeerTLS: certs, Args: []string{
-		"--experimental-initial-corrupt-check=true", "--experimental-watch-progress-notify-interval=5s", "--snapshot-count=10000",
-	}})
+	c := testcluster.Start(t, testcluster.KubeadmOptions(t, etcd, 3, pki))
 
 	var nodes []*controlPlane
 	for _, m := range c.Members {
@@ -148,7 +142,7 @@ func TestReplaceEtcdGuideOnControlPlaneNodes(t *testing.T) {
 	sh.run(t, "kvctl put /registry/pods/web kvd")
 	written := objects()
 	first.run("ACTIVATE")
-	_, err = sh.try(t, "kvctl put /registry/pods/web lost")
+	_, err := sh.try(t, "kvctl put /registry/pods/web lost")
 	require.ErrorContains(t, err, "corrupt cluster")
 	first.run("snapshot save kvd.db")
 	require.NoError(t, c.StopAll(testcluster.Context(t)))

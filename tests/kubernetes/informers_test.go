@@ -91,10 +91,11 @@ func (r *record) await(ctx context.Context, t *testing.T, what string, n int) []
 }
 
 // write creates, updates and deletes config maps that no other writer uses, until ctx ends. It
-// records each change in wrote.
-func write(ctx context.Context, t *testing.T, to storage.Interface, writer int, wrote *record) {
+// records each acknowledged change in wrote, and passes each error to failed.
+func write(ctx context.Context, to storage.Interface, writer int, wrote *record, failed func(error)) {
 	random := rand.New(rand.NewPCG(uint64(writer), 1))
 	there := map[string]bool{}
+	var failures [20]int
 	pace := time.NewTicker(10 * time.Millisecond)
 	defer pace.Stop()
 	for n := 0; ; n++ {
@@ -103,8 +104,9 @@ func write(ctx context.Context, t *testing.T, to storage.Interface, writer int, 
 		case <-ctx.Done():
 			return
 		}
+		slot := random.IntN(len(failures))
 		object := &corev1.ConfigMap{
-			ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: fmt.Sprintf("writer-%d-%02d", writer, random.IntN(20))},
+			ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: fmt.Sprintf("writer-%d-%02d-%d", writer, slot, failures[slot])},
 			Data:       map[string]string{"value": strconv.Itoa(n)},
 		}
 		key, _ := keyOf(object)
@@ -130,8 +132,9 @@ func write(ctx context.Context, t *testing.T, to storage.Interface, writer int, 
 		}
 		cancel()
 		if err != nil {
-			t.Errorf("%s %s: %v", kind, object.Name, err)
-			return
+			failed(fmt.Errorf("%s %s: %w", kind, object.Name, err))
+			failures[slot]++ // the write may still take effect, so its object is not used again
+			continue
 		}
 		wrote.add(changeOf(kind, out))
 	}
@@ -262,7 +265,7 @@ func TestInformersSeeEveryWriteOnceDuringMigrationFromEtcd(t *testing.T) {
 	defer working.Wait()
 	defer finish()
 	for i := range 4 {
-		working.Go(func() { write(writing, t, server, i, wrote) })
+		working.Go(func() { write(writing, server, i, wrote, func(err error) { t.Error(err); cancel() }) })
 	}
 	working.Go(func() { read(writing, t, server, wrote) })
 	further := func(what string) { wrote.await(ctx, t, what, len(wrote.now())+400) }

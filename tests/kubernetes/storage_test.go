@@ -2,10 +2,13 @@ package kubernetes
 
 import (
 	"context"
+	"io"
+	"os"
 	"sync/atomic"
 	"testing"
 
 	"github.com/stretchr/testify/require"
+	"google.golang.org/grpc/grpclog"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/fields"
 	"k8s.io/apimachinery/pkg/labels"
@@ -21,6 +24,9 @@ import (
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
+
+// gRPC logs every attempt to connect to a stopped member, which would bury a test's own output.
+func init() { grpclog.SetLoggerV2(grpclog.NewLoggerV2(io.Discard, io.Discard, os.Stderr)) }
 
 // resource is the path of config maps below an API server's prefix.
 const resource = "/configmaps"
@@ -46,8 +52,8 @@ func codec(t *testing.T) runtime.Codec {
 	return serializer.NewCodecFactory(scheme).CodecForVersions(form, form, versions, versions)
 }
 
-// counted wraps the storage below the cache and counts its lists and watches, which shows whether
-// the cache has restarted.
+// counted wraps a storage layer and counts its lists and watches, which shows whether the cache or
+// informer above it has restarted. A watch that begins with all objects also counts as a list.
 type counted struct {
 	storage.Interface
 	lists, watches atomic.Int64
@@ -60,6 +66,9 @@ func (c *counted) GetList(ctx context.Context, key string, opts storage.ListOpti
 
 func (c *counted) Watch(ctx context.Context, key string, opts storage.ListOptions) (watch.Interface, error) {
 	c.watches.Add(1)
+	if opts.SendInitialEvents != nil && *opts.SendInitialEvents {
+		c.lists.Add(1)
+	}
 	return c.Interface.Watch(ctx, key, opts)
 }
 
@@ -67,8 +76,15 @@ func (c *counted) Watch(ctx context.Context, key string, opts storage.ListOption
 // the cache that serves lists and watches.
 func apiServer(t *testing.T, endpoint string) (cached storage.Interface, below *counted) {
 	t.Helper()
+	return apiServerOver(t, storagebackend.TransportConfig{ServerList: []string{endpoint}})
+}
+
+// apiServerOver is like apiServer, but also takes the TLS settings.
+func apiServerOver(t *testing.T, transport storagebackend.TransportConfig) (cached storage.Interface, below *counted) {
+	t.Helper()
 	config := storagebackend.NewDefaultConfig("/registry", codec(t))
-	config.Transport.ServerList = []string{endpoint}
+	transport.TracerProvider = config.Transport.TracerProvider
+	config.Transport = transport
 	group := schema.GroupResource{Resource: "configmaps"}
 	one := func() runtime.Object { return &corev1.ConfigMap{} }
 	list := func() runtime.Object { return &corev1.ConfigMapList{} }
