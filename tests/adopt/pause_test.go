@@ -77,7 +77,7 @@ func TestPause(t *testing.T) {
 	}
 }
 
-// fill writes values of 1,800 bytes until etcd's database has the given size, and returns their number.
+// fill writes values of 1,800 bytes until the database has the given size, and counts them.
 func (c *cluster) fill(size int64) (keys int64) {
 	const writers, batch = 4, 100
 	cli, random := c.client(""), rand.NewChaCha8([32]byte{})
