@@ -213,8 +213,9 @@ type Balancer struct {
 	weights map[uint64]float64
 	// decided holds the decisions of the current pass, by shard.
 	decided map[uint64]Kind
-	// bottlenecks are those of the last pass.
+	// bottlenecks and postponed are those of the last pass.
 	bottlenecks []Bottleneck
+	postponed   []Decision
 	// sample is the number of further observations that need boundaries.
 	sample int
 	// transactional holds the time at which each shard last had many cross-shard transactions.
@@ -330,12 +331,20 @@ func (b *Balancer) split(o Observation) []Decision {
 		return cmp.Or(cmp.Compare(y.excess, x.excess), cmp.Compare(x.Shard, y.Shard))
 	})
 	var decisions []Decision
-	for _, c := range all[:min(len(all), max(o.Settings.SplitsPerMin-len(b.splits), 0))] {
+	b.postponed = nil
+	for _, c := range all {
+		if len(b.splits) >= o.Settings.SplitsPerMin {
+			b.postponed = append(b.postponed, c.Decision)
+			continue
+		}
 		b.splits = append(b.splits, o.Now)
 		decisions = append(decisions, c.Decision)
 	}
 	return decisions
 }
+
+// PostponedSplits returns the splits that Settings.SplitsPerMin has prevented in the last pass.
+func (b *Balancer) PostponedSplits() []Decision { return b.postponed }
 
 // size formats a number of bytes with its unit.
 func size(bytes int64) string { return humanize.IBytes(uint64(max(bytes, 0))) }

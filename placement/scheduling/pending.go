@@ -2,6 +2,8 @@ package scheduling
 
 import (
 	"cmp"
+	"fmt"
+	"math"
 	"slices"
 
 	"github.com/kvd-io/kvd/placement/clusterstate"
@@ -15,13 +17,14 @@ type Need struct {
 	// What and Reason describe the change. Obstacle says why it cannot start. It is empty if the
 	// plan starts the change.
 	What, Reason, Obstacle string
-	// Repair is false for a move that only improves the balance.
-	Repair bool
+	// Urgent is false for a move that only improves the spread over zones or the replica counts.
+	Urgent bool
 }
 
 const (
-	busyObstacle      = "the running copies have reached the limit of max-changes, or of four per receiver"
-	repairOffObstacle = "the setting repair is off"
+	busyObstacle       = "the running copies have reached the limit of max-changes, or of four per receiver"
+	balanceOffObstacle = "the setting balance-replicas is off"
+	repairOffObstacle  = "the setting repair is off"
 )
 
 // Needs lists the changes that the cluster needs, for operators. Call it after Decide(true).
@@ -38,6 +41,8 @@ func (s *Plan) Needs() (needs []Need) {
 			continue
 		} else if p, ok := s.examine(d); ok {
 			need = s.repairNeed(&p)
+		} else if learner := s.learnerWithout(d); learner != nil {
+			need = Need{What: "add a replica", Reason: learnerReason, Obstacle: s.learnerObstacle(d, learner), Urgent: true}
 		} else if !s.zoned || !s.fullyReplicated(d) {
 			continue
 		} else if _, to := s.moveAcrossZones(d, alive); to != nil {
@@ -50,8 +55,8 @@ func (s *Plan) Needs() (needs []Need) {
 		}
 		needs = append(needs, need)
 	}
-	movesForCounts := slices.ContainsFunc(s.commands, func(c *kvdpb.PlacementCommand) bool { return s.reasons[c] == countsReason })
-	if movesForCounts {
+	needs = append(needs, s.reliefNeeds()...)
+	if s.starts(countsReason) {
 		needs = append(needs, Need{What: "even out replica counts", Reason: countsReason})
 	} else if !crowded && !s.Even() {
 		needs = append(needs, Need{What: "even out replica counts", Reason: countsReason, Obstacle: s.countsObstacle()})
@@ -59,21 +64,76 @@ func (s *Plan) Needs() (needs []Need) {
 	return needs
 }
 
+// starts reports whether the plan has a command with the given reason.
+func (s *Plan) starts(reason string) bool {
+	return slices.ContainsFunc(s.commands, func(c *kvdpb.PlacementCommand) bool { return s.reasons[c] == reason })
+}
+
+func (s *Plan) name(member uint64) string {
+	return cmp.Or(s.view.Peer(member).GetName(), fmt.Sprintf("%x", member))
+}
+
+// learnerWithout returns a learner that needs a replica of the shard before its promotion, or nil.
+func (s *Plan) learnerWithout(d *kvdpb.Descriptor) *memberState {
+	for _, st := range s.learners {
+		if s.planned > s.target && d.ReplicaOn(st.id) == nil {
+			return st
+		}
+	}
+	return nil
+}
+
+func (s *Plan) learnerObstacle(d *kvdpb.Descriptor, learner *memberState) string {
+	switch {
+	case !s.repairs():
+		return repairOffObstacle
+	case !learner.alive:
+		return s.name(learner.id) + " is down"
+	case s.exceedsQuota(d, learner):
+		return s.name(learner.id) + " lacks the space within its quota"
+	}
+	return busyObstacle
+}
+
+// reliefNeeds lists the members that are short of space, if a move would help them. Members that
+// are about equally full need no move.
+func (s *Plan) reliefNeeds() (needs []Need) {
+	if s.starts(spaceReason) {
+		return []Need{{What: "move replicas to emptier members", Reason: spaceReason, Urgent: true}}
+	}
+	if len(s.receivers) <= s.target || !s.measure() || !s.capacity.Crowded() {
+		return nil
+	}
+	obstacle, movable := busyObstacle, s.movableBySize()
+	if !s.balances() {
+		obstacle = balanceOffObstacle
+	} else if len(s.commands) > 0 {
+		obstacle = "more urgent operations come first"
+	}
+	for _, st := range s.receivers {
+		if _, to := s.pickRelief(st, movable[st.id], math.MaxInt); to != nil {
+			needs = append(needs, Need{What: "move replicas off " + s.name(st.id), Reason: "the member is short of disk space", Obstacle: obstacle, Urgent: true})
+		}
+	}
+	return needs
+}
+
 func (s *Plan) repairNeed(p *repairCandidate) Need {
-	need, copies := Need{What: "add a replica", Reason: s.countReason(p), Repair: true}, true
+	need, copies := Need{What: "add a replica", Reason: s.countReason(p), Urgent: true}, true
 	switch {
 	case p.departing != nil:
-		need.What, need.Reason, copies = "replace a replica", "its member is being removed", p.staying < s.target
+		need.What, need.Reason, copies = "replace a replica", s.name(p.departing.Member)+" is being removed", p.staying < s.target && s.hasReceiver(p.Descriptor)
 	case p.promoted != nil || p.needless != nil:
 		need.What, need.Reason, copies = "promote or remove a non-voting replica", "its member has changed", false
 	case p.staying > s.target:
 		need.What, copies = "remove a replica", false
 	case p.gone != nil:
-		need.What, need.Reason = "replace a replica", "its member has been down for at least "+clusterstate.RepairAfter(s.view.Settings).String()
+		need.What, need.Reason = "replace a replica", fmt.Sprintf("%s has been down for at least %v", s.name(p.gone.Member), clusterstate.RepairAfter(s.view.Settings))
 	case p.staying == s.target:
-		need.Reason, copies = "a learner needs it before its promotion", false
+		need.Reason, copies = learnerReason, false
 	}
 	out := cmp.Or(p.departing, p.gone)
+	wait, lacksSpace := s.waitsForSpace(p.Descriptor)
 	switch {
 	case !s.repairs():
 		need.Obstacle = repairOffObstacle
@@ -81,8 +141,10 @@ func (s *Plan) repairNeed(p *repairCandidate) Need {
 		need.Obstacle = "the shard has lost quorum"
 	case copies && !s.hasReceiver(p.Descriptor):
 		need.Obstacle = "every live member already has a replica of the shard"
-	case copies && !s.fitsElsewhere(p.Descriptor):
-		need.Obstacle = "no member has the space for it"
+	case copies && lacksSpace:
+		need.Obstacle = wait.Reason
+	case copies && !slices.ContainsFunc(s.receivers, func(st *memberState) bool { return st.alive && p.ReplicaOn(st.id) == nil && s.fits(p.Descriptor, st) }):
+		need.Obstacle = "the members that could receive it have not reported their disk space"
 	default:
 		need.Obstacle = busyObstacle
 	}
@@ -107,7 +169,7 @@ func (s *Plan) zonesObstacle(d *kvdpb.Descriptor) string {
 func (s *Plan) countsObstacle() string {
 	switch {
 	case !s.balances():
-		return "the setting balance-replicas is off"
+		return balanceOffObstacle
 	case s.repairing || len(s.commands) > 0:
 		return "more urgent operations come first"
 	case slices.ContainsFunc(s.view.Map.Live(), func(d *kvdpb.Descriptor) bool { return !s.idle(d) }):

@@ -27,12 +27,12 @@ func (s *Plan) relieve() {
 		slices.SortStableFunc(givers, func(a, b *memberState) int {
 			return cmp.Compare(s.capacity.Pressure(b.id), s.capacity.Pressure(a.id))
 		})
-		d, to := s.pickRelief(givers[0], movable[givers[0].id])
+		d, to := s.pickRelief(givers[0], movable[givers[0].id], maxIncoming)
 		if to == nil {
 			givers = givers[1:]
 			continue
 		}
-		s.add(d, to, d.ReplicaOn(givers[0].id), "the old member is short of disk space")
+		s.add(d, to, d.ReplicaOn(givers[0].id), spaceReason)
 		for _, r := range d.Replicas {
 			movable[r.Member] = slices.DeleteFunc(movable[r.Member], func(other *kvdpb.Descriptor) bool { return other == d })
 		}
@@ -60,10 +60,10 @@ func (s *Plan) movableBySize() map[uint64][]*kvdpb.Descriptor {
 }
 
 // pickRelief returns the first of the shards whose move would relieve the giver, and its emptiest
-// receiver. to is nil if there is no such move.
-func (s *Plan) pickRelief(giver *memberState, shards []*kvdpb.Descriptor) (_ *kvdpb.Descriptor, to *memberState) {
+// receiver with fewer than limit incoming replicas. to is nil if there is no such move.
+func (s *Plan) pickRelief(giver *memberState, shards []*kvdpb.Descriptor, limit int) (_ *kvdpb.Descriptor, to *memberState) {
 	receivers := slices.DeleteFunc(slices.Clone(s.receivers), func(st *memberState) bool {
-		return !st.alive || st.incoming >= maxIncoming || !s.capacity.MayRelieve(giver.id, st.id)
+		return !st.alive || st.incoming >= limit || !s.capacity.MayRelieve(giver.id, st.id)
 	})
 	for _, d := range shards {
 		from, item := d.ReplicaOn(giver.id), s.capacity.Shard(d.Shard)

@@ -137,7 +137,7 @@ func (s *Plan) repairShard(p *repairCandidate) {
 		s.add(p.Descriptor, to, p.gone, fmt.Sprintf("the old member has been down for at least %v", clusterstate.RepairAfter(s.view.Settings)))
 	case p.staying == s.target || !s.hasReceiver(p.Descriptor):
 		if learner := s.pickLearner(p.Descriptor); learner != nil {
-			s.add(p.Descriptor, learner, nil, "the learner needs it before its promotion")
+			s.add(p.Descriptor, learner, nil, learnerReason)
 		}
 	}
 }

@@ -43,8 +43,10 @@ func (s *Plan) EvenCounts() {
 }
 
 const (
-	zonesReason  = "several of the shard's replicas share a zone"
-	countsReason = "the members have uneven numbers of replicas"
+	zonesReason   = "several of the shard's replicas share a zone"
+	spaceReason   = "the old member is short of disk space"
+	learnerReason = "the learner needs it before its promotion"
+	countsReason  = "the members have uneven numbers of replicas"
 )
 
 func (s *Plan) repairs() bool { return clusterstate.OrDefault(s.view.Settings.Repair, true) }

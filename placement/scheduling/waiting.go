@@ -27,20 +27,28 @@ func (s *Plan) NeedsCopies() bool {
 // Waiting lists the repairs and the moves to another zone that cannot start for lack of space.
 func (s *Plan) Waiting() (all []Wait) {
 	for _, d := range s.view.Map.Live() {
-		candidates, forZones := s.candidates(d)
-		if len(candidates) == 0 || !s.measure() || s.Reserved(d.Shard) != nil ||
-			slices.ContainsFunc(candidates, func(st *memberState) bool { return !s.capacity.Measured(st.id) || s.fits(d, st) }) {
-			continue
+		if wait, waits := s.waitsForSpace(d); waits {
+			all = append(all, wait)
 		}
-		reason := "no member has the space for a new replica"
-		if forZones {
-			reason = "several replicas share a zone, and the other zones have no space"
-		} else if s.onlyHandsOver(d) {
-			reason = "the data of the member that is being removed does not fit on the other members"
-		}
-		all = append(all, Wait{d.Shard, reason, forZones})
 	}
 	return all
+}
+
+// waitsForSpace reports whether a shard needs a copy for which no member has the space. The status
+// and the list of operations both use it, so that they agree.
+func (s *Plan) waitsForSpace(d *kvdpb.Descriptor) (Wait, bool) {
+	candidates, forZones := s.candidates(d)
+	if len(candidates) == 0 || !s.measure() || s.Reserved(d.Shard) != nil ||
+		slices.ContainsFunc(candidates, func(st *memberState) bool { return !s.capacity.Measured(st.id) || s.fits(d, st) }) {
+		return Wait{}, false
+	}
+	reason := "no member has the space for a new replica"
+	if forZones {
+		reason = "several replicas share a zone, and the other zones have no space"
+	} else if s.onlyHandsOver(d) {
+		reason = "the data of the member that is being removed does not fit on the other members"
+	}
+	return Wait{d.Shard, reason, forZones}, true
 }
 
 // candidates returns the members that could receive the copy that a shard needs, whatever their

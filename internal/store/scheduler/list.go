@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/kvd-io/kvd/internal/store/replication"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
@@ -17,16 +18,40 @@ const maxListed = 100
 func (s *Scheduler) List(snap Snapshot, now time.Duration) *kvdpb.ListOperationsResponse {
 	r := s.newRound(&snap, now)
 	var running, waiting []*kvdpb.ScheduledOperation
-	for _, op := range s.table {
-		if listed := (&kvdpb.ScheduledOperation{What: op.What, Reason: op.Reason, Waiting: op.waiting, Shards: op.Shards}); op.waiting == "" {
-			running = append(running, listed)
+	for _, op := range slices.Concat(r.listTable(), r.listForeign()) {
+		if op.Waiting == "" {
+			running = append(running, op)
 		} else {
-			waiting = append(waiting, listed)
+			waiting = append(waiting, op)
 		}
 	}
-	all := slices.Concat(running, r.listForeign(), waiting, r.listNeeds(), r.listDownMembers())
+	all := slices.Concat(running, waiting, r.listNeeds(), r.listDownMembers(), r.listLoad())
 	n := min(len(all), maxListed)
 	return &kvdpb.ListOperationsResponse{Operations: all[:n], Omitted: uint32(len(all) - n)}
+}
+
+// listTable lists the operations in the table.
+func (r *round) listTable() (all []*kvdpb.ScheduledOperation) {
+	for _, op := range r.table {
+		listed := &kvdpb.ScheduledOperation{What: op.What, Reason: op.Reason, Waiting: op.waiting, Shards: op.Shards}
+		if op.receiver != 0 && op.waiting == "" {
+			listed.Waiting = r.copyObstacle(r.snap.View.Map.ByID(op.Shards[len(op.Shards)-1]))
+		}
+		all = append(all, listed)
+	}
+	return all
+}
+
+// copyObstacle returns why a shard's copy has stopped, or "" if it is running or there is none.
+func (r *round) copyObstacle(d *kvdpb.Descriptor) string {
+	switch joining := d.Changing(); {
+	case !joining.GetJoining():
+	case !r.snap.alive(joining.Member):
+		return r.snap.name(joining.Member) + " is down"
+	case r.snap.Space != nil && r.snap.Space(false).Stuck[replication.Copy{Shard: d.Shard, Member: joining.Member}]:
+		return "the copy does not fit on the disk of " + r.snap.name(joining.Member) + ", or makes no progress"
+	}
+	return ""
 }
 
 // listForeign lists the operations that only the shards' descriptors know about.
@@ -35,7 +60,7 @@ func (r *round) listForeign() (all []*kvdpb.ScheduledOperation) {
 	for _, d := range m.Live() {
 		if doing := clusterstate.Doing(m, d); doing != "" && !r.occupied[d.Shard] && d.Merge.GetRight() != d.Shard {
 			all = append(all, &kvdpb.ScheduledOperation{What: fmt.Sprintf("shard %d: %s", d.Shard, doing.Words(d, r.snap.name)),
-				Reason: "an operator or an earlier leader started it", Shards: []uint64{d.Shard}})
+				Reason: "an operator or an earlier leader started it", Waiting: r.copyObstacle(d), Shards: []uint64{d.Shard}})
 		}
 	}
 	return all
@@ -48,7 +73,7 @@ func (r *round) listNeeds() (all []*kvdpb.ScheduledOperation) {
 	for _, need := range r.plan.Needs() {
 		switch {
 		case need.Obstacle != "":
-		case !need.Repair && !r.settled():
+		case !need.Urgent && !r.settled():
 			need.Obstacle = fmt.Sprintf("replicas move once they have been uneven for %v", settleFor)
 		default:
 			need.Obstacle = "it is about to start"
@@ -82,10 +107,25 @@ func (r *round) listDownMembers() (all []*kvdpb.ScheduledOperation) {
 		if !isDown || r.snap.gone(m.Id) || !slices.ContainsFunc(v.Map.Live(), func(d *kvdpb.Descriptor) bool { return d.VoterOn(m.Id) != nil }) {
 			continue
 		}
-		all = append(all, &kvdpb.ScheduledOperation{
-			What: "replace the replicas on " + r.snap.name(m.Id), Reason: fmt.Sprintf("the member has been down for %v", down.Round(time.Second)),
-			Waiting: fmt.Sprintf("repairs begin after %v (repair-after-seconds)", clusterstate.RepairAfter(v.Settings)),
-		})
+		waiting := fmt.Sprintf("repairs begin after %v (repair-after-seconds)", clusterstate.RepairAfter(v.Settings))
+		if !clusterstate.OrDefault(v.Settings.Repair, true) {
+			waiting = "the setting repair is off"
+		}
+		all = append(all, &kvdpb.ScheduledOperation{What: "replace the replicas on " + r.snap.name(m.Id),
+			Reason: fmt.Sprintf("the member has been down for %v", down.Round(time.Second)), Waiting: waiting})
+	}
+	return all
+}
+
+// listLoad lists the splits and the relief that were needed, but not possible, at the last load report.
+func (r *round) listLoad() (all []*kvdpb.ScheduledOperation) {
+	for _, b := range r.balancer.Bottlenecks() {
+		name := r.snap.name(b.Member)
+		all = append(all, &kvdpb.ScheduledOperation{What: "take load off " + name, Reason: "the member is overloaded", Waiting: name + " " + b.What})
+	}
+	for _, d := range r.balancer.PostponedSplits() {
+		all = append(all, &kvdpb.ScheduledOperation{What: fmt.Sprintf("split shard %d", d.Shard), Reason: d.Why,
+			Waiting: "the splits have reached the limit of max-splits-per-minute", Shards: []uint64{d.Shard}})
 	}
 	return all
 }

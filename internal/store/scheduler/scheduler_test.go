@@ -197,6 +197,51 @@ func TestListSaysWhyARepairCannotStart(t *testing.T) {
 	require.Contains(t, c.list(), "replace a replica (2 shards) | the setting repair is off")
 }
 
+func TestListAgreesWithTheStatusAboutSpace(t *testing.T) {
+	c := newCluster(t, 4)
+	space := c.disks(99)
+	c.snap.Space, c.snap.Down[3] = func(bool) *replication.Space { return space }, time.Hour
+	require.Contains(t, c.list(), "replace a replica (shard 2) | no member has the space for a new replica")
+	require.Equal(t, "m3 has been down for at least 30m0s", c.List(c.snapshot(), 0).Operations[0].Reason)
+	space.Disks[1] = replication.Disk{Free: 10, Stored: 100}
+	delete(space.Disks, 4)
+	require.Contains(t, c.list(), "replace a replica (shard 2) | the members that could receive it have not reported their disk space")
+}
+
+func TestListSaysWhyACopyHasStopped(t *testing.T) {
+	const move = "move a replica of shard 2 from m3 to m4 | "
+	c := newCluster(t, 4)
+	space := c.disks(1 << 40)
+	c.snap.Space, c.snap.Down[3] = func(bool) *replication.Space { return space }, time.Hour
+	c.decide()
+	require.Equal(t, move, c.list()[0])
+	space.Stuck[replication.Copy{Shard: 2, Member: 4}] = true
+	require.Contains(t, c.list(), move+"the copy does not fit on the disk of m4, or makes no progress")
+	c.snap.Down[4] = 0
+	require.Contains(t, c.list(), move+"m4 is down")
+}
+
+func TestListIncludesMovesForSpace(t *testing.T) {
+	c := newCluster(t, 4)
+	space := c.disks(1000)
+	space.Disks[1], space.Held[replication.Copy{Shard: 2, Member: 1}] = replication.Disk{Free: 10, Stored: 100}, 100
+	c.snap.Space = func(bool) *replication.Space { return space }
+	require.Equal(t, []string{"move replicas to emptier members | it is about to start"}, c.list())
+	c.state.Elastic.Settings.BalanceReplicas = new(false)
+	require.Equal(t, []string{"move replicas off m1 | the setting balance-replicas is off"}, c.list())
+}
+
+func TestListIncludesSplitsThatExceedTheirRate(t *testing.T) {
+	c := newCluster(t, 3, "m")
+	v := c.state.View(nil, 1)
+	settings := clusterstate.BalanceSettings(v.Settings)
+	settings.SplitsPerMin = 1
+	c.snap.Load = &Load{View: v, Observation: balance.Observation{Settings: settings,
+		Shards: []balance.Shard{{ID: 2, Owner: 1, Bytes: 2 << 40, Middle: []byte("k")}, {ID: 3, Owner: 1, Bytes: 1 << 40, Middle: []byte("x")}}}}
+	require.Len(t, c.decide(), 1)
+	require.Contains(t, c.list(), "split shard 3 | the splits have reached the limit of max-splits-per-minute")
+}
+
 func TestLoadRulesLeaveShardsThatAreHeldOrHaveChanged(t *testing.T) {
 	report := func(c *cluster) {
 		v := c.state.View(nil, 1)

@@ -8,6 +8,7 @@ import { Answered, Badge, Command, Empty, Heading, Meter, Ranking, type Ranked, 
 import { inTenant } from '../tenancy.ts'
 import { Copies } from './copies.tsx'
 import { RecentEvents } from './events.tsx'
+import { OperationItems, useOperations } from './operations.tsx'
 import { Pace } from './pace.tsx'
 import { Zones } from './zones.tsx'
 import type { Disk, MemberStatus, Problem, Status } from '../types.ts'
@@ -231,11 +232,14 @@ export function DiskRoom({ disk }: { disk: Disk }) {
 }
 
 function Doings({ status }: { status: Status }) {
-  const operations = status.operations ?? []
+  // The leader's list includes the status's operations and bottlenecks. It needs quorum, so the status is the fallback.
+  const { data, error } = useOperations(5000)
+  const list = error === undefined && data?.operations?.length ? data : undefined
+  const operations = list ? [] : status.operations ?? []
   const decisions = status.decisions ?? []
   const removals = status.removals ?? []
-  const bottlenecks = status.bottlenecks ?? []
-  if (bottlenecks.length + removals.length + operations.length + decisions.length === 0) return <Empty>No operations are in progress.</Empty>
+  const bottlenecks = list ? [] : status.bottlenecks ?? []
+  if (!list && bottlenecks.length + removals.length + operations.length + decisions.length === 0) return <Empty>No operations are in progress.</Empty>
   return (
     <ul class="doings">
       {bottlenecks.map(one => (
@@ -244,6 +248,7 @@ function Doings({ status }: { status: Status }) {
       {removals.map(one => (
         <li key={'r' + one.member_id}><Badge tone="warn">in progress</Badge><span>Removing {memberName(one.name, one.member_id)}, which still has {many(one.replicas ?? 0, 'shard replica')} and {many(one.tenants ?? 0, 'tenant')}</span></li>
       ))}
+      {list && <OperationItems list={list} />}
       {operations.map(one => (
         <li key={'o' + one.shard}><Badge tone="warn">in progress</Badge><span><a href={href('shards', { id: one.shard })}>Shard {one.shard}</a>: {printable(one.what ?? '')}</span></li>
       ))}

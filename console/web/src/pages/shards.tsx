@@ -6,6 +6,7 @@ import { go, href, usePoll } from '../hooks.ts'
 import { bound, byName, condition, Key, memberName, nameIn, word } from '../names.tsx'
 import { Answered, Aside, Badge, Doing, Empty, Facts, Field, Heading, Notice, Rows, Search } from '../parts.tsx'
 import { inTenant } from '../tenancy.ts'
+import { Scheduled } from './operations.tsx'
 import type { Member, MemberStatus, Shard } from '../types.ts'
 
 interface Both { shard: Shard, members: MemberStatus[] }
@@ -89,27 +90,6 @@ export function Shards({ query }: { query: URLSearchParams }) {
         }} />
       )}
     </>
-  )
-}
-
-interface Operations { operations?: { what?: string, reason?: string, waiting?: string }[], omitted?: number }
-
-/** Scheduled lists the scheduler's running and waiting operations with their reasons. */
-function Scheduled() {
-  const { data, error } = usePoll(signal => call<Operations>('shardadmin/listoperations', {}, signal), 2000)
-  if (error !== undefined) return <p class="faint">The operations cannot be listed: {explain(error)}</p>
-  if (data === undefined) return null
-  if (!data.operations?.length) return <p class="faint">No operation is running or waiting.</p>
-  return (
-    <ul class="doings" aria-label="Operations">
-      {data.operations.map(({ what = '', reason = '', waiting }, i) => (
-        <li key={i}>
-          <Badge tone={waiting ? 'warn' : 'plain'}>{waiting ? 'waiting' : 'running'}</Badge>
-          <span>{printable(what)}: {printable(reason)}{waiting && <span class="faint"><br />Cannot proceed yet: {printable(waiting)}</span>}</span>
-        </li>
-      ))}
-      {data.omitted ? <li class="faint">and {many(data.omitted, 'more operation')}</li> : null}
-    </ul>
   )
 }
 
