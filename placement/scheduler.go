@@ -38,7 +38,8 @@ type schedulerLoop struct {
 	checkVoters wake
 	// calls are run by the loop (see scheduler_requests.go).
 	calls chan func()
-	// holders maps a shard to the operation that will record its event (see scheduler_events.go).
+	// holders maps a shard or a tenantMember to the operation that will record its event (see
+	// scheduler_events.go).
 	holders sync.Map
 
 	// The remaining fields belong to the loop's goroutine. core is nil unless this member is the

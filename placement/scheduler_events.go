@@ -25,13 +25,29 @@ func (n *Node) Explains(e *kvdpb.ClusterEvent) bool {
 	return held && (!op.(*scheduler.Operation).Requested || e.MemberId != 0)
 }
 
+// tenantMember is the ID of a tenant's member, as a key of schedulerLoop.holders.
+type tenantMember uint64
+
+// ExplainsTenantMember reports whether one of the scheduler's operations adds or removes the tenant
+// member with the given ID. It does not block.
+func (n *Node) ExplainsTenantMember(id uint64) bool {
+	_, held := n.scheduler.holders.Load(tenantMember(id))
+	return held
+}
+
 func (s *schedulerLoop) hold(op *scheduler.Operation) {
+	for _, id := range op.TenantMembers {
+		s.holders.Store(tenantMember(id), op)
+	}
 	for _, shard := range op.Shards {
 		s.holders.Store(shard, op)
 	}
 }
 
 func (s *schedulerLoop) release(op *scheduler.Operation) {
+	for _, id := range op.TenantMembers {
+		s.holders.CompareAndDelete(tenantMember(id), op)
+	}
 	for _, shard := range op.Shards {
 		s.holders.CompareAndDelete(shard, op)
 	}
@@ -60,6 +76,8 @@ func (s *schedulerLoop) event(op *scheduler.Operation) *kvdpb.ClusterEvent {
 	}
 	if took := (time.Since(s.began) - op.Began).Round(100 * time.Millisecond); op.Bytes > 0 {
 		e.Message += fmt.Sprintf(" (%s in %v)", humanize.IBytes(uint64(op.Bytes)), took)
+	} else if op.Kind == scheduler.Tenant {
+		e.Message += fmt.Sprintf(" (in %v)", took)
 	}
 	return e
 }

@@ -19,6 +19,8 @@ const (
 	// Two hosts count as balanced while the numbers of tenant members on them differ by less than
 	// 1/unevenShare of the larger number.
 	unevenShare = 10
+
+	lostReason = "the host has been down for too long"
 )
 
 // Host is a member of the host cluster that has started.
@@ -264,7 +266,7 @@ func (p *Plan) repair(t *kvdpb.Tenant) (next *kvdpb.Tenant) {
 		case stays:
 			staying = append(staying, h)
 		case h.Lost:
-			p.leave(change("the host has been down for too long"), member)
+			p.leave(change(lostReason), member)
 		default:
 			p.leave(change("the host is being removed"), member)
 		}

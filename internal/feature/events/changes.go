@@ -14,14 +14,16 @@ import (
 
 // diff collects the differences between two states of the cluster.
 type diff struct {
-	old, now *clusterstate.View
-	events   []*kvdpb.ClusterEvent
+	old, now  *clusterstate.View
+	explained func(tenantMember uint64) bool
+	events    []*kvdpb.ClusterEvent
 }
 
 // Changes describes how the cluster state has changed. If the leader has changed, it reports only
-// that, because all other differences were made by the previous leader.
-func Changes(old, now *clusterstate.View) []*kvdpb.ClusterEvent {
-	d := &diff{old: old, now: now}
+// that, because all other differences were made by the previous leader. It leaves out the tenant
+// members for which explained is true.
+func Changes(old, now *clusterstate.View, explained func(tenantMember uint64) bool) []*kvdpb.ClusterEvent {
+	d := &diff{old: old, now: now, explained: explained}
 	if old.Ownership.Epoch != now.Ownership.Epoch {
 		d.leader()
 		return d.events

@@ -55,6 +55,7 @@ func (d *diff) tenant(old, t *kvdpb.Tenant) {
 	for i, seat := range t.Seats {
 		switch {
 		case i < len(old.Seats) && old.Seats[i].State == seat.State:
+		case d.explained(t.ClusterId + uint64(i) + 1):
 		case seat.State == kvdpb.Seat_SEATED:
 			add("has a new member on " + d.name(seat.Host)).MemberId = seat.Host
 		case seat.State == kvdpb.Seat_GONE:

@@ -9,6 +9,9 @@
 //   - [Scheduler.Decide] applies one ordered list of rules (rules.go), and returns the next steps.
 //     To add a rule, write one function and add one line to that list.
 //
+// [MoveTenants] plans the tenants' members from the same snapshot. Its operations are in the same
+// table, and hold no shard.
+//
 // Packages scheduling, balance and seating contain the rules' calculations.
 //
 // # Invariants
@@ -21,6 +24,6 @@
 //  5. Every operation ends, or says what it is waiting for (see [Scheduler.List]).
 //
 // Nothing here is stored. A new leader starts with an empty table. Replica changes, splits and
-// merges that have begun continue, because the shards' descriptors record them. A merge that was
-// still moving replicas continues only if its caller submits it again.
+// merges that have begun continue, because the shards' descriptors record them. So do the moves of
+// tenants. A merge that was still moving replicas continues only if its caller submits it again.
 package scheduler

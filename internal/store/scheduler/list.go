@@ -13,19 +13,21 @@ import (
 // maxListed limits the operations in a list, and the shards of each.
 const maxListed = 100
 
+const aboutToStart = "it is about to start"
+
 // List describes the running operations, and those that are needed but cannot start. It changes
 // nothing. Operations that wait for the same reason are listed as one.
 func (s *Scheduler) List(snap Snapshot, now time.Duration) *kvdpb.ListOperationsResponse {
 	r := s.newRound(&snap, now)
 	var running, waiting []*kvdpb.ScheduledOperation
-	for _, op := range slices.Concat(r.listTable(), r.listForeign()) {
+	for _, op := range slices.Concat(r.listTable(), r.listForeign(), r.listForeignTenants()) {
 		if op.Waiting == "" {
 			running = append(running, op)
 		} else {
 			waiting = append(waiting, op)
 		}
 	}
-	all := slices.Concat(running, waiting, r.listNeeds(), r.listDownMembers(), r.listLoad())
+	all := slices.Concat(running, waiting, r.listNeeds(), r.listTenantNeeds(), r.listDownMembers(), r.listLoad())
 	n := min(len(all), maxListed)
 	return &kvdpb.ListOperationsResponse{Operations: all[:n], Omitted: uint32(len(all) - n)}
 }
@@ -34,7 +36,9 @@ func (s *Scheduler) List(snap Snapshot, now time.Duration) *kvdpb.ListOperations
 func (r *round) listTable() (all []*kvdpb.ScheduledOperation) {
 	for _, op := range r.table {
 		listed := &kvdpb.ScheduledOperation{What: op.What, Reason: op.Reason, Waiting: op.waiting, Shards: op.Shards}
-		if op.receiver != 0 && op.waiting == "" {
+		if op.Kind == Tenant {
+			listed.Waiting = r.tenantObstacle(op)
+		} else if op.receiver != 0 && op.waiting == "" {
 			listed.Waiting = r.copyObstacle(r.snap.View.Map.ByID(op.Shards[len(op.Shards)-1]))
 		}
 		all = append(all, listed)
@@ -76,7 +80,7 @@ func (r *round) listNeeds() (all []*kvdpb.ScheduledOperation) {
 		case !need.Urgent && !r.settled():
 			need.Obstacle = fmt.Sprintf("replicas move once they have been uneven for %v", settleFor)
 		default:
-			need.Obstacle = "it is about to start"
+			need.Obstacle = aboutToStart
 		}
 		key := [3]string{need.What, need.Reason, need.Obstacle}
 		if groups[key] == nil {
@@ -102,13 +106,21 @@ func (r *round) listNeeds() (all []*kvdpb.ScheduledOperation) {
 // listDownMembers lists the repairs that wait in case a member returns.
 func (r *round) listDownMembers() (all []*kvdpb.ScheduledOperation) {
 	v := r.snap.View
+	repairs := clusterstate.OrDefault(v.Settings.Repair, true)
 	for _, m := range v.Members {
 		down, isDown := r.snap.Down[m.Id]
-		if !isDown || r.snap.gone(m.Id) || !slices.ContainsFunc(v.Map.Live(), func(d *kvdpb.Descriptor) bool { return d.VoterOn(m.Id) != nil }) {
+		if !isDown {
+			continue
+		}
+		// Once the member is gone, the needs of its shards and tenants take the place of this entry.
+		// Tenants have no such need while repair is off.
+		gone := r.snap.gone(m.Id)
+		shards := !gone && slices.ContainsFunc(v.Map.Live(), func(d *kvdpb.Descriptor) bool { return d.VoterOn(m.Id) != nil })
+		if tenants := (!gone || !repairs) && v.SeatsOn(m.Id) > 0; !shards && !tenants {
 			continue
 		}
 		waiting := fmt.Sprintf("repairs begin after %v (repair-after-seconds)", clusterstate.RepairAfter(v.Settings))
-		if !clusterstate.OrDefault(v.Settings.Repair, true) {
+		if !repairs {
 			waiting = "the setting repair is off"
 		}
 		all = append(all, &kvdpb.ScheduledOperation{What: "replace the replicas on " + r.snap.name(m.Id),

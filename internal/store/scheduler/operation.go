@@ -24,6 +24,8 @@ const (
 	Transfer
 	// Limit limits the default replica count, or lifts that limit.
 	Limit
+	// Tenant adds, removes or moves members of a tenant.
+	Tenant
 )
 
 // Operation is one entry in the table of operations. Callers must not modify it.
@@ -31,13 +33,15 @@ type Operation struct {
 	Kind Kind
 	// Shards are the shards that the operation holds. A merge lists the left shard first.
 	Shards []uint64
+	// TenantMembers are the IDs of the tenant members that the operation adds or removes.
+	TenantMembers []uint64
 	// What and Reason describe the operation to operators.
 	What, Reason string
 	// Requested is true if an operator, and not a rule, wants the operation. ForLoad is true if it
 	// is based on a load report.
 	Requested, ForLoad bool
 	Began              time.Duration
-	// Bytes is the size of the data that a Copy transfers, or 0 if it is unknown.
+	// Bytes is the size of the data that the operation copies, or 0 if it is unknown.
 	Bytes int64
 	// SplitKeys are the encoded keys of a Split, in ascending order.
 	SplitKeys [][]byte
@@ -52,6 +56,9 @@ type Operation struct {
 	// receiver gets the replica of a Copy, or of a merge's latest move. leaving is the ID of the
 	// replica that a Copy replaces or a Remove removes.
 	receiver, leaving uint64
+	// joins and leaves are the TenantMembers that have yet to join or leave the tenant.
+	tenant        uint32
+	joins, leaves []uint64
 }
 
 // Step is what the caller of Decide must do for an operation: propose Command, or if that is nil,
@@ -106,6 +113,8 @@ func (op *Operation) outcome(snap *Snapshot) (over bool, err error) {
 	switch op.Kind {
 	case Merge:
 		return op.mergeOutcome(snap)
+	case Tenant:
+		return op.tenantOutcome(snap)
 	case Copy:
 		d := snap.View.Map.ByID(op.Shards[0])
 		r := d.ReplicaOn(op.receiver)

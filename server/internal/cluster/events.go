@@ -47,7 +47,7 @@ func (c *Cluster) connectEventLog() {
 }
 
 func (c *Cluster) recordChanges(old, now *clusterstate.View) {
-	for _, e := range events.Changes(old, now) {
+	for _, e := range events.Changes(old, now, c.Placement.ExplainsTenantMember) {
 		if !c.Placement.Explains(e) {
 			c.EventLog.Record(e)
 		}

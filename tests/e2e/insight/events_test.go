@@ -130,7 +130,9 @@ func TestEventsExplainDecisionsAndSeparateTenants(t *testing.T) {
 	require.NoError(t, joined.Start())
 	host := o.awaitEvents(t, first, "", `tenant team-a \(number \d+\) was created`, "m2 was promoted",
 		`add a replica of shard 2 on m2.*: the .*`,
-		`add tenant team-a to m2: the .* \(started\)`, "tenant team-a has a new member on m2")
+		`add tenant team-a to m2 \(.*in [0-9.]+m?s\): the `)
+	require.Equal(t, 1, strings.Count(host, "add tenant team-a"), host)
+	require.NotContains(t, host, "tenant team-a has a new member", "one operation is one event")
 	require.NotContains(t, host, "private")
 	require.NotContains(t, host, "the replica of shard 2 on m2 is complete", "one operation is one event")
 	require.NotContains(t, o.awaitEvents(t, first, "--tenant=team-a", `begins at "private"`), "was created")

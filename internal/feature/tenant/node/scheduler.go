@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"strings"
 	"time"
 
 	"go.uber.org/zap"
@@ -13,7 +12,6 @@ import (
 	"github.com/kvd-io/kvd/internal/base/debounce"
 	"github.com/kvd-io/kvd/internal/store/eventlog"
 	"github.com/kvd-io/kvd/internal/store/replication"
-	storescheduler "github.com/kvd-io/kvd/internal/store/scheduler"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
@@ -81,32 +79,11 @@ func (s *scheduler) step(ctx context.Context, v *clusterstate.View) bool {
 			}
 		}
 	}
-	next, plan := storescheduler.MoveTenants(s.cfg.HostCluster.Snapshot(v))
-	if len(next) == 0 {
-		return false
-	}
-	if err := s.propose(ctx, put(next...), "moving tenant members", zap.Int("tenants", len(next)), zap.String("first", next[0].Name)); mayCommit(err) {
-		for _, t := range next {
-			s.cfg.Events.Record(eventlog.Decision(s.describeMoves(v.Tenant(t.Number), t), plan.Reason(t.Number), err))
-		}
-	}
-	return true
+	return s.cfg.HostCluster.MoveTenants(ctx, v)
 }
 
 // mayCommit reports whether a proposal has succeeded or timed out.
 func mayCommit(err error) bool { return err == nil || errors.Is(err, context.DeadlineExceeded) }
-
-func (s *scheduler) describeMoves(old, next *kvdpb.Tenant) string {
-	var steps []string
-	for i, seat := range next.Seats {
-		if host := s.cfg.Events.Name(seat.Host); i >= len(old.Seats) {
-			steps = append(steps, "add "+eventlog.Tenant(next)+" to "+host)
-		} else if seat.State != old.Seats[i].State {
-			steps = append(steps, "remove "+eventlog.Tenant(next)+" from "+host)
-		}
-	}
-	return strings.Join(steps, ", and ")
-}
 
 // expired returns the tenants that have been past their purge time for purgeGrace without
 // interruption.
