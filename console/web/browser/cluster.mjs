@@ -15,6 +15,7 @@ test('the overview reports a member that is down, advises a restart, and shows t
   assert.match(await trouble.innerText(), /Restart it with its data directory/)
   assert.equal(await trouble.locator('code').count(), 0, 'the overview offers to remove a member that only needs a restart')
   await page.locator('tr', { hasText: 'down' }).waitFor()
+  await page.locator('.doings li', { hasText: 'replace the replicas on m3' }).getByText('Cannot proceed yet: repairs begin after').waitFor()
   await picture(page, 'lost')
   await trouble.getByRole('link').click()
   await page.getByRole('heading', { name: 'Members', level: 1 }).waitFor()
