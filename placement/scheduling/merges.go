@@ -1,6 +1,8 @@
 package scheduling
 
 import (
+	"slices"
+
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
@@ -12,6 +14,7 @@ func (s *Plan) Absorb(shard uint64) {
 	if d == nil {
 		return
 	}
+	s.absorbed = append(s.absorbed, d)
 	replaced := d.Changing().GetReplaces()
 	for _, r := range d.Replicas {
 		if (!r.Leaving || r.Rebuild) && r.Replica != replaced {
@@ -19,6 +22,31 @@ func (s *Plan) Absorb(shard uint64) {
 		}
 	}
 	s.sortReceivers()
+}
+
+// finishMerges counts the moves that the merges have yet to start as finished, so that no move for
+// disk space is undone when they are. Call it only after the merges and the repairs have had their
+// turn, because it sets aside the space that they use.
+func (s *Plan) finishMerges() {
+	live := s.view.Map.Live()
+	for _, right := range s.absorbed {
+		i := slices.Index(live, right)
+		if i <= 0 {
+			continue
+		}
+		left, item, replaced := live[i-1], s.capacity.Shard(right.Shard), right.Changing().GetReplaces()
+		for _, r := range right.Replicas {
+			if left.ReplicaOn(r.Member) == nil && !r.Leaving && r.Replica != replaced {
+				s.capacity.Remove(r.Member, item)
+			}
+		}
+		for _, r := range left.Replicas {
+			if right.ReplicaOn(r.Member) == nil {
+				s.capacity.Add(r.Member, item)
+			}
+		}
+	}
+	s.absorbed = nil
 }
 
 // Fits reports whether a member has the space for a copy of a shard. known is false if the member

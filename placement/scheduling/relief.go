@@ -13,6 +13,7 @@ func (s *Plan) relieve() {
 	if len(s.receivers) <= s.target || s.budget <= 0 || !s.measure() {
 		return
 	}
+	s.finishMerges()
 	givers := slices.DeleteFunc(slices.Clone(s.receivers), func(st *memberState) bool { return s.capacity.Pressure(st.id) == 0 })
 	if len(givers) == 0 {
 		return

@@ -107,6 +107,8 @@ type Plan struct {
 	receivers []*memberState
 	// learners are the learners that have started. They are not among the receivers.
 	learners []*memberState
+	// absorbed are the right shards of the merges whose remaining moves capacity does not include.
+	absorbed []*kvdpb.Descriptor
 	// zoned is true if at least one of the members that may receive replicas has a zone.
 	zoned bool
 	// target is the desired number of voters per shard. planned is that number after the learners'

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
@@ -25,8 +24,6 @@ type audited struct {
 	disk int64
 	// left holds the placements that shards have left since the cluster last changed.
 	left map[string]bool
-	// returned counts the moves for disk space that have restored such a placement.
-	returned int
 	// measured is the last measurement of space, which is valid for the versions in measuredAt.
 	measured   *replication.Space
 	measuredAt [2]uint64
@@ -76,16 +73,8 @@ func (a *audited) check(step scheduler.Step) {
 	before := voters(d, nil)
 	next := slices.DeleteFunc(append(slices.Clone(before), add.Member), func(m uint64) bool { return m == d.ReplicaByID(add.Replaces).GetMember() })
 	placement := func(members []uint64) string { return fmt.Sprint(add.Shard, slices.Sorted(slices.Values(members))) }
-	switch {
-	case !a.left[placement(next)]:
-	case step.Operation.Kind == scheduler.Merge: // a merge is a new goal
-	case strings.Contains(step.Operation.Reason, "short of disk space"):
-		// This rule compares members whose fullness other moves are still changing, so it sometimes
-		// returns a replica. Each such move must lower the fullness of the fuller member.
-		require.Less(a.t, after.Stored, a.measureSpace(true).Disks[d.ReplicaByID(add.Replaces).Member].Stored, what)
-		a.returned++
-	default:
-		require.Fail(a.t, "a step is undone", what)
+	if step.Operation.Kind != scheduler.Merge { // a merge is a new goal
+		require.False(a.t, a.left[placement(next)], "a step is undone %s", what)
 	}
 	a.left[placement(before)] = true
 }
@@ -165,8 +154,6 @@ func TestEveryOperationIsSafeLastsAndFinishesOrSaysWhyNot(t *testing.T) {
 			a.change(func() { a.Restart(zone...) })
 			a.change(func() { require.NoError(t, a.Join(3)) })
 			a.change(func() { require.NoError(t, a.Remove(uint64(members))) })
-			t.Logf("%d members: %d of %d moves returned a replica", members, a.returned, a.counts.Moves)
-			require.LessOrEqual(t, a.returned, 1+a.counts.Moves/50)
 		})
 	}
 }
