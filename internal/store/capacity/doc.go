@@ -22,4 +22,12 @@
 //   - The same applies to a member's surplus: the values of other shards that splits and copies
 //     leave in its files for a while. A copy can be several times as large as its shard, so the
 //     receiver would otherwise give it back at once.
+//
+// # The receiver's check
+//
+// The receiver of a copy applies only the part of Fits that concerns its disk (package copyspace).
+// The part for the quota depends on the other members: a cluster that is at or above its quota must
+// still be able to replace a member. A receiver cannot tell that case, so it would reject copies
+// that the scheduler plans again and again. It would also reject the snapshots with which its
+// existing replicas catch up.
 package capacity
