@@ -112,7 +112,8 @@ func (s *Plan) reliefNeeds() (needs []Need) {
 	}
 	for _, st := range s.receivers {
 		if _, to := s.pickRelief(st, movable[st.id], math.MaxInt); to != nil {
-			needs = append(needs, Need{What: "move replicas off " + s.name(st.id), Reason: "the member is short of disk space", Obstacle: obstacle, Urgent: true})
+			needs = append(needs, Need{What: "move replicas off " + s.name(st.id), Reason: "the member is short of disk space",
+				Obstacle: obstacle, Urgent: true})
 		}
 	}
 	return needs
@@ -122,18 +123,21 @@ func (s *Plan) repairNeed(p *repairCandidate) Need {
 	need, copies := Need{What: "add a replica", Reason: s.countReason(p), Urgent: true}, true
 	switch {
 	case p.departing != nil:
-		need.What, need.Reason, copies = "replace a replica", s.name(p.departing.Member)+" is being removed", p.staying < s.target && s.hasReceiver(p.Descriptor)
+		need.What, need.Reason = "replace a replica", s.name(p.departing.Member)+" is being removed"
+		copies = p.staying < s.target && s.hasReceiver(p.Descriptor)
 	case p.promoted != nil || p.needless != nil:
 		need.What, need.Reason, copies = "promote or remove a non-voting replica", "its member has changed", false
 	case p.staying > s.target:
 		need.What, copies = "remove a replica", false
 	case p.gone != nil:
-		need.What, need.Reason = "replace a replica", fmt.Sprintf("%s has been down for at least %v", s.name(p.gone.Member), clusterstate.RepairAfter(s.view.Settings))
+		need.What = "replace a replica"
+		need.Reason = fmt.Sprintf("%s has been down for at least %v", s.name(p.gone.Member), clusterstate.RepairAfter(s.view.Settings))
 	case p.staying == s.target:
 		need.Reason, copies = learnerReason, false
 	}
 	out := cmp.Or(p.departing, p.gone)
 	wait, lacksSpace := s.waitsForSpace(p.Descriptor)
+	mayReceive := func(st *memberState) bool { return st.alive && p.ReplicaOn(st.id) == nil && s.fits(p.Descriptor, st) }
 	switch {
 	case !s.repairs():
 		need.Obstacle = repairOffObstacle
@@ -143,7 +147,7 @@ func (s *Plan) repairNeed(p *repairCandidate) Need {
 		need.Obstacle = "every live member already has a replica of the shard"
 	case copies && lacksSpace:
 		need.Obstacle = wait.Reason
-	case copies && !slices.ContainsFunc(s.receivers, func(st *memberState) bool { return st.alive && p.ReplicaOn(st.id) == nil && s.fits(p.Descriptor, st) }):
+	case copies && !slices.ContainsFunc(s.receivers, mayReceive):
 		need.Obstacle = "the members that could receive it have not reported their disk space"
 	default:
 		need.Obstacle = busyObstacle

@@ -112,8 +112,8 @@ func (r *round) listDownMembers() (all []*kvdpb.ScheduledOperation) {
 		if !isDown {
 			continue
 		}
-		// Once the member is gone, the needs of its shards and tenants take the place of this entry.
-		// Tenants have no such need while repair is off.
+		// Once the member is gone, the needs of its shards and tenants replace this entry. Tenants
+		// have no such need while repair is off.
 		gone := r.snap.gone(m.Id)
 		shards := !gone && slices.ContainsFunc(v.Map.Live(), func(d *kvdpb.Descriptor) bool { return d.VoterOn(m.Id) != nil })
 		if tenants := (!gone || !repairs) && v.SeatsOn(m.Id) > 0; !shards && !tenants {
@@ -129,7 +129,8 @@ func (r *round) listDownMembers() (all []*kvdpb.ScheduledOperation) {
 	return all
 }
 
-// listLoad lists the splits and the relief that were needed, but not possible, at the last load report.
+// listLoad lists the splits and the relief that were needed, but not possible, at the last load
+// report.
 func (r *round) listLoad() (all []*kvdpb.ScheduledOperation) {
 	for _, b := range r.balancer.Bottlenecks() {
 		name := r.snap.name(b.Member)
