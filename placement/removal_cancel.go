@@ -47,8 +47,12 @@ func (u *updater) checkAndCancel(ctx context.Context, id uint64,
 			return clusterstate.TooLateToCancel(id), false, nil
 		}
 		if u.cfg.Alive != nil && !u.alive(id) {
+			advice := "Start it and try again"
+			if v.Dispensable(id, u.alive) {
+				advice = "Its removal finishes within seconds. Then delete its data directory, and add it again with --join"
+			}
 			return clusterstate.Reject(kvdpb.PlacementResult_INVALID,
-				"cannot cancel the removal of member %x: the member is down. Start it and try again", id), false, nil
+				"cannot cancel the removal of member %x: the member is down. %s", id, advice), false, nil
 		}
 	}
 	return propose()

@@ -3,6 +3,7 @@ package placement
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"time"
 
@@ -137,16 +138,12 @@ func (s *schedulerLoop) lead() bool {
 // snapshot returns the cluster as this member sees it, without measurements.
 func (s *schedulerLoop) snapshot(v *clusterstate.View) scheduler.Snapshot {
 	snap := scheduler.Snapshot{View: v, Down: map[uint64]time.Duration{}, MayReturn: s.cfg.MayReturn}
-	for _, m := range v.Departing {
-		if !s.cfg.Alive(m.Id) {
-			snap.Down[m.Id] = 0
-		}
-	}
 	s.times.Lock()
 	defer s.times.Unlock()
 	now := time.Now()
-	s.times.absences.observeMembers(v.Members, s.cfg.Alive, now)
-	for member, since := range s.times.absences.among(v.Members) {
+	members := slices.Concat(v.Members, v.Departing)
+	s.times.absences.observeMembers(members, s.cfg.Alive, now)
+	for member, since := range s.times.absences.among(members) {
 		snap.Down[member] = now.Sub(since)
 	}
 	return snap

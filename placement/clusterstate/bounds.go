@@ -97,7 +97,7 @@ func CheckProposal(v *View, cmd *kvdpb.PlacementCommand) error {
 		return proposedSettings(v, c.SetClusterSettings.GetSettings())
 	case *kvdpb.PlacementCommand_ChangeLimit:
 		return proposedLimit(v, c.ChangeLimit)
-	case *kvdpb.PlacementCommand_CancelRemoval:
+	case *kvdpb.PlacementCommand_CancelRemoval, *kvdpb.PlacementCommand_AwaitSpace:
 		if v.Level() < version.Level10 { // an older member would exit on this command
 			return errCannotCancel(v.Level())
 		}

@@ -48,6 +48,8 @@ func Command(c any) *kvdpb.PlacementCommand {
 		return &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_RebuildReplica{RebuildReplica: c}}
 	case *kvdpb.CancelRemoval:
 		return &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_CancelRemoval{CancelRemoval: c}}
+	case *kvdpb.AwaitSpace:
+		return &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_AwaitSpace{AwaitSpace: c}}
 	case *kvdpb.FinishPromotion:
 		return &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_FinishPromotion{FinishPromotion: c}}
 	case *kvdpb.UnlistMember:

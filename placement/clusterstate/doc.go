@@ -57,6 +57,7 @@
 //	RemoveMember       starts removing a member                a client              changes the
 //	                                                                                 group
 //	CancelRemoval      keeps a member that is being removed    a client              all members
+//	AwaitSpace         marks a removal that does not fit       the scheduler         the scheduler
 //	FinishPromotion    lists a promoted member as a voter      the sequencer's       api
 //	UnlistMember       hides a member that is being removed    member, a client      api
 //	ForgetMember       finishes removing a member              the sequencer's       all members

@@ -43,7 +43,24 @@ func (v *View) Listed(alive func(member uint64) bool) []*kvdpb.Member {
 // still has replicas. Waiting for them must be useless, because the member is down or repairs are
 // disabled, and each of its Raft groups must have a quorum of running members that stay.
 func (v *View) Dispensable(member uint64, alive func(member uint64) bool) bool {
-	return (!alive(member) || !OrDefault(v.Settings.Repair, true)) && !v.needs(member, alive)
+	return (!alive(member) && !v.AwaitsSpace(member) || !OrDefault(v.Settings.Repair, true)) && !v.needs(member, alive)
+}
+
+// AwaitsSpace reports whether a member's removal waits because its data does not fit on the other
+// members. A dropped replica could not be rebuilt, so the member keeps its replicas during outages.
+func (v *View) AwaitsSpace(member uint64) bool { return v.Peer(member).GetAwaitsSpace() }
+
+func (s *State) awaitSpace(c *kvdpb.AwaitSpace) *kvdpb.PlacementResult {
+	if s.Level < version.Level10 {
+		return Reject(kvdpb.PlacementResult_INVALID, "the cluster is at level %d, and the command needs level %d", s.Level, version.Level10)
+	}
+	if m := s.Elastic.departing[c.GetId()]; m != nil && !m.Unlisted && m.AwaitsSpace != c.Awaits {
+		m = proto.CloneOf(m)
+		m.AwaitsSpace = c.Awaits
+		s.Elastic.departing[m.Id] = m
+		s.Changed()
+	}
+	return applied()
 }
 
 // requireLevel7 rejects a command that does not exist at the state's level.
@@ -70,7 +87,7 @@ func (s *State) unlistMember(c *kvdpb.UnlistMember) *kvdpb.PlacementResult {
 	}
 	if m := s.Elastic.departing[c.GetId()]; m != nil && !m.Unlisted {
 		m = proto.CloneOf(m)
-		m.Unlisted = true
+		m.Unlisted, m.AwaitsSpace = true, false
 		s.Elastic.departing[m.Id] = m
 		s.Changed()
 	}

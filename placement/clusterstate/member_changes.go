@@ -46,6 +46,8 @@ func (s *State) ApplyElastic(cmd *kvdpb.PlacementCommand) (res *kvdpb.PlacementR
 		res = s.RemoveMember(c.RemoveMember)
 	case *kvdpb.PlacementCommand_CancelRemoval:
 		res = s.cancelRemoval(c.CancelRemoval)
+	case *kvdpb.PlacementCommand_AwaitSpace:
+		res = s.awaitSpace(c.AwaitSpace)
 	case *kvdpb.PlacementCommand_FinishPromotion:
 		res = s.finishPromotion(c.FinishPromotion)
 	case *kvdpb.PlacementCommand_UnlistMember:
@@ -89,7 +91,7 @@ func ElasticCommand(cmd *kvdpb.PlacementCommand) bool {
 		*kvdpb.PlacementCommand_BeginMerge, *kvdpb.PlacementCommand_AbortMerge, *kvdpb.PlacementCommand_MergeAborted,
 		*kvdpb.PlacementCommand_MergeSurrendered, *kvdpb.PlacementCommand_MergeDone, *kvdpb.PlacementCommand_MarkSplit,
 		*kvdpb.PlacementCommand_FinishPromotion, *kvdpb.PlacementCommand_UnlistMember, *kvdpb.PlacementCommand_LimitReplicas,
-		*kvdpb.PlacementCommand_CancelRemoval:
+		*kvdpb.PlacementCommand_CancelRemoval, *kvdpb.PlacementCommand_AwaitSpace:
 		return true
 	}
 	return false
@@ -271,6 +273,8 @@ func (s *State) cancelRemoval(c *kvdpb.CancelRemoval) *kvdpb.PlacementResult {
 		return r
 	}
 	delete(s.Elastic.departing, m.Id)
+	m = proto.CloneOf(m)
+	m.AwaitsSpace = false
 	s.setMember(m)
 	s.assignVotes()
 	s.Changed()

@@ -5,6 +5,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/kvd-io/kvd/internal/store/replication"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/version"
@@ -44,4 +45,46 @@ func TestRemovalCanBeCanceledWhileTheMemberIsListedAndHoldsData(t *testing.T) {
 	c = start()
 	finish(c)
 	require.False(t, canceled(c), "the member has handed over everything")
+}
+
+func TestRemovalThatWaitsForSpaceDropsNoReplicaDuringAnOutage(t *testing.T) {
+	c := newSizedCluster(t, 4, 12, 1150)
+	c.Level = version.Level10
+	c.RemoveMember(&kvdpb.RemoveMember{Id: 4})
+	c.settle()
+	held := c.replicasOn(4)
+	require.Positive(t, held)
+	for _, c.down = range []uint64{1, 2, 3, 4} {
+		c.settle()
+		for _, d := range c.Shards {
+			require.Len(t, d.Replicas, 3, "member %d is down", c.down)
+		}
+		require.False(t, c.view().Dispensable(4, func(id uint64) bool { return id != c.down }))
+	}
+
+	gone := func(id uint64) bool { return id == 4 }
+	commands := NewPlan(c.view(), func(id uint64) bool { return !gone(id) }, gone).Decide(true)
+	require.Len(t, commands, 1)
+	begin(t, c.State, commands)
+	require.False(t, c.view().AwaitsSpace(4), "waiting ends if the member stays down")
+
+	c.down = 0
+	c.settle()
+	require.True(t, c.view().AwaitsSpace(4))
+	c.add(5, 2000, false)
+	c.settle()
+	require.Zero(t, c.replicasOn(4))
+}
+
+func TestBlockedRiseOfTheReplicaCountIsUndone(t *testing.T) {
+	c := newSizedCluster(t, 5, 12, 1100)
+	c.Elastic.Settings = &kvdpb.ClusterSettings{Replicas: new(uint32(5))}
+	c.settle()
+	require.True(t, replication.Exceeds(c.view().Map.Live(), 3))
+	c.Elastic.Settings = &kvdpb.ClusterSettings{}
+	c.settle()
+	require.True(t, c.view().ReplicasLimited)
+	for _, d := range c.Shards {
+		require.Len(t, d.Replicas, 3)
+	}
 }

@@ -90,7 +90,7 @@ func (s *Plan) weakenedByDeadVoters(d *kvdpb.Descriptor) bool {
 // dead reports whether a member was removed, is down, and is not expected to return.
 func (s *Plan) dead(member uint64) bool {
 	st := s.stateOf(member)
-	return !st.belongs && !st.alive && (s.MayReturn == nil || !s.MayReturn(member))
+	return !st.belongs && !st.alive && !s.view.AwaitsSpace(member) && (s.MayReturn == nil || !s.MayReturn(member))
 }
 
 // followMembership plans the changes that a promotion or the removal of a dead member waits for.
@@ -128,7 +128,7 @@ func (s *Plan) repairShard(p *repairCandidate) {
 		}
 		s.add(p.Descriptor, to, p.departing, reason)
 	case p.departing != nil:
-		if p.staying > 0 && (p.staying >= s.target || !s.hasReceiver(p.Descriptor)) {
+		if p.staying > 0 && (p.staying >= s.target || !s.hasReceiver(p.Descriptor) && !s.view.AwaitsSpace(p.departing.Member)) {
 			s.remove(p.Descriptor, p.departing, "the member is being removed")
 		}
 	case p.staying > s.target && s.target > 0:

@@ -16,6 +16,7 @@ func (s *Plan) Cancel() { s.cancelStuck() }
 
 // Repair is the rule that gives every shard its replica count on running members.
 func (s *Plan) Repair() {
+	s.markRemovals()
 	if s.limitRise(); len(s.commands) == 0 && s.repairs() {
 		s.repair()
 	}

@@ -22,6 +22,7 @@ import (
 //   - An under-replicated shard gets a new replica.
 //   - A replica on a removed member that is still running is moved, or dropped if no member can
 //     receive it.
+//   - A removed member whose data does not fit elsewhere loses no replica until that member is gone.
 //   - An over-replicated shard loses a replica.
 //   - Learners get the replicas that they will need as voters (see View.PlannedReplicas).
 //
@@ -133,7 +134,7 @@ func NewPlan(v *clusterstate.View, alive, gone func(uint64) bool) *Plan {
 		members: make(map[uint64]*memberState, len(v.Members)+len(v.Departing)), reasons: map[*kvdpb.PlacementCommand]string{},
 	}
 	for _, m := range v.Departing {
-		s.members[m.Id] = &memberState{id: m.Id, alive: alive(m.Id)}
+		s.members[m.Id] = &memberState{id: m.Id, alive: alive(m.Id), gone: gone(m.Id)}
 	}
 	for _, m := range v.Members {
 		st := &memberState{id: m.Id, zone: m.Zone, belongs: true, alive: alive(m.Id), gone: gone(m.Id), learner: m.Learner}

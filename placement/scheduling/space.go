@@ -134,14 +134,48 @@ func (s *Plan) stuck(d *kvdpb.Descriptor, r *kvdpb.Replica) bool {
 	return s.space.Stuck[replication.Copy{Shard: d.Shard, Member: r.Member}] || !r.Learner && s.space.Disks[r.Member].Free < 0
 }
 
+// markRemovals records which removals wait for space (see View.AwaitsSpace). A member that is down
+// reports no space, so a mark stays as it is during an outage. It ends once the removed member is
+// gone.
+func (s *Plan) markRemovals() {
+	if s.view.Level() < version.Level10 {
+		return
+	}
+	for _, m := range s.view.Departing {
+		awaits := m.AwaitsSpace
+		switch st := s.stateOf(m.Id); {
+		case st.gone || m.Unlisted || !s.repairs():
+			awaits = false
+		case st.alive && s.measure():
+			complete := !slices.ContainsFunc(s.receivers, func(o *memberState) bool { return !o.alive || !s.capacity.Measured(o.id) })
+			awaits = awaits && !complete || complete && s.capacity.Shortfall(m.Id) > 0 || slices.ContainsFunc(s.Waiting(), func(w Wait) bool {
+				return !w.ForZones && s.view.Map.ByID(w.Shard).VoterOn(m.Id) != nil
+			})
+		}
+		if awaits != m.AwaitsSpace {
+			s.queue(clusterstate.Command(&kvdpb.AwaitSpace{Id: m.Id, Awaits: awaits}), "")
+		}
+	}
+}
+
+// riseBlocked reports whether a shard cannot get its fourth replica for lack of space, although all
+// members are running. That happens if a higher replica count was set, and then reset.
+func (s *Plan) riseBlocked() bool {
+	small := func(d *kvdpb.Descriptor) bool { return len(voters(d)) == clusterstate.DefaultReplicas }
+	return len(s.view.Departing) == 0 && slices.ContainsFunc(s.view.Map.Live(), small) &&
+		!slices.ContainsFunc(s.receivers, func(st *memberState) bool { return !st.alive }) &&
+		slices.ContainsFunc(s.Waiting(), func(w Wait) bool { return !w.ForZones && small(s.view.Map.ByID(w.Shard)) })
+}
+
 // limitRise keeps the default replica count at three unless all additional replicas fit. Once the
-// first of them has been added, the rise is not reconsidered.
+// first of them has been added, the rise is reconsidered only if it is blocked.
 func (s *Plan) limitRise() {
 	const small = clusterstate.DefaultReplicas
 	unlimited := *s.view
 	unlimited.ReplicasLimited = false
 	limited, goal := false, unlimited.PlannedReplicas()
-	if s.view.Settings.Replicas == nil && goal > small && !replication.Exceeds(s.view.Map.Live(), small) && s.measure() {
+	if s.view.Settings.Replicas == nil && goal > small &&
+		(s.view.ReplicasLimited || !replication.Exceeds(s.view.Map.Live(), small) || s.riseBlocked()) && s.measure() {
 		members := slices.Concat(s.receivers, s.learners)
 		silent := slices.ContainsFunc(members, func(st *memberState) bool { return st.alive && !s.capacity.Measured(st.id) })
 		if limited = silent || !s.riseFits(members, goal); limited {

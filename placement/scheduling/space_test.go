@@ -78,7 +78,7 @@ func (c *sizedCluster) decide() []*kvdpb.PlacementCommand {
 	plan := c.plan()
 	commands := plan.Decide(true)
 	for _, command := range commands {
-		require.True(c.t, plan.Reason(command) != "" || command.GetLimitReplicas() != nil, "no reason for %v", command)
+		require.True(c.t, plan.Reason(command) != "" || command.GetLimitReplicas() != nil || command.GetAwaitSpace() != nil, "no reason for %v", command)
 	}
 	return commands
 }

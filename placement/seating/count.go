@@ -17,7 +17,7 @@ func ForCluster(hosts []Host, v *clusterstate.View) *Plan {
 	for _, h := range hosts {
 		switch {
 		case v.Departs(h.ID):
-			p.departing = append(p.departing, h)
+			p.departing, p.awaitsSpace[h.ID] = append(p.departing, h), v.AwaitsSpace(h.ID)
 		case v.Member(h.ID).GetLearner():
 			p.learners = append(p.learners, h)
 		default:

@@ -42,7 +42,9 @@ type Plan struct {
 	hosts, learners []Host
 	// departing are the hosts that are being removed.
 	departing []Host
-	tenants   []*kvdpb.Tenant
+	// awaitsSpace holds those of them whose data does not fit elsewhere (View.AwaitsSpace).
+	awaitsSpace map[uint64]bool
+	tenants     []*kvdpb.Tenant
 	// load counts the tenant members on each host, without the members that are leaving.
 	load map[uint64]int
 	// replicas is the number of replicas per shard in the host cluster. scales is true if the host
@@ -60,7 +62,7 @@ func (p *Plan) Reason(tenant uint32) string { return p.reasons[tenant] }
 
 // New returns a Plan that starts from the current placement of the tenants' members.
 func New(hosts []Host, tenants []*kvdpb.Tenant) *Plan {
-	p := &Plan{hosts: hosts, tenants: tenants, load: map[uint64]int{}, reasons: map[uint32]string{}}
+	p := &Plan{hosts: hosts, tenants: tenants, load: map[uint64]int{}, reasons: map[uint32]string{}, awaitsSpace: map[uint64]bool{}}
 	for _, t := range tenants {
 		for _, seat := range clusterstate.Seats(t) {
 			if seat.State != kvdpb.Seat_LEAVING {
@@ -246,11 +248,11 @@ func (p *Plan) repair(t *kvdpb.Tenant) (next *kvdpb.Tenant) {
 			continue
 		}
 		h, stays := p.host(seat.Host)
-		if old, _ := find(p.departing, seat.Host); old.Alive && seat.State == kvdpb.Seat_SEATED {
+		if old, _ := find(p.departing, seat.Host); (old.Alive || p.awaitsSpace[old.ID]) && seat.State == kvdpb.Seat_SEATED {
 			// The tenant may still be moving off another host, which may be the only possible
 			// successor. Leaving both hosts at once would drop a replica before its successor
 			// exists. So would leaving while no host has the space.
-			if h, stays = old, p.vacates(t) || p.lacksSuccessors(t); !stays {
+			if h, stays = old, p.vacates(t) || p.lacksSuccessors(t, p.awaitsSpace[old.ID]); !stays {
 				handovers++
 			}
 		}

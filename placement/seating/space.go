@@ -27,16 +27,16 @@ func (p *Plan) fits(tenant uint32, h Host, handover bool) bool {
 }
 
 // lacksSuccessors reports whether a tenant's members on removed hosts need successors for which the
-// other hosts have no space.
-func (p *Plan) lacksSuccessors(t *kvdpb.Tenant) bool {
+// other hosts have no space. If patient is set, hosts that are down count as having no space.
+func (p *Plan) lacksSuccessors(t *kvdpb.Tenant, patient bool) bool {
 	missing, _ := p.bounds(t)
 	free, fitting := 0, 0
 	for _, h := range p.hosts {
 		switch _, seat := clusterstate.SeatOn(t, h.ID); {
 		case seat != nil && seat.State != kvdpb.Seat_LEAVING:
 			missing--
-		case seat == nil && h.Alive:
-			if free++; p.fits(t.Number, h, true) {
+		case seat == nil && (h.Alive || patient):
+			if free++; h.Alive && p.fits(t.Number, h, true) {
 				fitting++
 			}
 		}

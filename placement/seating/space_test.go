@@ -1,6 +1,7 @@
 package seating
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -22,6 +23,8 @@ func TestTenantIsCopiedOnlyIfItLeavesSpaceForWrites(t *testing.T) {
 		{"a handover fits", "1 2 4", "3", "1 2 3", 115, "1 2 -3 +4"},
 		{"a removed host keeps what fits nowhere", "1 2 4", "3", "1 2 3", 105, ""},
 		{"unless it is down", "1 2 4", "3:down", "1 2 3", 105, "1 2 -3"},
+		{"unless its removal waits for space", "1 2 4", "3:down waits", "1 2 3", 105, ""},
+		{"it also waits for a successor that is down", "1 2 4:down", "3 waits", "1 2 3", 105, ""},
 		{"a zone has returned", "1:a 2:b 3:b 4:c", "", "1 2 3", 115, "1 -2 3 +4"},
 	} {
 		tenants, space := []*kvdpb.Tenant{tenantOf(1, row.seats)}, replication.NewSpace()
@@ -32,7 +35,8 @@ func TestTenantIsCopiedOnlyIfItLeavesSpaceForWrites(t *testing.T) {
 		}
 		space.Disks[4], space.Tenants = replication.Disk{Free: row.size}, map[uint32]int64{1: 100}
 		p, got := New(hostsOf(row.hosts), tenants), ""
-		p.departing, p.Capacity = hostsOf(row.departing), capacity.New(layout, space)
+		departing, waits := strings.CutSuffix(row.departing, " waits")
+		p.departing, p.awaitsSpace[3], p.Capacity = hostsOf(departing), waits, capacity.New(layout, space)
 		for _, next := range p.Decide(true) {
 			got = words(next.Seats)
 		}

@@ -214,6 +214,59 @@ func (x *CancelRemoval) GetId() uint64 {
 	return 0
 }
 
+// AwaitSpace sets Member.awaits_space of a departing member. Since level 10.
+type AwaitSpace struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
+	Awaits        bool                   `protobuf:"varint,2,opt,name=awaits,proto3" json:"awaits,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AwaitSpace) Reset() {
+	*x = AwaitSpace{}
+	mi := &file_kvdpb_elastic_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AwaitSpace) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AwaitSpace) ProtoMessage() {}
+
+func (x *AwaitSpace) ProtoReflect() protoreflect.Message {
+	mi := &file_kvdpb_elastic_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AwaitSpace.ProtoReflect.Descriptor instead.
+func (*AwaitSpace) Descriptor() ([]byte, []int) {
+	return file_kvdpb_elastic_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *AwaitSpace) GetId() uint64 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *AwaitSpace) GetAwaits() bool {
+	if x != nil {
+		return x.Awaits
+	}
+	return false
+}
+
 // FinishPromotion clears Member.promoting. Since level 7.
 type FinishPromotion struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -224,7 +277,7 @@ type FinishPromotion struct {
 
 func (x *FinishPromotion) Reset() {
 	*x = FinishPromotion{}
-	mi := &file_kvdpb_elastic_proto_msgTypes[4]
+	mi := &file_kvdpb_elastic_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -236,7 +289,7 @@ func (x *FinishPromotion) String() string {
 func (*FinishPromotion) ProtoMessage() {}
 
 func (x *FinishPromotion) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_elastic_proto_msgTypes[4]
+	mi := &file_kvdpb_elastic_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -249,7 +302,7 @@ func (x *FinishPromotion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishPromotion.ProtoReflect.Descriptor instead.
 func (*FinishPromotion) Descriptor() ([]byte, []int) {
-	return file_kvdpb_elastic_proto_rawDescGZIP(), []int{4}
+	return file_kvdpb_elastic_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *FinishPromotion) GetId() uint64 {
@@ -269,7 +322,7 @@ type UnlistMember struct {
 
 func (x *UnlistMember) Reset() {
 	*x = UnlistMember{}
-	mi := &file_kvdpb_elastic_proto_msgTypes[5]
+	mi := &file_kvdpb_elastic_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -281,7 +334,7 @@ func (x *UnlistMember) String() string {
 func (*UnlistMember) ProtoMessage() {}
 
 func (x *UnlistMember) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_elastic_proto_msgTypes[5]
+	mi := &file_kvdpb_elastic_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -294,7 +347,7 @@ func (x *UnlistMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnlistMember.ProtoReflect.Descriptor instead.
 func (*UnlistMember) Descriptor() ([]byte, []int) {
-	return file_kvdpb_elastic_proto_rawDescGZIP(), []int{5}
+	return file_kvdpb_elastic_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *UnlistMember) GetId() uint64 {
@@ -314,7 +367,7 @@ type LimitReplicas struct {
 
 func (x *LimitReplicas) Reset() {
 	*x = LimitReplicas{}
-	mi := &file_kvdpb_elastic_proto_msgTypes[6]
+	mi := &file_kvdpb_elastic_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -326,7 +379,7 @@ func (x *LimitReplicas) String() string {
 func (*LimitReplicas) ProtoMessage() {}
 
 func (x *LimitReplicas) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_elastic_proto_msgTypes[6]
+	mi := &file_kvdpb_elastic_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -339,7 +392,7 @@ func (x *LimitReplicas) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LimitReplicas.ProtoReflect.Descriptor instead.
 func (*LimitReplicas) Descriptor() ([]byte, []int) {
-	return file_kvdpb_elastic_proto_rawDescGZIP(), []int{6}
+	return file_kvdpb_elastic_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *LimitReplicas) GetLimited() bool {
@@ -360,7 +413,7 @@ type SetPeerURLs struct {
 
 func (x *SetPeerURLs) Reset() {
 	*x = SetPeerURLs{}
-	mi := &file_kvdpb_elastic_proto_msgTypes[7]
+	mi := &file_kvdpb_elastic_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -372,7 +425,7 @@ func (x *SetPeerURLs) String() string {
 func (*SetPeerURLs) ProtoMessage() {}
 
 func (x *SetPeerURLs) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_elastic_proto_msgTypes[7]
+	mi := &file_kvdpb_elastic_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -385,7 +438,7 @@ func (x *SetPeerURLs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetPeerURLs.ProtoReflect.Descriptor instead.
 func (*SetPeerURLs) Descriptor() ([]byte, []int) {
-	return file_kvdpb_elastic_proto_rawDescGZIP(), []int{7}
+	return file_kvdpb_elastic_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *SetPeerURLs) GetId() uint64 {
@@ -412,7 +465,7 @@ type ForgetMember struct {
 
 func (x *ForgetMember) Reset() {
 	*x = ForgetMember{}
-	mi := &file_kvdpb_elastic_proto_msgTypes[8]
+	mi := &file_kvdpb_elastic_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -424,7 +477,7 @@ func (x *ForgetMember) String() string {
 func (*ForgetMember) ProtoMessage() {}
 
 func (x *ForgetMember) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_elastic_proto_msgTypes[8]
+	mi := &file_kvdpb_elastic_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -437,7 +490,7 @@ func (x *ForgetMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetMember.ProtoReflect.Descriptor instead.
 func (*ForgetMember) Descriptor() ([]byte, []int) {
-	return file_kvdpb_elastic_proto_rawDescGZIP(), []int{8}
+	return file_kvdpb_elastic_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ForgetMember) GetId() uint64 {
@@ -463,7 +516,7 @@ type AddReplica struct {
 
 func (x *AddReplica) Reset() {
 	*x = AddReplica{}
-	mi := &file_kvdpb_elastic_proto_msgTypes[9]
+	mi := &file_kvdpb_elastic_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -475,7 +528,7 @@ func (x *AddReplica) String() string {
 func (*AddReplica) ProtoMessage() {}
 
 func (x *AddReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_elastic_proto_msgTypes[9]
+	mi := &file_kvdpb_elastic_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -488,7 +541,7 @@ func (x *AddReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddReplica.ProtoReflect.Descriptor instead.
 func (*AddReplica) Descriptor() ([]byte, []int) {
-	return file_kvdpb_elastic_proto_rawDescGZIP(), []int{9}
+	return file_kvdpb_elastic_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *AddReplica) GetShard() uint64 {
@@ -532,7 +585,7 @@ type PromoteReplica struct {
 
 func (x *PromoteReplica) Reset() {
 	*x = PromoteReplica{}
-	mi := &file_kvdpb_elastic_proto_msgTypes[10]
+	mi := &file_kvdpb_elastic_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -544,7 +597,7 @@ func (x *PromoteReplica) String() string {
 func (*PromoteReplica) ProtoMessage() {}
 
 func (x *PromoteReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_elastic_proto_msgTypes[10]
+	mi := &file_kvdpb_elastic_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -557,7 +610,7 @@ func (x *PromoteReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteReplica.ProtoReflect.Descriptor instead.
 func (*PromoteReplica) Descriptor() ([]byte, []int) {
-	return file_kvdpb_elastic_proto_rawDescGZIP(), []int{10}
+	return file_kvdpb_elastic_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *PromoteReplica) GetShard() uint64 {
@@ -594,7 +647,7 @@ type RemoveReplica struct {
 
 func (x *RemoveReplica) Reset() {
 	*x = RemoveReplica{}
-	mi := &file_kvdpb_elastic_proto_msgTypes[11]
+	mi := &file_kvdpb_elastic_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -606,7 +659,7 @@ func (x *RemoveReplica) String() string {
 func (*RemoveReplica) ProtoMessage() {}
 
 func (x *RemoveReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_elastic_proto_msgTypes[11]
+	mi := &file_kvdpb_elastic_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -619,7 +672,7 @@ func (x *RemoveReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveReplica.ProtoReflect.Descriptor instead.
 func (*RemoveReplica) Descriptor() ([]byte, []int) {
-	return file_kvdpb_elastic_proto_rawDescGZIP(), []int{11}
+	return file_kvdpb_elastic_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *RemoveReplica) GetShard() uint64 {
@@ -654,7 +707,7 @@ type DropReplica struct {
 
 func (x *DropReplica) Reset() {
 	*x = DropReplica{}
-	mi := &file_kvdpb_elastic_proto_msgTypes[12]
+	mi := &file_kvdpb_elastic_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -666,7 +719,7 @@ func (x *DropReplica) String() string {
 func (*DropReplica) ProtoMessage() {}
 
 func (x *DropReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_elastic_proto_msgTypes[12]
+	mi := &file_kvdpb_elastic_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -679,7 +732,7 @@ func (x *DropReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropReplica.ProtoReflect.Descriptor instead.
 func (*DropReplica) Descriptor() ([]byte, []int) {
-	return file_kvdpb_elastic_proto_rawDescGZIP(), []int{12}
+	return file_kvdpb_elastic_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *DropReplica) GetShard() uint64 {
@@ -711,7 +764,7 @@ type RebuildReplica struct {
 
 func (x *RebuildReplica) Reset() {
 	*x = RebuildReplica{}
-	mi := &file_kvdpb_elastic_proto_msgTypes[13]
+	mi := &file_kvdpb_elastic_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -723,7 +776,7 @@ func (x *RebuildReplica) String() string {
 func (*RebuildReplica) ProtoMessage() {}
 
 func (x *RebuildReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_elastic_proto_msgTypes[13]
+	mi := &file_kvdpb_elastic_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -736,7 +789,7 @@ func (x *RebuildReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RebuildReplica.ProtoReflect.Descriptor instead.
 func (*RebuildReplica) Descriptor() ([]byte, []int) {
-	return file_kvdpb_elastic_proto_rawDescGZIP(), []int{13}
+	return file_kvdpb_elastic_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *RebuildReplica) GetShard() uint64 {
@@ -780,7 +833,7 @@ type PreferOwner struct {
 
 func (x *PreferOwner) Reset() {
 	*x = PreferOwner{}
-	mi := &file_kvdpb_elastic_proto_msgTypes[14]
+	mi := &file_kvdpb_elastic_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -792,7 +845,7 @@ func (x *PreferOwner) String() string {
 func (*PreferOwner) ProtoMessage() {}
 
 func (x *PreferOwner) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_elastic_proto_msgTypes[14]
+	mi := &file_kvdpb_elastic_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -805,7 +858,7 @@ func (x *PreferOwner) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PreferOwner.ProtoReflect.Descriptor instead.
 func (*PreferOwner) Descriptor() ([]byte, []int) {
-	return file_kvdpb_elastic_proto_rawDescGZIP(), []int{14}
+	return file_kvdpb_elastic_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *PreferOwner) GetShard() uint64 {
@@ -902,7 +955,7 @@ type ClusterSettings struct {
 
 func (x *ClusterSettings) Reset() {
 	*x = ClusterSettings{}
-	mi := &file_kvdpb_elastic_proto_msgTypes[15]
+	mi := &file_kvdpb_elastic_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -914,7 +967,7 @@ func (x *ClusterSettings) String() string {
 func (*ClusterSettings) ProtoMessage() {}
 
 func (x *ClusterSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_elastic_proto_msgTypes[15]
+	mi := &file_kvdpb_elastic_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -927,7 +980,7 @@ func (x *ClusterSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterSettings.ProtoReflect.Descriptor instead.
 func (*ClusterSettings) Descriptor() ([]byte, []int) {
-	return file_kvdpb_elastic_proto_rawDescGZIP(), []int{15}
+	return file_kvdpb_elastic_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ClusterSettings) GetReplicas() uint32 {
@@ -1124,7 +1177,7 @@ type SetClusterSettings struct {
 
 func (x *SetClusterSettings) Reset() {
 	*x = SetClusterSettings{}
-	mi := &file_kvdpb_elastic_proto_msgTypes[16]
+	mi := &file_kvdpb_elastic_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1136,7 +1189,7 @@ func (x *SetClusterSettings) String() string {
 func (*SetClusterSettings) ProtoMessage() {}
 
 func (x *SetClusterSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_elastic_proto_msgTypes[16]
+	mi := &file_kvdpb_elastic_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1149,7 +1202,7 @@ func (x *SetClusterSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetClusterSettings.ProtoReflect.Descriptor instead.
 func (*SetClusterSettings) Descriptor() ([]byte, []int) {
-	return file_kvdpb_elastic_proto_rawDescGZIP(), []int{16}
+	return file_kvdpb_elastic_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *SetClusterSettings) GetSettings() *ClusterSettings {
@@ -1179,7 +1232,7 @@ type JoinRequest struct {
 
 func (x *JoinRequest) Reset() {
 	*x = JoinRequest{}
-	mi := &file_kvdpb_elastic_proto_msgTypes[17]
+	mi := &file_kvdpb_elastic_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1191,7 +1244,7 @@ func (x *JoinRequest) String() string {
 func (*JoinRequest) ProtoMessage() {}
 
 func (x *JoinRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_elastic_proto_msgTypes[17]
+	mi := &file_kvdpb_elastic_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1204,7 +1257,7 @@ func (x *JoinRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinRequest.ProtoReflect.Descriptor instead.
 func (*JoinRequest) Descriptor() ([]byte, []int) {
-	return file_kvdpb_elastic_proto_rawDescGZIP(), []int{17}
+	return file_kvdpb_elastic_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *JoinRequest) GetPeerUrls() []string {
@@ -1234,7 +1287,7 @@ type MembershipRequest struct {
 
 func (x *MembershipRequest) Reset() {
 	*x = MembershipRequest{}
-	mi := &file_kvdpb_elastic_proto_msgTypes[18]
+	mi := &file_kvdpb_elastic_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1246,7 +1299,7 @@ func (x *MembershipRequest) String() string {
 func (*MembershipRequest) ProtoMessage() {}
 
 func (x *MembershipRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_elastic_proto_msgTypes[18]
+	mi := &file_kvdpb_elastic_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1259,7 +1312,7 @@ func (x *MembershipRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MembershipRequest.ProtoReflect.Descriptor instead.
 func (*MembershipRequest) Descriptor() ([]byte, []int) {
-	return file_kvdpb_elastic_proto_rawDescGZIP(), []int{18}
+	return file_kvdpb_elastic_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *MembershipRequest) GetLocal() bool {
@@ -1292,7 +1345,7 @@ type MembershipResponse struct {
 
 func (x *MembershipResponse) Reset() {
 	*x = MembershipResponse{}
-	mi := &file_kvdpb_elastic_proto_msgTypes[19]
+	mi := &file_kvdpb_elastic_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1304,7 +1357,7 @@ func (x *MembershipResponse) String() string {
 func (*MembershipResponse) ProtoMessage() {}
 
 func (x *MembershipResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_elastic_proto_msgTypes[19]
+	mi := &file_kvdpb_elastic_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1317,7 +1370,7 @@ func (x *MembershipResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MembershipResponse.ProtoReflect.Descriptor instead.
 func (*MembershipResponse) Descriptor() ([]byte, []int) {
-	return file_kvdpb_elastic_proto_rawDescGZIP(), []int{19}
+	return file_kvdpb_elastic_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *MembershipResponse) GetClusterId() uint64 {
@@ -1363,7 +1416,7 @@ type CaughtUpRequest struct {
 
 func (x *CaughtUpRequest) Reset() {
 	*x = CaughtUpRequest{}
-	mi := &file_kvdpb_elastic_proto_msgTypes[20]
+	mi := &file_kvdpb_elastic_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1375,7 +1428,7 @@ func (x *CaughtUpRequest) String() string {
 func (*CaughtUpRequest) ProtoMessage() {}
 
 func (x *CaughtUpRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_elastic_proto_msgTypes[20]
+	mi := &file_kvdpb_elastic_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1388,7 +1441,7 @@ func (x *CaughtUpRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CaughtUpRequest.ProtoReflect.Descriptor instead.
 func (*CaughtUpRequest) Descriptor() ([]byte, []int) {
-	return file_kvdpb_elastic_proto_rawDescGZIP(), []int{20}
+	return file_kvdpb_elastic_proto_rawDescGZIP(), []int{21}
 }
 
 type CaughtUpResponse struct {
@@ -1399,7 +1452,7 @@ type CaughtUpResponse struct {
 
 func (x *CaughtUpResponse) Reset() {
 	*x = CaughtUpResponse{}
-	mi := &file_kvdpb_elastic_proto_msgTypes[21]
+	mi := &file_kvdpb_elastic_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1411,7 +1464,7 @@ func (x *CaughtUpResponse) String() string {
 func (*CaughtUpResponse) ProtoMessage() {}
 
 func (x *CaughtUpResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_elastic_proto_msgTypes[21]
+	mi := &file_kvdpb_elastic_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1424,7 +1477,7 @@ func (x *CaughtUpResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CaughtUpResponse.ProtoReflect.Descriptor instead.
 func (*CaughtUpResponse) Descriptor() ([]byte, []int) {
-	return file_kvdpb_elastic_proto_rawDescGZIP(), []int{21}
+	return file_kvdpb_elastic_proto_rawDescGZIP(), []int{22}
 }
 
 var File_kvdpb_elastic_proto protoreflect.FileDescriptor
@@ -1440,7 +1493,11 @@ const file_kvdpb_elastic_proto_rawDesc = "" +
 	"\fRemoveMember\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\"\x1f\n" +
 	"\rCancelRemoval\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\x04R\x02id\"!\n" +
+	"\x02id\x18\x01 \x01(\x04R\x02id\"4\n" +
+	"\n" +
+	"AwaitSpace\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x16\n" +
+	"\x06awaits\x18\x02 \x01(\bR\x06awaits\"!\n" +
 	"\x0fFinishPromotion\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\"\x1e\n" +
 	"\fUnlistMember\x12\x0e\n" +
@@ -1573,41 +1630,42 @@ func file_kvdpb_elastic_proto_rawDescGZIP() []byte {
 	return file_kvdpb_elastic_proto_rawDescData
 }
 
-var file_kvdpb_elastic_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
+var file_kvdpb_elastic_proto_msgTypes = make([]protoimpl.MessageInfo, 23)
 var file_kvdpb_elastic_proto_goTypes = []any{
 	(*AddMember)(nil),          // 0: kvdpb.AddMember
 	(*PromoteMember)(nil),      // 1: kvdpb.PromoteMember
 	(*RemoveMember)(nil),       // 2: kvdpb.RemoveMember
 	(*CancelRemoval)(nil),      // 3: kvdpb.CancelRemoval
-	(*FinishPromotion)(nil),    // 4: kvdpb.FinishPromotion
-	(*UnlistMember)(nil),       // 5: kvdpb.UnlistMember
-	(*LimitReplicas)(nil),      // 6: kvdpb.LimitReplicas
-	(*SetPeerURLs)(nil),        // 7: kvdpb.SetPeerURLs
-	(*ForgetMember)(nil),       // 8: kvdpb.ForgetMember
-	(*AddReplica)(nil),         // 9: kvdpb.AddReplica
-	(*PromoteReplica)(nil),     // 10: kvdpb.PromoteReplica
-	(*RemoveReplica)(nil),      // 11: kvdpb.RemoveReplica
-	(*DropReplica)(nil),        // 12: kvdpb.DropReplica
-	(*RebuildReplica)(nil),     // 13: kvdpb.RebuildReplica
-	(*PreferOwner)(nil),        // 14: kvdpb.PreferOwner
-	(*ClusterSettings)(nil),    // 15: kvdpb.ClusterSettings
-	(*SetClusterSettings)(nil), // 16: kvdpb.SetClusterSettings
-	(*JoinRequest)(nil),        // 17: kvdpb.JoinRequest
-	(*MembershipRequest)(nil),  // 18: kvdpb.MembershipRequest
-	(*MembershipResponse)(nil), // 19: kvdpb.MembershipResponse
-	(*CaughtUpRequest)(nil),    // 20: kvdpb.CaughtUpRequest
-	(*CaughtUpResponse)(nil),   // 21: kvdpb.CaughtUpResponse
-	(*Member)(nil),             // 22: kvdpb.Member
+	(*AwaitSpace)(nil),         // 4: kvdpb.AwaitSpace
+	(*FinishPromotion)(nil),    // 5: kvdpb.FinishPromotion
+	(*UnlistMember)(nil),       // 6: kvdpb.UnlistMember
+	(*LimitReplicas)(nil),      // 7: kvdpb.LimitReplicas
+	(*SetPeerURLs)(nil),        // 8: kvdpb.SetPeerURLs
+	(*ForgetMember)(nil),       // 9: kvdpb.ForgetMember
+	(*AddReplica)(nil),         // 10: kvdpb.AddReplica
+	(*PromoteReplica)(nil),     // 11: kvdpb.PromoteReplica
+	(*RemoveReplica)(nil),      // 12: kvdpb.RemoveReplica
+	(*DropReplica)(nil),        // 13: kvdpb.DropReplica
+	(*RebuildReplica)(nil),     // 14: kvdpb.RebuildReplica
+	(*PreferOwner)(nil),        // 15: kvdpb.PreferOwner
+	(*ClusterSettings)(nil),    // 16: kvdpb.ClusterSettings
+	(*SetClusterSettings)(nil), // 17: kvdpb.SetClusterSettings
+	(*JoinRequest)(nil),        // 18: kvdpb.JoinRequest
+	(*MembershipRequest)(nil),  // 19: kvdpb.MembershipRequest
+	(*MembershipResponse)(nil), // 20: kvdpb.MembershipResponse
+	(*CaughtUpRequest)(nil),    // 21: kvdpb.CaughtUpRequest
+	(*CaughtUpResponse)(nil),   // 22: kvdpb.CaughtUpResponse
+	(*Member)(nil),             // 23: kvdpb.Member
 }
 var file_kvdpb_elastic_proto_depIdxs = []int32{
-	22, // 0: kvdpb.AddMember.member:type_name -> kvdpb.Member
-	15, // 1: kvdpb.SetClusterSettings.settings:type_name -> kvdpb.ClusterSettings
-	22, // 2: kvdpb.MembershipResponse.members:type_name -> kvdpb.Member
-	22, // 3: kvdpb.MembershipResponse.departing:type_name -> kvdpb.Member
-	18, // 4: kvdpb.Membership.Describe:input_type -> kvdpb.MembershipRequest
-	17, // 5: kvdpb.Membership.Join:input_type -> kvdpb.JoinRequest
-	19, // 6: kvdpb.Membership.Describe:output_type -> kvdpb.MembershipResponse
-	19, // 7: kvdpb.Membership.Join:output_type -> kvdpb.MembershipResponse
+	23, // 0: kvdpb.AddMember.member:type_name -> kvdpb.Member
+	16, // 1: kvdpb.SetClusterSettings.settings:type_name -> kvdpb.ClusterSettings
+	23, // 2: kvdpb.MembershipResponse.members:type_name -> kvdpb.Member
+	23, // 3: kvdpb.MembershipResponse.departing:type_name -> kvdpb.Member
+	19, // 4: kvdpb.Membership.Describe:input_type -> kvdpb.MembershipRequest
+	18, // 5: kvdpb.Membership.Join:input_type -> kvdpb.JoinRequest
+	20, // 6: kvdpb.Membership.Describe:output_type -> kvdpb.MembershipResponse
+	20, // 7: kvdpb.Membership.Join:output_type -> kvdpb.MembershipResponse
 	6,  // [6:8] is the sub-list for method output_type
 	4,  // [4:6] is the sub-list for method input_type
 	4,  // [4:4] is the sub-list for extension type_name
@@ -1621,14 +1679,14 @@ func file_kvdpb_elastic_proto_init() {
 		return
 	}
 	file_kvdpb_kvd_proto_init()
-	file_kvdpb_elastic_proto_msgTypes[15].OneofWrappers = []any{}
+	file_kvdpb_elastic_proto_msgTypes[16].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvdpb_elastic_proto_rawDesc), len(file_kvdpb_elastic_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   22,
+			NumMessages:   23,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

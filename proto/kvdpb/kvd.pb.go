@@ -393,7 +393,10 @@ type Member struct {
 	Promoting bool `protobuf:"varint,42,opt,name=promoting,proto3" json:"promoting,omitempty"`
 	// unlisted is set on a member that is being removed, once clients no longer see it in the member
 	// list. Since level 7.
-	Unlisted      bool `protobuf:"varint,43,opt,name=unlisted,proto3" json:"unlisted,omitempty"`
+	Unlisted bool `protobuf:"varint,43,opt,name=unlisted,proto3" json:"unlisted,omitempty"`
+	// awaits_space is set on a member that is being removed, while its data does not fit on the other
+	// members. It then keeps its replicas if it or another member restarts. Since level 10.
+	AwaitsSpace   bool `protobuf:"varint,44,opt,name=awaits_space,json=awaitsSpace,proto3" json:"awaits_space,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -494,6 +497,13 @@ func (x *Member) GetPromoting() bool {
 func (x *Member) GetUnlisted() bool {
 	if x != nil {
 		return x.Unlisted
+	}
+	return false
+}
+
+func (x *Member) GetAwaitsSpace() bool {
+	if x != nil {
+		return x.AwaitsSpace
 	}
 	return false
 }
@@ -836,7 +846,7 @@ const file_kvdpb_kvd_proto_rawDesc = "" +
 	"\x13split_automatically\x18P \x01(\bR\x12splitAutomatically\"\x1e\n" +
 	"\x05Phase\x12\b\n" +
 	"\x04LIVE\x10\x00\x12\v\n" +
-	"\aSEEDING\x10\x01\"\x82\x02\n" +
+	"\aSEEDING\x10\x01\"\xa5\x02\n" +
 	"\x06Member\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1b\n" +
@@ -848,7 +858,8 @@ const file_kvdpb_kvd_proto_rawDesc = "" +
 	"\x05votes\x18( \x01(\bR\x05votes\x12\x12\n" +
 	"\x04zone\x18) \x01(\tR\x04zone\x12\x1c\n" +
 	"\tpromoting\x18* \x01(\bR\tpromoting\x12\x1a\n" +
-	"\bunlisted\x18+ \x01(\bR\bunlisted\"\xbd\x02\n" +
+	"\bunlisted\x18+ \x01(\bR\bunlisted\x12!\n" +
+	"\fawaits_space\x18, \x01(\bR\vawaitsSpace\"\xbd\x02\n" +
 	"\tOwnership\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x16\n" +
 	"\x06member\x18\x02 \x01(\x04R\x06member\x12\x18\n" +

@@ -159,6 +159,7 @@ type PlacementCommand struct {
 	//	*PlacementCommand_UnlistMember
 	//	*PlacementCommand_LimitReplicas
 	//	*PlacementCommand_CancelRemoval
+	//	*PlacementCommand_AwaitSpace
 	//	*PlacementCommand_MarkSplit
 	Command       isPlacementCommand_Command `protobuf_oneof:"command"`
 	unknownFields protoimpl.UnknownFields
@@ -587,6 +588,15 @@ func (x *PlacementCommand) GetCancelRemoval() *CancelRemoval {
 	return nil
 }
 
+func (x *PlacementCommand) GetAwaitSpace() *AwaitSpace {
+	if x != nil {
+		if x, ok := x.Command.(*PlacementCommand_AwaitSpace); ok {
+			return x.AwaitSpace
+		}
+	}
+	return nil
+}
+
 func (x *PlacementCommand) GetMarkSplit() *MarkSplit {
 	if x != nil {
 		if x, ok := x.Command.(*PlacementCommand_MarkSplit); ok {
@@ -768,6 +778,10 @@ type PlacementCommand_CancelRemoval struct {
 	CancelRemoval *CancelRemoval `protobuf:"bytes,73,opt,name=cancel_removal,json=cancelRemoval,proto3,oneof"`
 }
 
+type PlacementCommand_AwaitSpace struct {
+	AwaitSpace *AwaitSpace `protobuf:"bytes,74,opt,name=await_space,json=awaitSpace,proto3,oneof"`
+}
+
 type PlacementCommand_MarkSplit struct {
 	MarkSplit *MarkSplit `protobuf:"bytes,90,opt,name=mark_split,json=markSplit,proto3,oneof"`
 }
@@ -855,6 +869,8 @@ func (*PlacementCommand_UnlistMember) isPlacementCommand_Command() {}
 func (*PlacementCommand_LimitReplicas) isPlacementCommand_Command() {}
 
 func (*PlacementCommand_CancelRemoval) isPlacementCommand_Command() {}
+
+func (*PlacementCommand_AwaitSpace) isPlacementCommand_Command() {}
 
 func (*PlacementCommand_MarkSplit) isPlacementCommand_Command() {}
 
@@ -2351,7 +2367,7 @@ var File_kvdpb_placement_proto protoreflect.FileDescriptor
 
 const file_kvdpb_placement_proto_rawDesc = "" +
 	"\n" +
-	"\x15kvdpb/placement.proto\x12\x05kvdpb\x1a\x11kvdpb/alarm.proto\x1a\x10kvdpb/auth.proto\x1a\x13kvdpb/elastic.proto\x1a\x12kvdpb/forced.proto\x1a\x0fkvdpb/kvd.proto\x1a\x11kvdpb/level.proto\x1a\x11kvdpb/limit.proto\x1a\x11kvdpb/merge.proto\x1a\x12kvdpb/safety.proto\x1a\x13kvdpb/standby.proto\x1a\x12kvdpb/tenant.proto\"\xd0\x13\n" +
+	"\x15kvdpb/placement.proto\x12\x05kvdpb\x1a\x11kvdpb/alarm.proto\x1a\x10kvdpb/auth.proto\x1a\x13kvdpb/elastic.proto\x1a\x12kvdpb/forced.proto\x1a\x0fkvdpb/kvd.proto\x1a\x11kvdpb/level.proto\x1a\x11kvdpb/limit.proto\x1a\x11kvdpb/merge.proto\x1a\x12kvdpb/safety.proto\x1a\x13kvdpb/standby.proto\x1a\x12kvdpb/tenant.proto\"\x86\x14\n" +
 	"\x10PlacementCommand\x12\x14\n" +
 	"\x05epoch\x18\v \x01(\x04R\x05epoch\x12*\n" +
 	"\x04init\x18\x01 \x01(\v2\x14.kvdpb.PlacementInitH\x00R\x04init\x12$\n" +
@@ -2407,7 +2423,9 @@ const file_kvdpb_placement_proto_rawDesc = "" +
 	"\x10finish_promotion\x18F \x01(\v2\x16.kvdpb.FinishPromotionH\x00R\x0ffinishPromotion\x12:\n" +
 	"\runlist_member\x18G \x01(\v2\x13.kvdpb.UnlistMemberH\x00R\funlistMember\x12=\n" +
 	"\x0elimit_replicas\x18H \x01(\v2\x14.kvdpb.LimitReplicasH\x00R\rlimitReplicas\x12=\n" +
-	"\x0ecancel_removal\x18I \x01(\v2\x14.kvdpb.CancelRemovalH\x00R\rcancelRemoval\x121\n" +
+	"\x0ecancel_removal\x18I \x01(\v2\x14.kvdpb.CancelRemovalH\x00R\rcancelRemoval\x124\n" +
+	"\vawait_space\x18J \x01(\v2\x11.kvdpb.AwaitSpaceH\x00R\n" +
+	"awaitSpace\x121\n" +
 	"\n" +
 	"mark_split\x18Z \x01(\v2\x10.kvdpb.MarkSplitH\x00R\tmarkSplitB\t\n" +
 	"\acommand\"`\n" +
@@ -2630,21 +2648,22 @@ var file_kvdpb_placement_proto_goTypes = []any{
 	(*UnlistMember)(nil),           // 48: kvdpb.UnlistMember
 	(*LimitReplicas)(nil),          // 49: kvdpb.LimitReplicas
 	(*CancelRemoval)(nil),          // 50: kvdpb.CancelRemoval
-	(*Member)(nil),                 // 51: kvdpb.Member
-	(*Descriptor)(nil),             // 52: kvdpb.Descriptor
-	(*AuthState)(nil),              // 53: kvdpb.AuthState
-	(*Standby)(nil),                // 54: kvdpb.Standby
-	(*Ownership)(nil),              // 55: kvdpb.Ownership
-	(*Alarm)(nil),                  // 56: kvdpb.Alarm
-	(*ClusterSettings)(nil),        // 57: kvdpb.ClusterSettings
-	(*StandbyOrigin)(nil),          // 58: kvdpb.StandbyOrigin
-	(*Limit)(nil),                  // 59: kvdpb.Limit
-	(*Tenant)(nil),                 // 60: kvdpb.Tenant
-	(*CaughtUpRequest)(nil),        // 61: kvdpb.CaughtUpRequest
-	(*RemoveMemberRequest)(nil),    // 62: kvdpb.RemoveMemberRequest
-	(*LevelRequest)(nil),           // 63: kvdpb.LevelRequest
-	(*CaughtUpResponse)(nil),       // 64: kvdpb.CaughtUpResponse
-	(*LevelReport)(nil),            // 65: kvdpb.LevelReport
+	(*AwaitSpace)(nil),             // 51: kvdpb.AwaitSpace
+	(*Member)(nil),                 // 52: kvdpb.Member
+	(*Descriptor)(nil),             // 53: kvdpb.Descriptor
+	(*AuthState)(nil),              // 54: kvdpb.AuthState
+	(*Standby)(nil),                // 55: kvdpb.Standby
+	(*Ownership)(nil),              // 56: kvdpb.Ownership
+	(*Alarm)(nil),                  // 57: kvdpb.Alarm
+	(*ClusterSettings)(nil),        // 58: kvdpb.ClusterSettings
+	(*StandbyOrigin)(nil),          // 59: kvdpb.StandbyOrigin
+	(*Limit)(nil),                  // 60: kvdpb.Limit
+	(*Tenant)(nil),                 // 61: kvdpb.Tenant
+	(*CaughtUpRequest)(nil),        // 62: kvdpb.CaughtUpRequest
+	(*RemoveMemberRequest)(nil),    // 63: kvdpb.RemoveMemberRequest
+	(*LevelRequest)(nil),           // 64: kvdpb.LevelRequest
+	(*CaughtUpResponse)(nil),       // 65: kvdpb.CaughtUpResponse
+	(*LevelReport)(nil),            // 66: kvdpb.LevelReport
 }
 var file_kvdpb_placement_proto_depIdxs = []int32{
 	5,  // 0: kvdpb.PlacementCommand.init:type_name -> kvdpb.PlacementInit
@@ -2689,49 +2708,50 @@ var file_kvdpb_placement_proto_depIdxs = []int32{
 	48, // 39: kvdpb.PlacementCommand.unlist_member:type_name -> kvdpb.UnlistMember
 	49, // 40: kvdpb.PlacementCommand.limit_replicas:type_name -> kvdpb.LimitReplicas
 	50, // 41: kvdpb.PlacementCommand.cancel_removal:type_name -> kvdpb.CancelRemoval
-	15, // 42: kvdpb.PlacementCommand.mark_split:type_name -> kvdpb.MarkSplit
-	3,  // 43: kvdpb.NoteBackup.included:type_name -> kvdpb.NoteBackup
-	51, // 44: kvdpb.PlacementInit.members:type_name -> kvdpb.Member
-	52, // 45: kvdpb.PlacementInit.shards:type_name -> kvdpb.Descriptor
-	53, // 46: kvdpb.PlacementInit.auth:type_name -> kvdpb.AuthState
-	9,  // 47: kvdpb.PlacementRelease.answers:type_name -> kvdpb.SequencerAnswer
-	51, // 48: kvdpb.UpdateMember.member:type_name -> kvdpb.Member
-	0,  // 49: kvdpb.PlacementResult.rejection:type_name -> kvdpb.PlacementResult.Rejection
-	52, // 50: kvdpb.PlacementResult.descriptor:type_name -> kvdpb.Descriptor
-	51, // 51: kvdpb.PlacementResult.members:type_name -> kvdpb.Member
-	54, // 52: kvdpb.PlacementResult.standby:type_name -> kvdpb.Standby
-	3,  // 53: kvdpb.PlacementResult.backup:type_name -> kvdpb.NoteBackup
-	51, // 54: kvdpb.PlacementState.members:type_name -> kvdpb.Member
-	52, // 55: kvdpb.PlacementState.shards:type_name -> kvdpb.Descriptor
-	55, // 56: kvdpb.PlacementState.ownership:type_name -> kvdpb.Ownership
-	8,  // 57: kvdpb.PlacementState.released:type_name -> kvdpb.PlacementRelease
-	53, // 58: kvdpb.PlacementState.auth:type_name -> kvdpb.AuthState
-	56, // 59: kvdpb.PlacementState.alarms:type_name -> kvdpb.Alarm
-	24, // 60: kvdpb.PlacementState.downgrade:type_name -> kvdpb.Downgrade
-	51, // 61: kvdpb.PlacementState.departing:type_name -> kvdpb.Member
-	57, // 62: kvdpb.PlacementState.settings:type_name -> kvdpb.ClusterSettings
-	54, // 63: kvdpb.PlacementState.standby:type_name -> kvdpb.Standby
-	58, // 64: kvdpb.PlacementState.origin:type_name -> kvdpb.StandbyOrigin
-	4,  // 65: kvdpb.PlacementState.times:type_name -> kvdpb.RevisionTimes
-	3,  // 66: kvdpb.PlacementState.backup:type_name -> kvdpb.NoteBackup
-	59, // 67: kvdpb.PlacementState.limits:type_name -> kvdpb.Limit
-	60, // 68: kvdpb.PlacementState.tenants:type_name -> kvdpb.Tenant
-	2,  // 69: kvdpb.LastWriteResponse.unrecorded:type_name -> kvdpb.KeepHistory
-	1,  // 70: kvdpb.Placement.Update:input_type -> kvdpb.PlacementCommand
-	61, // 71: kvdpb.Placement.CaughtUp:input_type -> kvdpb.CaughtUpRequest
-	62, // 72: kvdpb.Placement.Remove:input_type -> kvdpb.RemoveMemberRequest
-	63, // 73: kvdpb.Placement.Level:input_type -> kvdpb.LevelRequest
-	18, // 74: kvdpb.Placement.LastWrite:input_type -> kvdpb.LastWriteRequest
-	16, // 75: kvdpb.Placement.Update:output_type -> kvdpb.PlacementResult
-	64, // 76: kvdpb.Placement.CaughtUp:output_type -> kvdpb.CaughtUpResponse
-	16, // 77: kvdpb.Placement.Remove:output_type -> kvdpb.PlacementResult
-	65, // 78: kvdpb.Placement.Level:output_type -> kvdpb.LevelReport
-	19, // 79: kvdpb.Placement.LastWrite:output_type -> kvdpb.LastWriteResponse
-	75, // [75:80] is the sub-list for method output_type
-	70, // [70:75] is the sub-list for method input_type
-	70, // [70:70] is the sub-list for extension type_name
-	70, // [70:70] is the sub-list for extension extendee
-	0,  // [0:70] is the sub-list for field type_name
+	51, // 42: kvdpb.PlacementCommand.await_space:type_name -> kvdpb.AwaitSpace
+	15, // 43: kvdpb.PlacementCommand.mark_split:type_name -> kvdpb.MarkSplit
+	3,  // 44: kvdpb.NoteBackup.included:type_name -> kvdpb.NoteBackup
+	52, // 45: kvdpb.PlacementInit.members:type_name -> kvdpb.Member
+	53, // 46: kvdpb.PlacementInit.shards:type_name -> kvdpb.Descriptor
+	54, // 47: kvdpb.PlacementInit.auth:type_name -> kvdpb.AuthState
+	9,  // 48: kvdpb.PlacementRelease.answers:type_name -> kvdpb.SequencerAnswer
+	52, // 49: kvdpb.UpdateMember.member:type_name -> kvdpb.Member
+	0,  // 50: kvdpb.PlacementResult.rejection:type_name -> kvdpb.PlacementResult.Rejection
+	53, // 51: kvdpb.PlacementResult.descriptor:type_name -> kvdpb.Descriptor
+	52, // 52: kvdpb.PlacementResult.members:type_name -> kvdpb.Member
+	55, // 53: kvdpb.PlacementResult.standby:type_name -> kvdpb.Standby
+	3,  // 54: kvdpb.PlacementResult.backup:type_name -> kvdpb.NoteBackup
+	52, // 55: kvdpb.PlacementState.members:type_name -> kvdpb.Member
+	53, // 56: kvdpb.PlacementState.shards:type_name -> kvdpb.Descriptor
+	56, // 57: kvdpb.PlacementState.ownership:type_name -> kvdpb.Ownership
+	8,  // 58: kvdpb.PlacementState.released:type_name -> kvdpb.PlacementRelease
+	54, // 59: kvdpb.PlacementState.auth:type_name -> kvdpb.AuthState
+	57, // 60: kvdpb.PlacementState.alarms:type_name -> kvdpb.Alarm
+	24, // 61: kvdpb.PlacementState.downgrade:type_name -> kvdpb.Downgrade
+	52, // 62: kvdpb.PlacementState.departing:type_name -> kvdpb.Member
+	58, // 63: kvdpb.PlacementState.settings:type_name -> kvdpb.ClusterSettings
+	55, // 64: kvdpb.PlacementState.standby:type_name -> kvdpb.Standby
+	59, // 65: kvdpb.PlacementState.origin:type_name -> kvdpb.StandbyOrigin
+	4,  // 66: kvdpb.PlacementState.times:type_name -> kvdpb.RevisionTimes
+	3,  // 67: kvdpb.PlacementState.backup:type_name -> kvdpb.NoteBackup
+	60, // 68: kvdpb.PlacementState.limits:type_name -> kvdpb.Limit
+	61, // 69: kvdpb.PlacementState.tenants:type_name -> kvdpb.Tenant
+	2,  // 70: kvdpb.LastWriteResponse.unrecorded:type_name -> kvdpb.KeepHistory
+	1,  // 71: kvdpb.Placement.Update:input_type -> kvdpb.PlacementCommand
+	62, // 72: kvdpb.Placement.CaughtUp:input_type -> kvdpb.CaughtUpRequest
+	63, // 73: kvdpb.Placement.Remove:input_type -> kvdpb.RemoveMemberRequest
+	64, // 74: kvdpb.Placement.Level:input_type -> kvdpb.LevelRequest
+	18, // 75: kvdpb.Placement.LastWrite:input_type -> kvdpb.LastWriteRequest
+	16, // 76: kvdpb.Placement.Update:output_type -> kvdpb.PlacementResult
+	65, // 77: kvdpb.Placement.CaughtUp:output_type -> kvdpb.CaughtUpResponse
+	16, // 78: kvdpb.Placement.Remove:output_type -> kvdpb.PlacementResult
+	66, // 79: kvdpb.Placement.Level:output_type -> kvdpb.LevelReport
+	19, // 80: kvdpb.Placement.LastWrite:output_type -> kvdpb.LastWriteResponse
+	76, // [76:81] is the sub-list for method output_type
+	71, // [71:76] is the sub-list for method input_type
+	71, // [71:71] is the sub-list for extension type_name
+	71, // [71:71] is the sub-list for extension extendee
+	0,  // [0:71] is the sub-list for field type_name
 }
 
 func init() { file_kvdpb_placement_proto_init() }
@@ -2793,6 +2813,7 @@ func file_kvdpb_placement_proto_init() {
 		(*PlacementCommand_UnlistMember)(nil),
 		(*PlacementCommand_LimitReplicas)(nil),
 		(*PlacementCommand_CancelRemoval)(nil),
+		(*PlacementCommand_AwaitSpace)(nil),
 		(*PlacementCommand_MarkSplit)(nil),
 	}
 	type x struct{}

@@ -22,7 +22,7 @@ const (
 	Merge
 	// Transfer sets or clears a shard's preferred owner.
 	Transfer
-	// Limit limits the default replica count, or lifts that limit.
+	// Limit records that replicas do not fit, or that they fit again.
 	Limit
 	// Tenant adds, removes or moves members of a tenant.
 	Tenant
@@ -59,6 +59,8 @@ type Operation struct {
 	// joins and leaves are the TenantMembers that have yet to join or leave the tenant.
 	tenant        uint32
 	joins, leaves []uint64
+	// forRemoval is true if a Copy replaces a replica on a member that is being removed.
+	forRemoval bool
 }
 
 // Step is what the caller of Decide must do for an operation: propose Command, or if that is nil,
@@ -138,12 +140,18 @@ func replicaOperation(snap *Snapshot, cmd *kvdpb.PlacementCommand, reason string
 		} else if d.ReplicaOn(add.Member) != nil {
 			what = fmt.Sprintf("let the replica of shard %d on %s vote", add.Shard, to)
 		}
-		return &Operation{Kind: Copy, Shards: []uint64{add.Shard}, What: what, Reason: reason, receiver: add.Member, leaving: add.Replaces}
+		return &Operation{Kind: Copy, Shards: []uint64{add.Shard}, What: what, Reason: reason, receiver: add.Member, leaving: add.Replaces,
+			forRemoval: add.Replaces != 0 && snap.View.Departs(d.ReplicaByID(add.Replaces).GetMember())}
 	}
 	if remove := cmd.GetRemoveReplica(); remove != nil {
 		member := snap.View.Map.ByID(remove.Shard).ReplicaByID(remove.Replica).GetMember()
 		return &Operation{Kind: Remove, Shards: []uint64{remove.Shard}, Reason: reason, leaving: remove.Replica,
 			What: fmt.Sprintf("remove the replica of shard %d on %s", remove.Shard, snap.name(member))}
+	}
+	if c := cmd.GetAwaitSpace(); c.GetAwaits() {
+		return &Operation{Kind: Limit, What: "keep the replicas of " + snap.name(c.Id) + " until they have moved", Reason: "they do not fit on the other members"}
+	} else if c != nil {
+		return &Operation{Kind: Limit, What: "continue the removal of " + snap.name(c.Id), Reason: "its data fits now, or waiting no longer helps"}
 	}
 	if cmd.GetLimitReplicas().GetLimited() {
 		return &Operation{Kind: Limit, What: "keep three replicas per shard", Reason: "more replicas do not fit on the members' disks"}

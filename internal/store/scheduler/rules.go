@@ -21,10 +21,19 @@ var rules = []func(*round){
 	(*round).evenCounts,
 }
 
-// cancelCopies cancels the copies that cannot finish.
+// cancelCopies cancels the copies that cannot finish, or that a canceled removal has left.
 func (r *round) cancelCopies() {
 	for _, cmd := range clusterstate.GiveUps(r.snap.View, r.snap.lost) {
 		r.start(Step{Operation: replicaOperation(r.snap, cmd, "the member that receives the copy is down or was removed"), Command: cmd})
+	}
+	for _, op := range r.table {
+		if v := r.snap.View; op.forRemoval {
+			d := v.Map.ByID(op.Shards[0])
+			if copying := d.Changing(); copying.GetJoining() && v.Member(d.ReplicaByID(op.leaving).GetMember()) != nil {
+				cmd := clusterstate.Removal(d, copying)
+				r.start(Step{Operation: replicaOperation(r.snap, cmd, "the removal that needed the copy was canceled"), Command: cmd})
+			}
+		}
 	}
 	r.place((*scheduling.Plan).Cancel)
 }

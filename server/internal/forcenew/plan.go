@@ -237,7 +237,7 @@ func (c *clusterPlan) removeLost(next *kvdpb.PlacementState) {
 			next.Removed = append(next.Removed, m.Id)
 			continue
 		case needed[m.Id]:
-			m.Learner, m.Promoting, m.Unlisted, m.Votes = false, false, false, m.Votes || s == c.leader
+			m.Learner, m.Promoting, m.Unlisted, m.AwaitsSpace, m.Votes = false, false, false, false, m.Votes || s == c.leader
 			next.Members = append(next.Members, m)
 		case i < staying:
 			next.Members = append(next.Members, m)
