@@ -1,6 +1,7 @@
 package placement
 
 import (
+	"errors"
 	"fmt"
 	"time"
 
@@ -82,13 +83,18 @@ func (s *schedulerLoop) event(op *scheduler.Operation) *kvdpb.ClusterEvent {
 	return e
 }
 
+var errMergeAbandoned = errors.New("the leader changed. Unless its command is still waiting, run kvctl shard merge again")
+
 // abandon gives up the table of operations when this member is no longer the sequencer. The next
-// leader does not know their reasons, so abandon records them as started.
+// leader does not know their reasons, so abandon records them as started. It does not know an
+// operator's merge that is still moving replicas at all, unless the caller is still waiting.
 func (s *schedulerLoop) abandon() {
 	s.recordEnded()
 	for _, op := range s.core.Running() {
 		if !op.Requested {
 			s.cfg.Events.Record(eventlog.Decision(op.What, op.Reason, nil, op.Shards...))
+		} else if op.Attempt == 0 {
+			s.cfg.Events.Record(eventlog.Finished(op.What, op.Reason, errMergeAbandoned, op.Shards...))
 		}
 	}
 	s.holders.Clear()

@@ -22,7 +22,7 @@ import (
 //   - An under-replicated shard gets a new replica.
 //   - A replica on a removed member that is still running is moved, or dropped if no member can
 //     receive it.
-//   - A removed member whose data does not fit elsewhere loses no replica until that member is gone.
+//   - A removed member whose data does not fit elsewhere loses no replica until it is gone.
 //   - An over-replicated shard loses a replica.
 //   - Learners get the replicas that they will need as voters (see View.PlannedReplicas).
 //

@@ -51,6 +51,8 @@ type cluster struct {
 	leader uint64
 	// leaderErrors are the results of the next calls of SubmitMerge.
 	leaderErrors []error
+	// listed is the result of ListOperations.
+	listed *kvdpb.ListOperationsResponse
 }
 
 // self is the member under test. It has no replica, so it must query other members.
@@ -256,7 +258,7 @@ func (c *cluster) SubmitMerge(ctx context.Context, left, right uint64) (uint64, 
 	require.NoError(c.t, err)
 	for !op.Ended && op.Attempt == 0 {
 		steps, _ := s.Decide(scheduler.Snapshot{View: c.View()}, 0)
-		require.True(c.t, op.Ended || len(steps) > 0, "the merge is stuck")
+		require.True(c.t, op.Ended || op.Attempt != 0 || len(steps) > 0, "the merge is stuck")
 		for _, step := range steps {
 			res, err := c.Update(ctx, step.Command)
 			s.Report(step, res, err)
@@ -270,7 +272,7 @@ func (c *cluster) WithdrawMerge(context.Context, uint64) (left, right uint64, er
 }
 
 func (c *cluster) ListOperations(context.Context) (*kvdpb.ListOperationsResponse, error) {
-	return nil, nil
+	return c.listed, nil
 }
 
 func (c *cluster) Shard(ctx context.Context, id uint64) (router.ShardInfo, error) {

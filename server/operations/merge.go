@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -29,10 +30,12 @@ func neighbour(m *clusterstate.Map, d *kvdpb.Descriptor) *kvdpb.Descriptor {
 // Merge implements api.Operations.
 func (o *Operations) Merge(ctx context.Context, id, rightID uint64, wait bool) (absorbed uint64, err error) {
 	left, right, err := o.mergeable(ctx, id, rightID)
-	if err != nil {
-		return 0, err
+	if err == nil {
+		err = o.checkMoves(ctx, left, right)
+	} else if running := o.runningMerge(ctx, id); running != nil && (rightID == 0 || rightID == running.Shard) {
+		right, err = running, nil // a repeated command waits for the same merge
 	}
-	if err := o.checkMoves(ctx, left, right); err != nil {
+	if err != nil {
 		return 0, err
 	}
 	attempt, err := o.submitMerge(ctx, id, right.Shard)
@@ -68,6 +71,25 @@ func (o *Operations) mergeable(ctx context.Context, id, rightID uint64) (left, r
 	}
 	right, err = o.shard(ctx, right.Shard)
 	return left, right, err
+}
+
+// runningMerge returns a shard's right neighbor if the leader's scheduler is merging the two.
+func (o *Operations) runningMerge(ctx context.Context, id uint64) *kvdpb.Descriptor {
+	m := o.placement.Map()
+	left := m.ByID(id)
+	if left == nil {
+		return nil
+	}
+	right := neighbour(m, left)
+	ctx, cancel := context.WithTimeout(ctx, schedulerTimeout)
+	defer cancel()
+	list, _ := o.ListOperations(ctx) // without the list, the caller reports the shard as busy
+	for _, op := range list.GetOperations() {
+		if slices.Equal(op.Shards, []uint64{id, right.GetShard()}) {
+			return right
+		}
+	}
+	return nil
 }
 
 // checkMoves rejects a merge whose replica moves are impossible or would be in vain.
@@ -132,7 +154,7 @@ func (o *Operations) moveAndMerge(ctx context.Context, id, rightID uint64) (atte
 // withdrawMerge cancels a shard's merge that is still moving replicas, and its current move. It
 // returns "" if the leader knows of no such merge, or cannot be asked.
 func (o *Operations) withdrawMerge(ctx context.Context, id uint64) (what string, err error) {
-	limited, cancel := context.WithTimeout(ctx, withdrawTimeout)
+	limited, cancel := context.WithTimeout(ctx, schedulerTimeout)
 	defer cancel()
 	resp, err := askLeader(limited, o, &kvdpb.WithdrawMergeRequest{Shard: id}, o.balancer.WithdrawMerge, kvdpb.LoadsClient.WithdrawMerge)
 	if err != nil || resp.Right == 0 {
@@ -149,8 +171,8 @@ func (o *Operations) withdrawMerge(ctx context.Context, id uint64) (what string,
 	return what, err
 }
 
-// withdrawTimeout limits the wait for the scheduler, which may be measuring disk space.
-const withdrawTimeout = 5 * time.Second
+// schedulerTimeout limits the wait for the scheduler, which may be measuring disk space.
+const schedulerTimeout = 5 * time.Second
 
 // awaitMerge waits until a merge has completed or was aborted.
 func (o *Operations) awaitMerge(ctx context.Context, left, right, attempt uint64) error {

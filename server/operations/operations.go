@@ -149,6 +149,8 @@ func (o *Operations) Name(id uint64) string {
 func (o *Operations) usable(id uint64) error {
 	m := o.placement.View().Member(id)
 	switch {
+	case m == nil && o.placement.View().Departs(id):
+		return status.Errorf(codes.NotFound, "kvd: no member %x: %s is being removed. Try again when its replicas have moved", id, o.Name(id))
 	case m == nil:
 		return status.Errorf(codes.NotFound, "kvd: no member %x", id)
 	case m.Learner:

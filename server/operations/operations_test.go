@@ -191,6 +191,33 @@ func TestShardMergeSurvivesAChangeOfLeaderAndAnOlderLeader(t *testing.T) {
 	}
 }
 
+func TestRepeatedShardMergeWaitsForTheSameMerge(t *testing.T) {
+	c, o := newCluster(t, 3, "m")
+	c.carryOut = idle
+	merge := func(right uint64) func() error {
+		return func() error {
+			_, err := o.Merge(t.Context(), 2, right, false)
+			return err
+		}
+	}
+	require.NoError(t, merge(0)())
+	attempt := c.Map().ByID(2).Merge.Attempt
+	refused(t, c, codes.FailedPrecondition, "is busy", merge(0))
+
+	c.listed = &kvdpb.ListOperationsResponse{Operations: []*kvdpb.ScheduledOperation{{Shards: []uint64{2, 3}}}}
+	refused(t, c, codes.FailedPrecondition, "is busy", merge(7))
+	require.NoError(t, merge(0)())
+	require.Equal(t, attempt, c.Map().ByID(2).Merge.Attempt)
+}
+
+func TestShardMergeNamesAMemberThatIsBeingRemoved(t *testing.T) {
+	c, o := newCluster(t, 4, "m")
+	c.mu.state.RemoveMember(&kvdpb.RemoveMember{Id: 1})
+	c.do(prefer(2, 0)) // publishes the change
+	_, err := o.Merge(t.Context(), 2, 3, false)
+	require.ErrorContains(t, err, "is being removed")
+}
+
 func TestShardMergeCanBeAbortedUntilKeysAreHandedOver(t *testing.T) {
 	c, o := newCluster(t, 3, "m")
 	ctx := context.Background()

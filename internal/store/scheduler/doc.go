@@ -17,8 +17,9 @@
 // # Invariants
 //
 //  1. A shard gets at most one step per call of Decide, from the first rule that wants one.
-//  2. Only cancellations and repairs change a shard that another operation holds. A merge waits for
-//     a repair, and fails if its copy is canceled.
+//  2. Of the rules, only cancellations and repairs change a shard that another operation holds. A
+//     merge waits for a repair, and fails if its copy is canceled. An operator's split or move
+//     never fails because of the table; a merge that it disturbs adapts or fails.
 //  3. No repair depends on a load report.
 //  4. No copy is based on an old measurement of disk space.
 //  5. Every operation ends, or says what it is waiting for (see [Scheduler.List]).

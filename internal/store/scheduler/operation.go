@@ -149,7 +149,8 @@ func replicaOperation(snap *Snapshot, cmd *kvdpb.PlacementCommand, reason string
 			What: fmt.Sprintf("remove the replica of shard %d on %s", remove.Shard, snap.name(member))}
 	}
 	if c := cmd.GetAwaitSpace(); c.GetAwaits() {
-		return &Operation{Kind: Limit, What: "keep the replicas of " + snap.name(c.Id) + " until they have moved", Reason: "they do not fit on the other members"}
+		return &Operation{Kind: Limit, What: "keep the replicas of " + snap.name(c.Id) + " until they have moved",
+			Reason: "they do not fit on the other members"}
 	} else if c != nil {
 		return &Operation{Kind: Limit, What: "continue the removal of " + snap.name(c.Id), Reason: "its data fits now, or waiting no longer helps"}
 	}

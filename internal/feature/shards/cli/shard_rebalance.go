@@ -33,7 +33,7 @@ lists all running operations with their reasons, and the needed operations that 
 			cli.SetDefaultTimeout(cmd, global, splitTimeout)
 			return cli.WithClient(cmd, global, func(ctx context.Context, _ *clientv3.Client, admin kvdpb.ShardAdminClient) error {
 				if listOnly {
-					return listOperations(ctx, cmd.OutOrStdout(), admin)
+					return listOperations(ctx, cmd.OutOrStdout(), admin, global.OutputFormat)
 				}
 				response, err := admin.Rebalance(ctx, &kvdpb.RebalanceRequest{})
 				if err != nil {
@@ -53,10 +53,13 @@ lists all running operations with their reasons, and the needed operations that 
 	return rebalance
 }
 
-func listOperations(ctx context.Context, w io.Writer, admin kvdpb.ShardAdminClient) error {
+func listOperations(ctx context.Context, w io.Writer, admin kvdpb.ShardAdminClient, format string) error {
 	list, err := admin.ListOperations(ctx, &kvdpb.ListOperationsRequest{})
 	if err != nil {
 		return err
+	}
+	if format == "json" {
+		return output.WriteJSON(w, list)
 	}
 	text := strings.TrimPrefix(describeOperations(list), "\n")
 	if text == "" {
@@ -68,7 +71,9 @@ func listOperations(ctx context.Context, w io.Writer, admin kvdpb.ShardAdminClie
 
 func describeRebalance(decisions []string, list *kvdpb.ListOperationsResponse) string {
 	var b strings.Builder
-	if len(decisions) == 0 {
+	if len(decisions) == 0 && len(list.GetOperations()) > 0 {
+		b.WriteString("There is nothing to do besides these operations\n")
+	} else if len(decisions) == 0 {
 		b.WriteString("There is nothing to do\n")
 	}
 	for _, d := range decisions {
