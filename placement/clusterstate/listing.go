@@ -50,6 +50,9 @@ func (v *View) Dispensable(member uint64, alive func(member uint64) bool) bool {
 // members. A dropped replica could not be rebuilt, so the member keeps its replicas during outages.
 func (v *View) AwaitsSpace(member uint64) bool { return v.Peer(member).GetAwaitsSpace() }
 
+// KeepsData reports whether a member belongs to the cluster, or its removal waits for space.
+func (v *View) KeepsData(member uint64) bool { return v.Member(member) != nil || v.AwaitsSpace(member) }
+
 func (s *State) awaitSpace(c *kvdpb.AwaitSpace) *kvdpb.PlacementResult {
 	if s.Level < version.Level10 {
 		return Reject(kvdpb.PlacementResult_INVALID, "the cluster is at level %d, and the command needs level %d", s.Level, version.Level10)

@@ -59,6 +59,7 @@ func TestRemovalThatWaitsForSpaceDropsNoReplicaDuringAnOutage(t *testing.T) {
 		for _, d := range c.Shards {
 			require.Len(t, d.Replicas, 3, "member %d is down", c.down)
 		}
+		require.Equal(t, held, c.replicasOn(4), "member %d is down", c.down)
 		require.False(t, c.view().Dispensable(4, func(id uint64) bool { return id != c.down }))
 	}
 

@@ -34,10 +34,13 @@ func (s *Plan) fits(d *kvdpb.Descriptor, st *memberState) bool {
 }
 
 // onlyHandsOver reports whether a shard has enough running voters, and needs a copy only because
-// one of their members is being removed.
+// one of their members is being removed. While that removal waits for space, a member that is down
+// counts until it is gone, so that a restart does not fill the other members' disks.
 func (s *Plan) onlyHandsOver(d *kvdpb.Descriptor) bool {
+	waits := slices.ContainsFunc(d.Replicas, func(r *kvdpb.Replica) bool { return s.view.AwaitsSpace(r.Member) })
+	counts := func(id uint64) bool { return s.stateOf(id).alive || waits && !s.stateOf(id).gone }
 	return slices.ContainsFunc(d.Replicas, func(r *kvdpb.Replica) bool { return !s.stateOf(r.Member).belongs }) &&
-		replication.Voters(d, func(id uint64) bool { return s.stateOf(id).alive }) >= s.target
+		replication.Voters(d, counts) >= s.target
 }
 
 // failed reports whether a copy of the shard was stuck on the member recently, or whether stuck

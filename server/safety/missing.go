@@ -160,7 +160,7 @@ func (s *Safety) awaited(v *clusterstate.View) []uint64 {
 	initial := len(v.Departing)+len(v.RemovedMembers()) == 0
 	return slices.DeleteFunc(v.Missing(s.cfg.Member), func(id uint64) bool {
 		d := v.Map.ByID(id)
-		voters := replication.Voters(d, func(id uint64) bool { return id != me.Id && v.Member(id) != nil })
+		voters := replication.Voters(d, func(id uint64) bool { return id != me.Id && v.KeepsData(id) })
 		return !me.Learner && (voters >= wanted || d.Restored && initial && voters >= clusterstate.DefaultReplicas)
 	})
 }

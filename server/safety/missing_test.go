@@ -51,3 +51,17 @@ func TestNewestMembersAreUnreadyWhileShardOfRemovedMemberIsRebuilt(t *testing.T)
 	require.Equal(t, []uint64{4, 5}, unready(1, 5))
 	require.Empty(t, unready(1, 6), "waiting does not help a shard without quorum")
 }
+
+func TestRestartedMemberIsReadyWhileARemovalWaitsForSpace(t *testing.T) {
+	s := newTestSafety(nil, nil)
+	s.cfg.Alive = func(uint64) bool { return true }
+	v := s.cfg.Placement.View()
+	v.Members = []*kvdpb.Member{{Id: 1, Name: "m1"}, {Id: 2, Name: "m2"}, {Id: 3, Name: "m3"}}
+	v.Departing = []*kvdpb.Member{{Id: 4, Name: "m4"}}
+	v.Map = clusterstate.NewMap(1, map[uint64]*kvdpb.Descriptor{7: {Shard: 7, Phase: kvdpb.Descriptor_LIVE, Replicas: []*kvdpb.Replica{
+		{Member: 2, Replica: 2}, {Member: 3, Replica: 3}, {Member: 4, Replica: 4},
+	}}})
+	require.ErrorContains(t, s.missing(true), "has not been copied")
+	v.Departing[0].AwaitsSpace = true
+	require.NoError(t, s.missing(true))
+}

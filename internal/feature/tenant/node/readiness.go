@@ -135,7 +135,7 @@ type tenantCopies struct {
 // few.
 func (c tenantCopies) missingHere() bool {
 	others := func(member uint64) bool {
-		return member != c.member && c.hosts.Member(clusterstate.SeatOf(c.tenant, member).GetHost()) != nil
+		return member != c.member && c.hosts.KeepsData(clusterstate.SeatOf(c.tenant, member).GetHost())
 	}
 	switch {
 	case c.seat == nil || c.seat.State == kvdpb.Seat_JOINING:
