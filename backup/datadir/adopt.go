@@ -20,8 +20,18 @@ func Lock(path string) (*Dir, error) {
 	return &Dir{path: path, lock: lock}, nil
 }
 
-// Erase deletes the identity file, and then all other data of the member and its tenants. It keeps
-// the generated certificates, which etcd uses too.
+// Reserved reports whether kvd uses a name in a data directory, and etcd does not.
+func Reserved(name string) bool {
+	base := strings.TrimSuffix(name, ".tmp")
+	return Owns(name) && base != certificatesName && base != etcdName || strings.HasPrefix(name, recoveryPrefix)
+}
+
+// Unlink deletes the lock file of a directory that kvd no longer uses. The caller must keep other
+// processes from opening the directory.
+func (d *Dir) Unlink() error { return os.Remove(d.Join(lockName)) }
+
+// Erase deletes the identity file, and then everything else with a Reserved name, except the lock
+// file. The caller must know that kvd has created these files.
 func (d *Dir) Erase() error {
 	if err := os.RemoveAll(d.Join(stampName)); err != nil {
 		return err
@@ -35,8 +45,7 @@ func (d *Dir) Erase() error {
 		return err
 	}
 	for _, e := range entries {
-		name := e.Name()
-		if Owns(name) && name != lockName && name != certificatesName && name != etcdName || strings.HasPrefix(name, recoveryPrefix) {
+		if name := e.Name(); Reserved(name) && name != lockName {
 			if err := os.RemoveAll(d.Join(name)); err != nil {
 				return err
 			}

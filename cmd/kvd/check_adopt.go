@@ -28,13 +28,14 @@ func (r *checkReport) adoption(cfg *config.Config) bool {
 		return true
 	case stage == files.Fenced:
 		r.means("member", "%s continues the conversion of etcd's data in %s", cfg.Name, cfg.DataDir)
+		r.writableDirs(cfg)
 	case stage == files.Etcd:
 		r.etcdMember(cfg)
 	default:
-		r.means("conversion", "none, because %s has no etcd member to convert", cfg.DataDir)
+		r.means("conversion", "none, because %s has no etcd member to convert; "+
+			"a new cluster starts only once all its initial members run kvd without etcd's data", cfg.DataDir)
 		return false
 	}
-	r.writableDirs(cfg)
 	return true
 }
 

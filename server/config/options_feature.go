@@ -51,7 +51,7 @@ func (c *Config) kvdOptions() []option {
 				"or \\x2c for a comma). Must be the same on all members."},
 		{name: "adopt-etcd", group: groupKvd, value: boolean(&c.AdoptEtcd),
 			usage: "Convert the data directory of a stopped etcd member in place, once all members run kvd with this flag. " +
-				"It has no effect on other data directories."},
+				"With an empty directory, a member bootstraps a new cluster only once no initial member can have etcd's data."},
 		{name: "block-cache-bytes", group: groupKvd, value: size(&c.BlockCacheBytes),
 			usage: "Size in bytes of the block cache that all shards of this member share."},
 		{name: "memtable-bytes", group: groupKvd, value: size(&c.MemtableBytes),

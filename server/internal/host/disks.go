@@ -2,8 +2,11 @@ package host
 
 import (
 	"context"
+	"os"
 	"slices"
 	"sync/atomic"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/kvd-io/kvd/internal/disk/retryfs"
 	"github.com/kvd-io/kvd/internal/disk/stallfs"
@@ -46,6 +49,7 @@ func (h *Host) openDisks(ctx context.Context) error {
 	d := &Disks{wal: wal, Dirs: []string{h.Config.DataDir}, Health: fitness.Disk{Election: h.Config.ElectionTimeout}}
 	if wal != "" {
 		d.Dirs, d.stores = append(d.Dirs, wal), stallfs.New()
+		h.markInUse(wal)
 	}
 	for _, dir := range d.Dirs {
 		b := space.NewBallast(dir, h.Log.Named("space"))
@@ -58,6 +62,16 @@ func (h *Host) openDisks(ctx context.Context) error {
 		d.awaitStartupSpace()
 	}
 	return context.Cause(ctx)
+}
+
+// markInUse holds a shared lock on --wal-dir, which keeps kvctl adopt from deleting files there for
+// another data directory. A member can run without the lock, and a new one has no such directory
+// yet.
+func (h *Host) markInUse(wal string) {
+	if dir, err := os.Open(wal); err == nil {
+		_ = unix.Flock(int(dir.Fd()), unix.LOCK_SH|unix.LOCK_NB)
+		h.OnClose(func() { _ = dir.Close() }) // only releases the lock
+	}
 }
 
 // awaitStartupSpace returns when the data directory has space for the writes of the startup.

@@ -22,6 +22,8 @@ can start. Run the command on every member that has fenced its directory.
 Once the member has the converted data, the command requires --force. All writes since the conversion
 are then lost, including tenants. To keep the writes, restore a snapshot with etcdutl instead.`
 
+const walDirHelp = "the member's --wal-dir; needed only if the data directory or the log was copied or moved"
+
 // NewCommand returns the command kvctl adopt.
 func NewCommand() *cobra.Command {
 	cmd := cli.RejectUnknownSubcommands(&cobra.Command{
@@ -34,7 +36,8 @@ func NewCommand() *cobra.Command {
 }
 
 func newFinishCommand() *cobra.Command {
-	return &cobra.Command{
+	var walDir string
+	cmd := &cobra.Command{
 		Use:     "finish DATA_DIR",
 		Short:   "Deletes etcd's files from a converted data directory",
 		Long:    finishHelp,
@@ -42,20 +45,26 @@ func newFinishCommand() *cobra.Command {
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			cmd.SilenceUsage = true
-			changed, err := files.Finish(args[0])
+			done, err := files.Finish(args[0], walDir)
 			switch say := output.LinePrinter(cmd.OutOrStdout()); {
 			case err != nil:
-			case changed:
+			case done.Changed:
 				say("Deleted etcd's files from %s.", args[0])
+				for _, path := range done.Left {
+					say("Kept %s, which is a mount point or was not created by etcd.", path)
+				}
 			default:
 				say("%s has no files of etcd. Nothing was changed.", args[0])
 			}
 			return err
 		},
 	}
+	cmd.Flags().StringVar(&walDir, "wal-dir", "", walDirHelp)
+	return cmd
 }
 
 func newUndoCommand() *cobra.Command {
+	var walDir string
 	var force bool
 	cmd := &cobra.Command{
 		Use:     "undo DATA_DIR",
@@ -65,7 +74,7 @@ func newUndoCommand() *cobra.Command {
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			cmd.SilenceUsage = true
-			changed, err := files.Undo(args[0], force)
+			changed, err := files.Undo(args[0], walDir, force)
 			switch say := output.LinePrinter(cmd.OutOrStdout()); {
 			case errors.Is(err, files.ErrConverted):
 				return fmt.Errorf("%w. etcd's files lack all writes since the conversion. To keep them, restore a snapshot with etcdutl. "+
@@ -79,6 +88,7 @@ func newUndoCommand() *cobra.Command {
 			return err
 		},
 	}
+	cmd.Flags().StringVar(&walDir, "wal-dir", "", walDirHelp)
 	cmd.Flags().BoolVar(&force, "force", false, "undo a converted member, and lose all writes since the conversion")
 	return cmd
 }

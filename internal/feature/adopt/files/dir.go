@@ -23,11 +23,14 @@ const (
 	workName     = "adoption"
 	recordName   = "state.json"
 	snapshotName = "snapshot.db"
-	// deletedName is the name of etcd's data in the work directory while Finish deletes it.
-	deletedName = "deleted"
-	stampName   = "kvd.json"
-	// LogName is the subdirectory that kvd creates in --wal-dir.
-	LogName = "log"
+	// undoneName is the name of the record once an undo has begun.
+	undoneName = "undone.json"
+	// trialName is the name of the file that a replay before the fence writes.
+	trialName = "trial.db"
+	// finishedName is the name of etcd's data while Finish deletes it. It is in the same directory
+	// as keptName, so that relative symbolic links keep their targets.
+	finishedName = "etcd-member.finished"
+	stampName    = "kvd.json"
 )
 
 // Stage says how far the conversion of a data directory has come.
@@ -49,7 +52,7 @@ func Look(path string) (Stage, error) {
 	var failed error
 	find := func(name string) (found, isDir bool) {
 		info, err := os.Stat(filepath.Join(path, name))
-		if err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, syscall.ENOTDIR) {
+		if err != nil && !missing(err) {
 			failed = err
 		}
 		return err == nil, err == nil && info.IsDir()
@@ -79,6 +82,12 @@ type Record struct {
 	Fence uint64 `json:"fence"`
 	// WALDir is the absolute path of --wal-dir, if that flag is set.
 	WALDir string `json:"wal_dir,omitempty"`
+	// Home identifies the data directory that was fenced. A copy of it has the same record.
+	Home Place `json:"home"`
+	// Claim is a random ID that is set before kvd creates its first file under a reserved name.
+	// From then on, the files with such names are kvd's. The name of a file in WALDir repeats the
+	// ID.
+	Claim uint64 `json:"claim,omitempty"`
 	// Plan is set while the snapshot file is complete and the store is not.
 	Plan *adopt.Plan `json:"plan,omitempty"`
 }
@@ -94,38 +103,85 @@ type Dir struct {
 
 // Open locks a data directory and reads its state. It changes nothing.
 func Open(path string) (*Dir, error) {
-	lock, err := os.Open(path)
+	lock, err := lockDir("data directory", path)
 	if err != nil {
-		return nil, fmt.Errorf("open data directory: %w", err)
+		return nil, err
 	}
 	d := &Dir{path: path, lock: lock}
-	if err = unix.Flock(int(lock.Fd()), unix.LOCK_EX|unix.LOCK_NB); errors.Is(err, unix.EWOULDBLOCK) {
-		err = fmt.Errorf("data directory %q is in use by another process", path)
-	} else if err != nil {
-		err = fmt.Errorf("lock data directory %q: %w", path, err)
-	} else {
-		err = d.read()
-	}
-	if err != nil {
+	if err := d.read(); err != nil {
 		d.Close()
 		return nil, err
 	}
 	return d, nil
 }
 
+// lockDir locks a directory until the returned file is closed.
+func lockDir(kind, path string) (*os.File, error) {
+	lock, err := os.Open(path)
+	if err != nil {
+		return nil, fmt.Errorf("open %s: %w", kind, err)
+	}
+	if err = unix.Flock(int(lock.Fd()), unix.LOCK_EX|unix.LOCK_NB); err == nil {
+		return lock, nil
+	}
+	_ = lock.Close() // nothing was written to the handle
+	if errors.Is(err, unix.EWOULDBLOCK) {
+		return nil, fmt.Errorf("%s %q is in use by another process", kind, path)
+	}
+	return nil, fmt.Errorf("lock %s %q: %w", kind, path, err)
+}
+
 func (d *Dir) read() (err error) {
 	if d.Stage, err = Look(d.path); err != nil || d.Stage == Etcd {
 		return err // a record in etcd's directory is left over from an earlier attempt
 	}
-	path := d.join(workName, recordName)
-	text, err := os.ReadFile(path)
-	if err == nil {
-		err = json.Unmarshal(text, &d.Record)
+	d.Record, err = readRecord(d.path)
+	return err
+}
+
+// readRecord returns the record of a data directory, which is empty if there is none.
+func readRecord(dir string) (r Record, err error) {
+	for _, name := range []string{recordName, undoneName} {
+		path := filepath.Join(dir, workName, name)
+		text, err := os.ReadFile(path)
+		if missing(err) {
+			continue
+		}
+		if err == nil {
+			err = json.Unmarshal(text, &r)
+		}
+		if err != nil {
+			return r, fmt.Errorf("read %s: %w", path, err)
+		}
+		if name == undoneName {
+			r.Fence, r.Plan = 0, nil
+		}
+		break
 	}
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("read %s: %w", path, err)
+	return r, nil
+}
+
+func missing(err error) bool {
+	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR)
+}
+
+func exists(path string) bool {
+	_, err := os.Lstat(path)
+	return !missing(err)
+}
+
+// remove deletes a file or an empty directory, if it exists.
+func remove(path string) error {
+	if err := os.Remove(path); !missing(err) {
+		return err
 	}
 	return nil
+}
+
+func randomID() uint64 {
+	var id [8]byte
+	_, _ = rand.Read(id[:]) // never fails
+	return binary.BigEndian.Uint64(id[:]) | 1
 }
 
 // Close releases the lock.
@@ -161,10 +217,22 @@ func (d *Dir) save(r Record) error {
 
 // Fence durably keeps etcd from starting on the directory. It keeps the ID of an existing fence.
 func (d *Dir) Fence(walDir string) error {
+	if d.Stage == Etcd {
+		// The member may have waited for a long time since its first check.
+		if err := Check(d.path, walDir); err != nil {
+			return err
+		}
+	}
 	if d.Record.Fence == 0 {
-		var id [8]byte
-		_, _ = rand.Read(id[:]) // never fails
-		if err := d.save(Record{Fence: binary.BigEndian.Uint64(id[:]) | 1, WALDir: walDir}); err != nil {
+		r := d.Record
+		if r.Fence = randomID(); r.Claim == 0 {
+			home, err := placeOf(d.path)
+			if err != nil {
+				return err
+			}
+			r.WALDir, r.Home = walDir, home
+		}
+		if err := d.save(r); err != nil {
 			return err
 		}
 	}
@@ -192,7 +260,7 @@ func exchange(marker, dir string) error {
 	if swap(marker, dir) == nil {
 		return nil
 	}
-	if err := os.Remove(marker); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := remove(marker); err != nil {
 		return err
 	}
 	return os.Rename(dir, marker)
@@ -212,5 +280,5 @@ func (d *Dir) DiscardPlan() error {
 			return err
 		}
 	}
-	return os.RemoveAll(d.Snapshot())
+	return remove(d.Snapshot())
 }

@@ -7,4 +7,9 @@
 //
 // With --wal-dir, etcd's log files stay where they are, and kvd uses a subdirectory next to them.
 // The package never writes to etcd's files.
+//
+// Apart from etcd's files in Finish, the package deletes only what kvd has created. A file under
+// one of kvd's names is an obstacle until the Record has a claim. Outside the data directory, the
+// package deletes files only after it has ruled out that the data directory is a copy of their
+// owner.
 package files

@@ -49,7 +49,10 @@ func (m *member) fence(plan *adopt.Plan) Record {
 // convert returns the locked directory of a member that has not joined its cluster yet.
 func (m *member) convert() *datadir.Dir {
 	m.fence(nil)
-	store, err := datadir.Lock(m.path)
+	d, err := Open(m.path)
+	require.NoError(m.t, err)
+	defer d.Close()
+	store, err := d.Claim()
 	require.NoError(m.t, err)
 	m.t.Cleanup(func() { _ = store.Close() })
 	require.NoError(m.t, store.WriteStamp(datadir.Stamp{ClusterID: 1, MemberID: 2, Level: version.Level10}))
@@ -57,6 +60,7 @@ func (m *member) convert() *datadir.Dir {
 		m.write(m.path, name)
 	}
 	m.write(m.wal, "log/tie")
+	m.write(m.wal, "ballast")
 	return store
 }
 
@@ -73,10 +77,10 @@ func (m *member) requireFiles(dir string, want ...string) {
 
 func (m *member) requireUndone(force bool) {
 	m.t.Helper()
-	changed, err := Undo(m.path, force)
+	changed, err := Undo(m.path, "", force)
 	require.NoError(m.t, err)
 	require.True(m.t, changed)
-	m.requireFiles(m.path, "member", "fixtures", "LOCK")
+	m.requireFiles(m.path, "member", "fixtures")
 	m.requireFiles(m.wal, etcdLog)
 	require.FileExists(m.t, filepath.Join(m.path, "member/snap/db"))
 }
@@ -99,7 +103,10 @@ func TestFenceKeepsItsIDUntilItIsUndone(t *testing.T) {
 
 func TestInterruptedFenceCanBeCompletedOrUndone(t *testing.T) {
 	for name, interrupt := range map[string]func(*member){
-		"before the exchange": func(m *member) { m.write(m.path, "etcd-member") },
+		"before the exchange": func(m *member) {
+			m.write(m.path, "adoption/state.json.tmp")
+			m.write(m.path, "etcd-member")
+		},
 		"between the renames": func(m *member) {
 			require.NoError(m.t, os.Rename(filepath.Join(m.path, "member"), filepath.Join(m.path, "etcd-member")))
 		},
@@ -111,7 +118,7 @@ func TestInterruptedFenceCanBeCompletedOrUndone(t *testing.T) {
 
 			m = newMember(t)
 			interrupt(m)
-			_, err := Undo(m.path, false)
+			_, err := Undo(m.path, "", false)
 			require.NoError(t, err)
 			require.FileExists(t, filepath.Join(m.path, "member/snap/db"))
 			require.False(t, Kept(m.path))
@@ -122,14 +129,14 @@ func TestInterruptedFenceCanBeCompletedOrUndone(t *testing.T) {
 func TestUndoNeedsForceOnceTheMemberHasTheData(t *testing.T) {
 	m := newMember(t)
 	m.fence(&adopt.Plan{Source: 1})
-	_, err := Undo(m.path, false)
+	_, err := Undo(m.path, "", false)
 	require.ErrorIs(t, err, ErrConverted)
 	m.requireUndone(true)
 
 	store := m.convert()
-	_, err = Undo(m.path, false)
+	_, err = Undo(m.path, "", false)
 	require.ErrorIs(t, err, ErrConverted)
-	_, err = Undo(m.path, true)
+	_, err = Undo(m.path, "", true)
 	require.ErrorContains(t, err, "in use by another process")
 	require.NoError(t, store.Close())
 	m.requireUndone(true)
@@ -141,43 +148,43 @@ func TestUndoRefusesAWaitingMember(t *testing.T) {
 	d, err := Open(m.path)
 	require.NoError(t, err)
 	defer d.Close()
-	_, err = Undo(m.path, true)
+	_, err = Undo(m.path, "", true)
 	require.ErrorContains(t, err, "in use by another process")
 }
 
 func TestFinishDeletesOnlyEtcdsFilesOfAJoinedMember(t *testing.T) {
 	m := newMember(t)
-	_, err := Finish(m.path)
+	_, err := Finish(m.path, "")
 	require.ErrorContains(t, err, "has not been converted")
 	m.fence(nil)
-	_, err = Finish(m.path)
+	_, err = Finish(m.path, "")
 	require.ErrorContains(t, err, "has not been converted")
 	store := m.convert()
-	_, err = Finish(m.path)
+	_, err = Finish(m.path, "")
 	require.ErrorContains(t, err, "has not joined")
 
 	require.NoError(t, store.Record(1, []string{"http://a:2380"}))
 	require.True(t, Kept(m.path))
 	for _, want := range []bool{true, false} {
-		changed, err := Finish(m.path)
+		done, err := Finish(m.path, "")
 		require.NoError(t, err)
-		require.Equal(t, want, changed)
+		require.Equal(t, want, done.Changed)
 	}
 	m.requireFiles(m.path, "member", "fixtures", "LOCK", "kvd.json", "shards", "tenants", "recovery.installed")
-	m.requireFiles(m.wal, "log")
-	_, err = Undo(m.path, true)
+	m.requireFiles(m.wal, "log", "ballast")
+	_, err = Undo(m.path, "", true)
 	require.ErrorContains(t, err, "no etcd files to return to")
 }
 
 func TestInterruptedFinishCanOnlyBeCompleted(t *testing.T) {
 	m := newMember(t)
 	require.NoError(t, m.convert().Record(1, []string{"http://a:2380"}))
-	require.NoError(t, os.Rename(filepath.Join(m.path, "etcd-member"), filepath.Join(m.path, "adoption/deleted")))
-	_, err := Undo(m.path, true)
+	require.NoError(t, os.Rename(filepath.Join(m.path, "etcd-member"), filepath.Join(m.path, "etcd-member.finished")))
+	_, err := Undo(m.path, "", true)
 	require.ErrorContains(t, err, "no etcd files to return to")
-	changed, err := Finish(m.path)
+	done, err := Finish(m.path, "")
 	require.NoError(t, err)
-	require.True(t, changed)
+	require.True(t, done.Changed)
 	require.NoDirExists(t, filepath.Join(m.path, "adoption"))
-	m.requireFiles(m.wal, "log")
+	m.requireFiles(m.wal, "log", "ballast")
 }

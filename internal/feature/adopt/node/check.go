@@ -3,7 +3,6 @@ package node
 import (
 	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -17,7 +16,11 @@ import (
 // Check returns the reasons why the flags or the disk prevent the conversion of a directory that is
 // not fenced yet. It changes nothing.
 func Check(cfg *config.Config, info *etcddir.Info) error {
-	return errors.Join(checkFlags(cfg, info), checkWALDir(cfg), checkSpace(cfg, info))
+	wal, err := walDir(cfg)
+	if err != nil {
+		return err
+	}
+	return errors.Join(checkFlags(cfg, info), checkWALDir(cfg, wal), files.Check(cfg.DataDir, wal), checkSpace(cfg, info))
 }
 
 func checkFlags(cfg *config.Config, info *etcddir.Info) error {
@@ -42,11 +45,7 @@ func walDir(cfg *config.Config) (string, error) {
 	return filepath.Abs(cfg.WALDir)
 }
 
-func checkWALDir(cfg *config.Config) error {
-	wal, err := walDir(cfg)
-	if wal == "" || err != nil {
-		return err
-	}
+func checkWALDir(cfg *config.Config, wal string) error {
 	member, err := filepath.Abs(filepath.Join(cfg.DataDir, "member"))
 	if err != nil {
 		return err
@@ -54,9 +53,6 @@ func checkWALDir(cfg *config.Config) error {
 	if strings.HasPrefix(wal+"/", member+"/") {
 		return fmt.Errorf("--wal-dir %q is inside %q, which the conversion renames: keep the log in %q, and remove the flag",
 			cfg.WALDir, member, filepath.Join(member, "wal"))
-	}
-	if _, err := os.Lstat(filepath.Join(wal, files.LogName)); err == nil {
-		return fmt.Errorf("--wal-dir %q contains %q, and kvd needs that name for its own log: move it elsewhere", cfg.WALDir, files.LogName)
 	}
 	return nil
 }

@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
-	"path/filepath"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -46,7 +44,9 @@ func Run(ctx context.Context, cfg *config.Config, log *zap.Logger) error {
 	case stage == files.Fenced && !cfg.AdoptEtcd:
 		return fmt.Errorf("the conversion of etcd's data directory %q is not complete: "+
 			"start kvd with --adopt-etcd to continue, or run kvctl adopt undo to return to etcd", cfg.DataDir)
-	case stage == files.Unrelated && err == nil, !cfg.AdoptEtcd && stage != files.Converted:
+	case stage == files.Unrelated && err == nil && cfg.AdoptEtcd:
+		return awaitEmptyPeers(ctx, cfg, log)
+	case !cfg.AdoptEtcd && stage != files.Converted:
 		return nil // opening the directory reports what is wrong with it
 	case err != nil:
 		return err
@@ -74,10 +74,23 @@ type conversion struct {
 	info   *etcddir.Info
 	peers  *peers
 	// report is what other members see. It changes only after the change is durable.
-	report atomic.Pointer[adopt.Report]
-	// waitingFor is the last logged list of missing members, and waitLogged is its time.
-	waitingFor string
-	waitLogged time.Time
+	report  atomic.Pointer[adopt.Report]
+	waiting waitLog
+}
+
+// waitLog limits how often a member logs whom it waits for.
+type waitLog struct {
+	text   string
+	logged time.Time
+}
+
+// due reports whether the caller should log a text now.
+func (w *waitLog) due(text string) bool {
+	if text == w.text && time.Since(w.logged) < remindEvery {
+		return false
+	}
+	w.text, w.logged = text, time.Now()
+	return true
 }
 
 func (c *conversion) paths() etcddir.Paths {
@@ -91,7 +104,7 @@ func (c *conversion) run(ctx context.Context) (err error) {
 	if c.walDir, err = walDir(c.cfg); err != nil {
 		return err
 	}
-	if r := c.dir.Record; r.Fence != 0 && r.WALDir != c.walDir {
+	if r := c.dir.Record; (r.Fence != 0 || r.Claim != 0) && r.WALDir != c.walDir {
 		return fmt.Errorf("the conversion began with --wal-dir=%q, and the flag is now %q: use the same value", r.WALDir, c.walDir)
 	}
 	lock, err := etcddir.Acquire(c.paths())
@@ -228,20 +241,11 @@ func (c *conversion) fetch(ctx context.Context, plan *adopt.Plan) error {
 // build creates the store. Writing the identity file completes the conversion.
 func (c *conversion) build(ctx context.Context, plan *adopt.Plan) error {
 	c.log.Info("adopting etcd: building the store")
-	store, err := datadir.Lock(c.cfg.DataDir)
+	store, err := c.dir.Claim()
 	if err != nil {
 		return err
 	}
 	defer func() { _ = store.Close() }() // only releases the lock
-	// Remove what an interrupted build or undo has left.
-	if err := store.Erase(); err != nil {
-		return err
-	}
-	if c.walDir != "" {
-		if err := os.RemoveAll(filepath.Join(c.walDir, files.LogName)); err != nil {
-			return err
-		}
-	}
 	init := &kvdpb.PlacementInit{ClusterId: c.info.ClusterID, Level: uint32(version.Level10), Incarnation: plan.ID(), BaseTerm: plan.Term}
 	for i, m := range plan.Members {
 		init.Members = append(init.Members,
@@ -264,14 +268,15 @@ func (c *conversion) build(ctx context.Context, plan *adopt.Plan) error {
 
 // logWaiting logs whom the member waits for, and why. silent holds the reasons of the members that
 // sent no report.
-func (c *conversion) logWaiting(ctx context.Context, missing []adopt.Member, round adopt.Round, silent map[uint64]string) {
+func (c *conversion) logWaiting(ctx context.Context, missing []adopt.Member, round adopt.Round, silent map[uint64]error) {
 	var list []string
 	for _, m := range missing {
-		reason, r := silent[m.ID], round.Reports[m.ID]
-		switch {
-		case r == nil && reason == "":
+		var reason string
+		switch r := round.Reports[m.ID]; {
+		case r == nil && silent[m.ID] == nil:
 			return // the next round asks this member for the first time
 		case r == nil:
+			reason = oneLine(silent[m.ID])
 		case r.Fence == 0:
 			reason = "has not fenced its directory yet"
 		case c.dir.Record.Plan != nil:
@@ -283,8 +288,7 @@ func (c *conversion) logWaiting(ctx context.Context, missing []adopt.Member, rou
 		}
 		list = append(list, fmt.Sprintf("%s (%s)", m.Name, reason))
 	}
-	if text := strings.Join(list, ", "); ctx.Err() == nil && (text != c.waitingFor || time.Since(c.waitLogged) >= remindEvery) {
-		c.waitingFor, c.waitLogged = text, time.Now()
+	if text := strings.Join(list, ", "); ctx.Err() == nil && c.waiting.due(text) {
 		c.log.Info("adopting etcd: waiting for other members", zap.String("waiting-for", text))
 	}
 }

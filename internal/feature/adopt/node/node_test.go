@@ -54,9 +54,9 @@ func TestOnlyReportsOfTheExpectedMemberCount(t *testing.T) {
 	})
 	require.Equal(t, map[uint64]*adopt.Report{2: {Cluster: 7, Member: 2, Fence: 1<<63 + 1}}, round.Reports)
 	require.Empty(t, round.Converted)
-	require.Contains(t, silent[3], "member 3 of cluster 8")
-	require.Contains(t, silent[4], "member 2 of cluster 7")
-	require.Equal(t, "still runs etcd", silent[5])
+	require.ErrorContains(t, silent[3], "member 3 of cluster 8")
+	require.ErrorContains(t, silent[4], "member 2 of cluster 7")
+	require.EqualError(t, silent[5], "still runs etcd")
 }
 
 func TestFetchAcceptsOnlyThePlansFile(t *testing.T) {
@@ -71,6 +71,7 @@ func TestFetchAcceptsOnlyThePlansFile(t *testing.T) {
 	require.ErrorIs(t, fetch(plan, "date", to), errTransfer)
 	require.ErrorIs(t, fetch(plan, "dat", to), errTransfer)
 	require.ErrorIs(t, fetch(nil, "data", to), errTransfer)
+	require.NoFileExists(t, to)
 	require.NoError(t, fetch(plan, "data", to))
 	copied, err := os.ReadFile(to)
 	require.NoError(t, err)

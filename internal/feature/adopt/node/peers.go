@@ -14,6 +14,7 @@ import (
 	"net/http"
 	"net/url"
 	"os"
+	"strings"
 	"sync"
 	"time"
 
@@ -33,10 +34,16 @@ const (
 	maxReportBytes = 1 << 20
 )
 
+// undoneAdvice is for a member that waits although others already run kvd.
+const undoneAdvice = "if this member was undone, either undo all members, or remove this member and add it again with an empty data directory"
+
 var (
-	errRunsEtcd  = errors.New("still runs etcd")
-	errConverted = errors.New("already runs kvd; see docs/replace-etcd.md if this member was undone")
-	errTransfer  = errors.New("the transfer failed")
+	errRunsEtcd    = errors.New("still runs etcd")
+	errConverted   = errors.New("has completed the conversion without this member's current data: " + undoneAdvice)
+	errRejects     = errors.New("already runs kvd, and rejects this member")
+	errEmpty       = errors.New("has an empty data directory: check its --data-dir and its volume")
+	errOtherMember = errors.New("has the wrong data directory")
+	errTransfer    = errors.New("the transfer failed")
 )
 
 // peers sends requests to the other members.
@@ -68,8 +75,8 @@ func (p *peers) close() {
 }
 
 // ask asks the members for their reports. It also returns why each other member sent none.
-func (p *peers) ask(ctx context.Context, members []adopt.Member) (round adopt.Round, silent map[uint64]string) {
-	round, silent = adopt.Round{Reports: map[uint64]*adopt.Report{}, Converted: map[uint64]bool{}}, map[uint64]string{}
+func (p *peers) ask(ctx context.Context, members []adopt.Member) (round adopt.Round, silent map[uint64]error) {
+	round, silent = adopt.Round{Reports: map[uint64]*adopt.Report{}, Converted: map[uint64]bool{}}, map[uint64]error{}
 	var wg sync.WaitGroup
 	for _, m := range members {
 		if m.ID == p.self {
@@ -93,7 +100,7 @@ func (p *peers) ask(ctx context.Context, members []adopt.Member) (round adopt.Ro
 					cancel()
 				}
 				if err := errors.Join(errs...); err != nil {
-					silent[m.ID] = err.Error()
+					silent[m.ID] = err
 				}
 			})
 		}
@@ -102,12 +109,20 @@ func (p *peers) ask(ctx context.Context, members []adopt.Member) (round adopt.Ro
 	return round, silent
 }
 
+func oneLine(err error) string { return strings.ReplaceAll(err.Error(), "\n", "; ") }
+
 // askAt asks a member at one of its URLs. The error completes a sentence about that member.
 func (p *peers) askAt(ctx context.Context, peerURL string, member uint64) (*adopt.Report, error) {
 	resp, err := p.get(ctx, peerURL, reportPath)
 	if err != nil {
-		if peer.Probe(ctx, peerURL, p.tls, p.cluster, p.self, member) == nil {
+		probed := peer.Probe(ctx, peerURL, p.tls, p.cluster, p.self, member)
+		switch refused, ok := errors.AsType[*peer.RefusedError](probed); {
+		case probed == nil:
 			return nil, errConverted
+		case ok && refused.Began():
+			return nil, fmt.Errorf("%w, which has run kvd before: %s", errRejects, undoneAdvice)
+		case ok:
+			return nil, fmt.Errorf("%w: %s", errRejects, refused.Reason)
 		}
 		if op, ok := errors.AsType[*net.OpError](err); ok {
 			err = op.Err // without the local port, which differs in each attempt
@@ -120,22 +135,28 @@ func (p *peers) askAt(ctx context.Context, peerURL string, member uint64) (*adop
 	switch {
 	case resp.StatusCode == http.StatusNotFound:
 		return nil, errRunsEtcd
+	case resp.StatusCode == http.StatusNoContent:
+		return nil, errEmpty
 	case err != nil || resp.StatusCode != http.StatusOK || json.Unmarshal(body, report) != nil:
 		return nil, fmt.Errorf("sent no valid report from %s: HTTP status %d", peerURL, resp.StatusCode)
 	case report.Cluster != p.cluster || report.Member != member:
-		return nil, fmt.Errorf("has the wrong data directory: %s is member %x of cluster %x", peerURL, report.Member, report.Cluster)
+		return nil, fmt.Errorf("%w: %s is member %x of cluster %x", errOtherMember, peerURL, report.Member, report.Cluster)
 	}
 	return report, nil
 }
 
 // fetch copies the plan's snapshot file from its source, which has just sent a report, and syncs
-// it. All errors but those of the local disk wrap errTransfer.
+// it. All errors but those of the local disk wrap errTransfer. A failure leaves no file.
 func (p *peers) fetch(ctx context.Context, plan *adopt.Plan, path string) (err error) {
 	file, err := os.OpenFile(path, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, file.Close()) }()
+	defer func() {
+		if err = errors.Join(err, file.Close()); err != nil {
+			err = errors.Join(err, os.Remove(path))
+		}
+	}()
 	err = p.download(ctx, plan, file)
 	if _, local := errors.AsType[*fs.PathError](err); local {
 		return err

@@ -23,7 +23,8 @@ const (
 // idleTimeout closes connections that send no request.
 const idleTimeout = 30 * time.Second
 
-// servePeers serves the member's report and snapshot file on the peer port.
+// servePeers serves the member's report and snapshot file on the peer port. The report is nil if
+// the member's data directory is empty.
 func servePeers(cfg *config.Config, report func() *adopt.Report, snapshot string) (stop func(), err error) {
 	opened, err := cfg.ListenPeers()
 	if err != nil {
@@ -31,11 +32,15 @@ func servePeers(cfg *config.Config, report func() *adopt.Report, snapshot string
 	}
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET "+reportPath, func(w http.ResponseWriter, _ *http.Request) {
+		if report() == nil {
+			w.WriteHeader(http.StatusNoContent)
+			return
+		}
 		w.Header().Set("Content-Type", "application/json")
 		_ = json.NewEncoder(w).Encode(report()) // the peer asks again
 	})
 	mux.HandleFunc("GET "+snapshotPath, func(w http.ResponseWriter, r *http.Request) {
-		if report().Plan == nil {
+		if state := report(); state == nil || state.Plan == nil {
 			http.NotFound(w, r)
 			return
 		}
