@@ -1,6 +1,7 @@
 package adopt
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"os"
@@ -11,7 +12,10 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/kvd-io/kvd/internal/feature/adopt/etcddir"
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
@@ -115,4 +119,72 @@ func TestUndoneMemberExplainsWhyItWaits(t *testing.T) {
 	must(c.kvctlAdopt("undo", "--force", filepath.Join(undone.dir, "data")))(t)
 	c.runKvd(undone)
 	c.awaitLog(undone, "which has run kvd before: if this member was undone")
+}
+
+// requireUnfencedExit waits until a member has exited for a reason, and checks that no member is
+// fenced.
+func (c *cluster) requireUnfencedExit(m *member, reason string) {
+	c.Helper()
+	c.awaitLog(m, reason)
+	select {
+	case <-m.exited:
+	case <-testcluster.Context(c).Done():
+		c.Fatalf("%s does not exit", m.name)
+	}
+	for _, m := range c.members {
+		require.DirExists(c, c.paths(m).Member)
+		require.NoDirExists(c, filepath.Join(m.dir, "data", "adoption"))
+	}
+}
+
+func TestDoubtfulDenialStopsTheConversionBeforeTheFence(t *testing.T) {
+	t.Parallel()
+	c := startEtcd(t, "3.7", layout{members: 1, flags: lagging})
+	c.startWorkload().stop()
+	m := c.members[0]
+	_, err := c.client("app").Txn(testcluster.Context(t)).Then(clientv3.OpTxn(nil, []clientv3.Op{clientv3.OpPut("denied", "")}, nil)).Commit()
+	require.ErrorIs(t, err, rpctypes.ErrPermissionDenied)
+	c.signal(syscall.SIGKILL, m)
+	c.runKvd(m)
+	c.requireUnfencedExit(m, "cannot tell whether etcd accepted a request")
+
+	c.runEtcd(m)
+	must(c.serving(m).Put(testcluster.Context(t), "key", ""))(t)
+	c.signal(syscall.SIGTERM, m)
+	c.runKvd(m)
+	c.serving(m)
+}
+
+func TestZeroedSectorLosesNoWrite(t *testing.T) {
+	t.Parallel()
+	// With two members, both have every acknowledged write.
+	c := startEtcd(t, "3.6", layout{members: 2, flags: lagging})
+	ctx, value := testcluster.Context(t), strings.Repeat("zeroed", 1000)
+	must(c.client("").Put(ctx, "first", value))(t)
+	must(c.client("").Put(ctx, "second", ""))(t)
+	c.signal(syscall.SIGKILL, c.members...)
+	damage := func(m *member) {
+		file := must(filepath.Glob(filepath.Join(c.paths(m).Member, "wal", "*.wal")))(t)[0]
+		content := must(os.ReadFile(file))(t)
+		clear(content[bytes.Index(content, []byte(value)):][:2048])
+		require.NoError(t, os.WriteFile(file, content, 0o600))
+	}
+	damage(c.members[0])
+	intact := c.copyOf(c.members[1])
+	damage(c.members[1])
+	c.runKvd(c.members...)
+	source := c.members[0]
+	if must(etcddir.Inspect(ctx, c.paths(intact)))(t).MemberID > must(etcddir.Inspect(ctx, c.paths(source)))(t).MemberID {
+		source = c.members[1]
+	}
+	c.requireUnfencedExit(source, "no other member can supply")
+
+	for _, m := range c.members {
+		if m != source {
+			c.signal(syscall.SIGKILL, m)
+		}
+	}
+	c.members[1] = intact
+	c.runKvd(c.members...)
+	require.EqualValues(t, 2, must(c.serving(c.members[0]).Get(ctx, "first", clientv3.WithRange("second0")))(t).Count)
 }

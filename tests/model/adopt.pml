@@ -3,7 +3,8 @@
  * Three members run etcd, the conversion or kvd. A quorum that runs etcd acknowledges writes, and
  * the third member may miss them. A converting member reads the others' reports one at a time, so
  * they can be outdated when it acts, and it can lose them in a crash. The operator may return a
- * member to etcd until that member has a plan.
+ * member to etcd until that member has a plan. A member's log may turn out to be unfit for a
+ * replay. If no fit log is as new, the member refuses, and the operator lets etcd repair its log.
  *
  * Promised:  all members build the same plan, and it has every write that etcd ever acknowledges.
  *            The conversion never gets stuck (no invalid end state).
@@ -11,7 +12,7 @@
  * Mutations: NO_FENCE (etcd restarts behind a reported fence), ANY_SOURCE (the source need not have
  * the newest log), ANY_FENCE (a plan counts after a fence was undone), BUILDS_EARLY (before all
  * members have the plan), KEEPS_PLAN (an outdated plan is not discarded), IGNORES_KVD (a member that
- * runs kvd does not count as having the plan). */
+ * runs kvd does not count as having the plan), SKIPS_UNFIT (any fit log beats an unfit one). */
 #define N 3
 #define WRITES 2
 #define UNDOS 2
@@ -23,6 +24,7 @@ byte runs[N];
 byte last[N];                /* the last write in etcd's log */
 byte fence[N];               /* the fence's ID, or 0 */
 byte undone[N];
+bit unfit[N];
 byte acked = 0, undos = 0;
 /* A plan has one base-4 digit for each member's fence. holds is 0 without a plan. */
 byte holds[N], source[N], content[N];
@@ -31,7 +33,13 @@ byte built = 0, built_content = 0;
 #define A ((m + 1) % N)
 #define B ((m + 2) % N)
 #define DIGIT(plan, i) ((plan >> (2 * (i))) & 3)
-#define NEWER(i) (last[m] > last[i] || last[m] == last[i] && m > i)
+#ifdef SKIPS_UNFIT
+#define NEWER(i) (!unfit[m] && (unfit[i] || last[m] > last[i] || last[m] == last[i] && m > i))
+#else
+#define NEWER(i) (!unfit[m] && (last[m] > last[i] || last[m] == last[i] && (unfit[i] || m > i)))
+#endif
+#define LACKS(i) (unfit[i] || last[i] < last[m])
+#define REFUSES (unfit[m] && LACKS(A) && LACKS(B))
 #define READY(i) (runs[i] == CONVERTING && fence[i] != 0 && holds[i] == 0)
 #ifdef ANY_SOURCE
 #define BEATEN(i) (READY(i) && m > i)
@@ -65,8 +73,9 @@ proctype member(byte m) {
 	:: d_step { runs[m] == ETCD && runs[A] == ETCD && last[m] == acked && acked < WRITES ->
 		acked++; last[m] = acked; last[A] = acked; assert(built == 0) }
 	:: d_step { runs[m] == ETCD -> runs[m] = CONVERTING }
-	:: d_step { runs[m] == CONVERTING && holds[m] == 0 && undos < UNDOS ->
-		undos++; runs[m] = ETCD; seen = 0;
+	:: d_step { runs[m] == ETCD && undone[m] == 0 && fence[m] == 0 -> runs[m] = CONVERTING; unfit[m] = 1 }
+	:: d_step { runs[m] == CONVERTING && holds[m] == 0 && (undos < UNDOS && !unfit[m] || REFUSES) ->
+		undos++; runs[m] = ETCD; unfit[m] = 0; seen = 0;
 #ifndef NO_FENCE
 		undone[m]++; fence[m] = 0
 #endif

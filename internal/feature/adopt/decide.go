@@ -21,6 +21,8 @@ const (
 	Discard
 	// Build builds the store from the stored plan's file.
 	Build
+	// Refuse ends the conversion, because the member has the newest log and cannot replay it.
+	Refuse
 	// Leave ends the conversion of a member that was removed from the etcd cluster.
 	Leave
 )
@@ -66,6 +68,14 @@ func Decide(self *Report, round Round) Decision {
 	unready := without(newest.Voters, func(id uint64) bool { return reports[id] != nil && reports[id].Fence != 0 && reports[id].Plan == nil })
 	offered := offeredPlan(self, reports)
 	switch {
+	case newest.Unfit != "" && offered == nil:
+		// A voter that is absent may have a better log. Otherwise, only etcd can help, so do not
+		// fence.
+		if d.Missing = absent; len(absent) == 0 && newest == self {
+			d.Action = Refuse
+		} else if len(absent) == 0 {
+			d.Missing = without(newest.Voters, func(id uint64) bool { return id != newest.Member })
+		}
 	case !includes(newest.Voters, self.Member), offered != nil && !includes(offered.Members, self.Member):
 		d.Action = Leave
 	case self.Fence == 0 && len(absent) == 0:

@@ -4,7 +4,8 @@
 //
 // Each member repeatedly asks the others for their [Report] and calls [Decide]:
 //
-//  1. Wait until every voter runs kvd. Nothing has changed yet, so etcd can start again.
+//  1. Wait until every voter runs kvd, and the most up-to-date log can be replayed. Nothing has
+//     changed yet, so etcd can start again.
 //  2. Fence the data directory against etcd. Each fence gets a random ID.
 //  3. Once every voter is fenced, the member with the most up-to-date log replays that log into a
 //     snapshot file. It stores a [Plan], which names the file and the voters' fences.

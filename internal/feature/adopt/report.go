@@ -28,15 +28,25 @@ type Report struct {
 	// may not be committed. Both are sorted by ID, and include the reporting member.
 	Members []Member `json:"members"`
 	Voters  []Member `json:"voters"`
+	// Unfit says why the member's log cannot be replayed, and what to do. Such a member can still
+	// take the data from a member whose log is at least as up to date.
+	Unfit string `json:"unfit,omitempty"`
 	// Fence is the ID of the member's fence, or 0 if etcd can still start on its directory.
 	Fence uint64 `json:"fence,omitempty"`
 	// Plan is set once the member has durably stored the plan and its file.
 	Plan *Plan `json:"plan,omitempty"`
 }
 
-// newerThan orders logs as Raft does. The member ID breaks ties.
+// newerThan orders logs as Raft does. Among equal logs, one that can be replayed wins, and then the
+// higher member ID.
 func (r *Report) newerThan(o *Report) bool {
-	return cmp.Or(cmp.Compare(r.LastTerm, o.LastTerm), cmp.Compare(r.LastIndex, o.LastIndex), cmp.Compare(r.Member, o.Member)) > 0
+	if order := cmp.Or(cmp.Compare(r.LastTerm, o.LastTerm), cmp.Compare(r.LastIndex, o.LastIndex)); order != 0 {
+		return order > 0
+	}
+	if fit := r.Unfit == ""; fit != (o.Unfit == "") {
+		return fit
+	}
+	return r.Member > o.Member
 }
 
 // Plan describes the kvd cluster and the snapshot file that it starts from.

@@ -22,12 +22,14 @@ const (
 	runsKvd
 )
 
-// machine is one member. A crash keeps only etcdState, fence, plan and built.
+// machine is one member. A crash keeps only etcdState, unfit, fence, plan and built.
 type machine struct {
 	etcdState
 	id          uint64
 	fence       uint64
 	plan, built *Plan
+	// unfit is set while the log cannot be replayed. A restart of etcd resets it.
+	unfit string
 
 	runs  program
 	leads bool
@@ -90,7 +92,7 @@ func members(ids []uint64) (list []Member) {
 func (m *machine) report() *Report {
 	return &Report{
 		Member: m.id, Term: m.term, LastTerm: m.last().term, LastIndex: uint64(len(m.log)),
-		Members: members(m.last().config), Voters: members(m.voters()), Fence: m.fence, Plan: m.plan,
+		Members: members(m.last().config), Voters: members(m.voters()), Unfit: m.unfit, Fence: m.fence, Plan: m.plan,
 	}
 }
 
@@ -115,7 +117,7 @@ func (m *machine) beginRound(ask []Member) {
 func (m *machine) backToEtcd() {
 	if m.plan == nil && m.built == nil {
 		m.kill()
-		m.fence, m.runs = 0, runsEtcd
+		m.fence, m.unfit, m.runs = 0, "", runsEtcd
 	}
 }
 
@@ -148,7 +150,9 @@ func (w *world) act(m *machine, d *Decision) {
 		m.fence = w.nextID()
 	case Replay:
 		d.Plan.SHA256 = fmt.Append(nil, m.last().id)
-		m.plan, w.files[d.Plan] = d.Plan, m.log
+		if m.plan, w.files[d.Plan] = d.Plan, m.log; m.unfit != "" {
+			w.files[d.Plan] = nil
+		}
 	case Fetch:
 		if source := w.machine(d.Plan.Source); w.connected(m, source) && source.runs == runsConversion && source.plan == d.Plan {
 			m.plan = d.Plan
@@ -157,7 +161,7 @@ func (w *world) act(m *machine, d *Decision) {
 		m.plan = nil
 	case Build:
 		m.built, m.plan, m.runs = m.plan, nil, runsKvd
-	case Leave:
+	case Refuse, Leave:
 		m.kill()
 	}
 }
@@ -183,7 +187,7 @@ func (w *world) work(m *machine, reconfigure bool) {
 
 // disturb injects one fault, or lets the operator act.
 func (w *world) disturb() {
-	switch m, n := w.pick(), w.rand.IntN(12); {
+	switch m, n := w.pick(), w.rand.IntN(13); {
 	case n < 1:
 		m.kill()
 	case n < 3:
@@ -198,6 +202,11 @@ func (w *world) disturb() {
 		}
 	case n < 10:
 		m.startKvd()
+	case n < 11:
+		if m.runs == runsEtcd {
+			m.unfit = "damaged"
+			m.startKvd()
+		}
 	default:
 		w.startKvdEverywhere()
 	}
@@ -260,6 +269,15 @@ func (w *world) settleEtcd() {
 	}
 }
 
+// needsUnfitLog reports whether a log that cannot be replayed is newer than all that can.
+func (w *world) needsUnfitLog() bool {
+	return slices.ContainsFunc(w.machines, func(m *machine) bool {
+		return m.unfit != "" && len(m.log) > 0 && !slices.ContainsFunc(w.machines, func(o *machine) bool {
+			return o.unfit == "" && len(o.log) > 0 && o.atLeast(&m.etcdState)
+		})
+	})
+}
+
 func simulate(seed uint64, actions map[Action]int) error {
 	w := newWorld(seed, actions)
 	reconfigure, calm := w.rand.IntN(2) == 0, 5+w.rand.IntN(60)
@@ -272,8 +290,8 @@ func simulate(seed uint64, actions map[Action]int) error {
 		}
 	}
 	done, err := w.complete()
-	if built, _ := w.check(); !done && err == nil && w.reconfigured && built == nil {
-		// etcd was stopped during a membership change, which only etcd can complete.
+	if built, _ := w.check(); !done && err == nil && (w.reconfigured || w.needsUnfitLog()) && built == nil {
+		// Only etcd can complete a membership change, or repair its log.
 		w.settleEtcd()
 		done, err = w.complete()
 	}
@@ -292,4 +310,19 @@ func TestConversionKeepsAcknowledgedWritesAndCompletes(t *testing.T) {
 	for action := Wait; action <= Leave; action++ {
 		require.NotZero(t, actions[action], "no seed reaches action %d", action)
 	}
+}
+
+func TestNoMemberFencesIfTheNewestLogIsUnfit(t *testing.T) {
+	voters := members([]uint64{1, 2})
+	other, unfit := &Report{Member: 1, LastIndex: 4, Voters: voters}, &Report{Member: 2, LastIndex: 5, Voters: voters, Unfit: "damaged"}
+	actions := func() []Action {
+		round := Round{Reports: map[uint64]*Report{1: other, 2: unfit}}
+		return []Action{Decide(other, round).Action, Decide(unfit, round).Action}
+	}
+	require.Equal(t, Wait, Decide(unfit, Round{}).Action)
+	require.Equal(t, []Action{Wait, Refuse}, actions())
+	other.LastIndex = 5
+	require.Equal(t, []Action{Fence, Fence}, actions())
+	other.Fence, unfit.Fence = 1, 2
+	require.Equal(t, []Action{Replay, Wait}, actions())
 }

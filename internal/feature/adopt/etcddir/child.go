@@ -94,7 +94,7 @@ func runChild(ctx context.Context, database string, entries []entry, progress fu
 	case ctx.Err() != nil:
 		return 0, ctx.Err()
 	case child.ProcessState.ExitCode() == exitStricter:
-		return 0, fmt.Errorf("%w: %s; run kvctl adopt undo on every member, start etcd, write a key, and convert again", ErrStricter, stderr)
+		return 0, fmt.Errorf("%w: %s; return all members to etcd, write a key, and convert again", ErrStricter, stderr)
 	case err != nil:
 		reason, _, _ := strings.Cut(string(stderr), "\n\ngoroutine ")
 		return 0, fmt.Errorf("replay the WAL: %w: %s", err, reason)

@@ -66,6 +66,9 @@ func readDirectory(ctx context.Context, p Paths) (*directory, error) {
 			return nil, err
 		}
 	}
+	if err := d.log.findHole(); err != nil {
+		return nil, err
+	}
 	if err := d.followCluster(stores); err != nil {
 		return nil, err
 	}

@@ -13,6 +13,8 @@
 //   - [Replay] applies every entry of the log, as etcd would if it elected this member. It does not
 //     stop at the commit index, because etcd acknowledges a write before it stores that index.
 //   - A log that does not continue the database without a gap is an error.
+//   - A log with records after an unreadable part is never replayed, although etcd would discard
+//     those records and start.
 //   - No content of the files makes the calling process panic. etcd's storage packages trust their
 //     input, so they run in a child process (package applier), on a validated copy of the database.
 package etcddir

@@ -212,6 +212,8 @@ func TestReplayAppliesTheEntriesThatEtcdWouldRecover(t *testing.T) {
 			f.stop()
 			info := f.inspect()
 			require.NoError(t, info.Err())
+			require.Empty(t, info.Hole)
+			require.False(t, info.MayBeStricter)
 			require.Equal(t, [2]uint64{f.term, c.last}, [2]uint64{info.LastTerm, info.LastIndex})
 			keys, err := f.replay()
 			require.NoError(t, err)
@@ -258,6 +260,29 @@ func TestDamagedDirectoryIsRejected(t *testing.T) {
 	}
 }
 
+func TestRecordsAfterAZeroedSectorAreNotDiscarded(t *testing.T) {
+	for name, frame := range map[string]bool{"within a record": false, "with the record's length": true} {
+		t.Run(name, func(t *testing.T) {
+			f := newFixture(t)
+			f.put("a", "b", "c", "zeroed"+strings.Repeat("x", 2000), "d", "e")
+			f.edit("zeroed", func(b []byte, at int) {
+				if frame { // the record has 2,000 to 2,099 bytes
+					for at -= at % 8; binary.LittleEndian.Uint64(b[at:])<<8>>8/100 != 20; {
+						at -= 8
+					}
+				}
+				clear(b[at : at+1500])
+			})
+			info := f.inspect()
+			require.Contains(t, info.Hole, "has later records")
+			require.NoError(t, info.Err(), "another member may have the records")
+			require.EqualValues(t, 6, info.LastIndex)
+			_, err := f.replay()
+			require.ErrorContains(t, err, "has later records")
+		})
+	}
+}
+
 func TestPanicInEtcdsPackagesIsAnError(t *testing.T) {
 	f := newFixture(t)
 	f.request(&pb.InternalRaftRequest{ID: 1})
@@ -285,6 +310,7 @@ func TestVotersIncludeEveryConfigurationAfterTheCommittedOne(t *testing.T) {
 	require.Equal(t, []uint64{1, 2, 4}, ids(info.Voters))
 	require.Equal(t, []uint64{1, 5}, ids(info.Members))
 	require.ErrorContains(t, info.Err(), "member 5 is a learner")
+	require.ErrorContains(t, info.Err(), "run etcd on this member until it has caught up")
 
 	f.change(raftpb.ConfChangeAddNode, 5, []byte(`{"id":5,"isPromote":true}`))
 	require.NoError(t, f.inspect().Err())
@@ -323,6 +349,7 @@ func TestOnlyDenialsThatOlderEtcdLacksFailTheReplay(t *testing.T) {
 			} {
 				f.request(r)
 			}
+			require.True(t, f.inspect().MayBeStricter)
 			keys, err := f.replay()
 			require.ErrorIs(t, err, c.err)
 			require.Equal(t, c.keys, keys)

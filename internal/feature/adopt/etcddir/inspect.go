@@ -23,7 +23,7 @@ type Info struct {
 	Version string `json:"version"`
 	// Term is the highest Raft term that the member has seen.
 	Term uint64 `json:"term"`
-	// LastTerm and LastIndex identify the end of the log.
+	// LastTerm and LastIndex identify the end of the log, including the records after a Hole.
 	LastTerm  uint64 `json:"last_term"`
 	LastIndex uint64 `json:"last_index"`
 	// Members is the configuration after the last entry, ordered by ID.
@@ -33,6 +33,10 @@ type Info struct {
 	Voters []Member `json:"voters"`
 	// Bytes is the approximate size of the file that Replay writes.
 	Bytes int64 `json:"bytes"`
+	// Hole is set if the log has records after an unreadable part, so that Replay would fail.
+	Hole string `json:"hole,omitempty"`
+	// MayBeStricter is false if Replay cannot fail with ErrStricter.
+	MayBeStricter bool `json:"may_be_stricter,omitempty"`
 	// Obstacles explains why the directory must not be converted, and what to do.
 	Obstacles []string `json:"obstacles,omitempty"`
 	Warnings  []string `json:"warnings,omitempty"`
@@ -54,6 +58,10 @@ func (i *Info) Err() error {
 	}
 	return errors.New(strings.Join(i.Obstacles, "; "))
 }
+
+// ifListed begins the advice about another member. A member that lags behind cannot know whether
+// the cluster has changed since.
+const ifListed = "run etcd on this member until it has caught up; if etcdctl member list shows the same state for that member, "
 
 var errUnsupported = errors.New("unsupported etcd version")
 
@@ -108,13 +116,21 @@ func (d *directory) describe() *Info {
 	info := &Info{
 		ClusterID: d.log.clusterID, MemberID: d.log.memberID, Version: c.version,
 		Term: max(d.log.term, last.term, d.db.Term), LastTerm: last.term, LastIndex: max(last.index, d.db.ConsistentIndex),
-		Members: sorted(c.members), Voters: sorted(d.voters), Bytes: d.db.size,
+		Members: sorted(c.members), Voters: sorted(d.voters), Bytes: d.db.size, MayBeStricter: d.mayBeStricter(),
 	}
 	for _, e := range d.pending {
 		info.Bytes += int64(len(e.request))
 	}
 	obstacle := func(format string, args ...any) {
 		info.Obstacles = append(info.Obstacles, fmt.Sprintf(format, args...))
+	}
+	if h := d.log.hole; h != nil {
+		info.Hole, info.LastTerm, info.LastIndex = h.Error(), max(info.LastTerm, h.last.term), max(info.LastIndex, h.last.index)
+		if info.Term = max(info.Term, info.LastTerm); len(info.Voters) == 1 {
+			obstacle("%s", info.Hole)
+		} else {
+			info.Warnings = append(info.Warnings, h.describe()+"; the conversion succeeds only if another member has the later records")
+		}
 	}
 	if c.removed[info.MemberID] {
 		obstacle("this member (%x) was removed from the etcd cluster: do not start kvd on its directory", info.MemberID)
@@ -124,9 +140,10 @@ func (d *directory) describe() *Info {
 	for _, m := range info.Members {
 		switch {
 		case m.Learner:
-			obstacle("etcd member %x is a learner: promote it (etcdctl member promote %[1]x) or remove it", m.ID)
+			obstacle("this member's log is outdated, or etcd member %x is a learner: "+ifListed+"promote it (etcdctl member promote %[1]x) or remove it", m.ID)
 		case m.Name == "" || len(m.ClientURLs) == 0:
-			obstacle("etcd member %x has never started: start it or remove it (etcdctl member remove %[1]x)", m.ID)
+			obstacle("this member's log is outdated, or etcd member %x has never started: "+ifListed+
+				"start it or remove it (etcdctl member remove %[1]x)", m.ID)
 		}
 	}
 	if len(info.Obstacles) == 0 && minorVersion(c.version) < oldestMinor {

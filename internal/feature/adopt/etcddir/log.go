@@ -40,6 +40,8 @@ type raftLog struct {
 	// lastFile and end locate the end of the last valid record.
 	lastFile string
 	end      int64
+	// hole is set by findHole.
+	hole *hole
 }
 
 // readLog reads the WAL files that hold the entry at index from and all later ones.

@@ -46,6 +46,9 @@ func Replay(ctx context.Context, p Paths, file string, progress func(Progress)) 
 	if err != nil {
 		return nil, err
 	}
+	if d.log.hole != nil {
+		return nil, d.log.hole
+	}
 	// The child of a crashed process may still write to a leftover file, so never reuse one.
 	temporary := file + ".tmp"
 	if err := os.Remove(temporary); err != nil && !errors.Is(err, fs.ErrNotExist) {

@@ -200,6 +200,16 @@ func (d *Dir) EtcdMember() string {
 // Snapshot returns the path of the snapshot file that the store is built from.
 func (d *Dir) Snapshot() string { return d.join(workName, snapshotName) }
 
+// Try calls replay with the path of a temporary file, and leaves the directory as it was.
+func (d *Dir) Try(replay func(file string) error) error {
+	if err := os.MkdirAll(d.join(workName), 0o700); err != nil {
+		return err
+	}
+	err := errors.Join(replay(d.join(workName, trialName)), remove(d.join(workName, trialName)))
+	_ = os.Remove(d.join(workName)) // fails if there is a record
+	return err
+}
+
 func (d *Dir) save(r Record) error {
 	text, err := json.MarshalIndent(r, "", "  ")
 	if err != nil {

@@ -72,7 +72,9 @@ type conversion struct {
 	dir    *files.Dir
 	walDir string
 	info   *etcddir.Info
-	peers  *peers
+	// unfit says why the log cannot be replayed, or is empty.
+	unfit string
+	peers *peers
 	// report is what other members see. It changes only after the change is durable.
 	report  atomic.Pointer[adopt.Report]
 	waiting waitLog
@@ -144,6 +146,9 @@ func (c *conversion) inspect(ctx context.Context) (err error) {
 	} else if err = errors.Join(c.info.Err(), checkFlags(c.cfg, c.info)); err == nil {
 		err = c.dir.Fence(c.walDir) // completes an interrupted fence
 	}
+	if err == nil {
+		c.unfit, err = c.tryReplay(ctx)
+	}
 	if err != nil {
 		return err
 	}
@@ -157,6 +162,26 @@ func (c *conversion) inspect(ctx context.Context) (err error) {
 	return nil
 }
 
+// tryReplay returns why the log cannot be replayed, or "". It replays the log only if it must,
+// because that adds to the time without writes.
+func (c *conversion) tryReplay(ctx context.Context) (unfit string, err error) {
+	if c.info.Hole != "" || !c.info.MayBeStricter || c.dir.Record.Plan != nil {
+		return c.info.Hole, nil
+	}
+	err = c.dir.Try(func(file string) error {
+		_, err := c.replayTo(ctx, file)
+		return err
+	})
+	if errors.Is(err, etcddir.ErrStricter) {
+		return err.Error(), nil
+	}
+	return "", err
+}
+
+func (c *conversion) replayTo(ctx context.Context, file string) (*etcddir.Replayed, error) {
+	return etcddir.Replay(ctx, c.paths(), file, func(p etcddir.Progress) { activity.From(ctx).Count(p.Step, p.Done, p.Total) })
+}
+
 // publish updates the report from the directory's record.
 func (c *conversion) publish() {
 	convert := func(members []etcddir.Member) (to []adopt.Member) {
@@ -167,7 +192,7 @@ func (c *conversion) publish() {
 	}
 	c.report.Store(&adopt.Report{
 		Cluster: c.info.ClusterID, Member: c.info.MemberID, Term: c.info.Term, LastTerm: c.info.LastTerm, LastIndex: c.info.LastIndex,
-		Members: convert(c.info.Members), Voters: convert(c.info.Voters), Fence: c.dir.Record.Fence, Plan: c.dir.Record.Plan,
+		Members: convert(c.info.Members), Voters: convert(c.info.Voters), Unfit: c.unfit, Fence: c.dir.Record.Fence, Plan: c.dir.Record.Plan,
 	})
 }
 
@@ -198,6 +223,8 @@ func (c *conversion) follow(ctx context.Context) error {
 			err = c.dir.DiscardPlan()
 		case adopt.Build:
 			return c.build(ctx, c.dir.Record.Plan)
+		case adopt.Refuse:
+			return fmt.Errorf("cannot replay this member's log, and no other member can supply all its entries: %s", c.unfit)
 		case adopt.Leave:
 			return errors.New("another member's log shows that this member was removed from the cluster: " +
 				"once the others run kvd, add this member again with an empty data directory")
@@ -213,9 +240,7 @@ func (c *conversion) follow(ctx context.Context) error {
 
 func (c *conversion) replay(ctx context.Context, plan *adopt.Plan) error {
 	c.log.Info("adopting etcd: replaying the log")
-	done, err := etcddir.Replay(ctx, c.paths(), c.dir.Snapshot(), func(p etcddir.Progress) {
-		activity.From(ctx).Count(p.Step, p.Done, p.Total)
-	})
+	done, err := c.replayTo(ctx, c.dir.Snapshot())
 	if err != nil {
 		return err
 	}
@@ -277,6 +302,8 @@ func (c *conversion) logWaiting(ctx context.Context, missing []adopt.Member, rou
 			return // the next round asks this member for the first time
 		case r == nil:
 			reason = oneLine(silent[m.ID])
+		case r.Unfit != "" && len(missing) == 1 && c.report.Load().Fence == 0:
+			reason = "has the newest log, and cannot replay it: " + r.Unfit
 		case r.Fence == 0:
 			reason = "has not fenced its directory yet"
 		case c.dir.Record.Plan != nil:
