@@ -12,7 +12,8 @@ import (
 func (v *View) Capacity(space *replication.Space) *capacity.Cluster {
 	return capacity.New(capacity.Layout{
 		Members: v.Members, Shards: v.Map.Live(), Tenants: v.tenants, Replicas: v.WantedReplicas(),
-		NoSpace: slices.ContainsFunc(v.Alarms, func(a *kvdpb.Alarm) bool { return a.Type == kvdpb.Alarm_NO_SPACE }),
+		NoSpace:      slices.ContainsFunc(v.Alarms, func(a *kvdpb.Alarm) bool { return a.Type == kvdpb.Alarm_NO_SPACE }),
+		RemovalWaits: slices.ContainsFunc(v.Departing, (*kvdpb.Member).GetAwaitsSpace),
 	}, space)
 }
 

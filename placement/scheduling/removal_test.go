@@ -54,6 +54,7 @@ func TestRemovalThatWaitsForSpaceDropsNoReplicaDuringAnOutage(t *testing.T) {
 	c.settle()
 	held := c.replicasOn(4)
 	require.Positive(t, held)
+	c.silent = true
 	for _, c.down = range []uint64{1, 2, 3, 4} {
 		c.settle()
 		for _, d := range c.Shards {

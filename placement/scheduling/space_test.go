@@ -19,8 +19,10 @@ type sizedCluster struct {
 	// disks holds the disk size of each member that responds.
 	disks map[uint64]int64
 	stuck map[replication.Copy]bool
-	down  uint64
-	quota int64
+	// down is a member that is down. If silent is set, its last report of space has expired.
+	down   uint64
+	silent bool
+	quota  int64
 	// lost is a zone that has been down for too long.
 	lost     string
 	failures replication.Failures
@@ -64,7 +66,7 @@ func (c *sizedCluster) plan() *Plan {
 	}
 	gone := func(id uint64) bool { return c.lost != "" && c.Members[id].GetZone() == c.lost }
 	for id, size := range c.disks {
-		if !gone(id) {
+		if !gone(id) && (id != c.down || !c.silent) {
 			space.Disks[id] = replication.Disk{Free: size, Quota: c.quota}.With(stored[id])
 		}
 	}

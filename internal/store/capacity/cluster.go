@@ -16,6 +16,8 @@ type Layout struct {
 	Replicas int
 	// NoSpace is set while the NOSPACE alarm stops writes.
 	NoSpace bool
+	// RemovalWaits is set if a member's removal was last found to lack space.
+	RemovalWaits bool
 }
 
 // Cluster holds the space of all members, including the effect of the copies in progress.

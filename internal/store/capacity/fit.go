@@ -35,10 +35,11 @@ func (c *Cluster) MayTakeOver(id uint64, item Item) bool {
 }
 
 // RemovalBlocked reports whether the members that stay are known to lack the space for all
-// replicas.
+// replicas. While one of them does not report its space, the last finding stands.
 func (c *Cluster) RemovalBlocked() bool {
 	if c.blocked == nil {
-		c.blocked = new(c.Shortfall(0) > 0)
+		_, measured := c.sizes(c.forCopies, nil)
+		c.blocked = new(c.Shortfall(0) > 0 || measured == 0 && c.layout.RemovalWaits)
 	}
 	return *c.blocked
 }
