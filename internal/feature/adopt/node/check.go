@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"path/filepath"
@@ -46,11 +47,16 @@ func walDir(cfg *config.Config) (string, error) {
 }
 
 func checkWALDir(cfg *config.Config, wal string) error {
-	member, err := filepath.Abs(filepath.Join(cfg.DataDir, "member"))
+	data, err := filepath.Abs(cfg.DataDir)
 	if err != nil {
 		return err
 	}
-	if strings.HasPrefix(wal+"/", member+"/") {
+	resolve := func(path string) string {
+		resolved, _ := filepath.EvalSymlinks(path) // reading etcd's files reports a missing directory
+		return cmp.Or(resolved, path)
+	}
+	member := filepath.Join(data, "member")
+	if strings.HasPrefix(wal+"/", member+"/") || strings.HasPrefix(resolve(wal)+"/", filepath.Join(resolve(data), "member")+"/") {
 		return fmt.Errorf("--wal-dir %q is inside %q, which the conversion renames: keep the log in %q, and remove the flag",
 			cfg.WALDir, member, filepath.Join(member, "wal"))
 	}

@@ -97,6 +97,11 @@ func TestCheckRejectsFlagsThatDoNotFit(t *testing.T) {
 		`belongs to member "m1"`: func(c *config.Config, _ *etcddir.Info) { c.Name = "m2" },
 		"the conversion renames": func(c *config.Config, _ *etcddir.Info) { c.WALDir = filepath.Join(c.DataDir, "member/wal") },
 		"free disk space":        func(_ *config.Config, i *etcddir.Info) { i.Bytes = 1 << 60 },
+		"is inside": func(c *config.Config, _ *etcddir.Info) {
+			c.WALDir = filepath.Join(t.TempDir(), "link")
+			require.NoError(t, os.MkdirAll(filepath.Join(c.DataDir, "member/wal"), 0o700))
+			require.NoError(t, os.Symlink(filepath.Join(c.DataDir, "member/wal"), c.WALDir))
+		},
 		"kvd needs that name": func(c *config.Config, _ *etcddir.Info) {
 			c.WALDir = t.TempDir()
 			require.NoError(t, os.Mkdir(filepath.Join(c.WALDir, "log"), 0o700))
