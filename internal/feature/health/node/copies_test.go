@@ -59,7 +59,7 @@ func TestCopyMetricsCountRetriesWithoutProgressAsIdleTime(t *testing.T) {
 			return all
 		}
 		for range 3 {
-			copies.Begin(2, 1, 1)
+			copies.Begin(2, 1, 1, 1)
 			copies.Advance(2, 10, 100)
 			<-time.After(time.Minute)
 			copies.End(2, errors.New("connection reset"))
@@ -68,7 +68,7 @@ func TestCopyMetricsCountRetriesWithoutProgressAsIdleTime(t *testing.T) {
 			"kvd_replica_copies": 1, "kvd_replica_copy_done_bytes": 10, "kvd_replica_copy_size_bytes": 100,
 			"kvd_replica_copy_idle_seconds": 180, "kvd_replica_copy_retries_total": 2,
 		})
-		copies.Begin(2, 1, 1)
+		copies.Begin(2, 1, 1, 1)
 		copies.End(2, nil)
 		require.Subset(t, values(), map[string]float64{"kvd_replica_copies": 0, "kvd_replica_copy_idle_seconds": 0})
 	})
