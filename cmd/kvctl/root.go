@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"fmt"
 	"strings"
 
@@ -120,7 +119,8 @@ func rename(parent *cobra.Command) {
 	}
 }
 
-// describeGroups replaces the summaries of etcdctl's command groups, which only repeat their names.
+// describeGroups replaces the help texts of etcdctl's command groups, which only repeat their
+// names.
 func describeGroups(root *cobra.Command) {
 	summaries := map[string]string{
 		"alarm":     "Lists and clears the alarms NOSPACE and CORRUPT, which block writes",
@@ -134,7 +134,9 @@ func describeGroups(root *cobra.Command) {
 		"user":      "Manages users, their passwords and their roles",
 	}
 	for _, cmd := range root.Commands() {
-		cmd.Short = cmp.Or(summaries[cmd.Name()], cmd.Short)
+		if summary, found := summaries[cmd.Name()]; found {
+			cmd.Short, cmd.Long = summary, ""
+		}
 	}
 }
 

@@ -22,7 +22,7 @@ func TestEveryEtcdctlCommandExists(t *testing.T) {
 	for _, cmd := range root.Commands() {
 		mounted[cmd.Name()] = true
 		require.NotEmpty(t, cmd.GroupID, cmd.Name())
-		require.NotContains(t, cmd.Short, "related commands")
+		require.NotContains(t, cmd.Short+cmd.Long, "related commands")
 	}
 	for _, name := range strings.Fields(etcdctlCommands) {
 		require.True(t, mounted[name], name)
