@@ -1611,8 +1611,11 @@ type StoreCapacity struct {
 	// repair_shortfall_bytes is how much data repair could not place after the worst failure of
 	// members or of a zone that the cluster survives.
 	RepairShortfallBytes int64 `protobuf:"varint,4,opt,name=repair_shortfall_bytes,json=repairShortfallBytes,proto3" json:"repair_shortfall_bytes,omitempty"`
-	unknownFields        protoimpl.UnknownFields
-	sizeCache            protoimpl.SizeCache
+	// replica_limit is the highest replica count for which the members have the space. It is 0 if
+	// every member could hold a replica of all data.
+	ReplicaLimit  uint32 `protobuf:"varint,5,opt,name=replica_limit,json=replicaLimit,proto3" json:"replica_limit,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *StoreCapacity) Reset() {
@@ -1673,6 +1676,13 @@ func (x *StoreCapacity) GetRepairShortfallBytes() int64 {
 	return 0
 }
 
+func (x *StoreCapacity) GetReplicaLimit() uint32 {
+	if x != nil {
+		return x.ReplicaLimit
+	}
+	return 0
+}
+
 // MemberRemoval describes a member that is handing over its data.
 type MemberRemoval struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
@@ -1682,7 +1692,10 @@ type MemberRemoval struct {
 	Replicas uint32 `protobuf:"varint,3,opt,name=replicas,proto3" json:"replicas,omitempty"`
 	Tenants  uint32 `protobuf:"varint,4,opt,name=tenants,proto3" json:"tenants,omitempty"`
 	// down means that the member is not connected to the responding member.
-	Down          bool `protobuf:"varint,5,opt,name=down,proto3" json:"down,omitempty"`
+	Down bool `protobuf:"varint,5,opt,name=down,proto3" json:"down,omitempty"`
+	// status describes the member like the entries of StatusResponse.members. It is missing if the
+	// responding member runs an older release.
+	Status        *MemberStatus `protobuf:"bytes,6,opt,name=status,proto3" json:"status,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1750,6 +1763,13 @@ func (x *MemberRemoval) GetDown() bool {
 		return x.Down
 	}
 	return false
+}
+
+func (x *MemberRemoval) GetStatus() *MemberStatus {
+	if x != nil {
+		return x.Status
+	}
+	return nil
 }
 
 // FaultTolerance reports how many members can fail at the same time, whichever they are.
@@ -2694,20 +2714,22 @@ const file_kvdpb_status_proto_rawDesc = "" +
 	"\vbottlenecks\x18P \x03(\tR\vbottlenecksB\b\n" +
 	"\x06_zonesB\x12\n" +
 	"\x10_fault_toleranceB\v\n" +
-	"\t_capacity\"\xa6\x01\n" +
+	"\t_capacity\"\xcb\x01\n" +
 	"\rStoreCapacity\x12!\n" +
 	"\fstored_bytes\x18\x01 \x01(\x03R\vstoredBytes\x12\x1d\n" +
 	"\n" +
 	"free_bytes\x18\x02 \x01(\x03R\tfreeBytes\x12\x1d\n" +
 	"\n" +
 	"add_member\x18\x03 \x01(\bR\taddMember\x124\n" +
-	"\x16repair_shortfall_bytes\x18\x04 \x01(\x03R\x14repairShortfallBytes\"\x8a\x01\n" +
+	"\x16repair_shortfall_bytes\x18\x04 \x01(\x03R\x14repairShortfallBytes\x12#\n" +
+	"\rreplica_limit\x18\x05 \x01(\rR\freplicaLimit\"\xb7\x01\n" +
 	"\rMemberRemoval\x12\x1b\n" +
 	"\tmember_id\x18\x01 \x01(\x04R\bmemberId\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1a\n" +
 	"\breplicas\x18\x03 \x01(\rR\breplicas\x12\x18\n" +
 	"\atenants\x18\x04 \x01(\rR\atenants\x12\x12\n" +
-	"\x04down\x18\x05 \x01(\bR\x04down\"\xc5\x01\n" +
+	"\x04down\x18\x05 \x01(\bR\x04down\x12+\n" +
+	"\x06status\x18\x06 \x01(\v2\x13.kvdpb.MemberStatusR\x06status\"\xc5\x01\n" +
 	"\x0eFaultTolerance\x12\x1a\n" +
 	"\bfailures\x18\x01 \x01(\rR\bfailures\x12,\n" +
 	"\x0ftenant_failures\x18\x02 \x01(\rH\x00R\x0etenantFailures\x88\x01\x01\x12#\n" +
@@ -2891,17 +2913,18 @@ var file_kvdpb_status_proto_depIdxs = []int32{
 	17, // 26: kvdpb.StatusResponse.fault_tolerance:type_name -> kvdpb.FaultTolerance
 	16, // 27: kvdpb.StatusResponse.removals:type_name -> kvdpb.MemberRemoval
 	15, // 28: kvdpb.StatusResponse.capacity:type_name -> kvdpb.StoreCapacity
-	19, // 29: kvdpb.Zones.each:type_name -> kvdpb.ZoneStatus
-	3,  // 30: kvdpb.MemberStatus.report:type_name -> kvdpb.MemberReport
-	1,  // 31: kvdpb.ShardTraffic.traffic:type_name -> kvdpb.Traffic
-	0,  // 32: kvdpb.Problem.kind:type_name -> kvdpb.Problem.Kind
-	2,  // 33: kvdpb.Conditions.Report:input_type -> kvdpb.ReportRequest
-	3,  // 34: kvdpb.Conditions.Report:output_type -> kvdpb.MemberReport
-	34, // [34:35] is the sub-list for method output_type
-	33, // [33:34] is the sub-list for method input_type
-	33, // [33:33] is the sub-list for extension type_name
-	33, // [33:33] is the sub-list for extension extendee
-	0,  // [0:33] is the sub-list for field type_name
+	20, // 29: kvdpb.MemberRemoval.status:type_name -> kvdpb.MemberStatus
+	19, // 30: kvdpb.Zones.each:type_name -> kvdpb.ZoneStatus
+	3,  // 31: kvdpb.MemberStatus.report:type_name -> kvdpb.MemberReport
+	1,  // 32: kvdpb.ShardTraffic.traffic:type_name -> kvdpb.Traffic
+	0,  // 33: kvdpb.Problem.kind:type_name -> kvdpb.Problem.Kind
+	2,  // 34: kvdpb.Conditions.Report:input_type -> kvdpb.ReportRequest
+	3,  // 35: kvdpb.Conditions.Report:output_type -> kvdpb.MemberReport
+	35, // [35:36] is the sub-list for method output_type
+	34, // [34:35] is the sub-list for method input_type
+	34, // [34:34] is the sub-list for extension type_name
+	34, // [34:34] is the sub-list for extension extendee
+	0,  // [0:34] is the sub-list for field type_name
 }
 
 func init() { file_kvdpb_status_proto_init() }

@@ -162,3 +162,42 @@ func TestNoCopyFitsThatItsReceiverWouldReject(t *testing.T) {
 	require.True(t, cluster("", space.Disks[1]).Fits(1, Item{Bytes: spare}))
 	require.False(t, cluster("", space.Disks[1]).Fits(1, Item{Bytes: spare + 1}))
 }
+
+func TestTenantsCountWhereverTheirMembersAre(t *testing.T) {
+	const seated, joining, leaving, gone = kvdpb.Seat_SEATED, kvdpb.Seat_JOINING, kvdpb.Seat_LEAVING, kvdpb.Seat_GONE
+	// Host 4 is being removed, and host 3 has no space for the tenant.
+	for name, states := range map[string]map[uint64]kvdpb.Seat_State{
+		"on the removed host": {1: seated, 2: seated, 4: seated},
+		"moving":              {1: seated, 2: seated, 4: leaving, 3: joining},
+		"a member is missing": {1: seated, 2: seated, 4: gone},
+	} {
+		tenant, space := &kvdpb.Tenant{Number: 7}, replication.NewSpace()
+		for host, state := range states {
+			tenant.Seats = append(tenant.Seats, &kvdpb.Seat{Host: host, State: state})
+		}
+		space.Tenants = map[uint32]int64{7: 300}
+		space.Disks[1], space.Disks[2], space.Disks[3] = disk{Free: 900}, disk{Free: 900}, disk{Free: 100}
+		members := []*kvdpb.Member{{Id: 1, Name: "m1"}, {Id: 2, Name: "m2"}, {Id: 3, Name: "m3"}}
+		c := New(Layout{Replicas: 3, Members: members, Tenants: []*kvdpb.Tenant{tenant}}, space)
+		require.EqualValues(t, 300, c.Stored(), name)
+		require.Positive(t, c.Shortfall(4), name)
+		require.Equal(t, states[4] != gone, c.TenantBytes(4) == 300, name)
+	}
+}
+
+func TestReplicaLimit(t *testing.T) {
+	limit := func(free int64) int {
+		d := disk{Free: free, Stored: 600} // three replicas of 1,000 bytes
+		return cluster("", d, d, d, d, d).ReplicaLimit()
+	}
+	require.Equal(t, 3, limit(10))
+	require.Equal(t, 4, limit(400))
+	require.Zero(t, limit(600), "every member can hold all data")
+	require.Zero(t, limit(replication.Unlimited))
+
+	// The estimate of the data can exceed the space, but replicas that exist do fit.
+	full := cluster("", disk{Stored: 1000}, disk{Stored: 1000}, disk{Stored: 900})
+	require.Equal(t, 2, full.ReplicaLimit())
+	full.layout.Shards[0].Replicas = []*kvdpb.Replica{{Member: 1}, {Member: 2}, {Member: 3}}
+	require.Zero(t, full.ReplicaLimit())
+}

@@ -26,8 +26,9 @@ type Cluster struct {
 	space  *replication.Space
 	// members omits the members that were not measured.
 	members map[uint64]*member
-	// stored is the result of Stored, which planned moves do not change.
-	stored int64
+	// stored is the result of Stored, and shards is the part of it that is not in tenants. Planned
+	// moves change neither.
+	stored, shards int64
 	// tightest is the least space that is left on a member that holds all data, or Unlimited.
 	// overQuota is set if such a member exceeds its quota, and writes have stopped.
 	tightest  int64
@@ -77,7 +78,8 @@ func New(layout Layout, space *replication.Space) *Cluster {
 	c.addMembers()
 	c.addShards()
 	c.addTenants()
-	c.stored = c.sumStored()
+	c.shards = c.sumShards()
+	c.stored = c.shards + c.sumTenantCopies()/int64(max(layout.Replicas, 1))
 	c.findTightest()
 	return c
 }
@@ -198,11 +200,18 @@ func (c *Cluster) eachAccount(id uint64, item Item, f func(*account)) {
 }
 
 // TenantBytes returns the size of the tenant members on a host.
-func (c *Cluster) TenantBytes(id uint64) int64 {
+func (c *Cluster) TenantBytes(id uint64) (bytes int64) {
 	if m := c.members[id]; m != nil {
 		return m.tenants
 	}
-	return 0
+	for _, t := range c.layout.Tenants {
+		for _, seat := range t.Seats {
+			if seat.Host == id && (seat.State == kvdpb.Seat_SEATED || seat.State == kvdpb.Seat_LEAVING) {
+				bytes += c.space.Tenants[t.Number]
+			}
+		}
+	}
+	return bytes
 }
 
 // Measured reports whether a member's space is known.

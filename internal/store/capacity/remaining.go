@@ -6,18 +6,22 @@ import (
 	"slices"
 
 	"github.com/kvd-io/kvd/internal/store/replication"
+	"github.com/kvd-io/kvd/proto/kvdpb"
 )
+
+// minTenantCopies is the number of members that every tenant gets, if there are enough hosts.
+const minTenantCopies = 3
 
 // Stored returns the size of the data on disk, including tenants and counting one replica.
 func (c *Cluster) Stored() int64 { return c.stored }
 
-func (c *Cluster) sumStored() int64 {
-	var reported, shards, tenants int64
+// sumShards returns the size of one replica of all shards.
+func (c *Cluster) sumShards() int64 {
+	var reported, shards int64
 	var each []int64
-	for id, m := range c.members {
+	for id := range c.members {
 		reported += c.space.Disks[id].Stored
 		each = append(each, c.space.Disks[id].Stored)
-		tenants += m.tenants
 	}
 	replicas, complete := int64(max(c.layout.Replicas, 1)), true
 	for _, d := range c.layout.Shards {
@@ -32,7 +36,54 @@ func (c *Cluster) sumStored() int64 {
 			shards = max(shards, each[len(each)-quorum])
 		}
 	}
-	return shards + tenants/replicas
+	return shards
+}
+
+// sumTenantCopies returns the size of all members that the tenants need. That includes the members
+// that are missing, or are still on a host that is being removed.
+func (c *Cluster) sumTenantCopies() (bytes int64) {
+	hosts := 0
+	for _, m := range c.layout.Members {
+		if !m.Learner && m.Name != "" {
+			hosts++
+		}
+	}
+	for _, t := range c.layout.Tenants {
+		copies := 0
+		for _, seat := range t.Seats {
+			if seat.State == kvdpb.Seat_SEATED || seat.State == kvdpb.Seat_JOINING {
+				copies++
+			}
+		}
+		bytes += c.space.Tenants[t.Number] * int64(min(max(copies, minTenantCopies), hosts))
+	}
+	return bytes
+}
+
+// ReplicaLimit returns the highest replica count for which the members have the space, in any zone.
+// It is 0 if that is unknown, or if every member could hold a replica of all data. It is never
+// lower than the count that all shards already have.
+func (c *Cluster) ReplicaLimit() int {
+	zones, members := c.sizes(c.forCopies, nil)
+	var tenants int64
+	for _, t := range c.layout.Tenants {
+		tenants += c.space.Tenants[t.Number]
+	}
+	space := usable(slices.Concat(zones...), c.shards+tenants)
+	existing := members
+	for _, d := range c.layout.Shards {
+		existing = min(existing, replication.Voters(d, c.Measured))
+	}
+	for replicas := max(existing, 1) + 1; replicas <= members; replicas++ {
+		tenantCopies := min(minTenantCopies, members)
+		if replicas >= replication.Large {
+			tenantCopies = replication.Large
+		}
+		if c.shards*int64(replicas)+tenants*int64(tenantCopies) > space {
+			return replicas - 1
+		}
+	}
+	return 0
 }
 
 // Remaining returns how much Stored could grow if the replicas were placed ideally, while they stay

@@ -198,7 +198,13 @@ func firstLines(lines []string) []string {
 func showStates(w io.Writer, s *kvdpb.StatusResponse) {
 	fmt.Fprintln(w, "MEMBER\tSTATE\tVERSION\tOWNS\tREPLICAS\tSTORE\tDISK FREE\tCERTIFICATES")
 	byName := func(a, b *kvdpb.MemberStatus) int { return strings.Compare(a.Name, b.Name) }
-	for _, m := range slices.SortedStableFunc(slices.Values(s.Members), byName) {
+	var removed []*kvdpb.MemberStatus
+	for _, r := range s.Removals {
+		if r.Status != nil {
+			removed = append(removed, r.Status)
+		}
+	}
+	for _, m := range slices.SortedStableFunc(slices.Values(slices.Concat(s.Members, removed)), byName) {
 		state := "down"
 		switch {
 		case m.Up:
@@ -214,6 +220,9 @@ func showStates(w io.Writer, s *kvdpb.StatusResponse) {
 			state += ", leader"
 		case m.Learner:
 			state += ", learner"
+		}
+		if slices.Contains(removed, m) {
+			state += ", being removed"
 		}
 		version, store := m.Version, "?"
 		switch {

@@ -207,3 +207,15 @@ func TestStoreColumnCountsTenants(t *testing.T) {
 	showStates(&out, s)
 	require.Contains(t, out.String(), "\t42 MB\t")
 }
+
+func TestMemberTableShowsAMemberThatIsBeingRemoved(t *testing.T) {
+	s := clitest.HealthyStatus()
+	s.LeaderMemberId = 4
+	s.Removals = []*kvdpb.MemberRemoval{
+		{MemberId: 4, Name: "m4", Status: &kvdpb.MemberStatus{MemberId: 4, Name: "m4", Up: true, Seconds: 15, Version: "1.2", Owned: 3, Replicas: 5}},
+		{MemberId: 5, Name: "m5"}, // from an older release
+	}
+	var out strings.Builder
+	require.NoError(t, ShowStatus(&out, s))
+	require.Regexp(t, `\nm4 +up 15 s, leader, being removed +1.2 +3 +5 `, out.String())
+}

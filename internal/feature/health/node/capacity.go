@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"slices"
 	"sync"
-	"time"
 
 	"github.com/dustin/go-humanize"
 	"github.com/prometheus/client_golang/prometheus"
@@ -44,29 +43,10 @@ func (h *Health) measureData(ctx context.Context) *replication.Space {
 	if len(v.Tenants()) > 0 {
 		asking.Go(func() { s.Tenants = h.c.Tenants.Sizes(ctx) })
 	}
-	if len(v.Departing) > 0 || h.plan(v).NeedsCopies() {
+	if len(v.Departing) > 0 || scheduling.NewPlan(v, h.c.Alive, h.gone(v)).NeedsCopies() {
 		h.MeasureShards(ctx, s)
 	}
 	return s
-}
-
-// plan returns the scheduler's view of the replicas, with the absences that this member has seen.
-func (h *Health) plan(v *clusterstate.View) *scheduling.Plan {
-	absences := h.c.Placement.Absences()
-	return scheduling.NewPlan(v, h.c.Alive, func(member uint64) bool {
-		since, away := absences[member]
-		return away && time.Since(since) >= clusterstate.RepairAfter(v.Settings)
-	})
-}
-
-// waitingCopies returns the copies that the scheduler cannot start for lack of space.
-func (h *Health) waitingCopies(v *clusterstate.View, space *replication.Space) []scheduling.Wait {
-	if len(space.Shards) == 0 { // see measureData
-		return nil
-	}
-	plan := h.plan(v)
-	plan.Space = func() *replication.Space { return space }
-	return plan.Waiting()
 }
 
 // MeasureShards fills in s.Shards and s.Held, and reports whether every shard was measured.
@@ -94,13 +74,13 @@ func capacityOf(c *capacity.Cluster) *kvdpb.StoreCapacity {
 	if !known {
 		return nil
 	}
-	return &kvdpb.StoreCapacity{StoredBytes: c.Stored(), FreeBytes: free}
+	return &kvdpb.StoreCapacity{StoredBytes: c.Stored(), FreeBytes: free, ReplicaLimit: uint32(c.ReplicaLimit())}
 }
 
 // describeCapacity adds the capacity and its warning to a status. It compares the data with the
 // free space, not with the size of the disks, which other programs may share.
-func describeCapacity(status *kvdpb.StatusResponse, c *capacity.Cluster, replicas int, waiting []scheduling.Wait) {
-	for _, m := range status.Members {
+func describeCapacity(status *kvdpb.StatusResponse, c *capacity.Cluster, replicas int, waiting waitingCopies) {
+	for _, m := range allMembers(status) {
 		m.ShortfallBytes, m.TenantBytes = c.Shortfall(m.MemberId), c.TenantBytes(m.MemberId)
 	}
 	// Each finding replaces the less urgent ones before it.
@@ -108,10 +88,10 @@ func describeCapacity(status *kvdpb.StatusResponse, c *capacity.Cluster, replica
 	if status.Capacity = capacityOf(c); status.Capacity != nil {
 		warning.What = describeFullness(status, c, replicas)
 	}
-	if len(waiting) > 0 {
-		warning.What = fmt.Sprintf("copies of %d of %d shards cannot start: %s", len(waiting), status.Shards.GetTotal(), waiting[0].Reason)
-		warning.ShardCount = uint32(len(waiting))
-		for _, w := range waiting[:min(len(waiting), maxShards)] {
+	withdrawRaise(status.FaultTolerance, replicas, int(status.Capacity.GetReplicaLimit()))
+	if what := waiting.describe(status.Shards.GetTotal()); what != "" {
+		warning.What, warning.ShardCount = what, uint32(len(waiting.shards))
+		for _, w := range waiting.shards[:min(len(waiting.shards), maxShards)] {
 			warning.Shards = append(warning.Shards, w.Shard)
 		}
 	}
@@ -132,11 +112,26 @@ func describeCapacity(status *kvdpb.StatusResponse, c *capacity.Cluster, replica
 	if status.Capacity != nil {
 		status.Capacity.AddMember = addMember
 	}
+	if replicas > clusterstate.DefaultReplicas && len(waiting.shards)+len(waiting.tenants) > 0 {
+		advice += fmt.Sprintf("; or, to survive only one failure, lower the replica count from %d with `%s`",
+			replicas, setReplicasCommand(clusterstate.DefaultReplicas))
+	}
 	if warning.Advice = advice; warning.Command != "" {
 		warning.Advice += "; to keep the member instead, run"
 	}
 	status.Warnings = append(status.Warnings, warning)
-	correctAdvice(status, waiting, advice)
+	waiting.correctAdvice(status, advice)
+}
+
+// withdrawRaise replaces the advice to raise the replica count if that many replicas do not fit.
+// limit is StoreCapacity.ReplicaLimit.
+func withdrawRaise(t *kvdpb.FaultTolerance, replicas, limit int) {
+	for n := limit + 1; limit > 0 && n <= replication.Large; n++ {
+		if t.GetCommand() == setReplicasCommand(n) {
+			t.Advice, t.Command = fmt.Sprintf("the replica count is %d, and %d replicas do not fit on the members' disks: "+
+				"add disk space or members before you raise it", replicas, n), ""
+		}
+	}
 }
 
 // describeFullness fills in the repair shortfall of status.Capacity. It returns why the cluster
@@ -171,20 +166,6 @@ func worstFailure(status *kvdpb.StatusResponse, c *capacity.Cluster) (lost strin
 		}
 	}
 	return lost, missing
-}
-
-// correctAdvice replaces the advice to start the scheduler, which cannot help while its copies wait
-// for space.
-func correctAdvice(status *kvdpb.StatusResponse, waiting []scheduling.Wait, advice string) {
-	if len(waiting) > 0 && status.Zones.GetCommand() == suggest.Host.Command("shard rebalance") {
-		status.Zones.Advice, status.Zones.Command = "the replicas need more space to spread across zones: "+advice, ""
-	}
-	for _, p := range status.Problems {
-		waits := func(w scheduling.Wait) bool { return !w.ForZones && slices.Contains(p.Shards, w.Shard) }
-		if p.Kind == kvdpb.Problem_UNDER_REPLICATED && slices.ContainsFunc(waiting, waits) {
-			p.Advice, p.Command = "no member has the space for the missing replicas: "+advice, ""
-		}
-	}
 }
 
 // addsNoCapacityYet reports whether a member is a learner or has never started.

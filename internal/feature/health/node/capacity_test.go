@@ -7,7 +7,6 @@ import (
 
 	"github.com/kvd-io/kvd/internal/store/capacity"
 	"github.com/kvd-io/kvd/internal/store/replication"
-	"github.com/kvd-io/kvd/placement/scheduling"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -27,7 +26,7 @@ func describeDisksIn(unit int64, status *kvdpb.StatusResponse, disks ...[2]int64
 		status.Members = append(status.Members, &kvdpb.MemberStatus{MemberId: id, Name: "m"})
 		s.Disks[id] = replication.Disk{Stored: d[0] * unit, Free: d[1] * unit, Total: unit << 20}
 	}
-	describeCapacity(status, capacity.New(layout, s), layout.Replicas, nil)
+	describeCapacity(status, capacity.New(layout, s), layout.Replicas, waitingCopies{})
 	return status
 }
 
@@ -102,22 +101,24 @@ func TestCapacityWarningAllowsForTheFailuresThatTheClusterSurvives(t *testing.T)
 	require.Contains(t, s.Warnings[0].What, "69% full: it can hold about 320 MB more, but after the loss of a member")
 }
 
-func TestStatusExplainsCopiesThatWaitForSpace(t *testing.T) {
-	s := &kvdpb.StatusResponse{
-		Shards: &kvdpb.ShardCounts{Total: 5}, Zones: &kvdpb.Zones{Command: "kvctl shard rebalance"},
-		Problems: []*kvdpb.Problem{{Kind: kvdpb.Problem_UNDER_REPLICATED, Shards: []uint64{2}, Command: "kvctl shard rebalance"}},
-	}
-	describeCapacity(s, capacity.New(capacity.Layout{}, replication.NewSpace()), 3, []scheduling.Wait{{Shard: 2, Reason: "no space"}})
-	require.Equal(t, "copies of 1 of 5 shards cannot start: no space", s.Warnings[0].What)
-	require.Empty(t, s.Zones.Command+s.Problems[0].Command, "the scheduler cannot help")
-}
-
 func TestStatusCountsTenantsForEachMember(t *testing.T) {
 	space := replication.NewSpace()
 	space.Disks[1], space.Tenants = replication.Disk{Free: 1000}, map[uint32]int64{7: 40}
 	s := &kvdpb.StatusResponse{Members: []*kvdpb.MemberStatus{{MemberId: 1}}}
 	describeCapacity(s, capacity.New(capacity.Layout{
 		Members: []*kvdpb.Member{{Id: 1}}, Tenants: []*kvdpb.Tenant{{Number: 7, Seats: []*kvdpb.Seat{{Host: 1}}}},
-	}, space), 1, nil)
+	}, space), 1, waitingCopies{})
 	require.EqualValues(t, 40, s.Members[0].TenantBytes)
+}
+
+func TestStatusSuggestsFiveReplicasOnlyIfTheyFit(t *testing.T) {
+	describe := func(free int64) *kvdpb.StatusResponse {
+		d := [2]int64{420, free}
+		return describeDisks(&kvdpb.StatusResponse{FaultTolerance: &kvdpb.FaultTolerance{Command: setReplicasCommand(5)}}, d, d, d, d, d)
+	}
+	require.NotEmpty(t, describe(500).FaultTolerance.Command)
+	s := describe(250)
+	require.EqualValues(t, 4, s.Capacity.ReplicaLimit)
+	require.Empty(t, s.FaultTolerance.Command)
+	require.Contains(t, s.FaultTolerance.Advice, "the replica count is 3, and 5 replicas do not fit")
 }

@@ -45,12 +45,7 @@ func (c *Condition) describe(g *gathered, busiest int) *kvdpb.StatusResponse {
 	out.Groups, out.Zones = uint32(len(g.safety.Groups)), zones(g.safety, suggest.Cluster(out.Tenant))
 	out.FaultTolerance = tolerance(g.safety, suggest.Cluster(out.Tenant))
 	out.Shards, out.Operations = k.counts, k.operations
-	for _, m := range v.Departing {
-		out.Removals = append(out.Removals, &kvdpb.MemberRemoval{
-			MemberId: m.Id, Name: m.Name, Replicas: k.replicas[m.Id], Tenants: uint32(v.SeatsOn(m.Id)), Down: !up[m.Id],
-		})
-	}
-	for _, m := range v.Members {
+	for _, m := range n.members {
 		s := &kvdpb.MemberStatus{
 			MemberId: m.Id, Name: m.Name, Learner: m.Learner, Up: up[m.Id], Seconds: unknownSeconds,
 			Report: g.reports[m.Id], NoReport: g.silent[m.Id], OlderRelease: g.silent[m.Id] == olderRelease, Replicas: k.replicas[m.Id], Owned: k.owned[m.Id],
@@ -67,14 +62,18 @@ func (c *Condition) describe(g *gathered, busiest int) *kvdpb.StatusResponse {
 		if !s.Up {
 			s.Seconds = absent(g.reports, m.Id)
 		}
-		out.Members = append(out.Members, s)
-	}
-	for _, l := range g.levels.Members {
-		for _, s := range out.Members {
-			if s.MemberId == l.Member.Id {
+		for _, l := range g.levels.Members {
+			if l.Member.Id == m.Id {
 				s.Version = l.Version
 			}
 		}
+		if !v.Departs(m.Id) {
+			out.Members = append(out.Members, s)
+			continue
+		}
+		out.Removals = append(out.Removals, &kvdpb.MemberRemoval{
+			MemberId: m.Id, Name: m.Name, Replicas: s.Replicas, Tenants: uint32(v.SeatsOn(m.Id)), Down: !s.Up, Status: s,
+		})
 	}
 	if leader := g.reports[out.LeaderMemberId]; leader != nil {
 		out.Decisions, out.Bottlenecks = leader.Decisions, leader.Bottlenecks
@@ -92,6 +91,17 @@ func (c *Condition) describe(g *gathered, busiest int) *kvdpb.StatusResponse {
 		out.Warnings = append(out.Warnings, p)
 	}
 	return out
+}
+
+// allMembers returns the members of a status, including those that are being removed.
+func allMembers(s *kvdpb.StatusResponse) []*kvdpb.MemberStatus {
+	all := slices.Clone(s.Members)
+	for _, r := range s.Removals {
+		if r.Status != nil {
+			all = append(all, r.Status)
+		}
+	}
+	return all
 }
 
 // countVoters counts the voters of the placement group, and those that are up. They include the

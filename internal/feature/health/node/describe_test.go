@@ -76,7 +76,16 @@ func TestStatusIsHealthyWithOldReleaseAndDepartingMembers(t *testing.T) {
 	require.EqualValues(t, 1000, s.Members[0].Report.RoundTrips[0].Micros)
 	require.True(t, s.Members[1].OlderRelease)
 	require.Nil(t, s.Members[1].Report)
+	require.Len(t, s.Members, 2)
+	require.True(t, s.Removals[0].Status.Up)
+	require.EqualValues(t, 1, s.Removals[0].Status.Owned)
 
 	_, err = c.Status(t.Context(), &kvdpb.StatusRequest{Busiest: maxBusiest + 1})
 	require.Equal(t, codes.InvalidArgument, status.Code(err))
+}
+
+func TestHostDetailsOfAMemberThatIsBeingRemovedAreHidden(t *testing.T) {
+	report := &kvdpb.MemberReport{Archiver: &kvdpb.ArchiverReport{Target: "s3://bucket"}}
+	hideHostDetails(&kvdpb.StatusResponse{Removals: []*kvdpb.MemberRemoval{{Status: &kvdpb.MemberStatus{Report: report}}}})
+	require.NotContains(t, report.Archiver.Target, "bucket")
 }

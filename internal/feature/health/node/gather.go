@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"time"
 
@@ -79,7 +80,8 @@ func (c *Condition) gather(ctx context.Context, req *kvdpb.ReportRequest, look l
 
 const olderRelease = "it runs an older release that does not report its status"
 
-// reports queries all members. silent has the reason for each missing report.
+// reports queries all members, including those that are being removed. silent has the reason for
+// each missing report.
 func (c *Condition) reports(ctx context.Context, req *kvdpb.ReportRequest) (reports map[uint64]*kvdpb.MemberReport, silent map[uint64]string) {
 	reports, silent = map[uint64]*kvdpb.MemberReport{}, map[uint64]string{}
 	members := poll.Members[kvdpb.ConditionsClient]{
@@ -87,7 +89,8 @@ func (c *Condition) reports(ctx context.Context, req *kvdpb.ReportRequest) (repo
 		Timeout: timeutil.ScaleTimeout(reportTimeout, c.cfg.Election),
 	}
 	// After the timeout, use the responses that have arrived.
-	missing, _ := poll.All(ctx, c.cfg.Placement.View().Members, func(member uint64) (*kvdpb.MemberReport, error) {
+	v := c.cfg.Placement.View()
+	missing, _ := poll.All(ctx, slices.Concat(v.Members, v.Departing), func(member uint64) (*kvdpb.MemberReport, error) {
 		return poll.Ask(ctx, members, member, req, c.Report, kvdpb.ConditionsClient.Report)
 	}, func(m *kvdpb.Member, report *kvdpb.MemberReport) { reports[m.Id] = report })
 	for _, m := range missing {

@@ -131,14 +131,16 @@ func (j *problemFinder) shards() {
 		"the cluster adds replicas automatically if the repair setting is on; to start now, run", j.to.Command("shard rebalance"))
 }
 
+const keepMembersAdvice = "do not stop any member or remove a member that holds data"
+
 // shortage reports the problem that no member is safe to stop. It is listed after the problems that
 // cause it, because fixing those resolves it.
 func (j *problemFinder) shortage() {
 	if short := j.k.shortage; j.majority && short != nil {
 		p := &kvdpb.Problem{
 			Kind: kvdpb.Problem_NOTHING_TO_SPARE, Shards: short.Shards[:min(len(short.Shards), maxShards)], ShardCount: uint32(len(short.Shards)),
-			What: short.What, Advice: "do not stop any member or remove a member that holds data; " +
-				"to wait until a member is safe to stop, run", Command: j.to.Command("member safe-to-stop --wait %s", short.Member),
+			What: short.What, Advice: keepMembersAdvice + "; to wait until a member is safe to stop, run",
+			Command: j.to.Command("member safe-to-stop --wait %s", short.Member),
 		}
 		switch {
 		case j.k.loss.ofTenants && j.k.lost.count == 0: // no other problem leads to the recovery

@@ -53,7 +53,8 @@ func (h *Health) hostStatusOf(ctx context.Context, req *kvdpb.StatusRequest, of 
 			}
 		}
 		v := h.c.Placement.View()
-		describeCapacity(resp, v.Capacity(space), v.WantedReplicas(), h.waitingCopies(v, space))
+		snap := h.c.Placement.Snapshot(v)
+		describeCapacity(resp, v.Capacity(space), v.WantedReplicas(), findWaitingCopies(v, space, snap.Seating(), h.c.Alive, h.gone(v)))
 	}
 	explainInodeAlarms(resp.Problems)
 	resp.Problems = slices.Concat(resp.Problems, stalledCopies(resp), h.stalledOperations(pendingSteps, resp, copies), ofTenants)
@@ -99,7 +100,7 @@ func (h *Health) tenantStatus(ctx context.Context, req *kvdpb.StatusRequest) (*k
 		}
 	}
 	resp.Problems = append(resp.Problems, h.stalledOperations(shardSteps, resp, nil)...)
-	for _, m := range resp.Members {
+	for _, m := range allMembers(resp) {
 		if w := m.Report.GetWork(); w != nil {
 			w.CpuMicros, w.Cpus, w.MemoryBytes = 0, 0, 0
 		}
@@ -115,7 +116,7 @@ func (h *Health) tenantStatus(ctx context.Context, req *kvdpb.StatusRequest) (*k
 // hideHostDetails removes the backup target, and the errors of backups and replica copies, which
 // may quote the target or file paths.
 func hideHostDetails(resp *kvdpb.StatusResponse) {
-	for _, m := range resp.Members {
+	for _, m := range allMembers(resp) {
 		for _, c := range m.Report.GetCopies() {
 			if c.Waiting != "" {
 				c.Waiting = remote.Hidden

@@ -14,6 +14,16 @@ import (
 	"github.com/kvd-io/kvd/server/safety"
 )
 
+// This advice applies only if the copies can start (see waitingCopies.correctAdvice).
+const (
+	addingReplicasAdvice      = "replicas are being added: keep all members running until they have caught up"
+	addingTenantMembersAdvice = "tenants get more members automatically while all hosts are up; to see their members, run"
+)
+
+func setReplicasCommand(n int) string {
+	return suggest.Host.Command("cluster settings set replicas %d", n)
+}
+
 // tolerance computes how many more members can fail before writes stop. A low number is not
 // reported as a problem, because the operator may have chosen it.
 func tolerance(p *safety.Picture, to suggest.Cluster) *kvdpb.FaultTolerance {
@@ -116,20 +126,20 @@ func (l layout) advice() (advice, command string) {
 			"It rises automatically once you add disk space or members", ""
 	case tolerates(wanted) < possible:
 		return fmt.Sprintf("the replica count is %d: check that the members have disk space for more replicas, then run", wanted),
-			suggest.Host.Command("cluster settings set replicas %d", 2*possible+1)
+			setReplicasCommand(2*possible + 1)
 	case possible < tolerates(min(l.members, replication.Large)):
 		return fmt.Sprintf("only %d members vote: start any member that was added, or add members to the smaller zones, "+
 			"because no zone is given half of the votes", l.voters), ""
 	case tolerates(l.cluster) < possible && !clusterstate.OrDefault(l.view.Settings.Repair, true):
 		return "replicas are added automatically once the repair setting is on", suggest.Host.Command("cluster settings reset repair")
 	case tolerates(l.cluster) < possible:
-		return "replicas are being added: keep all members running until they have caught up", ""
+		return addingReplicasAdvice, ""
 	case tolerates(l.tenants) < possible && l.tenants >= clusterstate.DefaultReplicas &&
 		!l.view.ReplicasScale():
 		return "tenants that were created with three members keep three: to give a tenant five, stop its clients, " +
 			"save a snapshot of it and restore the tenant from that snapshot", ""
 	case tolerates(l.tenants) < possible:
-		return "tenants get more members automatically while all hosts are up; to see their members, run", suggest.Host.Command("tenant list")
+		return addingTenantMembersAdvice, suggest.Host.Command("tenant list")
 	case tolerates(min(l.cluster, l.tenants)) < tolerates(l.members):
 		return "kvd is designed to survive two simultaneous failures; members beyond five add capacity. Replace failed members promptly", ""
 	}

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"strconv"
 	"text/tabwriter"
 
 	"github.com/spf13/cobra"
@@ -15,6 +16,7 @@ import (
 	"github.com/kvd-io/kvd/internal/cli"
 	"github.com/kvd-io/kvd/internal/cli/exitcode"
 	"github.com/kvd-io/kvd/internal/cli/output"
+	healthcli "github.com/kvd-io/kvd/internal/feature/health/cli"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
@@ -80,8 +82,24 @@ func changeSetting(cmd *cobra.Command, global *command.GlobalFlags, request *kvd
 		if err != nil {
 			return err
 		}
+		if request.Name == "replicas" && !request.Reset_ {
+			if warning := replicasWarning(healthcli.CopyProgress{Admin: admin}.Status(cmd.Context()), request.Value); warning != "" {
+				fmt.Fprintln(cmd.ErrOrStderr(), warning)
+			}
+		}
 		return showSettings(cmd.OutOrStdout(), global.OutputFormat, []*kvdpb.Setting{response.Setting})
 	})
+}
+
+// replicasWarning returns a warning if the members lack the space for a replica count. s may be
+// nil.
+func replicasWarning(s *kvdpb.StatusResponse, value string) string {
+	limit := int(s.GetCapacity().GetReplicaLimit())
+	if count, err := strconv.Atoi(value); err == nil && limit > 0 && count > limit {
+		return fmt.Sprintf("Warning: %d replicas do not fit: the members have the space for %d. "+
+			"Replicas stay missing until you add a member, free up space or lower the setting.", count, limit)
+	}
+	return ""
 }
 
 // settingJSON is the JSON form of a cluster setting.

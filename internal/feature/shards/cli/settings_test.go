@@ -32,3 +32,10 @@ func TestSettingAnAutoDefaultResetsTheSetting(t *testing.T) {
 	require.False(t, setRequest("merge-small", "off").Reset_)
 	require.False(t, setRequest("repair", "auto").Reset_)
 }
+
+func TestReplicaCountThatDoesNotFitGetsAWarning(t *testing.T) {
+	s := &kvdpb.StatusResponse{Capacity: &kvdpb.StoreCapacity{ReplicaLimit: 4}}
+	require.Contains(t, replicasWarning(s, "5"), "5 replicas do not fit: the members have the space for 4")
+	require.Empty(t, replicasWarning(s, "4"))
+	require.Empty(t, replicasWarning(nil, "5"))
+}
