@@ -27,13 +27,13 @@ func hasFallback(ctx context.Context, method string) bool {
 
 // serveAlone serves a call from this member's own state while quorum is lost. It is used only for
 // calls for which hasFallback is true.
-func serveAlone(ctx context.Context, req any, handler grpc.UnaryHandler) (any, error) {
+func (g *gate) serveAlone(ctx context.Context, req any, handler grpc.UnaryHandler) (any, error) {
 	resp, err := handler(reqctx.AllowWithoutQuorum(ctx), req)
 	switch {
 	case errors.Is(err, rpctypes.ErrGRPCAuthFailed):
 		return nil, errLoginWithoutQuorum
 	case errors.Is(err, rpctypes.ErrGRPCNoLeader):
-		return nil, errNoMajority
+		return nil, g.noLeader()
 	}
 	return resp, err
 }

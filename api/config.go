@@ -182,6 +182,9 @@ type Config struct {
 	// checks then fail, although the member can serve requests through other members. CaughtUp may
 	// be nil.
 	CaughtUp func(context.Context) error
+	// Removed reports whether this member has no leader only because it was removed from a cluster
+	// that has quorum. It may be nil.
+	Removed func() bool
 	// Progress replaces Storage in Status and in the metrics. Its revision and index do not go
 	// beyond the data that this member has received. The default is Storage.
 	Progress func() Storage

@@ -33,6 +33,8 @@ var (
 	errNoMajority   = advised(rpctypes.ErrGRPCNoLeader, "quorum is lost: this member cannot reach a majority of the members"+recoveryHint)
 	errMajorityLost = advised(rpctypes.ErrGRPCTimeout,
 		"quorum was lost: this member has lost the majority of the cluster, so the outcome of the request is unknown"+recoveryHint)
+	// errRemoved replaces errNoMajority on a removed member, whose cluster needs no recovery.
+	errRemoved = advised(rpctypes.ErrGRPCNoLeader, "this member was removed from the cluster: use another endpoint")
 )
 
 // advised attaches an explanation to one of etcd's errors. It is short for feature.WithAdvice.
@@ -55,6 +57,8 @@ type gate struct {
 	policies policies
 	// onQuorum holds the callbacks to run whenever quorum is lost or regained.
 	onQuorum []func(lost bool)
+	// removed is Config.Removed.
+	removed func() bool
 	// lost is true once there has been no leader for leaderlessTicks election timeouts.
 	lost atomic.Bool
 	// restricted is set if the server has started before the member was ready. open closes ready
@@ -103,6 +107,16 @@ func wantsLeader(ctx context.Context) bool {
 // alone reports whether this member has lost quorum.
 func (g *gate) alone() bool { return g.lost.Load() && g.cluster.SequencerMember() == 0 }
 
+func (g *gate) isRemoved() bool { return g.removed != nil && g.removed() }
+
+// noLeader returns the error for a call that needs a leader while this member has none.
+func (g *gate) noLeader() error {
+	if g.isRemoved() {
+		return errRemoved
+	}
+	return errNoMajority
+}
+
 // awaitReady holds back a call that needs a ready member. It fails if there is no leader, because
 // the member then cannot become ready. A member that has not caught up serves no keys, even
 // serializably.
@@ -115,9 +129,9 @@ func (g *gate) awaitReady(ctx context.Context, method string) error {
 		return nil
 	}
 	if g.cluster.SequencerMember() == 0 {
-		return errNoMajority
+		return g.noLeader()
 	}
-	ctx, done := g.track(ctx, g.mu.calls, errNoMajority)
+	ctx, done := g.track(ctx, g.mu.calls, g.noLeader())
 	defer done()
 	select {
 	case <-g.ready:
@@ -160,7 +174,7 @@ func (g *gate) check(ctx context.Context, a feature.Availability) error {
 	case wantsLeader(ctx):
 		return rpctypes.ErrGRPCNoLeader
 	case a == feature.WithQuorum && g.lost.Load():
-		return errNoMajority
+		return g.noLeader()
 	}
 	return nil
 }
@@ -201,7 +215,7 @@ func waitsForClients(method string) bool {
 
 func (g *gate) interceptUnary(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
 	if g.alone() && hasFallback(ctx, info.FullMethod) && g.check(ctx, feature.WithoutQuorum) == nil {
-		return serveAlone(ctx, req, handler)
+		return g.serveAlone(ctx, req, handler)
 	}
 	if err := g.awaitReady(ctx, info.FullMethod); err != nil {
 		return nil, err
@@ -251,7 +265,7 @@ func (g *gate) interceptStream(srv any, ss grpc.ServerStream, info *grpc.StreamS
 		if info.FullMethod != pb.Lease_LeaseKeepAlive_FullMethodName {
 			return handler(srv, ss)
 		}
-		cause = errNoMajority
+		cause = g.noLeader()
 	}
 	ctx, done := g.track(ss.Context(), g.mu.calls, cause)
 	defer done()
@@ -284,7 +298,7 @@ func (g *gate) checkLeader(minAge time.Duration, log *zap.Logger) {
 	if g.checks.leaderless++; g.checks.leaderless < leaderlessTicks {
 		return
 	}
-	if g.setLost(true) {
+	if g.setLost(true) && !g.isRemoved() {
 		log.Warn("quorum is lost: this member cannot reach a majority of the members, and serves only requests that need no quorum" +
 			recoveryHint)
 	}

@@ -118,7 +118,7 @@ func (s *Server) holdsFirstKey() bool {
 func (s *Server) readCheck(serializable bool) feature.Check {
 	return func(ctx context.Context) error {
 		if !serializable && s.gate.alone() {
-			return errNoMajority
+			return s.gate.noLeader()
 		}
 		if err := s.gate.cutOff(); err != nil && !serializable {
 			return err

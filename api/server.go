@@ -99,6 +99,7 @@ func New(cfg Config) (*Server, error) {
 	s.admit = cfg.admission()
 	s.authorizer = &authorizer{Control: s.admit, policies: policies, outages: s.guardOutages()}
 	s.gate = newGate(cfg.Cluster, policies, s.features.onQuorum...)
+	s.gate.removed = cfg.Removed
 	s.auditor = &auditor{admit: s.admit, policies: policies, log: cmp.Or(cfg.Tenancy.Audit, cfg.Logger), tenant: cfg.Tenancy.Name}
 	if cfg.Tenancy.Tenant {
 		s.budget = &budget{admit: s.admit, policies: policies, admitAuth: cfg.Tenancy.AdmitAuth, stopping: s.ctx}

@@ -209,6 +209,17 @@ func TestCallbackRunsWhenQuorumIsLostAndRegained(t *testing.T) {
 	require.False(t, <-lost)
 }
 
+func TestRemovedMemberDoesNotAdviseARecovery(t *testing.T) {
+	core, logs := observer.New(zap.WarnLevel)
+	g := newGate(&fakeCluster{}, nil)
+	g.removed = func() bool { return true }
+	for range leaderlessTicks {
+		g.checkLeader(0, zap.New(core))
+	}
+	require.Empty(t, logs.All())
+	require.Equal(t, errRemoved, g.check(t.Context(), feature.WithQuorum))
+}
+
 // When quorum is lost, calls in progress fail with an unknown outcome. Lock waiters keep waiting.
 func TestQuorumLossCancelsPendingCalls(t *testing.T) {
 	cluster := &fakeCluster{leader: 5}

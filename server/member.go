@@ -127,6 +127,7 @@ func (m *Member) becomeReady(ctx context.Context) error {
 	}
 	c.Go(m.disconnectRemoved)
 	c.Go(m.awaitRemoval)
+	c.Go(m.detectExclusion)
 	c.Go(m.warnIfUnreachable)
 	if err := m.verifyIdentity(ctx); err != nil {
 		return err

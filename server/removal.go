@@ -3,6 +3,7 @@ package server
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"time"
 
@@ -12,6 +13,7 @@ import (
 	"github.com/kvd-io/kvd/server/internal/joining"
 	"github.com/kvd-io/kvd/server/internal/serving"
 	"github.com/kvd-io/kvd/shard"
+	"github.com/kvd-io/kvd/version"
 )
 
 const (
@@ -51,6 +53,42 @@ func (m *Member) awaitRemoval(ctx context.Context) {
 			return
 		}
 	}
+}
+
+// detectExclusion tells a member that was removed while it was down from one that has lost quorum.
+// The former has left the placement group, so it never hears from a leader again, and its own state
+// may not show the removal. While there is no leader, the member therefore queries its peers in
+// turn.
+func (m *Member) detectExclusion(ctx context.Context) {
+	c, self, turn := m.cluster, m.host.Identity.Member, 0
+	for range timeutil.EveryAfter(ctx, m.host.Config.ElectionTimeout) {
+		if c.Placement.SequencerMember() != 0 {
+			c.Membership.SetExcluded(false)
+			continue
+		}
+		v := c.Placement.View()
+		// An ordinary bootstrap must make no gRPC call (see peer.Probe).
+		if c.Membership.Excluded() || !joining.HasServed(v.Peer(self)) {
+			continue
+		}
+		if peers := slices.DeleteFunc(v.Everybody(), func(id uint64) bool { return id == self || !c.Alive(id) }); len(peers) > 0 {
+			turn++
+			c.Membership.SetExcluded(m.isUnlistedAt(ctx, peers[turn%len(peers)]))
+		}
+	}
+}
+
+// isUnlistedAt reports whether a peer has quorum, and knows that this member has left the member
+// list.
+func (m *Member) isUnlistedAt(ctx context.Context, peer uint64) bool {
+	ctx, cancel := context.WithTimeout(ctx, m.host.Config.ElectionTimeout)
+	defer cancel()
+	conn, err := m.cluster.Conn(peer)
+	if err != nil {
+		return false
+	}
+	resp, err := kvdpb.NewMembershipClient(conn).Describe(ctx, &kvdpb.MembershipRequest{Level: uint32(version.Newest)})
+	return err == nil && slices.ContainsFunc(resp.Departing, func(d *kvdpb.Member) bool { return d.Id == m.host.Identity.Member && d.Unlisted })
 }
 
 func (m *Member) hasShards() (has bool) {

@@ -93,7 +93,9 @@ func (m *Member) join(ctx context.Context) error {
 		election := m.host.Config.ElectionTimeout
 		for deadline := time.Now().Add(quorumWait * election); timeutil.Sleep(waiting, election); {
 			m.server.API.CheckQuorum()
-			if time.Now().After(deadline) && m.cluster.Placement.View().Initialized() && !m.reachesSequencer(waiting) {
+			// A removed member may reach the sequencer, but it never catches up.
+			if time.Now().After(deadline) && m.cluster.Placement.View().Initialized() &&
+				(m.cluster.Membership.Excluded() || !m.reachesSequencer(waiting)) {
 				m.server.API.StartWithoutQuorum()
 				return
 			}

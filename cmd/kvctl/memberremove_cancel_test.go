@@ -165,3 +165,18 @@ func TestMemberRemoveCancelKeepsAMemberOnceItIsRunning(t *testing.T) {
 	require.NoError(t, err)
 	require.EqualValues(t, 16, got.Count)
 }
+
+// Without repair, a removed member keeps its replicas, so its peers still accept its connections.
+func TestRestartedMemberSaysThatItWasRemoved(t *testing.T) {
+	c := startNewestCluster(t)
+	c.await(0, fmt.Sprintf(`"level":%d`, version.Newest), "status", "-w", "json")
+	c.await(0, "repair", "cluster", "settings", "set", "repair", "off")
+	require.NoError(t, c.stop(2))
+	c.await(0, "there is no member", "member", "remove", "m2") // repeated until it has succeeded
+	c.await(0, "down, being removed", "status")
+
+	var starting sync.WaitGroup
+	t.Cleanup(starting.Wait)
+	starting.Go(func() { _ = c.start(2) }) // the member never becomes ready
+	c.await(2, "m2 was removed from the cluster", "status")
+}

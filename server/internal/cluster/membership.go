@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -42,6 +43,7 @@ type Membership struct {
 
 	removeOnce sync.Once
 	removed    chan struct{}
+	excluded   atomic.Bool
 }
 
 func newMembership(c *Cluster) *Membership {
@@ -63,6 +65,17 @@ func (s *Membership) MarkRemoved() {
 // Removed returns a channel that is closed once this member has learned that it was removed from
 // the cluster.
 func (s *Membership) Removed() <-chan struct{} { return s.removed }
+
+// Excluded reports whether this member has no leader only because it was removed while it was down.
+// Such a member runs until its replicas have been replaced.
+func (s *Membership) Excluded() bool { return s.excluded.Load() }
+
+// SetExcluded sets the result of Excluded.
+func (s *Membership) SetExcluded(excluded bool) {
+	if !s.excluded.Swap(excluded) && excluded {
+		s.log.Warn("this member was removed from the cluster and serves no clients; it exits once its replicas have been replaced")
+	}
+}
 
 // connections returns the time at which each member connected, including this member.
 func (s *Membership) connections() map[uint64]time.Time {

@@ -24,6 +24,7 @@ func (c *Server) openAPI(r role) (err error) {
 		Snapshots: api.EarlySnapshots(migratenode.Snapshots{Saver: c.backups.Saver, View: c.Placement.View}),
 
 		Limiter: c.limits.Limiter(), Usage: c.usage, ShardsServed: c.CheckShards, HoldsKey: c.storage.HoldsKey,
+		Removed:   c.Membership.Excluded,
 		Sequenced: func(ctx context.Context) error { _, err := c.Placement.Current(ctx); return err },
 
 		Gateway: flags.EnableGRPCGateway, CORS: flags.CORS, HostWhitelist: flags.HostWhitelist,

@@ -52,6 +52,8 @@ type Config struct {
 	Ready func() error
 	// Alive reports whether a member is connected to this member.
 	Alive func(member uint64) bool
+	// Excluded, which may be nil, reports whether this member has no leader because it was removed.
+	Excluded func() bool
 	// Conn returns a connection to another member.
 	Conn func(member uint64) (grpc.ClientConnInterface, error)
 	// Size returns the size of the rows in this member's replicas, in bytes.

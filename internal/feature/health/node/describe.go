@@ -82,6 +82,13 @@ func (c *Condition) describe(g *gathered, busiest int) *kvdpb.StatusResponse {
 	out.BusiestPrefixes, out.BusiestClients = busiestOf(g.reports, busiest)
 	out.Problems = withImpairments(findProblems(out, k, n.of), g.safety.Impairments())
 	out.Problems = withFaults(out.Problems, faults)
+	if c.cfg.Excluded != nil && c.cfg.Excluded() { // the other problems follow from an outdated state
+		out.Problems = []*kvdpb.Problem{{
+			Kind: kvdpb.Problem_NO_LEADER, MemberId: out.MemberId,
+			What:   n.of(out.MemberId) + " was removed from the cluster, so this status is outdated",
+			Advice: "use another endpoint; this member exits once its replicas have been replaced",
+		}}
+	}
 	out.Warnings = uncheckedShards(out)
 	standby := migratenode.HealthOf(v, time.Now())
 	if p := standby.Problem(suggest.Cluster(out.Tenant)); p != nil {
