@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvd-io/kvd/internal/base/monotime"
@@ -47,7 +48,7 @@ func (l *layeredDB) flush() {
 	synctest.Wait()
 }
 
-// A level 0 compaction is delayed until there are many sublevels, many reads or no more flushes,
+// A level 0 compaction is delayed until there are many sublevels, many reads or no more writes,
 // unless it is small. Compactions then continue until none is left.
 func TestL0CompactionWaitsForManySublevelsManyReadsOrIdleStore(t *testing.T) {
 	const large = 70 << 20
@@ -67,6 +68,14 @@ func TestL0CompactionWaitsForManySublevelsManyReadsOrIdleStore(t *testing.T) {
 		}},
 		"quiet": {large, minLayers, func(t *testing.T, l *layeredDB) {
 			time.Sleep(quietTime - 2*time.Second)
+			require.Empty(t, l.started)
+			time.Sleep(time.Second)
+		}},
+		"writes end": {large, minLayers, func(t *testing.T, l *layeredDB) {
+			for range 10 {
+				l.slots.pacer.written.Store(monotime.Now())
+				time.Sleep(quietTime - time.Second)
+			}
 			require.Empty(t, l.started)
 			time.Sleep(time.Second)
 		}},
@@ -169,5 +178,40 @@ func TestManyReadsStartAPostponedPebbleCompaction(t *testing.T) {
 			require.NoError(t, err)
 		}
 		return layers() == 0
+	})
+}
+
+// A store is filled with large memtables, and then opened on a member with very many stores, where
+// it is written slowly. Virtual time lets every compaction finish before the next write.
+func TestSlowlyWrittenStoreWithSmallMemtablesCompactsLittle(t *testing.T) {
+	const valueBytes, batchKeys, storeBytes, slowBytes = 1 << 10, 32, 48 << 20, 16 << 20
+	synctest.Test(t, func(t *testing.T) {
+		fs, rng := vfs.NewMem(), testRand(1)
+		values := noise(rng, 1<<20)
+		write := func(memtableBudget int64, bytes int, pause time.Duration) (perByte float64) {
+			e, err := NewEngine(EngineOptions{CacheBytes: 8 << 20, MemtableBudget: memtableBudget, FS: fs, NoBackground: true})
+			require.NoError(t, err)
+			defer func() { require.NoError(t, e.Close()) }()
+			s := openStore(t, e, "db")
+			for range bytes / valueBytes / batchKeys {
+				effects := make([]*Effect, batchKeys)
+				for i := range effects {
+					effects[i] = put(benchKey(rng.IntN(1e8)), values[rng.IntN(len(values)-valueBytes):][:valueBytes], 1)
+				}
+				apply(t, s, s.LastRevision()+2, effects...)
+				time.Sleep(pause)
+			}
+			require.NoError(t, s.Flush())
+			time.Sleep(2 * quietTime)
+			for _, level := range s.current.Load().db.Metrics().Levels {
+				perByte += float64(level.TableBytesCompacted) / float64(bytes)
+			}
+			t.Logf("compacted %.1f bytes per byte", perByte)
+			return perByte
+		}
+		write(DefaultMemtableBudget, storeBytes, time.Millisecond)
+		first, later := write(minMemtableBytes, slowBytes, time.Second), write(minMemtableBytes, slowBytes, time.Second)
+		require.Less(t, first, 10.0, "while the levels adapt")
+		require.Less(t, later, 10.0)
 	})
 }

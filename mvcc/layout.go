@@ -67,9 +67,12 @@ func compressesWell(m *pebble.Metrics) bool { return m.BlobFiles.LiveSize < m.Bl
 // extraValueFiles returns how many blob files a database with compressible values may have per
 // valueFileBytes, in addition to the usual one. Small memtables would otherwise exceed the limit,
 // and a compaction would move the values from the large blocks of level 0 into small blocks.
+//
+// The result allows for twice the files that the flushes write. Pebble counts a file once for each
+// of the two levels of a compaction, and a small base level spreads a file over more levels.
 func (l layout) extraValueFiles(memtable uint64) int64 {
 	if l != mixedValues {
 		return 0
 	}
-	return int64(3 * valueFileBytes / 2 / memtable)
+	return int64(3 * valueFileBytes / memtable)
 }
