@@ -43,7 +43,13 @@ func groupMemory(root string) int64 {
 		// The last file is that of cgroup v1. memory.high counts as a limit too: a cgroup above it
 		// is not killed, but is throttled until it has released memory.
 		for _, name := range []string{"memory.max", "memory.high", "memory.limit_in_bytes"} {
-			lowest = min(lowest, readLimit(path.Join(dir, name)))
+			lowest = min(lowest, parseLimit(firstLine(path.Join(dir, name))))
+		}
+		// cgroup v1 also reports the limits of the ancestors that a container cannot see.
+		for _, line := range lines(path.Join(dir, "memory.stat")) {
+			if limit, ok := strings.CutPrefix(line, "hierarchical_memory_limit "); ok {
+				lowest = min(lowest, parseLimit(limit))
+			}
 		}
 	}
 	return lowest
@@ -138,14 +144,10 @@ func below(mounted, group string) string {
 	return path.Clean("/" + rest)
 }
 
-// readLimit reads a limit in bytes. It returns math.MaxInt64 for "max" or an unreadable file.
+// parseLimit parses a limit in bytes. It returns math.MaxInt64 for "max" or an empty text.
 // cgroup v1 represents "unlimited" as a huge number, which needs no special handling.
-func readLimit(file string) int64 {
-	content, err := os.ReadFile(file)
-	if err != nil {
-		return math.MaxInt64
-	}
-	limit, err := strconv.ParseInt(strings.TrimSpace(string(content)), 10, 64)
+func parseLimit(text string) int64 {
+	limit, err := strconv.ParseInt(strings.TrimSpace(text), 10, 64)
 	if err != nil || limit <= 0 {
 		return math.MaxInt64
 	}

@@ -64,6 +64,12 @@ func TestUsableMemoryIsLowestOfMachineAndCgroupLimits(t *testing.T) {
 			"sys/fs/cgroup/memory/memory.limit_in_bytes":     "24576\n",
 			"sys/fs/cgroup/memory/kvd/memory.limit_in_bytes": "28672\n",
 		}, 24576},
+		"version 1 with a limit on a hidden parent": {map[string]string{
+			"proc/meminfo": machine, "proc/self/cgroup": "4:memory:/pod/c0ffee\n",
+			"proc/self/mountinfo":                        "34 32 0:29 /pod/c0ffee /sys/fs/cgroup/memory ro master:10 - cgroup cgroup rw,memory\n",
+			"sys/fs/cgroup/memory/memory.limit_in_bytes": "9223372036854771712\n",
+			"sys/fs/cgroup/memory/memory.stat":           "cache 1\nhierarchical_memory_limit 40960\nhierarchical_memsw_limit 2\n",
+		}, 40960},
 		"container under another name": {map[string]string{
 			"proc/meminfo": machine, "proc/self/cgroup": "0::/docker/c0ffee\n",
 			"proc/self/mountinfo":      "30 23 0:26 /docker/c0 /sys/fs/cgroup ro - cgroup2 cgroup rw\n",
