@@ -150,7 +150,9 @@ func serve(p *invocation, cfg *config.Config) int {
 		zap.String("etcd-version", version.Etcd()), zap.String("kvd-version", version.Version),
 		zap.String("git-sha", version.Commit), zap.String("name", cfg.Name), zap.String("data-dir", cfg.DataDir),
 		zap.String("config-file", cfg.File))
-	if err := prepareProcess(p.environ, cfg); err != nil {
+	serving, stopServing := context.WithCancel(context.Background())
+	defer stopServing()
+	if err := prepareProcess(serving, p.environ, cfg); err != nil {
 		return failedToStart(p.stderr, logger, err)
 	}
 	if err := server.Prepare(cfg); err != nil {

@@ -1,11 +1,18 @@
 package main
 
 import (
+	"runtime/debug"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/require"
 	"go.uber.org/zap"
+	"go.uber.org/zap/zaptest/observer"
 
+	"github.com/kvd-io/kvd/internal/admission/memlimit"
+	"github.com/kvd-io/kvd/internal/admission/pressure"
 	"github.com/kvd-io/kvd/server/config"
 )
 
@@ -38,5 +45,41 @@ func TestCacheAndMemtablesFitAvailableMemory(t *testing.T) {
 		fitStore(row.total, cfg)
 		require.Equal(t, row.cache, cfg.BlockCacheBytes, "%+v", row)
 		require.Equal(t, row.memtables, cfg.MemtableBytes, "%+v", row)
+	}
+}
+
+func TestHeapLimitFollowsAvailableMemoryUnlessItIsFixed(t *testing.T) {
+	const gib = 1 << 30
+	defer memlimit.SetHeapLimit(debug.SetMemoryLimit(-1))
+	for _, fixed := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			memlimit.SetHeapLimit(6 * gib)
+			budget := memlimit.NewPools(0).Open()
+			defer budget.Close()
+			var memory atomic.Int64
+			core, warnings := observer.New(zap.WarnLevel)
+			go heapLimiter{log: zap.New(core), fixed: fixed, atStart: 8 * gib}.follow(t.Context(), memory.Load)
+			for _, step := range []struct {
+				memory, limit int64
+				lasts         time.Duration
+				warnings      int
+			}{
+				{16 * gib, 12 * gib, pressure.LimitsInterval, 0},
+				{4 * gib, 3 * gib, 3 * pressure.LimitsInterval, 1},
+				{0, 3 * gib, pressure.LimitsInterval, 1},
+				{64 * gib, 3 * gib, pressure.LimitsInterval / 2, 1},
+				{8 * gib, 6 * gib, pressure.LimitsInterval, 1},
+			} {
+				memory.Store(step.memory)
+				time.Sleep(step.lasts)
+				synctest.Wait()
+				if fixed {
+					step.limit = 6 * gib
+				}
+				require.Equal(t, step.limit, debug.SetMemoryLimit(-1), "%+v", step)
+				require.Equal(t, step.limit/2, budget.Sessions.PoolBytes())
+				require.Equal(t, step.warnings, warnings.Len())
+			}
+		})
 	}
 }

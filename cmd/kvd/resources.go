@@ -1,14 +1,16 @@
 package main
 
 import (
+	"context"
 	"fmt"
-	"runtime/debug"
 	"strings"
 
 	"go.uber.org/zap"
 	"golang.org/x/sys/unix"
 
+	"github.com/kvd-io/kvd/internal/admission/memlimit"
 	"github.com/kvd-io/kvd/internal/admission/pressure"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/internal/disk/pebblemem"
 	"github.com/kvd-io/kvd/server/config"
 )
@@ -20,7 +22,8 @@ const minMemoryLimit = 256 << 20
 
 // prepareProcess tunes the garbage collector and the store for the available memory.
 // Explicit settings and environment variables take precedence. It also applies --memory-mlock.
-func prepareProcess(environ []string, cfg *config.Config) error {
+// Until ctx ends, the heap limit follows changes of the available memory.
+func prepareProcess(ctx context.Context, environ []string, cfg *config.Config) error {
 	if lookup(environ, "GOGC") == "" {
 		tuneGC(heapGrowth)
 		cfg.Logger.Info("configured the garbage collector", zap.Int("gogc", gcPercent))
@@ -28,15 +31,12 @@ func prepareProcess(environ []string, cfg *config.Config) error {
 	total := pressure.Memory()
 	if total > 0 {
 		fitStore(total, cfg)
-	}
-	if total > 0 && lookup(environ, "GOMEMLIMIT") == "" {
-		outside := cfg.BlockCacheBytes + cfg.MemtableBytes
-		if pebblemem.InHeap {
-			outside = 0
+		heap := heapLimiter{log: cfg.Logger, fixed: lookup(environ, "GOMEMLIMIT") != "", atStart: total}
+		if !pebblemem.InHeap {
+			heap.outside = cfg.BlockCacheBytes + cfg.MemtableBytes
 		}
-		limit := memoryLimit(total, outside)
-		debug.SetMemoryLimit(limit)
-		cfg.Logger.Info("set the heap memory limit", zap.Int64("gomemlimit", limit), zap.Int64("memory-bytes", total))
+		heap.fit(total)
+		go heap.follow(ctx, pressure.Memory)
 	}
 	if cfg.MemoryLock {
 		if err := unix.Mlockall(unix.MCL_CURRENT | unix.MCL_FUTURE); err != nil {
@@ -44,6 +44,44 @@ func prepareProcess(environ []string, cfg *config.Config) error {
 		}
 	}
 	return nil
+}
+
+// heapLimiter sets the Go memory limit from the available memory.
+type heapLimiter struct {
+	log *zap.Logger
+	// fixed is true if the user has set GOMEMLIMIT.
+	fixed bool
+	// atStart is the memory for which the caches and budgets were sized. outside is the memory that
+	// Pebble allocates outside the Go heap.
+	atStart, outside int64
+}
+
+// fit sets the heap limit for total bytes of available memory.
+func (h heapLimiter) fit(total int64) {
+	if !h.fixed {
+		limit := memoryLimit(total, h.outside)
+		memlimit.SetHeapLimit(limit)
+		h.log.Info("set the heap memory limit", zap.Int64("gomemlimit", limit), zap.Int64("memory-bytes", total))
+	}
+	if total < h.atStart {
+		h.log.Warn("the member has less memory than at startup, and may run out of it; restart it to resize its caches and budgets",
+			zap.Int64("memory-bytes", total), zap.Int64("memory-bytes-at-startup", h.atStart), zap.Bool("gomemlimit-is-fixed", h.fixed))
+	}
+}
+
+// follow calls fit whenever the available memory has changed, until ctx ends. A change counts once
+// two consecutive readings agree. A single reading can miss the cgroup's limit, for example if the
+// process is out of file descriptors.
+func (h heapLimiter) follow(ctx context.Context, memory func() int64) {
+	fitted, previous := h.atStart, h.atStart
+	for timeutil.Sleep(ctx, pressure.LimitsInterval/2) {
+		total := memory()
+		if total > 0 && total == previous && total != fitted {
+			h.fit(total)
+			fitted = total
+		}
+		previous = total
+	}
 }
 
 const (

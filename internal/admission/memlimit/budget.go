@@ -1,6 +1,7 @@
 package memlimit
 
 import (
+	"runtime/debug"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -38,19 +39,36 @@ type Pools struct {
 }
 
 type pool struct {
-	bytes, ofFree int64
-	used          atomic.Int64
+	// The size of the pool is the heap limit divided by ofHeap.
+	heap           *atomic.Int64
+	ofHeap, ofFree int64
+	used           atomic.Int64
+}
+
+func (p *pool) bytes() int64 { return p.heap.Load() / p.ofHeap }
+
+// processHeap caches the heap limit of this process for the pools that follow it.
+var processHeap atomic.Int64
+
+// SetHeapLimit sets Go's memory limit, and resizes the pools for sessions and events that were
+// sized for the limit of this process. A [Room] keeps its size, because its queued requests wait
+// for amounts that a smaller Room could never grant.
+func SetHeapLimit(bytes int64) {
+	debug.SetMemoryLimit(bytes)
+	processHeap.Store(heapLimit())
 }
 
 // NewPools sizes the pools for a heap limit. Zero means the limit of this process.
-func NewPools(heap int64) *Pools {
-	if heap <= 0 {
-		heap = heapLimit()
+func NewPools(bytes int64) *Pools {
+	heap := new(atomic.Int64)
+	if bytes <= 0 {
+		heap, bytes = &processHeap, heapLimit()
 	}
+	heap.Store(bytes)
 	return &Pools{
-		requests: New(heap / requestsOfHeap),
-		sessions: pool{bytes: heap / sessionsOfHeap, ofFree: sessionsOfFree},
-		events:   pool{bytes: heap / eventsOfHeap, ofFree: eventsOfFree},
+		requests: New(bytes / requestsOfHeap),
+		sessions: pool{heap: heap, ofHeap: sessionsOfHeap, ofFree: sessionsOfFree},
+		events:   pool{heap: heap, ofHeap: eventsOfHeap, ofFree: eventsOfFree},
 	}
 }
 
@@ -117,7 +135,7 @@ func (a *Account) Bytes() int64 { return a.used.Load() }
 
 // PoolBytes returns the size of the memory pool that this account shares with other tenants'
 // accounts.
-func (a *Account) PoolBytes() int64 { return a.pool.bytes }
+func (a *Account) PoolBytes() int64 { return a.pool.bytes() }
 
 // Rejected returns how many requests for memory the account has rejected.
 func (a *Account) Rejected() uint64 { return uint64(a.rejected.Load()) }
@@ -144,13 +162,13 @@ func (a *Account) usedFor(use Use) int64 {
 }
 
 func (a *Account) limit(use Use) int64 {
-	return max((a.pool.bytes-a.pool.used.Load())/a.pool.ofFree, minAccount) / int64(ForCall) * int64(use)
+	return max((a.pool.bytes()-a.pool.used.Load())/a.pool.ofFree, minAccount) / int64(ForCall) * int64(use)
 }
 
 // Used returns the utilization of the account or of its shared pool, whichever is higher, as a
 // fraction. At 1, the account starts to reject requests for memory, or the pool is full.
 func (a *Account) Used() float64 {
-	return max(float64(a.usedFor(ForState))/float64(a.limit(ForState)), float64(a.pool.used.Load())/float64(a.pool.bytes))
+	return max(float64(a.usedFor(ForState))/float64(a.limit(ForState)), float64(a.pool.used.Load())/float64(a.pool.bytes()))
 }
 
 // Charge adds bytes, or returns ErrExhausted if they do not fit.

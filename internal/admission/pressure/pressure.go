@@ -12,12 +12,13 @@ import (
 	"github.com/kvd-io/kvd/internal/base/process"
 )
 
+// LimitsInterval is how often the cgroup's limits are read, because a container can be resized.
+const LimitsInterval = 10 * time.Second
+
 const (
 	// sampleInterval is the shortest time between two samples. It is the usual period of a CPU
 	// quota, within which a process can exceed the quota.
 	sampleInterval = 100 * time.Millisecond
-	// limitsInterval is how long the cgroup's limits are cached. A container can be resized.
-	limitsInterval = 10 * time.Second
 
 	busyCPUs = 0.8
 	fullHeap = 0.9
@@ -95,7 +96,7 @@ func (g *gauge) cpus() float64 {
 }
 
 func (g *gauge) cpusLocked() float64 {
-	if time.Since(g.mu.limitsAt) >= limitsInterval {
+	if time.Since(g.mu.limitsAt) >= LimitsInterval {
 		g.mu.groups = groupDirs(g.root, "cpu")
 		g.mu.quota, g.mu.limitsAt = groupCPUs(g.mu.groups), time.Now()
 	}

@@ -67,7 +67,7 @@ func TestResizedContainerGetsItsNewQuota(t *testing.T) {
 		g := gauge{root: t.TempDir() + "/", cpuTime: func() time.Duration { return 1 }}
 		require.EqualValues(t, runtime.GOMAXPROCS(0), g.cpus())
 		writeFiles(t, g.root, map[string]string{"sys/fs/cgroup/cpu.max": "25000 100000\n"})
-		time.Sleep(limitsInterval)
+		time.Sleep(LimitsInterval)
 		require.Equal(t, 0.25, g.cpus())
 	})
 }
