@@ -253,7 +253,7 @@ func (r *kubeRun) put(ctx context.Context, a *apiServer, k, node, i int) error {
 }
 
 func (r *kubeRun) write(ctx context.Context, a *apiServer, k, node, i int, op func(key []byte) *etcdserverpb.RequestOp) error {
-	key := kinds[k].key(node, i)
+	key := r.world.key(k, node, i)
 	revision, err := write(ctx, a.kv[k], key, r.world.known(k, node, i), op(key))
 	if err != nil {
 		return fmt.Errorf("writing %s: %w", key, err)

@@ -51,6 +51,8 @@ func kubeCut(share float64) string {
 // world tracks the simulated Kubernetes objects that one system stores.
 type world struct {
 	nodes int
+	// If nodesPerShard is positive, each group of that many nodes has its own key prefix.
+	nodesPerShard int
 	// revisions holds each object's ModRevision as the API servers know it, or 0 if the object does
 	// not exist.
 	revisions [len(kinds)][]int64
@@ -67,6 +69,14 @@ func newWorld() *world {
 		w.values[k] = objects(kinds[k].most)
 	}
 	return w
+}
+
+// key returns the key of a node's i-th object of kind k.
+func (w *world) key(k, node, i int) []byte {
+	if w.nodesPerShard == 0 {
+		return kinds[k].key(node, i)
+	}
+	return append([]byte(shardPrefix(node/w.nodesPerShard)), kinds[k].key(node, i)...)
 }
 
 // value returns a random value for an object of kind k.
@@ -123,9 +133,9 @@ func (w *world) place(ctx context.Context, kv etcdserverpb.KVClient, from, to in
 	for k := range kinds {
 		for node := from; node < to; node++ {
 			for i := range kinds[k].each {
-				op := deleteOp(kinds[k].key(node, i))
+				op := deleteOp(w.key(k, node, i))
 				if there {
-					op = putOp(kinds[k].key(node, i), w.value(k))
+					op = putOp(w.key(k, node, i), w.value(k))
 				}
 				txn.Success, known = append(txn.Success, op), append(known, w.known(k, node, i))
 			}

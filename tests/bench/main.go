@@ -48,6 +48,7 @@ type options struct {
 	snapshotRate     int
 	large            largeOptions
 	overload         overloadOptions
+	steady           steadyOptions
 	quota            int64 // of each member, in bytes
 	markdown         string
 	profileDir       string
@@ -83,6 +84,7 @@ var (
 		{"kubernetes", measureKubernetes},
 		{"overload", measureOverload},
 		{"large", measureLarge},
+		{"steady", measureSteady},
 	}
 )
 
@@ -171,6 +173,7 @@ func parseOptions(args []string) (*options, error) {
 		"`directory` for a CPU and a heap profile of every etcd and kvd member in every cell, taken in one more run after the measured ones")
 	o.conditions.addFlags(fs)
 	o.overload.addFlags(fs)
+	o.steady.addFlags(fs)
 	fs.StringVar(&o.etcdTool, "etcd-tool", "", "`binary` of etcd's tools/benchmark, as etcdctl's")
 	fs.BoolVar(&o.gate, "gate", false, "fail when kvd misses its floor in any cell")
 	fs.Float64Var(&o.toolShare, "etcd-tool-share", 1, "`fraction` of the requests that each command of the etcd-tool cell sends")
