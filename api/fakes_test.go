@@ -369,6 +369,10 @@ type fixture struct {
 }
 
 func newFixture(t testing.TB, edit func(*Config)) *fixture {
+	return newFixtureStartedBy(t, edit, (*Server).Start)
+}
+
+func newFixtureStartedBy(t testing.TB, edit func(*Config), start func(*Server) error) *fixture {
 	f := &fixture{t: t, router: newFakeRouter(), cluster: &fakeCluster{leader: 5}, operations: &fakeOperations{}}
 	f.hub = watch.NewHub(watch.Config{MemberID: 5, Stores: noStores{}, Resolver: noResolver{}, Revisions: fakeRevisions{f.router}})
 	t.Cleanup(f.hub.Close)
@@ -387,7 +391,7 @@ func newFixture(t testing.TB, edit func(*Config)) *fixture {
 	f.server, err = New(cfg)
 	require.NoError(t, err)
 	require.NoError(t, f.server.StartMetrics())
-	require.NoError(t, f.server.Start())
+	require.NoError(t, start(f.server))
 	t.Cleanup(func() { f.server.Stop(0) })
 	if !cfg.Ports[0].Secure {
 		f.client, err = clientv3.New(clientv3.Config{Endpoints: []string{f.addr}, Logger: zap.NewNop(), DialTimeout: time.Minute})

@@ -179,6 +179,15 @@ func (g *gate) check(ctx context.Context, a feature.Availability) error {
 	return nil
 }
 
+// admitKV performs the interceptors' checks for the KV handlers, which bypass them. All KV methods
+// wait for a ready member alike.
+func (g *gate) admitKV(ctx context.Context, req any) error {
+	if err := g.awaitReady(ctx, pb.KV_Range_FullMethodName); err != nil {
+		return err
+	}
+	return g.check(ctx, availability(req, feature.WithQuorum))
+}
+
 // availability returns whether a request needs quorum, and whether learners serve it. Serializable
 // ranges and non-linearizable member lists need no quorum. All other requests get ofMethod, the
 // default for their gRPC method.

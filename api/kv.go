@@ -17,7 +17,6 @@ import (
 	"github.com/kvd-io/kvd/auth"
 	"github.com/kvd-io/kvd/internal/admission"
 	"github.com/kvd-io/kvd/internal/admission/overload"
-	"github.com/kvd-io/kvd/internal/feature"
 	"github.com/kvd-io/kvd/internal/request/reqctx"
 	"github.com/kvd-io/kvd/proto/servedby"
 	"github.com/kvd-io/kvd/router"
@@ -105,7 +104,7 @@ func (s *kvServer) record(ctx context.Context, stat callStat, c slowCall) {
 // serve admits and executes a KV request, and fills in reply. r must be a zero Request. The caller
 // provides it to save an allocation.
 func (s *kvServer) serve(ctx context.Context, m proto.Message, raw []byte, reply *codec.Reply, by *execution, r *admission.Request) error {
-	if err := s.gate.check(ctx, availability(m, feature.WithQuorum)); err != nil {
+	if err := s.gate.admitKV(ctx, m); err != nil {
 		return err
 	}
 	if isHealthProbe(m) {
@@ -212,7 +211,7 @@ func (s *kvServer) compact(ctx context.Context, req *pb.CompactionRequest, dec f
 	if err := dec(req); err != nil {
 		return nil, err
 	}
-	if err := s.gate.check(ctx, availability(req, feature.WithQuorum)); err != nil {
+	if err := s.gate.admitKV(ctx, req); err != nil {
 		return nil, err
 	}
 	if err := s.admit.Guard.Change(); err != nil {
@@ -245,7 +244,7 @@ func rangeStreamMethod(srv any, stream grpc.ServerStream) error {
 		}
 		return stream.SendMsg(reply)
 	}
-	if err := s.gate.check(stream.Context(), availability(req, feature.WithQuorum)); err != nil {
+	if err := s.gate.admitKV(stream.Context(), req); err != nil {
 		return err
 	}
 	return s.admit.StreamKV(stream.Context(), req, s.router.RangeStream, func(m *pb.RangeResponse) error {

@@ -209,6 +209,27 @@ func TestCallbackRunsWhenQuorumIsLostAndRegained(t *testing.T) {
 	require.False(t, <-lost)
 }
 
+func TestMemberThatStartedWithoutQuorumServesNoKeysUntilItIsReady(t *testing.T) {
+	f := newFixtureStartedBy(t, nil, func(s *Server) error { s.StartWithoutQuorum(); return nil })
+	f.cluster.setLeader(0)
+	kv := pb.NewKVClient(f.client.ActiveConnection())
+	_, err := kv.Range(t.Context(), &pb.RangeRequest{Key: []byte("k"), Serializable: true})
+	require.ErrorIs(t, rpctypes.Error(err), rpctypes.ErrNoLeader)
+
+	// A leader alone does not make the member ready.
+	f.cluster.setLeader(5)
+	require.Eventually(t, func() bool { return !f.server.gate.lost.Load() }, time.Minute, time.Millisecond)
+	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+	defer cancel()
+	_, err = kv.Put(ctx, &pb.PutRequest{Key: []byte("k")})
+	require.Error(t, err)
+
+	require.NoError(t, f.server.Start())
+	put, err := kv.Put(t.Context(), &pb.PutRequest{Key: []byte("k")})
+	require.NoError(t, err)
+	require.EqualValues(t, 2, put.Header.Revision, "the first put must not have been applied")
+}
+
 func TestRemovedMemberDoesNotAdviseARecovery(t *testing.T) {
 	core, logs := observer.New(zap.WarnLevel)
 	g := newGate(&fakeCluster{}, nil)
