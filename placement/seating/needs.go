@@ -8,6 +8,9 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
+// NoSpace is the obstacle of a change that waits for disk space.
+const NoSpace = "no suitable host has the disk space"
+
 // Need is a change of a tenant's members that has not started.
 type Need struct {
 	Tenant *kvdpb.Tenant
@@ -33,7 +36,7 @@ func (p *Plan) Needs(even bool) (needs []Need) {
 		case p.repair(t) != nil || p.improve(t, even) != nil:
 			obstacle = fmt.Sprintf("other tenants come first, and at most %d move at a time", maxConcurrentChanges)
 		case ample.repair(t) != nil || ample.improve(t, false) != nil:
-			obstacle = "no suitable host has the disk space"
+			obstacle = NoSpace
 		case !p.staysOnLostHost(t):
 			continue
 		case p.runs(t):

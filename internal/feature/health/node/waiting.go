@@ -14,9 +14,6 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// noHostHasSpace is the obstacle of a seating.Need that waits for disk space.
-const noHostHasSpace = "no suitable host has the disk space"
-
 // waitingCopies lists the copies that the scheduler cannot start for lack of space.
 type waitingCopies struct {
 	shards  []scheduling.Wait
@@ -63,7 +60,7 @@ func findWaitingCopies(v *clusterstate.View, space *replication.Space, tenants *
 // addTenants adds the tenants that need a member for which no host has the space.
 func (w *waitingCopies) addTenants(plan *seating.Plan, serves func(host uint64) bool) {
 	for _, need := range plan.Needs(false) {
-		if need.Obstacle != noHostHasSpace {
+		if need.Obstacle != seating.NoSpace {
 			continue
 		}
 		serving := 0
@@ -87,7 +84,7 @@ func (w waitingCopies) describe(shards uint32) string {
 		if len(w.tenants) > 1 {
 			which = fmt.Sprintf("%d tenants (for example, %s)", len(w.tenants), w.tenants[0])
 		}
-		parts = append(parts, "copies of "+which+" cannot start: "+noHostHasSpace)
+		parts = append(parts, "copies of "+which+" cannot start: "+seating.NoSpace)
 	}
 	return strings.Join(parts, "; ")
 }
