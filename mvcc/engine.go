@@ -134,7 +134,7 @@ func NewEngine(opts EngineOptions) (*Engine, error) {
 	e.mu.ahead = make(map[string]*earlyStore)
 	e.stats.init()
 	e.newestCacheBudget.limit = opts.CacheBytes / cacheBudgetDivisor
-	e.cache = newBlockCache(opts.CacheBytes + opts.MemtableBudget)
+	e.cache = pebble.NewCache(opts.CacheBytes + opts.MemtableBudget)
 	e.files = pebble.NewFileCache(fileCacheShards, opts.OpenTables)
 	if opts.OpenTables < fewTables {
 		e.scheduler = newCompactionSlots(1)
