@@ -37,6 +37,9 @@
 //   - A step of a cross-shard transaction goes to package shard/internal/txn (txn.go).
 //
 // keycache.Heads and keycache.Snapshots cache what single-key writes and reads need from the store.
+// A request that needs more continues on [Workers]. A write requests its latches before that, so
+// conflicting writes keep their order of arrival.
+//
 // When a tenure ends, the log decides the outcome of the writes still in flight
 // (tenure_claimed.go). Splits are in split.go and merges in the files named after them. The rules
 // for both logs of a merge are in shardstate/merge.go.
@@ -60,7 +63,8 @@
 //   - Rely on the owner's own clock for correctness. Timers only decide when to retry.
 //   - Propose a write in an epoch other than the one it was evaluated in, unless the new epoch
 //     directly follows that one.
-//   - Block the caller of Do or the apply goroutine.
+//   - Block the caller of Do or the apply goroutine. Unless Request.Inline is set, that includes
+//     reading the store on the caller's goroutine.
 //
 // # Lock order
 //

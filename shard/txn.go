@@ -29,7 +29,8 @@ func newTxnTable(t *tenure) *txn.Table {
 		Tenure: txnTenure{t}, Ctx: t.ctx, Epoch: t.epoch,
 		Pipeline: t.pipeline, Latches: t.latches, Heads: t.heads, Attachments: &t.attachments, RangeWrites: &t.rangeWrites,
 		Applied: &t.r.fsm.Txns, Forgotten: &t.r.fsm.forgotten, Resolver: t.cfg.Txns,
-		Go: t.cfg.Workers.Go, Goroutines: &t.goroutines, ClusterLevel: t.cfg.Level, PlanBulkDelete: planBulkDelete,
+		Go: t.cfg.Workers.Go, GoLookup: t.cfg.Workers.lookups.Go, Goroutines: &t.goroutines,
+		ClusterLevel: t.cfg.Level, PlanBulkDelete: planBulkDelete,
 		Election: t.cfg.Election, LatchTimeout: t.cfg.waits.latch, MaxEffectBytes: maxEffectBytes, Log: t.log,
 		Counters: txn.Counters{
 			Writes: &t.traffic.writes, CrossShard: &t.traffic.crossShard, WrittenBytes: &t.traffic.writtenBytes,

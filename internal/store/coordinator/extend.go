@@ -3,6 +3,7 @@ package coordinator
 import (
 	"slices"
 
+	"github.com/kvd-io/kvd/internal/base/workers"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -17,23 +18,30 @@ func (g *group) extend(mayAddShards bool) bool {
 	}
 	reserved := len(g.shards)
 	c.fill(g, func(shard uint64) bool { return mayAddShards && g.cluster.Owner(shard) == c.cfg.Member })
+	var extended []*participant
 	for _, p := range g.shards[:reserved] {
-		added := p.request[len(p.reply.Txns):]
-		if len(added) == 0 {
-			continue
-		}
-		m := &kvdpb.PartRequest{Txn: g.id, Epoch: p.reply.Epoch, Step: &kvdpb.PartRequest_Extend{Extend: &kvdpb.PartExtend{Txns: added}}}
-		if reply, err := g.call(g.ctx, p.owner, m); err == nil {
-			p.reply.Txns = append(p.reply.Txns, reply.Txns...)
-		}
-		// After an error, the added transactions wait for the next group.
-		for len(p.reply.Txns) < len(p.request) {
-			p.reply.Txns = append(p.reply.Txns, &kvdpb.GroupTxnReply{Status: kvdpb.GroupTxnReply_FULL})
+		if len(p.request) > len(p.reply.Txns) {
+			extended = append(extended, p)
 		}
 	}
+	// An owner reads the added keys during the call, which may wait for the disk.
+	workers.Each(extended, func(help func()) { go help() }, g.extendShard)
 	if len(g.shards) == reserved {
 		return false
 	}
 	g.acquire()
 	return true
+}
+
+// extendShard sends the added transactions to a reserved shard.
+func (g *group) extendShard(p *participant) {
+	step := &kvdpb.PartExtend{Txns: p.request[len(p.reply.Txns):]}
+	m := &kvdpb.PartRequest{Txn: g.id, Epoch: p.reply.Epoch, Step: &kvdpb.PartRequest_Extend{Extend: step}}
+	if reply, err := g.call(g.ctx, p.owner, m); err == nil {
+		p.reply.Txns = append(p.reply.Txns, reply.Txns...)
+	}
+	// After an error, the added transactions wait for the next group.
+	for len(p.reply.Txns) < len(p.request) {
+		p.reply.Txns = append(p.reply.Txns, &kvdpb.GroupTxnReply{Status: kvdpb.GroupTxnReply_FULL})
+	}
 }

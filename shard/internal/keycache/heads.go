@@ -136,6 +136,14 @@ func (h *Heads) Get(key []byte) State {
 	return State{Head: s.head, Known: true, unchanged: s.round != round, round: round}
 }
 
+// Answers reports whether the cache can answer a read of a key's metadata without the store, and
+// also a read of its value if value is set. The key may be evicted at any time, so the result only
+// serves to choose the goroutine for the read.
+func (h *Heads) Answers(key []byte, value bool) bool {
+	s := h.Get(key)
+	return s.Known && (!value || !s.Head.Exists)
+}
+
 // Put caches the metadata of a key that was read from the store.
 func (h *Heads) Put(key []byte, head mvcc.Head) {
 	m := h.in.lock(key)

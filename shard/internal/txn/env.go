@@ -60,8 +60,9 @@ type Env struct {
 	// Resolver may be nil, which disables recovery.
 	Resolver Resolver
 
-	// Go runs a task on a worker. Goroutines tracks the goroutines that end with the epoch.
-	Go         func(func())
+	// Go runs a task on a worker, and GoLookup on a worker that reads only single keys.
+	Go, GoLookup func(func())
+	// Goroutines tracks the goroutines that end with the epoch.
 	Goroutines *sync.WaitGroup
 	// ClusterLevel returns the cluster compatibility level, which the shard's level follows.
 	ClusterLevel func() version.Level

@@ -32,7 +32,8 @@ const (
 	// reconnectGrace is how long a reservation outlives the connection to its coordinator. The
 	// group may have its revisions, which would be skipped if the part could not be sent again.
 	reconnectGrace = 500 * time.Millisecond
-	// maxInlineKeys is the number of keys up to which a group is read on the caller's goroutine.
+	// maxInlineKeys is the number of keys up to which a group is read on the caller's goroutine,
+	// if the keys are cached.
 	maxInlineKeys = 16
 )
 
@@ -129,8 +130,11 @@ func (p *part) beginTurn() {
 	case len(g.borrowed) > 0 || len(p.latches) > maxInlineKeys ||
 		slices.ContainsFunc(p.latches, func(l latch.Latch) bool { return !l.Span.IsKey() }):
 		x.env.Go(p.readAndReserve)
-	default:
+	case p.cached():
 		p.readAndReserve()
+	default:
+		// The caller is a peer connection's reader, or a coordinator with more shards to acquire.
+		x.env.GoLookup(p.readAndReserve)
 	}
 }
 

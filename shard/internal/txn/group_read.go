@@ -1,6 +1,7 @@
 package txn
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -9,6 +10,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
+	"github.com/kvd-io/kvd/internal/base/workers"
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -32,14 +34,17 @@ const (
 // readGroup reads the keys of the group's transactions that have their latches.
 func (p *part) readGroup(txns []*kvdpb.GroupTxn, replies []*kvdpb.GroupTxnReply) error {
 	x := p.x
+	for i, txn := range txns {
+		if replies[i].Status == kvdpb.GroupTxnReply_READY {
+			// A split or the revocation of a lease may have had the latches first.
+			replies[i].Status = x.checkTxn(txn)
+		}
+	}
+	x.loadHeads(txns, replies)
 	r := groupReader{stored: x.env.NewReader(), ctx: x.env.Ctx}
 	defer r.stored.Close()
 	for i, txn := range txns {
 		reply := replies[i]
-		if reply.Status == kvdpb.GroupTxnReply_READY {
-			// A split or the revocation of a lease may have had the latches first.
-			reply.Status = p.x.checkTxn(txn)
-		}
 		if reply.Status != kvdpb.GroupTxnReply_READY || txn.Evaluated {
 			continue
 		}
@@ -59,6 +64,41 @@ func (p *part) readGroup(txns []*kvdpb.GroupTxn, replies []*kvdpb.GroupTxnReply)
 		}
 	}
 	return nil
+}
+
+// cached reports whether readGroup can do without the store. The group has only single keys.
+func (p *part) cached() bool {
+	for _, txn := range p.group.request.Txns {
+		for _, k := range txn.Keys {
+			if !p.x.env.Heads.Answers(k.GetStart(), k.GetValues() && p.req.Session != nil) {
+				return false
+			}
+		}
+	}
+	return true
+}
+
+// loadHeads reads the uncached single keys of the ready transactions into the key cache. The reads
+// overlap, so that a group does not wait for the disk once per key. All of them end before
+// loadHeads returns, because only the holder of a key's latch may add the key to the cache.
+func (x *Table) loadHeads(txns []*kvdpb.GroupTxn, replies []*kvdpb.GroupTxnReply) {
+	var missing [][]byte
+	for i, txn := range txns {
+		if replies[i].Status != kvdpb.GroupTxnReply_READY || txn.Evaluated {
+			continue
+		}
+		for _, k := range txn.Keys {
+			if spanOf(k).IsKey() && !x.env.Heads.Answers(k.Start, false) {
+				missing = append(missing, k.Start)
+			}
+		}
+	}
+	workers.Each(slices.CompactFunc(missing, bytes.Equal), x.env.GoLookup, func(key []byte) {
+		r := x.env.NewReader()
+		defer r.Close()
+		// After an error, the key is not cached. readGroup reads it again, and reports the error.
+		_, _ = r.Head(key)
+	})
 }
 
 // scanGroup reads on demand for a group whose coordinator is on this member.

@@ -1,0 +1,57 @@
+package workers
+
+import "sync"
+
+// Pool starts tasks in FIFO order. It has no goroutine while it is idle. The callers must bound the
+// number of queued tasks.
+type Pool struct {
+	limit int
+
+	mu struct {
+		sync.Mutex
+		// running counts the goroutines, and starting is set until the newest has begun to run.
+		// If a task is queued, then starting is set or running is at the limit.
+		running  int
+		starting bool
+		tasks    []func()
+	}
+}
+
+// NewPool returns a pool of at most limit goroutines.
+func NewPool(limit int) *Pool { return &Pool{limit: limit} }
+
+// Go queues a task. It does not block.
+func (p *Pool) Go(task func()) {
+	p.mu.Lock()
+	p.mu.tasks = append(p.mu.tasks, task)
+	p.unlockAndGrow()
+}
+
+// unlockAndGrow releases p.mu, and starts a goroutine if a queued task needs one.
+func (p *Pool) unlockAndGrow() {
+	grow := len(p.mu.tasks) > 0 && !p.mu.starting && p.mu.running < p.limit
+	if grow {
+		p.mu.running++
+		p.mu.starting = true
+	}
+	p.mu.Unlock()
+	if grow {
+		go p.work()
+	}
+}
+
+func (p *Pool) work() {
+	p.mu.Lock()
+	p.mu.starting = false
+	for len(p.mu.tasks) > 0 {
+		task := p.mu.tasks[0]
+		p.mu.tasks[0] = nil
+		p.mu.tasks = p.mu.tasks[1:]
+		p.unlockAndGrow()
+		task()
+		p.mu.Lock()
+	}
+	p.mu.running--
+	p.mu.tasks = nil
+	p.mu.Unlock()
+}
