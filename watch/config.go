@@ -116,8 +116,8 @@ type Config struct {
 	// WindowBytes limits the keys and values of one catch-up step. A revision is never split, so
 	// one transaction may exceed it. Default 512 KiB.
 	WindowBytes int
-	// Workers is the number of goroutines for live delivery, by default GOMAXPROCS. CatchUpWorkers
-	// is the number for reading history, by default 2 to 4.
+	// Workers limits the goroutines for live delivery, by default to GOMAXPROCS. CatchUpWorkers
+	// limits those that read history, by default to between 2 and 4. Both start on demand.
 	Workers, CatchUpWorkers int
 	// ProgressInterval is etcd's --watch-progress-notify-interval: how long a watch with
 	// progress_notify is idle before it gets a notification. Default 10 minutes, at least 100 ms.

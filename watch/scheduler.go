@@ -25,26 +25,31 @@ func (t *task) wake() { t.sched.wake(t) }
 
 // scheduler runs tasks on a few workers in FIFO order. A task with more work wakes itself, which
 // puts it at the end of the queue.
+//
+// Workers start on demand, and only one waits for further tasks. So the cost of an idle hub, of
+// which each tenant has one, does not depend on the number of cores.
 type scheduler struct {
+	maxWorkers int
+
 	mu struct {
 		sync.Mutex
 		cond   *sync.Cond
 		queue  []*task
 		head   int
 		closed bool
+		// workers counts the goroutines. parked is set while one of them waits for cond, and
+		// summoned while one was started or signaled but has not looked at the queue yet.
+		workers          int
+		parked, summoned bool
 	}
 	wg sync.WaitGroup
 }
 
-// newScheduler starts the given number of workers. With none, tasks run only in drain, which lets
-// tests control the order.
-func newScheduler(workers int) *scheduler {
-	s := &scheduler{}
+// newScheduler returns a scheduler with at most the given number of workers. With none, tasks run
+// only in drain, which lets tests control the order.
+func newScheduler(maxWorkers int) *scheduler {
+	s := &scheduler{maxWorkers: maxWorkers}
 	s.mu.cond = sync.NewCond(&s.mu)
-	s.wg.Add(workers)
-	for range workers {
-		go s.work()
-	}
 	return s
 }
 
@@ -60,24 +65,42 @@ func (s *scheduler) wake(t *task) {
 		}
 		t.state = taskQueued
 		s.mu.queue = append(s.mu.queue, t)
-		s.mu.cond.Signal()
+		s.summonLocked()
 	case taskRunning:
 		t.state = taskAgain
 	}
 }
 
+// summonLocked gets one more worker if tasks are queued. That worker calls it again when it takes
+// a task, so a burst of short tasks needs few workers.
+func (s *scheduler) summonLocked() {
+	switch {
+	case s.mu.summoned || s.mu.head == len(s.mu.queue):
+	case s.mu.parked:
+		s.mu.summoned = true
+		s.mu.cond.Signal()
+	case s.mu.workers < s.maxWorkers:
+		s.mu.summoned = true
+		s.mu.workers++
+		s.wg.Go(s.work)
+	}
+}
+
 func (s *scheduler) work() {
-	defer s.wg.Done()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for {
-		for s.mu.head == len(s.mu.queue) && !s.mu.closed {
-			s.mu.cond.Wait()
+		s.mu.summoned = false
+		for s.mu.head < len(s.mu.queue) {
+			s.runNextLocked()
 		}
-		if s.mu.closed {
+		if s.mu.closed || s.mu.parked {
+			s.mu.workers--
 			return
 		}
-		s.runNextLocked()
+		s.mu.parked = true
+		s.mu.cond.Wait()
+		s.mu.parked = false
 	}
 }
 
@@ -89,6 +112,7 @@ func (s *scheduler) runNextLocked() {
 		s.mu.queue, s.mu.head = s.mu.queue[:0], 0
 	}
 	t.state = taskRunning
+	s.summonLocked()
 	s.mu.Unlock()
 	t.run()
 	s.mu.Lock()
@@ -97,7 +121,6 @@ func (s *scheduler) runNextLocked() {
 	if again && !s.mu.closed {
 		t.state = taskQueued
 		s.mu.queue = append(s.mu.queue, t)
-		s.mu.cond.Signal()
 	}
 }
 
