@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -100,30 +101,43 @@ func (s *sender) send(r *watch.Response) error {
 	return nil
 }
 
-// receive handles the client's requests, and returns why the stream ended.
+// receive passes on the client's requests, and returns why the stream ended. It reads ahead while
+// earlier requests wait for the sequencer, so that the later ones share the next round trip.
 func (s *watchServer) receive(ctx context.Context, stream grpc.BidiStreamingServer[pb.WatchRequest, pb.WatchResponse], guarded *guardedStream) error {
-	ws := guarded.stream
+	queue := newWatchQueue(func(batch []*pb.WatchRequest) {
+		if err := guarded.stream.Batch(func() error { return s.handle(ctx, guarded, batch) }); err != nil {
+			guarded.end(err)
+		}
+	})
 	for {
 		req, err := stream.Recv()
 		if err != nil {
+			return cmp.Or(queue.drain(ctx), err)
+		}
+		if err := queue.add(ctx, req); err != nil {
 			return err
 		}
-		switch r := req.RequestUnion.(type) {
-		case *pb.WatchRequest_CreateRequest:
-			if r.CreateRequest != nil {
-				err = s.create(ctx, guarded, r.CreateRequest)
-			}
-		case *pb.WatchRequest_CancelRequest:
-			if r.CancelRequest != nil {
-				err = ws.Cancel(ctx, r.CancelRequest.WatchId)
-			}
-		case *pb.WatchRequest_ProgressRequest:
-			err = ws.Progress(ctx)
+	}
+}
+
+// handle executes requests in order. An error ends the stream.
+func (s *watchServer) handle(ctx context.Context, guarded *guardedStream, batch []*pb.WatchRequest) error {
+	for _, req := range batch {
+		err := ctx.Err()
+		switch {
+		case err != nil:
+		case req.GetCreateRequest() != nil:
+			err = s.create(ctx, guarded, req.GetCreateRequest())
+		case req.GetCancelRequest() != nil:
+			err = guarded.stream.Cancel(ctx, req.GetCancelRequest().WatchId)
+		case req.GetProgressRequest() != nil:
+			err = guarded.stream.Progress(ctx)
 		}
 		if err != nil {
 			return err
 		}
 	}
+	return nil
 }
 
 // create starts a watch, or tells the client why it was rejected.

@@ -46,6 +46,11 @@ func (h *Hub) now(ctx context.Context) (reading, error) {
 	if g, ok := h.cfg.Revisions.TryCurrent(); ok {
 		return h.recordGrant(g), nil
 	}
+	return h.ask(ctx)
+}
+
+// ask implements now for a sequencer on another member.
+func (h *Hub) ask(ctx context.Context) (reading, error) {
 	h.current.Lock()
 	recent := time.Since(h.current.failed) < currentTimeout
 	h.current.Unlock()
@@ -68,4 +73,39 @@ func (h *Hub) now(ctx context.Context) (reading, error) {
 		return reading{}, err
 	}
 	return reading{revision: h.seen.Load()}, nil
+}
+
+// Batch calls handle, which passes requests to Create, Cancel and Progress. The client must have
+// sent all these requests before the call of Batch. They then share one round trip to the
+// sequencer, because its response reflects every write, compaction and auth change that was
+// complete when any of them was sent.
+func (s *Stream) Batch(handle func() error) error {
+	s.batching = true
+	defer func() { s.batching, s.shared = false, reading{} }()
+	return handle()
+}
+
+// now returns the sequencer's response for the request that the stream is handling.
+func (s *Stream) now(ctx context.Context) (reading, error) {
+	if s.shared.asked {
+		return s.shared, ctx.Err()
+	}
+	// A local sequencer needs no round trip, so its responses are not shared.
+	if g, ok := s.hub.cfg.Revisions.TryCurrent(); ok {
+		return s.hub.recordGrant(g), nil
+	}
+	now, err := s.hub.ask(ctx)
+	if s.batching {
+		s.shared = now
+	}
+	return now, err
+}
+
+// stopSharing makes the next request of a batch query the sequencer again. It is called if the
+// batch may have been delayed, so that a watch from "now" does not start at a revision that has
+// been compacted meanwhile.
+func (s *Stream) stopSharing() {
+	if s.batching {
+		s.shared = reading{}
+	}
 }

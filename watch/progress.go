@@ -19,7 +19,7 @@ func (s *Stream) Progress(ctx context.Context) error {
 	if err := s.waitForQueue(ctx); err != nil {
 		return err
 	}
-	now, err := s.hub.now(ctx)
+	now, err := s.now(ctx)
 	if err != nil {
 		return err
 	}
@@ -204,6 +204,7 @@ func (s *Stream) waitForQueue(ctx context.Context) error {
 		if accepts {
 			return nil
 		}
+		s.stopSharing()
 		select {
 		case <-s.drainedc:
 		case <-s.done:

@@ -32,8 +32,8 @@ var (
 var ErrStreamClosed = errors.New("watch: stream is closed")
 
 // Stream is one client's Watch call: any number of watches that share a send queue. The goroutine
-// that receives the client's requests calls Create, Cancel and Progress. The sending goroutine
-// calls Run.
+// that handles the client's requests calls Batch, Create, Cancel and Progress. The sending
+// goroutine calls Run.
 type Stream struct {
 	hub *Hub
 	// stats points to the counters that this stream updates. Client streams (Hub.stats) are counted
@@ -44,6 +44,10 @@ type Stream struct {
 	budget *memlimit.Budget
 	// opened is when the stream was created.
 	opened time.Time
+	// batching is set during a call of [Stream.Batch], and shared is then the sequencer's response
+	// that the requests share. Only the goroutine that handles requests changes them.
+	batching bool
+	shared   reading
 
 	mu struct {
 		sync.Mutex
@@ -113,6 +117,7 @@ func (s *Stream) Create(ctx context.Context, req *pb.WatchCreateRequest) error {
 // CreatePast is like Create, but for watches that kvd itself uses. Such a watch may start below the
 // compaction revision, at revision oldest or later, where the replicas still retain the history.
 func (s *Stream) CreatePast(ctx context.Context, req *pb.WatchCreateRequest, oldest int64) error {
+	s.stopSharing() // the caller may have waited for oldest
 	return s.create(ctx, req, oldest)
 }
 
@@ -120,11 +125,13 @@ func (s *Stream) create(ctx context.Context, req *pb.WatchCreateRequest, oldest 
 	if err := s.waitForQueue(ctx); err != nil {
 		return err
 	}
-	now, err := s.hub.now(ctx)
+	now, err := s.now(ctx)
 	if err != nil {
 		return err
 	}
 	if v := auth.Version(ctx); now.asked && v != now.auth && v != ownership.AuthExempt {
+		// Either version may be the outdated one.
+		s.stopSharing()
 		return ownership.ErrOldAuth
 	}
 	if req.StartRevision < 0 {
@@ -223,6 +230,7 @@ func (s *Stream) refuse(revision int64, reason string) error {
 
 // Refuse rejects a create request that the caller has denied, for example for lack of permission.
 func (s *Stream) Refuse(ctx context.Context, reason string) error {
+	s.stopSharing() // a denial may have waited for the sequencer
 	if err := s.waitForQueue(ctx); err != nil {
 		return err
 	}
