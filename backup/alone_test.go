@@ -14,6 +14,7 @@ import (
 
 	"github.com/kvd-io/kvd/backup/etcdfile"
 	"github.com/kvd-io/kvd/internal/store/crossshard"
+	"github.com/kvd-io/kvd/internal/store/partlist"
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
@@ -135,7 +136,7 @@ func (s *survivor) forget(id uint64) { s.step(id, &kvdpb.ShardTransactions{Forge
 
 // stage applies one shard's staged writes for a parallel commit of two cross-shard transactions, at
 // revisions 4 and 5.
-func (s *survivor) stage(id uint64) {
+func (s *survivor) stage(id uint64, packed bool) {
 	update := mvcc.Effect{Key: userKey("b"), Value: []byte("w"), Create: 2, Version: 2, Lease: 7}
 	effects, subs := []mvcc.Effect{update, creation("a")}, []int64{0}
 	if id == right {
@@ -144,10 +145,18 @@ func (s *survivor) stage(id uint64) {
 	batch := command.Batch{History: true, Txns: []command.Txn{
 		{Revision: 4, Effects: effects[:1], Subs: subs}, {Revision: 5, Effects: effects[1:], Subs: subs},
 	}}
-	s.step(id, &kvdpb.ShardTransactions{Prepares: []*kvdpb.Prepared{{
-		Txn: txnID, Anchor: s.replicas[id].Descriptor().Start, Participants: []*kvdpb.KeySpan{{Start: keyspace.Min()}, {Start: userKey("m")}},
+	part := &kvdpb.Prepared{
+		Txn: txnID, Anchor: s.replicas[id].Descriptor().Start,
 		Staged: &kvdpb.StagedWrites{FirstRevision: 4, LastRevision: 5, Batch: batch.Encode()},
-	}}})
+	}
+	for _, key := range [][]byte{keyspace.Min(), userKey("m")} {
+		if packed {
+			part.PackedParticipants = partlist.Append(part.PackedParticipants, partlist.Participant{Key: key})
+		} else {
+			part.Participants = append(part.Participants, &kvdpb.KeySpan{Start: key})
+		}
+	}
+	s.step(id, &kvdpb.ShardTransactions{Prepares: []*kvdpb.Prepared{part}})
 }
 
 var anchorParticipants = []*kvdpb.KeySpan{{Start: userKey("b"), End: userKey("m")}}
@@ -210,13 +219,17 @@ func listFile(t *testing.T, f *File) (rows []string) {
 // The snapshot contains the whole cross-shard transaction if both replicas have received their
 // writes, and none of it otherwise. This must hold however far each replica has applied its log.
 func TestSaveWithoutQuorumKeepsTransactionsAtomic(t *testing.T) {
-	for name, logs := range map[string]func(*survivor) (l, r []func()){
-		"parallel commit": func(s *survivor) (l, r []func()) {
+	parallel := func(packed bool) func(*survivor) (l, r []func()) {
+		return func(s *survivor) (l, r []func()) {
 			log := func(id uint64) []func() {
-				return []func(){func() { s.stage(id) }, func() { s.decide(id, 5) }, func() { s.forget(id) }}
+				return []func(){func() { s.stage(id, packed) }, func() { s.decide(id, 5) }, func() { s.forget(id) }}
 			}
 			return log(left), log(right)
-		},
+		}
+	}
+	for name, logs := range map[string]func(*survivor) (l, r []func()){
+		"parallel commit":     parallel(false),
+		"packed participants": parallel(true),
 		"anchor commit": func(s *survivor) (l, r []func()) {
 			return []func(){s.prepare, func() { s.decide(left, 5) }}, []func(){s.commitAnchor, func() { s.forget(right) }}
 		},

@@ -9,6 +9,7 @@ import (
 	"sort"
 
 	"github.com/kvd-io/kvd/internal/store/crossshard"
+	"github.com/kvd-io/kvd/internal/store/partlist"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard"
@@ -53,7 +54,7 @@ func (s *shardTxns) proto() *kvdpb.SurvivorState {
 		Revision: s.revision, Records: slices.Collect(maps.Values(s.Records)), Commits: encodeCommits(s.commits), ForgottenRevision: s.forgotten,
 	}
 	for _, p := range s.Prepared {
-		brief := &kvdpb.Prepared{Txn: p.Txn, Anchor: p.Anchor, Participants: p.Participants}
+		brief := &kvdpb.Prepared{Txn: p.Txn, Anchor: p.Anchor, Participants: partlist.Spans(p)}
 		if p.Staged != nil {
 			brief.Staged = &kvdpb.StagedWrites{FirstRevision: p.Staged.FirstRevision, LastRevision: p.Staged.LastRevision}
 		}
@@ -140,7 +141,7 @@ func decideTxns(shards []*shardTxns, ledger []crossshard.Commit) *survivingTxns 
 		}
 		for id, p := range s.Prepared {
 			unstaged := func(part *kvdpb.KeySpan) bool { return x.shardOf(part.GetStart()).Prepared[id] == nil }
-			if p.Staged != nil && !slices.ContainsFunc(p.Participants, unstaged) {
+			if p.Staged != nil && !slices.ContainsFunc(partlist.Spans(p), unstaged) {
 				x.commits[id] = crossshard.CommitOf(p, p.Staged.LastRevision)
 			}
 		}

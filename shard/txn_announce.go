@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/kvd-io/kvd/internal/request/reqctx"
+	"github.com/kvd-io/kvd/internal/store/partlist"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard/command"
@@ -66,7 +67,7 @@ func (m *machine) offerStaged(c *kvdpb.ShardTransactions) {
 		}
 		o := &offeredPart{group: string(p.Txn), withdrawn: make(chan struct{})}
 		m.r.offered.Store(o)
-		sink.Staged(m.r.cfg.Shard, o.group, len(p.Participants), func() ([]Event, error) {
+		sink.Staged(m.r.cfg.Shard, o.group, partlist.Len(p), func() ([]Event, error) {
 			txns, err := txn.DecodeStaged(p.Staged)
 			events := eventsOf(countEffects(txns), txns)
 			o.delivered.Store(&delivery{events: events, at: time.Now()})

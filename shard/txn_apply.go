@@ -149,7 +149,7 @@ func (m *machine) commitStaged(staged *mvcc.Batch, p *kvdpb.Prepared) ([]command
 		staged.By(t.Writer)
 		staged.PutRevision(t.Revision, t.Effects, t.Subs)
 	}
-	r := &kvdpb.TxnRecord{Txn: p.Txn, Anchor: p.Anchor, Revision: p.Staged.LastRevision, Participants: p.Participants}
+	r := crossshard.CommitOf(p, p.Staged.LastRevision).Record
 	m.Txns.Records[string(r.Txn)] = r
 	return txns, m.stageCommit(staged, r)
 }

@@ -33,8 +33,12 @@ type shardSet struct {
 
 // startShards starts shards that meet at the given keys, and spreads their owners over the members.
 func startShards(t *testing.T, members int, splits ...string) *shardSet {
+	return startShardsAtLevel(t, version.Newest, members, splits...)
+}
+
+func startShardsAtLevel(t *testing.T, level version.Level, members int, splits ...string) *shardSet {
 	c := &shardSet{t: t, seq: newFakeSequencer()}
-	c.storyHosts = newStoryHosts(t, c.seq, members, version.Newest)
+	c.storyHosts = newStoryHosts(t, c.seq, members, level)
 	for i := range len(splits) + 1 {
 		desc := wholeShard()
 		desc.Shard += uint64(i)

@@ -7,9 +7,11 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/kvd-io/kvd/internal/store/partlist"
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/version"
 )
 
 func TestInvalidPartIsNotLoggedAndEndsItsReservation(t *testing.T) {
@@ -26,6 +28,7 @@ func TestInvalidPartIsNotLoggedAndEndsItsReservation(t *testing.T) {
 		"reversed revisions":  {put, func(s *kvdpb.PartStage) { s.Writes.LastRevision = 2 }},
 		"foreign revision":    {put, func(s *kvdpb.PartStage) { s.Writes.FirstRevision, s.Writes.LastRevision = 4, 4 }},
 		"no participants":     {put, func(s *kvdpb.PartStage) { s.Participants = nil }},
+		"truncated list":      {put, func(s *kvdpb.PartStage) { pack(s); s.PackedParticipants = append(s.PackedParticipants, 1) }},
 		"early bulk events":   {bulk, func(s *kvdpb.PartStage) { s.Writes.DeliverWithDecision = false }},
 		"key without latch":   {effect: mvcc.Effect{Key: keyspace.User([]byte("b")), Version: 1}},
 		"range without latch": {effect: mvcc.Effect{Key: key, Tombstone: true, Bulk: &mvcc.BulkDelete{End: keyspace.User([]byte("c")), Count: 1}}},
@@ -53,8 +56,33 @@ func TestInvalidPartIsNotLoggedAndEndsItsReservation(t *testing.T) {
 	}
 }
 
+// pack replaces the participants of s with a packed list.
+func pack(s *kvdpb.PartStage) {
+	for _, p := range s.Participants {
+		s.PackedParticipants = partlist.Append(s.PackedParticipants, partlist.Participant{Key: p.Start})
+	}
+	s.Participants = nil
+}
+
+func TestPackedParticipantsNeedLevel10(t *testing.T) {
+	for level, accepted := range map[version.Level]bool{version.Level9: false, version.Level10: true} {
+		synctest.Test(t, func(t *testing.T) {
+			r := startShardsAtLevel(t, level, 1).shards[0]
+			require.Equal(t, accepted, await(t, call(r, acquireReq("g", []byte("a")))).Part.AcceptsPacked)
+			req := stageReq("g", 2, mvcc.Effect{Key: keyspace.User([]byte("a")), Version: 1}, wholeShard(), wholeShard())
+			pack(req.Part.GetStage())
+			require.Equal(t, accepted, (<-call(r, req)).err == nil)
+		})
+	}
+}
+
 // With more than 65 shards, only the first shard asks all others for the outcome.
 func TestOwnersFinishAVeryWideTransaction(t *testing.T) {
+	t.Run("plain", func(t *testing.T) { finishVeryWideTransaction(t, false) })
+	t.Run("packed", func(t *testing.T) { finishVeryWideTransaction(t, true) })
+}
+
+func finishVeryWideTransaction(t *testing.T, packed bool) {
 	synctest.Test(t, func(t *testing.T) {
 		var keys []string
 		for i := range 66 {
@@ -73,7 +101,11 @@ func TestOwnersFinishAVeryWideTransaction(t *testing.T) {
 			for i, r := range c.shards {
 				if i != missing {
 					await(t, call(r, acquireReq(id, []byte(keys[i]))))
-					await(t, call(r, stageReq(id, revision, mvcc.Effect{Key: keyspace.User([]byte(keys[i])), Version: 1}, all[i], all...)))
+					req := stageReq(id, revision, mvcc.Effect{Key: keyspace.User([]byte(keys[i])), Version: 1}, all[i], all...)
+					if packed {
+						pack(req.Part.GetStage())
+					}
+					await(t, call(r, req))
 				}
 			}
 			for i, r := range c.shards {

@@ -80,7 +80,7 @@ const (
 	// Level10 is not settled yet, so no cluster rises to it by default.
 	// From this level on, a member's removal can be canceled. A cluster that is converted from
 	// etcd starts at this level, and continues etcd's Raft term. A marker file in the data
-	// directory keeps etcd from starting there.
+	// directory keeps etcd from starting there. Commit groups pack their list of participants.
 	Level10
 
 	// Newest is the highest compatibility level that this build supports.

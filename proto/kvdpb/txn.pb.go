@@ -484,9 +484,12 @@ type Prepared struct {
 	// staged makes this one shard's part of a parallel commit. Then txn names the commit group, anchor
 	// is the first key of this shard, participants are the first keys of all shards of the group, and
 	// spans has one span that covers the written keys, if there are any. Since level 6.
-	Staged        *StagedWrites `protobuf:"bytes,22,opt,name=staged,proto3" json:"staged,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Staged *StagedWrites `protobuf:"bytes,22,opt,name=staged,proto3" json:"staged,omitempty"`
+	// packed_participants replaces participants, staged.generations and staged.epochs in a staged
+	// part. It has the encoding of internal/store/partlist. Since level 10.
+	PackedParticipants []byte `protobuf:"bytes,23,opt,name=packed_participants,json=packedParticipants,proto3" json:"packed_participants,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *Prepared) Reset() {
@@ -571,6 +574,13 @@ func (x *Prepared) GetWriter() []byte {
 func (x *Prepared) GetStaged() *StagedWrites {
 	if x != nil {
 		return x.Staged
+	}
+	return nil
+}
+
+func (x *Prepared) GetPackedParticipants() []byte {
+	if x != nil {
+		return x.PackedParticipants
 	}
 	return nil
 }
@@ -680,10 +690,12 @@ type TxnRecord struct {
 	Participants []*KeySpan `protobuf:"bytes,4,rep,name=participants,proto3" json:"participants,omitempty"`
 	// generation and epoch are set only in an inquiry about a commit group, and are never logged. They
 	// identify the ownership that was to stage the part at anchor. Since level 6.
-	Generation    uint64 `protobuf:"varint,5,opt,name=generation,proto3" json:"generation,omitempty"`
-	Epoch         uint64 `protobuf:"varint,6,opt,name=epoch,proto3" json:"epoch,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Generation uint64 `protobuf:"varint,5,opt,name=generation,proto3" json:"generation,omitempty"`
+	Epoch      uint64 `protobuf:"varint,6,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	// packed_participants replaces participants if the shard's part had it. Since level 10.
+	PackedParticipants []byte `protobuf:"bytes,7,opt,name=packed_participants,json=packedParticipants,proto3" json:"packed_participants,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *TxnRecord) Reset() {
@@ -756,6 +768,13 @@ func (x *TxnRecord) GetEpoch() uint64 {
 		return x.Epoch
 	}
 	return 0
+}
+
+func (x *TxnRecord) GetPackedParticipants() []byte {
+	if x != nil {
+		return x.PackedParticipants
+	}
+	return nil
 }
 
 // TxnDecision tells a participant the outcome: a revision, or 0 for an abort.
@@ -1537,9 +1556,12 @@ type PartStage struct {
 	// transactions is the number of the group's transactions that use this shard.
 	Transactions uint32 `protobuf:"varint,4,opt,name=transactions,proto3" json:"transactions,omitempty"`
 	// joined is how many of those are single-shard writes. It serves only for statistics.
-	Joined        uint32 `protobuf:"varint,5,opt,name=joined,proto3" json:"joined,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Joined uint32 `protobuf:"varint,5,opt,name=joined,proto3" json:"joined,omitempty"`
+	// packed_participants is as in Prepared. It is sent only if the shard has replied with
+	// accepts_packed. Since level 10.
+	PackedParticipants []byte `protobuf:"bytes,6,opt,name=packed_participants,json=packedParticipants,proto3" json:"packed_participants,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *PartStage) Reset() {
@@ -1605,6 +1627,13 @@ func (x *PartStage) GetJoined() uint32 {
 		return x.Joined
 	}
 	return 0
+}
+
+func (x *PartStage) GetPackedParticipants() []byte {
+	if x != nil {
+		return x.PackedParticipants
+	}
+	return nil
 }
 
 // PartProbe checks that the shard can take part in a commit group. It also registers the shard with
@@ -2365,6 +2394,9 @@ type PartReply struct {
 	Busy bool `protobuf:"varint,26,opt,name=busy,proto3" json:"busy,omitempty"`
 	// missing_leases lists the leases of a PartProbe that do not exist.
 	MissingLeases []int64 `protobuf:"varint,27,rep,packed,name=missing_leases,json=missingLeases,proto3" json:"missing_leases,omitempty"`
+	// accepts_packed, in the reply to a PartAcquire, means that the shard's log is at level 10, so
+	// that its part may have packed_participants.
+	AcceptsPacked bool `protobuf:"varint,28,opt,name=accepts_packed,json=acceptsPacked,proto3" json:"accepts_packed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2497,6 +2529,13 @@ func (x *PartReply) GetMissingLeases() []int64 {
 	return nil
 }
 
+func (x *PartReply) GetAcceptsPacked() bool {
+	if x != nil {
+		return x.AcceptsPacked
+	}
+	return false
+}
+
 // PartValue is a key's newest version; version 0 says that the key does not exist.
 type PartValue struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
@@ -2622,7 +2661,7 @@ const file_kvdpb_txn_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\fR\x05value\x12\x16\n" +
 	"\x06create\x18\x03 \x01(\x03R\x06create\x12\x18\n" +
 	"\aversion\x18\x04 \x01(\x03R\aversion\x12\x14\n" +
-	"\x05lease\x18\x05 \x01(\x03R\x05lease\"\x97\x02\n" +
+	"\x05lease\x18\x05 \x01(\x03R\x05lease\"\xc8\x02\n" +
 	"\bPrepared\x12\x10\n" +
 	"\x03txn\x18\x01 \x01(\fR\x03txn\x12\x16\n" +
 	"\x06anchor\x18\x02 \x01(\fR\x06anchor\x12$\n" +
@@ -2631,14 +2670,15 @@ const file_kvdpb_txn_proto_rawDesc = "" +
 	"\fparticipants\x18\x05 \x03(\v2\x0e.kvdpb.KeySpanR\fparticipants\x12\x16\n" +
 	"\x06leases\x18\x14 \x03(\x03R\x06leases\x12\x16\n" +
 	"\x06writer\x18\x15 \x01(\fR\x06writer\x12+\n" +
-	"\x06staged\x18\x16 \x01(\v2\x13.kvdpb.StagedWritesR\x06staged\"\xde\x01\n" +
+	"\x06staged\x18\x16 \x01(\v2\x13.kvdpb.StagedWritesR\x06staged\x12/\n" +
+	"\x13packed_participants\x18\x17 \x01(\fR\x12packedParticipants\"\xde\x01\n" +
 	"\fStagedWrites\x12%\n" +
 	"\x0efirst_revision\x18\x01 \x01(\x03R\rfirstRevision\x12#\n" +
 	"\rlast_revision\x18\x02 \x01(\x03R\flastRevision\x12\x14\n" +
 	"\x05batch\x18\x03 \x01(\fR\x05batch\x12 \n" +
 	"\vgenerations\x18\x04 \x03(\x04R\vgenerations\x12\x16\n" +
 	"\x06epochs\x18\x05 \x03(\x04R\x06epochs\x122\n" +
-	"\x15deliver_with_decision\x18\x06 \x01(\bR\x13deliverWithDecision\"\xbb\x01\n" +
+	"\x15deliver_with_decision\x18\x06 \x01(\bR\x13deliverWithDecision\"\xec\x01\n" +
 	"\tTxnRecord\x12\x10\n" +
 	"\x03txn\x18\x01 \x01(\fR\x03txn\x12\x16\n" +
 	"\x06anchor\x18\x02 \x01(\fR\x06anchor\x12\x1a\n" +
@@ -2647,7 +2687,8 @@ const file_kvdpb_txn_proto_rawDesc = "" +
 	"\n" +
 	"generation\x18\x05 \x01(\x04R\n" +
 	"generation\x12\x14\n" +
-	"\x05epoch\x18\x06 \x01(\x04R\x05epoch\";\n" +
+	"\x05epoch\x18\x06 \x01(\x04R\x05epoch\x12/\n" +
+	"\x13packed_participants\x18\a \x01(\fR\x12packedParticipants\";\n" +
 	"\vTxnDecision\x12\x10\n" +
 	"\x03txn\x18\x01 \x01(\fR\x03txn\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x03R\brevision\"\xde\x01\n" +
@@ -2706,13 +2747,14 @@ const file_kvdpb_txn_proto_rawDesc = "" +
 	"\x04FULL\x10\x01\x12\v\n" +
 	"\aBLOCKED\x10\x02\x12\x10\n" +
 	"\fUNREGISTERED\x10\x03\x12\b\n" +
-	"\x04LOST\x10\x04\"\xc0\x01\n" +
+	"\x04LOST\x10\x04\"\xf1\x01\n" +
 	"\tPartStage\x12\x16\n" +
 	"\x06anchor\x18\x01 \x01(\fR\x06anchor\x122\n" +
 	"\fparticipants\x18\x02 \x03(\v2\x0e.kvdpb.KeySpanR\fparticipants\x12+\n" +
 	"\x06writes\x18\x03 \x01(\v2\x13.kvdpb.StagedWritesR\x06writes\x12\"\n" +
 	"\ftransactions\x18\x04 \x01(\rR\ftransactions\x12\x16\n" +
-	"\x06joined\x18\x05 \x01(\rR\x06joined\"#\n" +
+	"\x06joined\x18\x05 \x01(\rR\x06joined\x12/\n" +
+	"\x13packed_participants\x18\x06 \x01(\fR\x12packedParticipants\"#\n" +
 	"\tPartProbe\x12\x16\n" +
 	"\x06leases\x18\x01 \x03(\x03R\x06leases\"8\n" +
 	"\n" +
@@ -2761,7 +2803,7 @@ const file_kvdpb_txn_proto_rawDesc = "" +
 	"\n" +
 	"PartForget\x12\x12\n" +
 	"\x04lazy\x18\x01 \x01(\bR\x04lazy\"\v\n" +
-	"\tPartTouch\"\x80\x04\n" +
+	"\tPartTouch\"\xa7\x04\n" +
 	"\tPartReply\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12(\n" +
 	"\x06values\x18\x02 \x03(\v2\x10.kvdpb.PartValueR\x06values\x12\x12\n" +
@@ -2778,7 +2820,8 @@ const file_kvdpb_txn_proto_rawDesc = "" +
 	"generation\x18\x19 \x01(\x04R\n" +
 	"generation\x12\x12\n" +
 	"\x04busy\x18\x1a \x01(\bR\x04busy\x12%\n" +
-	"\x0emissing_leases\x18\x1b \x03(\x03R\rmissingLeases\">\n" +
+	"\x0emissing_leases\x18\x1b \x03(\x03R\rmissingLeases\x12%\n" +
+	"\x0eaccepts_packed\x18\x1c \x01(\bR\racceptsPacked\">\n" +
 	"\aOutcome\x12\v\n" +
 	"\aPENDING\x10\x00\x12\r\n" +
 	"\tCOMMITTED\x10\x01\x12\v\n" +

@@ -6,6 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/kvd-io/kvd/internal/store/partlist"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard/ownership"
 )
@@ -94,4 +95,20 @@ func TestOutdatedAuthVersionIsRejected(t *testing.T) {
 		require.ErrorIs(t, (<-f.submitAs(Request{Auth: 5}, failingCompare())).err, ownership.ErrOldAuth)
 		require.EqualValues(t, base, f.revision.Load())
 	})
+}
+
+func TestParticipantsArePackedOnlyIfAllShardsAcceptThat(t *testing.T) {
+	for _, accepts := range [][2]bool{{false, false}, {true, false}, {false, true}, {true, true}} {
+		g := &group{shards: []*participant{
+			{reply: &kvdpb.PartReply{FirstKey: []byte("m"), Generation: 1, Epoch: 2, AcceptsPacked: accepts[0]}},
+			{reply: &kvdpb.PartReply{FirstKey: []byte("a"), Generation: 3, Epoch: 4, AcceptsPacked: accepts[1]}},
+		}}
+		list := g.listParticipants()
+		require.Equal(t, accepts[0] && accepts[1], list.packed != nil)
+		part := &kvdpb.Prepared{
+			Participants: list.spans, PackedParticipants: list.packed, Staged: &kvdpb.StagedWrites{Generations: list.generations, Epochs: list.epochs},
+		}
+		want := []partlist.Participant{{Key: []byte("m"), Generation: 1, Epoch: 2}, {Key: []byte("a"), Generation: 3, Epoch: 4}}
+		require.Equal(t, want, partlist.OfPart(part))
+	}
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/kvd-io/kvd/internal/store/partlist"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -21,7 +22,9 @@ type Commit struct {
 // CommitOf returns the Commit of the cross-shard transaction that p belongs to, given the revision
 // at which the transaction committed. p is the prepared part of the transaction in one shard.
 func CommitOf(p *kvdpb.Prepared, revision int64) Commit {
-	c := Commit{Record: &kvdpb.TxnRecord{Txn: p.Txn, Anchor: p.Anchor, Participants: p.Participants, Revision: revision}, First: revision}
+	c := Commit{First: revision, Record: &kvdpb.TxnRecord{
+		Txn: p.Txn, Anchor: p.Anchor, Participants: p.Participants, PackedParticipants: p.PackedParticipants, Revision: revision,
+	}}
 	if p.Staged != nil {
 		c.First = p.Staged.FirstRevision
 	}
@@ -31,8 +34,9 @@ func CommitOf(p *kvdpb.Prepared, revision int64) Commit {
 // Keys returns one key for each shard that takes part in the transaction. Until the transaction is
 // decided, the prepared writes that belong to a key stay in the shard that holds this key.
 func (c Commit) Keys() [][]byte {
-	keys := append(make([][]byte, 0, len(c.Record.Participants)+1), c.Record.Anchor)
-	for _, p := range c.Record.Participants {
+	participants := partlist.Spans(c.Record)
+	keys := append(make([][]byte, 0, len(participants)+1), c.Record.Anchor)
+	for _, p := range participants {
 		// Skip the anchor key, which locates the transaction record and is already in the result.
 		// The anchor key appears among the participants if several transactions commit together as
 		// a group.

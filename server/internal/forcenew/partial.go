@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/kvd-io/kvd/internal/store/crossshard"
+	"github.com/kvd-io/kvd/internal/store/partlist"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard/command"
 	"github.com/kvd-io/kvd/shard/shardstate"
@@ -159,15 +160,15 @@ func (a *txnAudit) note(s txnSteps) {
 
 func (a *txnAudit) notePart(p *kvdpb.Prepared) {
 	t := a.trace(p.Txn)
-	t.Record.Anchor, t.Record.Participants = p.Anchor, p.Participants
+	t.Record.Anchor, t.Record.Participants = p.Anchor, partlist.Spans(p)
 	t.staged, t.First = p.Staged != nil, p.Staged.GetFirstRevision()
 }
 
 func (a *txnAudit) noteRecord(r *kvdpb.TxnRecord) {
 	t := a.trace(r.Txn)
 	t.Record.Revision, t.abortRecord = max(t.Record.Revision, r.Revision), t.abortRecord || r.Revision == 0
-	if len(r.Participants) > 0 {
-		t.Record.Anchor, t.Record.Participants = r.Anchor, r.Participants
+	if participants := partlist.Spans(r); len(participants) > 0 {
+		t.Record.Anchor, t.Record.Participants = r.Anchor, participants
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/kvd-io/kvd/internal/store/partlist"
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard/command"
@@ -60,9 +61,10 @@ func anchorLogs(t *testing.T) (participant, anchor [][]byte) {
 }
 
 func TestPartlyCommittedTxnIsDetectedForAnyRaftLogLengths(t *testing.T) {
-	stagedLog := func(key string) [][]byte {
+	plain := []*kvdpb.KeySpan{{Start: []byte("a")}, {Start: []byte("m")}}
+	stagedLog := func(key string, plain []*kvdpb.KeySpan, packed []byte) [][]byte {
 		return [][]byte{step(t, &kvdpb.ShardTransactions{Prepares: []*kvdpb.Prepared{{
-			Txn: txnID, Anchor: []byte(key), Participants: []*kvdpb.KeySpan{{Start: []byte("a")}, {Start: []byte("m")}},
+			Txn: txnID, Anchor: []byte(key), Participants: plain, PackedParticipants: packed,
 			Staged: &kvdpb.StagedWrites{FirstRevision: 9, LastRevision: 10},
 		}}}), decision(t, 10), step(t, &kvdpb.ShardTransactions{Forgets: [][]byte{txnID}})}
 	}
@@ -73,8 +75,9 @@ func TestPartlyCommittedTxnIsDetectedForAnyRaftLogLengths(t *testing.T) {
 		// i log entries and the right shard has j.
 		partial []string
 	}{
-		"parallel commit": {stagedLog("a"), stagedLog("m"), []string{"..xx", "...x", "x...", "xx.."}},
-		"anchor commit":   {participant, anchor, []string{".xx", "..x", "x.."}},
+		"parallel commit":     {stagedLog("a", plain, nil), stagedLog("m", plain, nil), []string{"..xx", "...x", "x...", "xx.."}},
+		"packed participants": {stagedLog("a", nil, packedList()), stagedLog("m", nil, packedList()), []string{"..xx", "...x", "x...", "xx.."}},
+		"anchor commit":       {participant, anchor, []string{".xx", "..x", "x.."}},
 	} {
 		for i, row := range x.partial {
 			for j, mark := range row {
@@ -86,6 +89,21 @@ func TestPartlyCommittedTxnIsDetectedForAnyRaftLogLengths(t *testing.T) {
 			}
 		}
 	}
+}
+
+func packedList() []byte {
+	return partlist.Append(partlist.Append(nil, partlist.Participant{Key: []byte("a")}), partlist.Participant{Key: []byte("m")})
+}
+
+func TestStoredRecordWithPackedParticipantsRevealsPartlyCommittedTxn(t *testing.T) {
+	var a txnAudit
+	committed := &shardstate.State{LastRevision: 10}
+	committed.Txns.Records = map[string]*kvdpb.TxnRecord{
+		string(txnID): {Txn: txnID, Anchor: []byte("m"), Revision: 10, PackedParticipants: packedList()},
+	}
+	require.NoError(t, a.addShard(nil, &shardstate.State{LastRevision: 2}, logOf(), logOf(), false))
+	require.NoError(t, a.addShard([]byte("m"), committed, logOf(), logOf(), true))
+	require.Equal(t, 1, a.result().count)
 }
 
 func TestAbortedTxnIsNotReportedAsPartlyCommitted(t *testing.T) {

@@ -8,6 +8,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/kvd-io/kvd/internal/store/partlist"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard/command"
 )
@@ -49,10 +50,10 @@ const maxMutualRecovery = 65
 // settleDelay returns how long a shard waits before it sends a recorded outcome to all
 // participants. The shards of a very wide transaction take turns.
 func settleDelay(r *kvdpb.TxnRecord) time.Duration {
-	if len(r.Participants) <= maxMutualRecovery {
+	if partlist.Len(r) <= maxMutualRecovery {
 		return settleAfter
 	}
-	position := slices.IndexFunc(r.Participants, func(p *kvdpb.KeySpan) bool { return bytes.Equal(p.Start, r.Anchor) })
+	position := slices.IndexFunc(partlist.Spans(r), func(p *kvdpb.KeySpan) bool { return bytes.Equal(p.Start, r.Anchor) })
 	return settleAfter + time.Duration(position+1)*recoverInterval
 }
 
@@ -67,23 +68,21 @@ func (x *Table) inquireGroup(ctx context.Context, own *kvdpb.Prepared) (_ *kvdpb
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	answers, asked := make(chan answer, len(own.Participants)), 0
-	others := own.Participants
-	if len(others) > maxMutualRecovery && !bytes.Equal(others[0].Start, own.Anchor) {
+	all := partlist.OfPart(own)
+	answers, asked := make(chan answer, len(all)), 0
+	others := all
+	if len(others) > maxMutualRecovery && !bytes.Equal(others[0].Key, own.Anchor) {
 		others = others[:1]
 	}
-	for i, other := range others {
-		if bytes.Equal(other.Start, own.Anchor) {
+	for _, other := range others {
+		if bytes.Equal(other.Key, own.Anchor) {
 			continue
 		}
-		q := &kvdpb.TxnRecord{Txn: own.Txn, Anchor: other.Start}
-		if s := own.Staged; i < len(s.Generations) && i < len(s.Epochs) {
-			q.Generation, q.Epoch = s.Generations[i], s.Epochs[i]
-		}
+		q := &kvdpb.TxnRecord{Txn: own.Txn, Anchor: other.Key, Generation: other.Generation, Epoch: other.Epoch}
 		asked++
 		x.env.Goroutines.Go(func() {
 			reply, err := x.env.Resolver.Inquire(ctx, q)
-			answers <- answer{reply, err, other.Start}
+			answers <- answer{reply, err, other.Key}
 		})
 	}
 	result := answer{reply: &kvdpb.PartReply{Outcome: kvdpb.PartReply_COMMITTED, Revision: own.Staged.LastRevision}}
@@ -92,7 +91,7 @@ func (x *Table) inquireGroup(ctx context.Context, own *kvdpb.Prepared) (_ *kvdpb
 		case kvdpb.PartReply_COMMITTED, kvdpb.PartReply_ABORTED:
 			return a.reply, nil, nil
 		case kvdpb.PartReply_STAGED:
-			if len(others) < len(own.Participants) {
+			if len(others) < len(all) {
 				return &kvdpb.PartReply{Outcome: kvdpb.PartReply_PENDING}, [][]byte{a.key}, nil
 			}
 		default:

@@ -11,6 +11,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/kvd-io/kvd/internal/base/invariants"
+	"github.com/kvd-io/kvd/internal/store/partlist"
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -73,12 +74,14 @@ func (p *part) buildPrepared(s *kvdpb.PartStage) error {
 	case w.GetFirstRevision() <= p.group.reply.Floor || w.LastRevision < w.FirstRevision ||
 		len(txns) > 0 && (txns[0].Revision < w.FirstRevision || txns[len(txns)-1].Revision > w.LastRevision):
 		return errors.New("its revisions are out of order")
-	case !slices.ContainsFunc(s.Participants, func(k *kvdpb.KeySpan) bool { return bytes.Equal(k.GetStart(), s.Anchor) }):
-		return errors.New("its participants do not include this shard")
+	case !partlist.Contains(s, s.Anchor):
+		return errors.New("its list of participants is malformed or does not include this shard")
+	case len(s.PackedParticipants) > 0 && level < version.Level10:
+		return errors.New("it may not have a packed list of participants")
 	case bulk && (level < version.Level9 || !w.DeliverWithDecision):
 		return errors.New("it may not have a bulk delete")
 	}
-	prepared := &kvdpb.Prepared{Txn: []byte(p.id), Anchor: s.Anchor, Participants: s.Participants, Staged: w}
+	prepared := &kvdpb.Prepared{Txn: []byte(p.id), Anchor: s.Anchor, Participants: s.Participants, PackedParticipants: s.PackedParticipants, Staged: w}
 	if prepared.Spans, err = p.checkEffects(txns); err != nil {
 		return err
 	}

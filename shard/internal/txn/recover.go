@@ -9,6 +9,7 @@ import (
 
 	"github.com/kvd-io/kvd/internal/base/backoff"
 	"github.com/kvd-io/kvd/internal/base/timeutil"
+	"github.com/kvd-io/kvd/internal/store/partlist"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -122,7 +123,8 @@ func (x *Table) recoverOnce() (asked bool) {
 	}
 	for _, r := range records {
 		g.Go(func() error {
-			if err := x.env.Resolver.Settle(ctx, r); err != nil {
+			unpacked := &kvdpb.TxnRecord{Txn: r.Txn, Anchor: r.Anchor, Revision: r.Revision, Participants: partlist.Spans(r)}
+			if err := x.env.Resolver.Settle(ctx, unpacked); err != nil {
 				x.env.Log.Debug("a transaction's participants cannot all be told its outcome yet", zap.Error(err))
 				return nil
 			}
