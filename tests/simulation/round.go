@@ -134,6 +134,7 @@ func (r *round) startCluster() {
 // newMember returns a member on a new machine. It is not started.
 func (r *round) newMember() *member {
 	m := &member{Machine: r.AddMachine()}
+	m.RaiseTo = r.finalLevel()
 	if r.diskBytes > 0 {
 		m.Disk.SetCapacity(r.diskBytes)
 	}

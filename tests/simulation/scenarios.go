@@ -32,6 +32,8 @@ type scenario struct {
 	allReplicas bool
 	// smallDisks lets the seed choose the size of the disks.
 	smallDisks bool
+	// anyLevel makes odd seeds use the newest compatibility level instead of the settled one.
+	anyLevel bool
 	// manual excludes the scenario from CI, so that it runs only when it is selected by name.
 	manual bool
 	story  func(*spread)
@@ -134,6 +136,9 @@ func (c scenario) play(w *whole.World, seed uint64) {
 	s.OnExit = s.exited
 	if c.smallDisks {
 		p.diskBytes = pick(s.rng, diskSizes)
+	}
+	if c.anyLevel && seed%2 == 1 {
+		p.features = including(p.features, features, newestLevelFeature)
 	}
 	s.Note("seed %d: scenario %s", seed, c.name)
 	for range c.members {

@@ -19,7 +19,7 @@ import (
 )
 
 // recoverScenario builds its own cluster, because the seed chooses the size.
-var recoverScenario = scenario{name: "recover", shards: 1, together: true, story: recoverFromLoss}
+var recoverScenario = scenario{name: "recover", shards: 1, together: true, anyLevel: true, story: recoverFromLoss}
 
 // disaster is a cluster that permanently loses some of its members.
 type disaster struct {

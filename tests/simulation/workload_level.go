@@ -15,12 +15,23 @@ const (
 	oldLevel        = version.Level8
 )
 
+// With newestLevelFeature, a cluster rises to the newest level, even if that level is not settled.
+const newestLevelFeature = "newest-level"
+
+// finalLevel returns the level to which upgraded members raise the cluster.
+func (p *plan) finalLevel() version.Level {
+	if p.has(newestLevelFeature) {
+		return version.Newest
+	}
+	return version.Settled
+}
+
 // holdLevel upgrades the members, so that only the setting raise-level holds the level back.
 func holdLevel(r *round) {
 	r.changeSetting("raise-level", "off")
 	for _, m := range r.members {
 		m.Kill()
-		m.RaiseTo = version.Settled
+		m.RaiseTo = r.finalLevel()
 	}
 	r.awaitReady("after the upgrade")
 }
