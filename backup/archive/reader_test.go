@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+	"golang.org/x/sync/errgroup"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -62,6 +63,41 @@ func TestLogFileWriteAndReadRoundTrip(t *testing.T) {
 	require.True(t, all.Leases.All && all.Auth.Enabled)
 	require.Len(t, all.Hashes, 1)
 	require.Len(t, all.Moments, 1)
+}
+
+func TestLargeLogFilesKeepTheOrderOfTheirBlocks(t *testing.T) {
+	const changes = 50
+	value := bytes.Repeat([]byte("v"), blockBytes/4)
+	write := func() ([]byte, error) {
+		w, err := NewWriter(&kvdpb.ArchiveHead{From: 1}, nil)
+		for rev := int64(1); rev <= changes && err == nil; rev++ {
+			err = w.Change(&kvdpb.ArchiveChange{Revision: rev, Key: []byte("k"), Value: value, CreateRevision: 1, Version: rev})
+			if rev == changes/2 && err == nil {
+				err = w.Observed(&kvdpb.ArchiveObserved{Revision: rev}, nil, nil)
+			}
+		}
+		if err != nil {
+			return nil, err
+		}
+		return w.Finish(changes)
+	}
+	files := make([][]byte, 2*cap(compressing))
+	var writers errgroup.Group
+	for i := range files {
+		writers.Go(func() (err error) { files[i], err = write(); return err })
+	}
+	require.NoError(t, writers.Wait())
+	for _, file := range files {
+		blocks, _, err := readAll(file) // checks the order of the changes
+		require.NoError(t, err)
+		read := 0
+		for _, b := range blocks {
+			if read += len(b.Changes); b.Observed != nil {
+				require.Equal(t, changes/2, read)
+			}
+		}
+		require.Equal(t, changes, read)
+	}
 }
 
 func TestReaderReportsCorruptFile(t *testing.T) {

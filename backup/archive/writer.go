@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"hash/crc32"
 	"io"
+	"runtime"
+	"slices"
 	"sync"
 
 	"github.com/klauspost/compress/zstd"
@@ -24,11 +26,16 @@ const (
 	momentBytes = 16
 )
 
+// compressing holds a token for each full block that is being compressed in the background. One
+// core compresses fewer changes than a large cluster writes. All writers share the tokens, so the
+// memory of those blocks does not grow with the number of tenants.
+var compressing = make(chan struct{}, min(runtime.GOMAXPROCS(0), 4))
+
 // sharedEncoder and sharedDecoder compress and decompress single frames. They are shared because
 // creating one costs more than processing a typical file.
 var (
 	sharedEncoder = sync.OnceValues(func() (*zstd.Encoder, error) {
-		return zstd.NewWriter(nil, zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(blockBytes), zstd.WithLowerEncoderMem(true))
+		return zstd.NewWriter(nil, zstd.WithEncoderConcurrency(cap(compressing)), zstd.WithWindowSize(blockBytes), zstd.WithLowerEncoderMem(true))
 	})
 	sharedDecoder = sync.OnceValues(func() (*zstd.Decoder, error) {
 		return zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxMemory(maxPlain))
@@ -38,7 +45,8 @@ var (
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 // Writer builds a log file of the continuous backup in memory. The file consists of a single
-// checksummed section, which the package documentation calls a part.
+// checksummed section, which the package documentation calls a part. A Writer may be abandoned at
+// any time, because its background work ends without it.
 type Writer struct {
 	file bytes.Buffer
 	// content receives the encoded records. It is either w.file itself, or a writer that encrypts
@@ -48,10 +56,21 @@ type Writer struct {
 	encoder *zstd.Encoder
 	block   *kvdpb.ArchiveBlock
 	pending int
+	// queue holds the blocks that follow the content and precede block, in order.
+	queue   []*queuedBlock
 	last    int64
 	changes uint64
 
 	stateMs, previousStateMs int64
+}
+
+// queuedBlock is a full block that is compressed in the background.
+type queuedBlock struct {
+	plainBytes int
+	// done is closed once frame and err are set.
+	done  chan struct{}
+	frame []byte
+	err   error
 }
 
 // NewWriter starts a log file. The file is encrypted with the public keys in to, or unencrypted if
@@ -74,20 +93,61 @@ func NewWriter(head *kvdpb.ArchiveHead, to *seal.Recipients) (*Writer, error) {
 	return w, w.frame(&kvdpb.ArchiveFrame{Frame: &kvdpb.ArchiveFrame_Head{Head: head}})
 }
 
+// frame appends a frame after all queued blocks.
 func (w *Writer) frame(f *kvdpb.ArchiveFrame) error {
-	plain, err := proto.Marshal(f)
+	b, err := compress(w.encoder, f)
 	if err != nil {
 		return err
 	}
-	b, err := encodeFrame(w.encoder, make([]byte, 0, frameHeader+len(plain)/2), plain)
-	if err != nil {
+	if err := w.collect(0); err != nil {
 		return err
 	}
 	_, err = w.content.Write(b)
 	return err
 }
 
-// Change adds a change. Changes must be added in revision order.
+func compress(encoder *zstd.Encoder, f *kvdpb.ArchiveFrame) ([]byte, error) {
+	plain, err := proto.Marshal(f)
+	if err != nil {
+		return nil, err
+	}
+	return encodeFrame(encoder, make([]byte, 0, frameHeader+len(plain)/2), plain)
+}
+
+// enqueue starts to compress the current block in the background. Its waits need no context,
+// because they depend only on compression.
+func (w *Writer) enqueue() error {
+	if err := w.collect(cap(compressing)); err != nil {
+		return err
+	}
+	encoder, f := w.encoder, &kvdpb.ArchiveFrame{Frame: &kvdpb.ArchiveFrame_Block{Block: w.block}}
+	q := &queuedBlock{plainBytes: w.pending, done: make(chan struct{})}
+	w.queue, w.block, w.pending = append(w.queue, q), &kvdpb.ArchiveBlock{}, 0
+	compressing <- struct{}{}
+	go func() {
+		q.frame, q.err = compress(encoder, f)
+		<-compressing
+		close(q.done)
+	}()
+	return nil
+}
+
+// collect moves the oldest queued blocks to the content, until at most keep remain.
+func (w *Writer) collect(keep int) error {
+	for len(w.queue) > keep {
+		q := w.queue[0]
+		if <-q.done; q.err != nil {
+			return q.err
+		}
+		if _, err := w.content.Write(q.frame); err != nil {
+			return err
+		}
+		w.queue = slices.Delete(w.queue, 0, 1)
+	}
+	return nil
+}
+
+// Change adds a change. Changes must be added in revision order, and not be modified afterward.
 func (w *Writer) Change(c *kvdpb.ArchiveChange) error {
 	if c.Revision < w.last || c.Revision < 1 || len(c.Key) == 0 {
 		return fmt.Errorf("write the backup: a change of %q at revision %d after revision %d", c.Key[:min(len(c.Key), 64)], c.Revision, w.last)
@@ -148,7 +208,7 @@ func (w *Writer) more(bytes int) error {
 	if w.pending += bytes; w.pending < blockBytes {
 		return nil
 	}
-	return w.flush()
+	return w.enqueue()
 }
 
 func (w *Writer) flush() error {
@@ -161,7 +221,18 @@ func (w *Writer) flush() error {
 }
 
 // Size returns the approximate current size of the file in bytes.
-func (w *Writer) Size() int64 { return int64(w.file.Len() + w.pending) }
+func (w *Writer) Size() int64 {
+	size := w.file.Len() + w.pending
+	for _, q := range w.queue {
+		select {
+		case <-q.done:
+			size += len(q.frame)
+		default:
+			size += q.plainBytes
+		}
+	}
+	return int64(size)
+}
 
 // Finish completes the file, with to as its last revision, and returns its content.
 func (w *Writer) Finish(to int64) ([]byte, error) {
