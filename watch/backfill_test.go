@@ -57,7 +57,7 @@ func TestBackfillIgnoresStoreThatLags(t *testing.T) {
 	s := w.hub.local(1).mu.segments[0]
 	s.mu.resolved, s.mu.inherited, s.mu.floor = w.rev, w.rev, w.rev // as after a feed that was ahead
 	for range 20 {
-		_, _, err := w.hub.readSegment(t.Context(), s, s.span, 2, w.rev, 1<<20)
+		_, _, err := w.hub.readSegment(t.Context(), s, historyQuery{span: s.span, from: 2, to: w.rev, maxBytes: 1 << 20})
 		require.NoError(t, err)
 	}
 	w.apply(1, backfillPuts)

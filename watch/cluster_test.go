@@ -305,10 +305,19 @@ type client struct {
 
 // watch starts a client with one watch. A slow client pauses at random while reading.
 func (c *cluster) watch(h *Hub, key, end string, start int64, prev, slow bool) *client {
+	return c.watchOn(h.NewStream(), key, end, start, prev, func() {
+		if slow && c.faults.IntN(10) == 0 {
+			<-time.After(2 * time.Millisecond) // simulates a slow reader
+		}
+	})
+}
+
+// watchOn starts a client with one watch on the stream s. The client calls pause before it takes
+// each response.
+func (c *cluster) watchOn(s *Stream, key, end string, start int64, prev bool, pause func()) *client {
 	cl := &client{span: keyspace.UserSpan([]byte(key), []byte(end)), start: start, prev: prev, done: make(chan struct{})}
 	cl.known = map[string]*mvccpb.KeyValue{}
-	cl.member, cl.created = h.cfg.MemberID, make(chan struct{})
-	s := h.NewStream()
+	cl.member, cl.created = s.hub.cfg.MemberID, make(chan struct{})
 	ctx, cancel := context.WithCancel(context.Background())
 	cl.stop = func() {
 		cancel()
@@ -318,9 +327,7 @@ func (c *cluster) watch(h *Hub, key, end string, start int64, prev, slow bool) *
 	go func() {
 		defer close(cl.done)
 		_ = s.Run(ctx, func(r *Response) error {
-			if slow && c.faults.IntN(10) == 0 {
-				<-time.After(2 * time.Millisecond) // simulates a slow reader
-			}
+			pause()
 			cl.take(r)
 			return nil
 		})
@@ -382,7 +389,16 @@ func (c *cluster) finish(cl *client, rev int64) {
 }
 
 func TestWatchesGetAllEventsDuringSplitsAndDisconnects(t *testing.T) {
-	c := newCluster(t, Config{StreamBytes: 4 << 10, RingBytes: 24 << 10, WindowBytes: 2 << 10})
+	for name, cfg := range map[string]Config{
+		"small ring buffers": {StreamBytes: 4 << 10, RingBytes: 24 << 10, WindowBytes: 2 << 10},
+		"reading ahead":      {StreamBytes: 2 << 10, RingBytes: 128 << 10, WindowBytes: 256},
+	} {
+		t.Run(name, func(t *testing.T) { watchDuringSplitsAndDisconnects(t, cfg) })
+	}
+}
+
+func watchDuringSplitsAndDisconnects(t *testing.T, cfg Config) {
+	c := newCluster(t, cfg)
 	defer c.close()
 	c.addShard(1, "", "h")
 	c.addShard(2, "h", "p")
@@ -413,6 +429,10 @@ func TestWatchesGetAllEventsDuringSplitsAndDisconnects(t *testing.T) {
 			}
 			clients = append(clients, c.watch(h, a, b+"~", start, i%3 == 0, i%4 == 0))
 			clients = append(clients, c.watch(h, key(), "", start, i%3 == 1, false))
+		}
+		if i%100 == 45 {
+			pause := func() { <-time.After(time.Duration(c.faults.IntN(500)) * time.Microsecond) }
+			clients = append(clients, c.watchOn(c.far.NewInnerStream(), "a", "z~", 1+c.workload.Int64N(last), i%300 == 45, pause))
 		}
 		if i%200 == 150 {
 			child++

@@ -41,9 +41,9 @@ func (g *group) runCohort() {
 // the current segments, and removes the watchers whose send queues are full. If all remaining
 // watchers start at a later revision, it skips ahead to the earliest start revision.
 //
-// The result left is true if any watcher remains. The result blind is true if some watchers came
-// from a live group that could not read their previous values (prev_kv). The group must then
-// deliver some history before they may return to a live group.
+// The result left is true if any watcher remains and the group has not paused. The result blind is
+// true if some watchers came from a live group that could not read their previous values (prev_kv).
+// The group must then deliver some history before they may return to a live group.
 func (g *group) prepareCohort(out *outcome) (left, blind bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -63,6 +63,9 @@ func (g *group) prepareCohort(out *outcome) (left, blind bool) {
 			full = append(full, w)
 		}
 	})
+	if len(full) == 1 && g.pauseLocked(full[0].stream) {
+		return false, false
+	}
 	for _, w := range full {
 		g.takeLocked(w)
 	}
@@ -71,6 +74,24 @@ func (g *group) prepareCohort(out *outcome) (left, blind bool) {
 		g.advanceLocked(g.nearestLocked() - 1)
 	}
 	return !g.emptyLocked(), g.mu.blind
+}
+
+// pauseLocked makes a catch-up group with a single watcher wait until that watcher's stream s has
+// room again, and reports whether it did. Stalling the watcher would end the group and discard all
+// that it has read ahead, which the continuous backup would cause each time it stores a file.
+//
+// Clients' watchers always stall, because a client that stops reading must not hold that memory.
+func (g *group) pauseLocked(s *Stream) bool {
+	if s.stats != &g.hub.inner || g.mu.reader == nil || g.mu.active.size+len(g.mu.futures) > 1 {
+		return false
+	}
+	if !s.paused.CompareAndSwap(nil, g.task) && s.paused.Load() != g.task {
+		return false
+	}
+	if s.acceptsHistory() { // the queue has drained since the caller's check
+		g.task.wake()
+	}
+	return true
 }
 
 // handOver moves the watchers of a catch-up group to the live group for their key range, and

@@ -13,7 +13,6 @@ import (
 
 	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/mvcc"
-	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -187,7 +186,7 @@ func (f *feeds) follow(ctx context.Context, s *segment, member uint64) (err erro
 // take adds the events and the resolved revision in one message from another member to the segment.
 // It rejects a message that contradicts the segment's state.
 func (f *feeds) take(ctx context.Context, s *segment, frame *kvdpb.FollowFrame, first bool) error {
-	entries, err := entriesFromFeed(frame.Events, s.span)
+	entries, err := entriesFromFeed(frame.Events, s.span, false)
 	if err != nil {
 		return err
 	}
@@ -228,19 +227,18 @@ func (f *feeds) take(ctx context.Context, s *segment, frame *kvdpb.FollowFrame, 
 	return nil
 }
 
-// read reads the past events of span, in the revisions [from, to], from another member that has a
-// replica. It makes up to three attempts.
-func (f *feeds) read(ctx context.Context, s *segment, span keyspace.Span, from, to int64, maxBytes int) ([]*entry, int64, error) {
+// read reads past events from another member that has a replica. It makes up to three attempts.
+func (f *feeds) read(ctx context.Context, s *segment, q historyQuery) ([]*entry, int64, error) {
 	if !f.needed(s) {
-		return nil, from, ErrNoReplica
+		return nil, q.from, ErrNoReplica
 	}
 	var last error
 	for attempt := 0; attempt < 3; attempt++ {
 		member, err := f.pick(s, attempt)
 		if err != nil {
-			return nil, from, err
+			return nil, q.from, err
 		}
-		entries, next, err := f.readFrom(ctx, member, s, span, from, to, maxBytes)
+		entries, next, err := f.readFrom(ctx, member, s, q)
 		if err == nil || errors.Is(err, mvcc.ErrCompacted) || ctx.Err() != nil {
 			return entries, next, err
 		}
@@ -248,12 +246,11 @@ func (f *feeds) read(ctx context.Context, s *segment, span keyspace.Span, from, 
 			attempt = -1 // start again with the new owner
 		}
 	}
-	return nil, from, last
+	return nil, q.from, last
 }
 
-func (f *feeds) readFrom(
-	ctx context.Context, member uint64, s *segment, span keyspace.Span, from, to int64, maxBytes int,
-) (entries []*entry, next int64, err error) {
+func (f *feeds) readFrom(ctx context.Context, member uint64, s *segment, q historyQuery) (entries []*entry, next int64, err error) {
+	span, from, to := q.span, q.from, q.to
 	conn, err := f.hub.cfg.Peers.Conn(member)
 	if err != nil {
 		return nil, from, err
@@ -261,7 +258,7 @@ func (f *feeds) readFrom(
 	ctx, done := f.beginCall(ctx, s.source.shard, member)
 	defer func() { err = done(err) }()
 	stream, err := kvdpb.NewFeedClient(conn).Read(ctx, &kvdpb.FeedReadRequest{
-		Shard: s.source.shard, Start: span.Start, End: span.End, From: from, To: to, MaxBytes: uint64(max(maxBytes, 0)),
+		Shard: s.source.shard, Start: span.Start, End: span.End, From: from, To: to, MaxBytes: uint64(max(q.maxBytes, 0)), OmitPrev: q.omitPrev,
 	})
 	if err != nil {
 		return nil, from, err
@@ -277,7 +274,7 @@ func (f *feeds) readFrom(
 		if chunk.CompactRevision > 0 {
 			return nil, from, &mvcc.CompactedError{CompactRevision: chunk.CompactRevision}
 		}
-		es, err := entriesFromFeed(chunk.Events, span)
+		es, err := entriesFromFeed(chunk.Events, span, q.omitPrev)
 		if err != nil {
 			return nil, from, err
 		}

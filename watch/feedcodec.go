@@ -9,23 +9,29 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// feedEvent converts an entry to the message that is sent to another member. The entry's previous
-// value must already have been read.
+// feedEvent converts an entry to the message that is sent to another member, without the previous
+// value.
 func feedEvent(e *entry) *kvdpb.FeedEvent {
-	ev := &kvdpb.FeedEvent{
+	return &kvdpb.FeedEvent{
 		Revision: e.rev, Sub: e.sub, Key: e.key, Tombstone: e.isDelete(), RevisionEvents: e.revisionEvents,
 		Value: e.kv.Value, Create: e.kv.CreateRevision, Version: e.kv.Version, Lease: e.kv.Lease,
 	}
-	if with := e.prev.Load(); with != nil && with.PrevKv != nil {
-		p := with.PrevKv
-		ev.Prev = &kvdpb.FeedValue{Value: p.Value, Create: p.CreateRevision, Mod: p.ModRevision, Version: p.Version, Lease: p.Lease}
+}
+
+// feedPrev returns an entry's previous value, which must already have been read, or nil if there is
+// none.
+func feedPrev(e *entry) *kvdpb.FeedValue {
+	p := e.prev.Load().GetPrevKv()
+	if p == nil {
+		return nil
 	}
-	return ev
+	return &kvdpb.FeedValue{Value: p.Value, Create: p.CreateRevision, Mod: p.ModRevision, Version: p.Version, Lease: p.Lease}
 }
 
 // entriesFromFeed decodes events that were received from another member. It rejects keys outside
-// the span, invalid revisions and events that are out of order.
-func entriesFromFeed(events []*kvdpb.FeedEvent, span keyspace.Span) ([]*entry, error) {
+// the span, invalid revisions and events that are out of order. With omitPrev, the previous values
+// stay unknown, which differs from absent.
+func entriesFromFeed(events []*kvdpb.FeedEvent, span keyspace.Span, omitPrev bool) ([]*entry, error) {
 	entries := make([]*entry, 0, len(events))
 	for _, ev := range events {
 		if !span.Contains(ev.GetKey()) {
@@ -46,7 +52,9 @@ func entriesFromFeed(events []*kvdpb.FeedEvent, span keyspace.Span) ([]*entry, e
 		if p := ev.Prev; p != nil {
 			prev = &mvccpb.KeyValue{Key: ev.Key, Value: p.Value, CreateRevision: p.Create, ModRevision: p.Mod, Version: p.Version, Lease: p.Lease}
 		}
-		e.setPrev(prev)
+		if !omitPrev {
+			e.setPrev(prev)
+		}
 		e.revisionEvents = ev.RevisionEvents
 		entries = append(entries, e)
 	}

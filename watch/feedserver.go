@@ -182,7 +182,7 @@ func (f *feedServer) frame(s *segment, span keyspace.Span, told *cursor, first b
 	to := max(v.resolved, told.rev)
 	entries, upto := nextEntries([]contents{v}, told.rev, to, chunkBytes)
 	entries = within(entries, span, s.span)
-	events, err := f.encode(entries, maxFrameBytes)
+	events, err := f.encode(entries, maxFrameBytes, false)
 	if errors.Is(err, errFrameFull) {
 		// The events do not fit into one message, so tell the receiving member to skip them. Its
 		// watches fetch them with Read, which sends them in chunks.
@@ -200,17 +200,20 @@ func (f *feedServer) frame(s *segment, span keyspace.Span, told *cursor, first b
 	return frame, false, nil
 }
 
-// encode converts entries to messages for another member, including their previous values. It fails
-// with errFrameFull if the events take more than limit bytes.
-func (f *feedServer) encode(entries []*entry, limit int) ([]*kvdpb.FeedEvent, error) {
+// encode converts entries to messages for another member, with their previous values unless
+// omitPrev is set. It fails with errFrameFull if the events take more than limit bytes.
+func (f *feedServer) encode(entries []*entry, limit int, omitPrev bool) ([]*kvdpb.FeedEvent, error) {
 	reader := prevReader{hub: f.hub}
 	defer reader.close()
 	events := make([]*kvdpb.FeedEvent, 0, len(entries))
 	for _, e := range entries {
-		if err := reader.read(e); err != nil {
-			return nil, status.Errorf(codes.Unavailable, "watch: %v", err)
-		}
 		event := feedEvent(e)
+		if !omitPrev {
+			if err := reader.read(e); err != nil {
+				return nil, status.Errorf(codes.Unavailable, "watch: %v", err)
+			}
+			event.Prev = feedPrev(e)
+		}
 		if limit -= feedEventBytes(event); limit < 0 {
 			return nil, errFrameFull
 		}
@@ -239,7 +242,7 @@ func (f *feedServer) Read(req *kvdpb.FeedReadRequest, stream grpc.ServerStreamin
 	if to < req.From {
 		return stream.Send(&kvdpb.FeedChunk{Next: req.From})
 	}
-	entries, next, err := f.hub.readSegment(ctx, s, span, req.From, to, maxBytes)
+	entries, next, err := f.hub.readSegment(ctx, s, historyQuery{span: span, from: req.From, to: to, maxBytes: maxBytes})
 	var compacted *mvcc.CompactedError
 	switch {
 	case errors.As(err, &compacted):
@@ -249,7 +252,7 @@ func (f *feedServer) Read(req *kvdpb.FeedReadRequest, stream grpc.ServerStreamin
 	case err != nil:
 		return status.Errorf(codes.Unavailable, "%v", err)
 	}
-	events, err := f.encode(entries, math.MaxInt)
+	events, err := f.encode(entries, math.MaxInt, req.OmitPrev)
 	if err != nil {
 		return err
 	}

@@ -358,7 +358,7 @@ func (g *group) dieLocked() {
 		return
 	}
 	g.mu.dead = true
-	g.dropReaderLocked()
+	g.detachReaderLocked().close()
 	h, key := g.hub, keyOf(g.span)
 	if g.live {
 		delete(h.groups.live, key)

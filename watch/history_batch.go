@@ -7,7 +7,7 @@ const maxBatchSize = 16
 // hides the round trips of small reads. Large reads would only compete for the link, until all of
 // them time out. The sizer belongs to the group, because it must outlast a discarded reader.
 type batchSizer struct {
-	// readBytes estimates the size of a read. It rises at once, and falls only between steps.
+	// readBytes estimates the size of a read. It rises at once, and falls gradually.
 	readBytes int
 }
 
@@ -17,5 +17,5 @@ func (b *batchSizer) size(bytes int) int { return max(1, min(bytes/(b.readBytes+
 // observe records the size of a read.
 func (b *batchSizer) observe(bytes int) { b.readBytes = max(b.readBytes, bytes) }
 
-// decay is called once for each step that reads from other members.
+// decay is called once for each step that waits for a batch, and for each background read.
 func (b *batchSizer) decay() { b.readBytes -= b.readBytes / 4 }

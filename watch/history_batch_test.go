@@ -97,3 +97,68 @@ func TestCatchUpFromAnotherMemberIsQuickAndReadsLittleTwice(t *testing.T) {
 		})
 	}
 }
+
+const (
+	updateShards, updates, updateBytes = 8, 1500, 12 << 10
+	updateRoundTrip                    = 10 * time.Millisecond
+)
+
+// withUpdates calls story with a cluster whose history overwrites a few keys in each shard.
+func withUpdates(t *testing.T, story func(t *testing.T, c *cluster, link *sharedLink, last int64)) {
+	synctest.Test(t, func(t *testing.T) {
+		link := &sharedLink{roundTrip: updateRoundTrip}
+		c := newCluster(t, Config{}, grpc.StreamInterceptor(link.intercept))
+		defer c.close()
+		c.reliable = true
+		for i := range updateShards {
+			c.addShard(uint64(i+1), fmt.Sprint(i), fmt.Sprint(i+1))
+		}
+		value, last := strings.Repeat("v", updateBytes), int64(0)
+		for i := range updates {
+			last = c.write(map[string]*string{fmt.Sprintf("%d/%d", scattered(i)%updateShards, i%3): &value})
+		}
+		time.Sleep(time.Second) // lets the replicas apply the writes
+		story(t, c, link, last)
+	})
+}
+
+func TestSlowInnerStreamReadsEachEventOnceWithoutPreviousValue(t *testing.T) {
+	withUpdates(t, func(t *testing.T, c *cluster, link *sharedLink, last int64) {
+		pause := func() {
+			require.LessOrEqual(t, c.far.readerBytes.Load(), int64(defaultRingBytes/oneReaderDivisor))
+			time.Sleep(5 * updateRoundTrip)
+		}
+		c.finish(c.watchOn(c.far.NewInnerStream(), "0", "8", 2, false, pause), last)
+		require.InDelta(t, 1, float64(link.sent.Load())/(updates*updateBytes), 0.05)
+	})
+}
+
+func TestPausedCatchUpEndsWithItsStream(t *testing.T) {
+	withUpdates(t, func(t *testing.T, c *cluster, _ *sharedLink, _ int64) {
+		s := c.far.NewInnerStream()
+		require.NoError(t, s.Create(t.Context(), createRequest(1, "0", "8", 2)))
+		time.Sleep(time.Second)
+		require.NotZero(t, c.far.readerBytes.Load())
+		s.Close()
+		synctest.Wait()
+		require.Zero(t, c.far.readerBytes.Load())
+	})
+}
+
+// A watcher that joins a paused group neither waits for the group's first watcher, nor gets the
+// events that were read for it if they are too old or lack previous values.
+func TestWatcherJoinsPausedCatchUp(t *testing.T) {
+	for ahead, prev := range map[int64]bool{1: true, 250: false} {
+		withUpdates(t, func(t *testing.T, c *cluster, _ *sharedLink, last int64) {
+			resume := make(chan struct{})
+			first := c.watchOn(c.far.NewInnerStream(), "0", "8", 2, false, func() { <-resume })
+			time.Sleep(time.Second)
+			c.far.groups.Lock()
+			pos := c.far.groups.cohorts[keyOf(first.span)][0].pos.Load()
+			c.far.groups.Unlock()
+			c.finish(c.watch(c.far, "0", "8", pos+ahead, prev, false), last)
+			close(resume)
+			c.finish(first, last)
+		})
+	}
+}

@@ -17,8 +17,9 @@ import (
 // reader keeps the later events, and the next step reads only the segments that have run out. The
 // number of reads thus depends on the amount of history, and not on the number of shards.
 //
-// Segments on other members are read in concurrent batches. Usually only one segment runs out in a
-// step, so its batch also includes the segments that will run out next.
+// Segments on other members are read in the background, before they run out, so that a step rarely
+// waits for a round trip. A background read only reads: the group's task adds the result to the
+// cursor, or discards it after an error. Segments that have run out are read in concurrent batches.
 //
 // Resolved history never changes, so the kept events stay valid. A reader may be discarded between
 // any two steps.
@@ -31,7 +32,9 @@ type historyReader struct {
 	end int64
 	// compacted is the compaction revision at the reader's creation.
 	compacted int64
-	batches   *batchSizer
+	// omitPrev is set if no watcher wanted previous values at the reader's creation.
+	omitPrev bool
+	batches  *batchSizer
 }
 
 // historyCursor holds all undelivered events of one segment before revision next.
@@ -45,6 +48,39 @@ type historyCursor struct {
 	// whose memory is earlierBytes.
 	start        int64
 	earlierBytes int
+	// ahead is the background read from revision next on, or nil. After such a read has failed,
+	// aheadFailed prevents another one until a read succeeds.
+	ahead       *backgroundRead
+	aheadFailed bool
+}
+
+// backgroundRead is a read from another member that runs between a reader's steps.
+type backgroundRead struct {
+	query historyQuery
+	// bytes is the expected memory of the result.
+	bytes  int
+	cancel context.CancelFunc
+	// done is closed once entries, next and err are set.
+	done    chan struct{}
+	entries []*entry
+	next    int64
+	err     error
+}
+
+// add appends the result of a read.
+func (c *historyCursor) add(q historyQuery, entries []*entry, next int64) {
+	// Copy the list, because it may alias a ring buffer.
+	*c = historyCursor{entries: slices.Concat(c.entries, entries), next: next, limit: q.maxBytes, start: q.from, earlierBytes: c.bytes}
+	for _, e := range entries {
+		c.bytes += entryOverhead + e.size() + len(e.prev.Load().GetPrevKv().GetValue())
+	}
+}
+
+// close cancels the cursor's background read.
+func (c *historyCursor) close() {
+	if c.ahead != nil {
+		c.ahead.cancel()
+	}
 }
 
 // holdsTwoReads reports whether the cursor still has events from before its last read.
@@ -57,7 +93,7 @@ const (
 	oneReaderDivisor  = 4
 	// cursorBytes is the size of a cursor without its events.
 	cursorBytes = 64
-	// A batch that reads ahead aims at 1/batchDivisor of the reader's memory.
+	// The concurrent reads ahead aim at 1/batchDivisor of the reader's memory.
 	batchDivisor = 4
 )
 
@@ -76,6 +112,7 @@ func (r *historyReader) read(ctx context.Context, span keyspace.Span, from, to i
 	if upto, err = r.refill(ctx, span, from, to, resumed); err != nil {
 		return nil, from - 1, err
 	}
+	r.skipTo(from) // the group may have skipped revisions since a background read began
 	for resumed && upto > from && r.exceedsWindow(upto) {
 		upto = from + (upto-from)/2
 	}
@@ -89,6 +126,12 @@ func (r *historyReader) read(ctx context.Context, span keyspace.Span, from, to i
 // refill reads the segments whose cursors end before revision from. It returns the last revision
 // that all cursors then cover.
 func (r *historyReader) refill(ctx context.Context, span keyspace.Span, from, to int64, readAhead bool) (upto int64, err error) {
+	running := 0
+	if readAhead {
+		if running, err = r.readAhead(ctx, span, from, to); err != nil {
+			return 0, err
+		}
+	}
 	upto = to
 	var local, remote []int
 	for i, s := range r.segments {
@@ -117,12 +160,8 @@ func (r *historyReader) refill(ctx context.Context, span keyspace.Span, from, to
 			batch, local = local[:1], local[1:]
 			err = r.fill(ctx, batch[0], span, from, end)
 		} else {
-			size := r.batches.size(batchBytes)
-			n := min(len(remote), size)
-			batch, remote = remote[:n:n], remote[n:]
-			if readAhead {
-				batch = append(batch, r.runningLow(from, to, size-n)...)
-			}
+			n := min(len(remote), max(1, r.batches.size(batchBytes)-running))
+			batch, remote = remote[:n], remote[n:]
 			if err = r.fillBatch(ctx, batch, span, from, end); err != nil {
 				r.batches.observe(batchBytes) // the link may be slow, so retry with single reads
 			}
@@ -137,16 +176,84 @@ func (r *historyReader) refill(ctx context.Context, span keyspace.Span, from, to
 	return upto, nil
 }
 
+// readAhead collects the finished background reads, starts new ones, and waits for those that
+// revision from needs. It returns the number of reads that are still running.
+func (r *historyReader) readAhead(ctx context.Context, span keyspace.Span, from, to int64) (running int, err error) {
+	for i := range r.cursors {
+		if a := r.cursors[i].ahead; a != nil {
+			select {
+			case <-a.done:
+				r.collect(i)
+			default:
+				running++
+			}
+		}
+	}
+	memory := r.hub.cfg.RingBytes / oneReaderDivisor
+	free := memory - int(r.bytes())
+	for _, i := range r.runningLow(to, r.batches.size(memory/batchDivisor)-running) {
+		if free <= 0 {
+			break
+		}
+		r.start(ctx, i, r.query(i, span, from, to))
+		free -= r.cursors[i].ahead.bytes
+		running++
+	}
+	for i := range r.cursors {
+		if c := &r.cursors[i]; c.ahead != nil && c.next <= from {
+			select {
+			case <-c.ahead.done:
+				r.collect(i)
+				running--
+			case <-ctx.Done():
+				return 0, ctx.Err()
+			}
+		}
+	}
+	return running, nil
+}
+
 // runningLow returns up to n segments on other members whose cursors will run out next, and have
 // room for another read.
-func (r *historyReader) runningLow(from, to int64, n int) (segments []int) {
+func (r *historyReader) runningLow(to int64, n int) (segments []int) {
 	for i, s := range r.segments {
-		if c := &r.cursors[i]; !s.source.local && from < c.next && c.next <= to && !c.holdsTwoReads() && c.bytes < r.share() {
+		c := &r.cursors[i]
+		if r.hub.feeds.needed(s) && c.ahead == nil && !c.aheadFailed && c.next <= to && !c.holdsTwoReads() && c.bytes < r.share() {
 			segments = append(segments, i)
 		}
 	}
 	slices.SortFunc(segments, func(a, b int) int { return cmp.Compare(r.cursors[a].next, r.cursors[b].next) })
-	return segments[:min(n, len(segments))]
+	return segments[:max(0, min(n, len(segments)))]
+}
+
+// start starts a background read of segment i.
+func (r *historyReader) start(ctx context.Context, i int, q historyQuery) {
+	ctx, cancel := context.WithTimeout(ctx, readTimeout)
+	h, c, s := r.hub, &r.cursors[i], r.segments[i]
+	a := &backgroundRead{query: q, bytes: max(q.maxBytes, c.bytes*q.maxBytes/max(c.limit, r.firstLimit())), cancel: cancel, done: make(chan struct{})}
+	c.ahead = a
+	h.spawn(func() {
+		defer close(a.done)
+		defer cancel()
+		a.entries, a.next, a.err = h.readSegment(ctx, s, q)
+	})
+}
+
+// collect adds the result of the finished background read to the cursor of segment i. It ignores an
+// error, because fill repeats the read once the events are needed.
+func (r *historyReader) collect(i int) {
+	c := &r.cursors[i]
+	a := c.ahead
+	if a.err != nil || a.next <= a.query.from {
+		c.ahead, c.aheadFailed = nil, true
+		if a.err != nil {
+			r.batches.observe(r.hub.cfg.RingBytes / oneReaderDivisor / batchDivisor) // the link may be slow
+		}
+		return
+	}
+	c.add(a.query, a.entries, a.next)
+	r.batches.decay()
+	r.batches.observe(c.bytes)
 }
 
 // fillBatch calls fill for several segments concurrently.
@@ -164,26 +271,27 @@ func (r *historyReader) fillBatch(ctx context.Context, batch []int, span keyspac
 	return nil
 }
 
-// fill appends the next events of segment i to its cursor. Reads start small and double in size, so
-// that little is wasted if the client stops reading.
+// fill appends the next events of segment i to its cursor, which has no background read.
 func (r *historyReader) fill(ctx context.Context, i int, span keyspace.Span, from, to int64) error {
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
-	c, s := &r.cursors[i], r.segments[i]
-	from = max(from, c.next)
+	s, q := r.segments[i], r.query(i, span, from, to)
+	entries, next, err := r.hub.readSegment(ctx, s, q)
+	if err != nil {
+		return fmt.Errorf("read events of %v from revision %d: %w", s.span, q.from, err)
+	}
+	r.cursors[i].add(q, entries, next)
+	return nil
+}
+
+// query returns the next read of segment i. Reads start small and double in size, so that little is
+// wasted if the client stops reading.
+func (r *historyReader) query(i int, span keyspace.Span, from, to int64) historyQuery {
+	c := &r.cursors[i]
 	// The limit of a read counts only keys and values, and its last revision may exceed it. Use the
 	// previous read to estimate which limit fills half of this segment's share of memory.
 	limit := max(r.firstLimit(), min(2*c.limit, r.hub.cfg.WindowBytes/2, c.limit*r.share()/(2*c.bytes+1)))
-	entries, next, err := r.hub.readSegment(ctx, s, s.span.Intersect(span), from, to, limit)
-	if err != nil {
-		return fmt.Errorf("read events of %v from revision %d: %w", s.span, from, err)
-	}
-	// Copy the list, because it may alias a ring buffer.
-	*c = historyCursor{entries: slices.Concat(c.entries, entries), next: next, limit: limit, start: from, earlierBytes: c.bytes}
-	for _, e := range entries {
-		c.bytes += entryOverhead + e.size() + len(e.prev.Load().GetPrevKv().GetValue())
-	}
-	return nil
+	return historyQuery{span: r.segments[i].span.Intersect(span), from: max(from, c.next), to: to, maxBytes: limit, omitPrev: r.omitPrev}
 }
 
 // firstLimit returns the byte limit of the first read of each segment.
@@ -230,6 +338,9 @@ func (r *historyReader) bytes() (n int64) {
 		if c.holdsTwoReads() {
 			n += int64(c.earlierBytes)
 		}
+		if c.ahead != nil {
+			n += int64(c.ahead.bytes)
+		}
 	}
 	return n
 }
@@ -243,21 +354,34 @@ func (r *historyReader) setSegments(segments []*segment) {
 	cursors := make([]historyCursor, len(segments))
 	for i, s := range segments {
 		if old := slices.Index(r.segments, s); old >= 0 {
-			cursors[i] = r.cursors[old]
+			cursors[i], r.cursors[old] = r.cursors[old], historyCursor{}
 		}
 	}
+	r.close()
 	r.segments, r.cursors = segments, cursors
 }
 
-// takeReaderLocked returns the reader for a catch-up group's next step. After a compaction, it
-// returns a new one, so that the stores decide again what can be read.
-func (g *group) takeReaderLocked() *historyReader {
-	r, segments, compacted := g.mu.reader, g.mu.segments, g.hub.compacted.Load()
-	g.dropReaderLocked()
-	if r == nil || r.end <= g.pos.Load() || r.compacted != compacted {
-		r = &historyReader{hub: g.hub, compacted: compacted, batches: &g.batches}
+// close cancels the background reads of a reader that is discarded. r may be nil.
+func (r *historyReader) close() {
+	if r == nil {
+		return
 	}
-	r.setSegments(segments)
+	for i := range r.cursors {
+		r.cursors[i].close()
+	}
+}
+
+// takeReaderLocked returns the reader for a catch-up group's next step. After a compaction, it
+// returns a new one, so that the stores decide again what can be read. It also replaces a reader
+// that lacks the previous values that a watcher wants.
+func (g *group) takeReaderLocked() *historyReader {
+	r, compacted, omitPrev := g.detachReaderLocked(), g.hub.compacted.Load(), true
+	g.eachLocked(func(w *watcher) { omitPrev = omitPrev && w.mask&withPrev == 0 })
+	if r == nil || r.end <= g.pos.Load() || r.compacted != compacted || r.omitPrev && !omitPrev {
+		r.close()
+		r = &historyReader{hub: g.hub, compacted: compacted, omitPrev: omitPrev, batches: &g.batches}
+	}
+	r.setSegments(g.mu.segments)
 	return r
 }
 
@@ -267,18 +391,22 @@ func (g *group) keepReader(r *historyReader) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.mu.dead || len(r.segments) < 2 || r.share() < 2*r.firstLimit() {
+		r.close()
 		return
 	}
 	r.skipTo(g.pos.Load() + 1)
 	g.mu.reader = r
 	if g.hub.readerBytes.Add(r.bytes()) > int64(g.hub.cfg.RingBytes/allReadersDivisor) {
-		g.dropReaderLocked()
+		g.detachReaderLocked().close()
 	}
 }
 
-func (g *group) dropReaderLocked() {
-	if r := g.mu.reader; r != nil {
+// detachReaderLocked removes the group's reader and returns it, or returns nil.
+func (g *group) detachReaderLocked() *historyReader {
+	r := g.mu.reader
+	if r != nil {
 		g.hub.readerBytes.Add(-r.bytes())
 		g.mu.reader = nil
 	}
+	return r
 }

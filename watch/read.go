@@ -34,8 +34,20 @@ func upTo(es []*entry, rev int64) []*entry {
 	return es[:sort.Search(len(es), func(i int) bool { return es[i].rev > rev })]
 }
 
+// historyQuery selects the events of span with revisions in [from, to].
+type historyQuery struct {
+	span     keyspace.Span
+	from, to int64
+	// maxBytes ends the read after the revision at which the keys and values reach this size.
+	maxBytes int
+	// omitPrev spares another member from reading and sending previous values. Such events must not
+	// enter a ring buffer.
+	omitPrev bool
+}
+
 // readSegment reads events of one segment; next is the first revision not read.
-func (h *Hub) readSegment(ctx context.Context, s *segment, span keyspace.Span, from, to int64, maxBytes int) (entries []*entry, next int64, err error) {
+func (h *Hub) readSegment(ctx context.Context, s *segment, q historyQuery) (entries []*entry, next int64, err error) {
+	span, from, to, maxBytes := q.span, q.from, q.to, q.maxBytes
 	v := s.contents()
 	if v.covers(from - 1) {
 		es, upto := nextEntries([]contents{v}, from-1, min(to, v.resolved), maxBytes)
@@ -43,12 +55,12 @@ func (h *Hub) readSegment(ctx context.Context, s *segment, span keyspace.Span, f
 		// replica to read them from. That happens if the events came from a local replica that has
 		// since been removed. In that case, fetch the events from another member, which includes
 		// the previous values.
-		if s.source.local || complete(es) {
+		if s.source.local || q.omitPrev || complete(es) {
 			return within(es, span, s.span), upto + 1, nil
 		}
 	}
 	if !s.source.local {
-		return h.feeds.read(ctx, s, span, from, to, maxBytes)
+		return h.feeds.read(ctx, s, q)
 	}
 	if to = min(to, v.have); to < from {
 		return nil, from, nil
@@ -178,9 +190,9 @@ func (r *prevReader) read(e *entry) error {
 	sn, open := r.snapshots[s]
 	if !open {
 		if !s.source.local {
-			// The key has no local replica to read the previous value from. The event must come
-			// from a local replica that has since been removed, because events from other members
-			// already include their previous value.
+			// The key has no local replica to read the previous value from. The event comes from a
+			// local replica that has since been removed, or was read from another member before a
+			// watcher with prev_kv joined the group.
 			return errMoved
 		}
 		v := s.contents()

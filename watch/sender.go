@@ -71,6 +71,9 @@ func (s *Stream) flush(send func(*Response) error) (sent bool, err error) {
 		s.cost.Add(-it.cost)
 		s.stats.pending.Add(-int64(it.events))
 		*it = item{}
+		if s.paused.Load() != nil {
+			s.paused.Swap(nil).wake()
+		}
 	}
 	if len(items) > 0 {
 		notify.Wake(s.drainedc)

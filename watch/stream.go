@@ -69,6 +69,8 @@ type Stream struct {
 	}
 	// cost is the size of the items that are queued or being sent.
 	cost atomic.Int64
+	// paused is the task of a catch-up group that waits for the queue to shrink, or nil.
+	paused atomic.Pointer[task]
 	// asked is set while a progress notification is pending, for the stream or for one watcher.
 	asked atomic.Bool
 	// response is the buffer that the sending goroutine reuses for every response.

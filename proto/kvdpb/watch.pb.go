@@ -185,7 +185,9 @@ type FeedReadRequest struct {
 	To   int64 `protobuf:"varint,5,opt,name=to,proto3" json:"to,omitempty"`
 	// max_bytes ends the response after the revision at which the keys and values reach this size.
 	// With 0, only the server's limit applies.
-	MaxBytes      uint64 `protobuf:"varint,6,opt,name=max_bytes,json=maxBytes,proto3" json:"max_bytes,omitempty"`
+	MaxBytes uint64 `protobuf:"varint,6,opt,name=max_bytes,json=maxBytes,proto3" json:"max_bytes,omitempty"`
+	// omit_prev means that the events need no previous values. Older releases send them anyway.
+	OmitPrev      bool `protobuf:"varint,7,opt,name=omit_prev,json=omitPrev,proto3" json:"omit_prev,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -260,6 +262,13 @@ func (x *FeedReadRequest) GetMaxBytes() uint64 {
 		return x.MaxBytes
 	}
 	return 0
+}
+
+func (x *FeedReadRequest) GetOmitPrev() bool {
+	if x != nil {
+		return x.OmitPrev
+	}
+	return false
 }
 
 type FeedChunk struct {
@@ -541,14 +550,15 @@ const file_kvdpb_watch_proto_rawDesc = "" +
 	"\aapplied\x18\x02 \x01(\x04R\aapplied\x12\x1a\n" +
 	"\bresolved\x18\x03 \x01(\x03R\bresolved\x12\x12\n" +
 	"\x04jump\x18\x04 \x01(\bR\x04jump\x12(\n" +
-	"\x06events\x18\x05 \x03(\v2\x10.kvdpb.FeedEventR\x06events\"\x90\x01\n" +
+	"\x06events\x18\x05 \x03(\v2\x10.kvdpb.FeedEventR\x06events\"\xad\x01\n" +
 	"\x0fFeedReadRequest\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\x04R\x05shard\x12\x14\n" +
 	"\x05start\x18\x02 \x01(\fR\x05start\x12\x10\n" +
 	"\x03end\x18\x03 \x01(\fR\x03end\x12\x12\n" +
 	"\x04from\x18\x04 \x01(\x03R\x04from\x12\x0e\n" +
 	"\x02to\x18\x05 \x01(\x03R\x02to\x12\x1b\n" +
-	"\tmax_bytes\x18\x06 \x01(\x04R\bmaxBytes\"t\n" +
+	"\tmax_bytes\x18\x06 \x01(\x04R\bmaxBytes\x12\x1b\n" +
+	"\tomit_prev\x18\a \x01(\bR\bomitPrev\"t\n" +
 	"\tFeedChunk\x12(\n" +
 	"\x06events\x18\x01 \x03(\v2\x10.kvdpb.FeedEventR\x06events\x12\x12\n" +
 	"\x04next\x18\x02 \x01(\x03R\x04next\x12)\n" +

@@ -13,11 +13,11 @@
 // # What is written
 //
 // A watch of all keys delivers whole revisions in order. Five seconds of changes, or 8 MiB, make
-// one log file. While the storage is unavailable, the watch is not read: it uses no memory, and
-// later resumes from disk. Before each file, the writer records its progress in the cluster state
-// (placement/clusterstate/backup.go). Replicas keep the history that is not stored yet for up to a
-// day. If they have discarded it, the log continues after a gap, and a new base snapshot is stored
-// at once.
+// one log file. While the storage is unavailable, the watch is not read: it keeps only what it has
+// read ahead, and later resumes from disk. Before each file, the writer records its progress in the
+// cluster state (placement/clusterstate/backup.go). Replicas keep the history that is not stored
+// yet for up to a day. If they have discarded it, the log continues after a gap, and a new base
+// snapshot is stored at once.
 //
 // Users, roles and leases change without revisions, so each change gets the time at which a member
 // notices it. Every member observes users and roles (observe.go). The writer lists leases whenever
