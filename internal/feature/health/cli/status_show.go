@@ -10,6 +10,7 @@ import (
 
 	"github.com/kvd-io/kvd/internal/base/suggest"
 	"github.com/kvd-io/kvd/internal/cli/output"
+	"github.com/kvd-io/kvd/internal/feature/health"
 	"github.com/kvd-io/kvd/internal/store/replication"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
@@ -198,13 +199,7 @@ func firstLines(lines []string) []string {
 func showStates(w io.Writer, s *kvdpb.StatusResponse) {
 	fmt.Fprintln(w, "MEMBER\tSTATE\tVERSION\tOWNS\tREPLICAS\tSTORE\tDISK FREE\tCERTIFICATES")
 	byName := func(a, b *kvdpb.MemberStatus) int { return strings.Compare(a.Name, b.Name) }
-	var removed []*kvdpb.MemberStatus
-	for _, r := range s.Removals {
-		if r.Status != nil {
-			removed = append(removed, r.Status)
-		}
-	}
-	for _, m := range slices.SortedStableFunc(slices.Values(slices.Concat(s.Members, removed)), byName) {
+	for _, m := range slices.SortedStableFunc(slices.Values(health.AllMembers(s)), byName) {
 		state := "down"
 		switch {
 		case m.Up:
@@ -221,7 +216,7 @@ func showStates(w io.Writer, s *kvdpb.StatusResponse) {
 		case m.Learner:
 			state += ", learner"
 		}
-		if slices.Contains(removed, m) {
+		if !slices.Contains(s.Members, m) {
 			state += ", being removed"
 		}
 		version, store := m.Version, "?"

@@ -11,6 +11,7 @@ import (
 
 	"github.com/kvd-io/kvd/internal/base/suggest"
 	"github.com/kvd-io/kvd/internal/base/timeutil"
+	"github.com/kvd-io/kvd/internal/feature/health"
 	"github.com/kvd-io/kvd/internal/store/capacity"
 	"github.com/kvd-io/kvd/internal/store/replication"
 	"github.com/kvd-io/kvd/placement/clusterstate"
@@ -80,7 +81,7 @@ func capacityOf(c *capacity.Cluster) *kvdpb.StoreCapacity {
 // describeCapacity adds the capacity and its warning to a status. It compares the data with the
 // free space, not with the size of the disks, which other programs may share.
 func describeCapacity(status *kvdpb.StatusResponse, c *capacity.Cluster, replicas int, waiting waitingCopies) {
-	for _, m := range allMembers(status) {
+	for _, m := range health.AllMembers(status) {
 		m.ShortfallBytes, m.TenantBytes = c.Shortfall(m.MemberId), c.TenantBytes(m.MemberId)
 	}
 	// Each finding replaces the less urgent ones before it.

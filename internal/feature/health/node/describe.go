@@ -100,17 +100,6 @@ func (c *Condition) describe(g *gathered, busiest int) *kvdpb.StatusResponse {
 	return out
 }
 
-// allMembers returns the members of a status, including those that are being removed.
-func allMembers(s *kvdpb.StatusResponse) []*kvdpb.MemberStatus {
-	all := slices.Clone(s.Members)
-	for _, r := range s.Removals {
-		if r.Status != nil {
-			all = append(all, r.Status)
-		}
-	}
-	return all
-}
-
 // countVoters counts the voters of the placement group, and those that are up. They include the
 // members that the cluster state has chosen, and the extra voters that repair has added. A removed
 // member keeps its vote while shards depend on it. If it is down, only Raft's own voters show

@@ -8,6 +8,7 @@ import (
 	"sync"
 
 	"github.com/kvd-io/kvd/internal/base/suggest"
+	"github.com/kvd-io/kvd/internal/feature/health"
 	"github.com/kvd-io/kvd/internal/request/remote"
 	"github.com/kvd-io/kvd/internal/store/replication"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -100,7 +101,7 @@ func (h *Health) tenantStatus(ctx context.Context, req *kvdpb.StatusRequest) (*k
 		}
 	}
 	resp.Problems = append(resp.Problems, h.stalledOperations(shardSteps, resp, nil)...)
-	for _, m := range allMembers(resp) {
+	for _, m := range health.AllMembers(resp) {
 		if w := m.Report.GetWork(); w != nil {
 			w.CpuMicros, w.Cpus, w.MemoryBytes = 0, 0, 0
 		}
@@ -116,7 +117,7 @@ func (h *Health) tenantStatus(ctx context.Context, req *kvdpb.StatusRequest) (*k
 // hideHostDetails removes the backup target, and the errors of backups and replica copies, which
 // may quote the target or file paths.
 func hideHostDetails(resp *kvdpb.StatusResponse) {
-	for _, m := range allMembers(resp) {
+	for _, m := range health.AllMembers(resp) {
 		for _, c := range m.Report.GetCopies() {
 			if c.Waiting != "" {
 				c.Waiting = remote.Hidden
