@@ -251,7 +251,7 @@ func (c *chaos) send(n *fakeNode, req *Request) (*Reply, error) {
 	defer cancel()
 	req.Ctx = ctx
 	select {
-	case a := <-call(n.replica, req):
+	case a := <-forward(n.replica, req):
 		return a.reply, a.err
 	case <-ctx.Done():
 		// A write that has requested its revision gets a response only when it is applied.

@@ -76,7 +76,7 @@ func (d *heldDisk) requireOverlap(t *testing.T, r *Replica, requests ...*Request
 	sent := make(chan (<-chan answer), len(requests))
 	go func() {
 		for _, req := range requests {
-			sent <- call(r, req)
+			sent <- forward(r, req)
 		}
 	}()
 	synctest.Wait()

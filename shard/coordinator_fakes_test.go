@@ -201,7 +201,7 @@ func (h *storyHosts) step(ctx context.Context, key []byte, m *kvdpb.PartRequest)
 	if r == nil {
 		return nil, &NotOwnerError{}
 	}
-	return awaitPart(ctx, call(r, &Request{Ctx: ctx, Part: m}))
+	return awaitPart(ctx, forward(r, &Request{Ctx: ctx, Part: m}))
 }
 
 var _ crossshard.Member = (*storyHosts)(nil)

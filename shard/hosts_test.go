@@ -214,7 +214,7 @@ func (h *hosts) do(shard uint64, make func() *Request) (*Reply, error) {
 		ctx, cancel := context.WithTimeout(context.Background(), patience)
 		req := make()
 		req.Ctx = ctx
-		a := <-call(r, req)
+		a := <-forward(r, req)
 		cancel()
 		var notOwner *NotOwnerError
 		if !errors.As(a.err, &notOwner) || time.Now().After(deadline) {

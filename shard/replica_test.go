@@ -11,8 +11,17 @@ import (
 	"github.com/kvd-io/kvd/shard/shardstate"
 )
 
-// call sends a request, and returns a channel that receives its result.
+// call sends a request as a member does for its own clients, and returns a channel that receives
+// its result. A write of single keys that conflicts with nothing is in the pipeline when call
+// returns.
 func call(r *Replica, req *Request) <-chan answer {
+	req.Inline = true
+	return forward(r, req)
+}
+
+// forward is like call, but sends the request as the reader of a peer connection does. A worker may
+// evaluate it later, so requests for different keys can overtake each other.
+func forward(r *Replica, req *Request) <-chan answer {
 	ch := make(chan answer, 1)
 	if req.Ctx == nil {
 		req.Ctx = context.Background()

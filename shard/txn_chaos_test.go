@@ -125,7 +125,7 @@ func (c *shardSet) randomOp(rng *rand.Rand, value string) groupOp {
 	}
 	var a answer
 	if r := c.ownerOf(keyspace.User([]byte(op.keys[0]))); r != nil && len(op.keys) == 1 {
-		a = <-call(r, req)
+		a = <-forward(r, req)
 	} else {
 		a = <-c.members[rng.IntN(len(c.members))].submit(req)
 	}
