@@ -1,11 +1,13 @@
 package shard
 
 import (
+	"context"
 	"fmt"
 	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
@@ -13,6 +15,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/kvd-io/kvd/mvcc"
+	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
 // heldDisk blocks reads of files from when held is set until released is closed.
@@ -20,6 +23,15 @@ type heldDisk struct {
 	held     atomic.Bool
 	released chan struct{}
 	reads    atomic.Int64
+}
+
+// idleLeases registers a lease only once all other goroutines of the test are blocked. The
+// requests that are sent together therefore all wait for the same registration.
+type idleLeases struct{ noLeases }
+
+func (idleLeases) Register(context.Context, int64, keyspace.Span) error {
+	time.Sleep(time.Microsecond)
+	return nil
 }
 
 func (d *heldDisk) MaybeError(op errorfs.Op) error {
@@ -51,7 +63,7 @@ func coldReplica(t *testing.T) (*Replica, *heldDisk) {
 		require.NoError(t, err)
 		return e
 	}
-	n := newFakeGroup(t).addNode(seq, func(c *Config) { c.Engine, c.Leases = open(), anyLeases{} })
+	n := newFakeGroup(t).addNode(seq, func(c *Config) { c.Engine, c.Leases = open(), idleLeases{} })
 	elect(t, seq, n)
 	for i := range (coldKeys + 2) * coldStride {
 		await(t, call(n.replica, putReq(storedKey(i), strings.Repeat("v", 300))))
@@ -79,6 +91,7 @@ func (d *heldDisk) requireOverlap(t *testing.T, r *Replica, requests ...*Request
 			sent <- forward(r, req)
 		}
 	}()
+	time.Sleep(time.Millisecond) // for idleLeases
 	synctest.Wait()
 	returned, reads := len(sent), d.reads.Load()
 	close(d.released)
