@@ -28,10 +28,8 @@ const (
 	placementGroup = 1
 )
 
-// Claimed announces that this member has claimed a shard or the placement group. failed is the
-// previous owner if it lost its role in a failover, and otherwise 0. Claimed does not block.
-func (r *Router) Claimed(shard, epoch, failed uint64) {
-	claim := &kvdpb.AnnouncedClaim{Shard: shard, Epoch: epoch, Failed: failed}
+// Claimed announces that this member has claimed a shard or the placement group. It does not block.
+func (r *Router) Claimed(claim *kvdpb.AnnouncedClaim) {
 	r.announcer.queue(r.cfg.Member, claim)
 	for _, m := range r.cfg.Members() {
 		if m.Id != r.cfg.Member {
@@ -144,7 +142,7 @@ func (a *announcer) learn(req *kvdpb.AnnounceRequest) {
 		if c.Shard == placementGroup {
 			sc.cfg.SequencerClaimed(req.Owner, c.Epoch)
 		} else {
-			sc.cfg.Superseded(c.Shard, c.Epoch)
+			sc.cfg.Superseded(c)
 			sc.waits.served(queue{shard: c.Shard})
 		}
 		if own, _, _ := sc.owner(c.Shard); c.Failed != 0 && own.member != c.Failed {

@@ -33,7 +33,7 @@ func newHungOwner(t *testing.T) *hungOwner {
 	h.world = newWorldWith(t, 4, func(cfg *Config) {
 		cfg.Members = func() []*kvdpb.Member { return []*kvdpb.Member{{Id: 1}, {Id: 2}, {Id: 3}, {Id: 4}} }
 		if cfg.Member == 1 {
-			cfg.Superseded = func(_, epoch uint64) { h.superseded <- epoch }
+			cfg.Superseded = func(c *kvdpb.AnnouncedClaim) { h.superseded <- c.Epoch }
 		}
 	}, "m")
 	h.gateway = h.member(4)
@@ -49,7 +49,7 @@ func newHungOwner(t *testing.T) *hungOwner {
 // takeOver makes member 3 the owner of a shard.
 func (h *hungOwner) takeOver(id, failed uint64) {
 	h.setOwner(id, 3)
-	h.member(3).router.Claimed(id, h.epoch, failed)
+	h.member(3).router.Claimed(&kvdpb.AnnouncedClaim{Shard: id, Epoch: h.epoch, Failed: failed})
 	synctest.Wait()
 }
 
@@ -185,7 +185,7 @@ func TestFailedCoordinatorLosesItsReservations(t *testing.T) {
 		require.NoError(t, err)
 		h.takeOver(100, 1)
 		require.NoError(t, session.Err(), "the coordinator has only lost a shard")
-		h.member(3).router.Claimed(placementGroup, 2, 1)
+		h.member(3).router.Claimed(&kvdpb.AnnouncedClaim{Shard: placementGroup, Epoch: 2, Failed: 1})
 		synctest.Wait()
 		require.Error(t, session.Err())
 	})
@@ -209,7 +209,7 @@ func TestLateAnnouncementIsIgnored(t *testing.T) {
 		hold := make(chan struct{})
 		h.edit(100, func(s *fakeShard) { s.hold = hold })
 		done := h.do(t, &pb.PutRequest{Key: []byte("a")})
-		h.member(2).router.Claimed(100, h.epoch-1, 3)
+		h.member(2).router.Claimed(&kvdpb.AnnouncedClaim{Shard: 100, Epoch: h.epoch - 1, Failed: 3})
 		<-time.After(2 * writeGrace)
 		close(hold)
 		require.NoError(t, <-done)
@@ -231,7 +231,7 @@ func TestSequencerFailoverEndsTransactionsThatWaitForIt(t *testing.T) {
 		h.takeOver(100, 1)
 		<-time.After(2 * writeGrace)
 		require.Empty(t, done, "the coordinator has only lost a shard")
-		h.member(3).router.Claimed(placementGroup, 2, 1)
+		h.member(3).router.Claimed(&kvdpb.AnnouncedClaim{Shard: placementGroup, Epoch: 2, Failed: 1})
 		require.ErrorIs(t, <-done, link.ErrOwnerFailed)
 	})
 }

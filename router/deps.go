@@ -173,9 +173,9 @@ type Config struct {
 	// OwnerLearned is called when another member has named a shard's owner, so that [Router.Owner]
 	// may have changed. It must not block, and may be nil.
 	OwnerLearned func(shard uint64)
-	// Superseded is called when a member has announced that it owns a shard in the given epoch. The
-	// local replica must then stop serving in any earlier epoch. It may be nil.
-	Superseded func(shard, epoch uint64)
+	// Superseded is called when a member has announced that it owns a shard. The local replica must
+	// then stop serving in any earlier epoch. It may be nil.
+	Superseded func(*kvdpb.AnnouncedClaim)
 	// SequencerClaimed is called when a member has announced that it is the sequencer in the given
 	// epoch. It may be nil.
 	SequencerClaimed func(member, epoch uint64)
@@ -192,7 +192,7 @@ func (c *Config) fill() error {
 		c.SequencerClaimed = func(uint64, uint64) {}
 	}
 	if c.Superseded == nil {
-		c.Superseded = func(uint64, uint64) {}
+		c.Superseded = func(*kvdpb.AnnouncedClaim) {}
 	}
 	if c.CPUShare == nil {
 		c.CPUShare = func() float64 { return 0 }

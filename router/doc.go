@@ -36,12 +36,15 @@
 //
 //  1. Only a committed claim is announced, and an owner is replaced only by one of a later epoch.
 //  2. After a failover, the calls that wait for the previous owner end. Those that are safe to
-//     repeat continue at the new owner. A write ends a second later, with an unknown outcome.
+//     repeat continue at the new owner. A write ends a second later, with an unknown outcome,
+//     unless the previous owner has responded by then.
 //  3. A planned handover ends no call, because the previous owner responds to all of them.
-//  4. The previous owner stops serving without waiting for its log (Config.Superseded).
+//  4. The previous owner stops serving, and responds to its writes in flight, without waiting for
+//     its log (Config.Superseded). A slow or hung disk therefore fails none of them.
 //  5. A member that connects is told the owners of the shards of which it has no replica.
-//  6. The sequencer's member announces its claim after a failover too, because a member whose disk
-//     hangs cannot apply that claim. Its transactions would block the shards of healthy owners.
+//  6. The sequencer's member announces its claim too, because a member with a slow or hung disk
+//     applies that claim late or never. Its transactions would block the shards of healthy owners,
+//     and it would report a lost quorum.
 //
 // A lost announcement costs time and never correctness. Members of older releases send none.
 //

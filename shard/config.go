@@ -83,10 +83,9 @@ type Config struct {
 	// starts or stops serving as the owner. It is false when this replica learns that another
 	// replica has started serving. OnOwner must not block.
 	OnOwner func(shard uint64, here bool)
-	// OnClaim is called when this process's claim has been applied. failed is the member of the
-	// previous owner if that is another member and did not release the shard, and otherwise 0.
-	// OnClaim must not block.
-	OnClaim func(shard, epoch, failed uint64)
+	// OnClaim is called when this process's claim has been applied. The claim should be passed to
+	// [Replica.Superseded] on the other members. OnClaim must not block.
+	OnClaim func(*kvdpb.AnnouncedClaim)
 
 	// Election is raft's election timeout. The read lease and the protocol timeouts grow with it.
 	// Zero means the default.
@@ -200,7 +199,7 @@ func (c *Config) fill() error {
 		c.OnMerge = func(uint64) {}
 	}
 	if c.OnClaim == nil {
-		c.OnClaim = func(uint64, uint64, uint64) {}
+		c.OnClaim = func(*kvdpb.AnnouncedClaim) {}
 	}
 	if c.OnOwner == nil {
 		c.OnOwner = func(uint64, bool) {}

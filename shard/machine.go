@@ -453,7 +453,7 @@ func (m *machine) announce(c *kvdpb.ShardCommand, before *shardstate.State, dire
 			r.cfg.Sink.Opened(r.cfg.Shard, m.Desc, index, m.LastRevision)
 		}
 	case *kvdpb.ShardCommand_Claim:
-		r.claimed(m.Ownership, before.Ownership.Member, direct)
+		r.claimed(m.Ownership, before.Ownership, direct, index)
 	case *kvdpb.ShardCommand_Serving:
 		// Start serving only if this replica is still the raft leader, because it could not write
 		// otherwise. If it becomes the leader again, it logs another Serving command.

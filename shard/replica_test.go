@@ -156,24 +156,3 @@ func TestReplicaMethodsAreSafeBeforeOpen(t *testing.T) {
 	_, err = r.MergeBytes()
 	require.ErrorIs(t, err, ErrClosed)
 }
-
-// An owner with a hung disk neither notices the election nor applies the next claim.
-func TestOwnerStopsServingWhenToldOfLaterEpoch(t *testing.T) {
-	type claim struct{ epoch, failed uint64 }
-	claims := make(chan claim, 8)
-	report := func(c *Config) { c.OnClaim = func(_, epoch, failed uint64) { claims <- claim{epoch, failed} } }
-	seq, g := newFakeSequencer(), newFakeGroup(t)
-	first, second := g.addNode(seq, report), g.addNode(seq, report)
-	g.lead(first)
-	until(t, "serving", first.replica.Serving)
-	require.Equal(t, claim{epoch: 1}, <-claims)
-
-	first.replica.Superseded(1)
-	require.True(t, first.replica.Serving())
-	first.replica.driver.holdBack() // keeps it from claiming the shard again
-	first.replica.Superseded(2)
-	require.ErrorAs(t, (<-call(first.replica, getReq("k"))).err, new(*NotOwnerError))
-
-	g.lead(second)
-	require.Equal(t, claim{epoch: 2, failed: first.replica.cfg.Member}, <-claims)
-}

@@ -80,7 +80,9 @@ type AnnouncedClaim struct {
 	Shard uint64                 `protobuf:"varint,1,opt,name=shard,proto3" json:"shard,omitempty"`
 	Epoch uint64                 `protobuf:"varint,2,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	// failed is the previous owner if it lost the shard without releasing it, and otherwise 0.
-	Failed        uint64 `protobuf:"varint,3,opt,name=failed,proto3" json:"failed,omitempty"`
+	Failed uint64 `protobuf:"varint,3,opt,name=failed,proto3" json:"failed,omitempty"`
+	// previous is absent if the sender does not know how the previous epoch ended.
+	Previous      *EndedEpoch `protobuf:"bytes,4,opt,name=previous,proto3" json:"previous,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -136,6 +138,68 @@ func (x *AnnouncedClaim) GetFailed() uint64 {
 	return 0
 }
 
+func (x *AnnouncedClaim) GetPrevious() *EndedEpoch {
+	if x != nil {
+		return x.Previous
+	}
+	return nil
+}
+
+// EndedEpoch tells the owner of an epoch which of its writes are in the shard's log.
+type EndedEpoch struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The batches with sequence numbers below next_seq have applied. No other batch ever will.
+	NextSeq uint64 `protobuf:"varint,1,opt,name=next_seq,json=nextSeq,proto3" json:"next_seq,omitempty"`
+	// index is the raft index of the claim that ended the epoch.
+	Index         uint64 `protobuf:"varint,2,opt,name=index,proto3" json:"index,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *EndedEpoch) Reset() {
+	*x = EndedEpoch{}
+	mi := &file_kvdpb_owners_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EndedEpoch) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EndedEpoch) ProtoMessage() {}
+
+func (x *EndedEpoch) ProtoReflect() protoreflect.Message {
+	mi := &file_kvdpb_owners_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EndedEpoch.ProtoReflect.Descriptor instead.
+func (*EndedEpoch) Descriptor() ([]byte, []int) {
+	return file_kvdpb_owners_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *EndedEpoch) GetNextSeq() uint64 {
+	if x != nil {
+		return x.NextSeq
+	}
+	return 0
+}
+
+func (x *EndedEpoch) GetIndex() uint64 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
+}
+
 type AnnounceResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -144,7 +208,7 @@ type AnnounceResponse struct {
 
 func (x *AnnounceResponse) Reset() {
 	*x = AnnounceResponse{}
-	mi := &file_kvdpb_owners_proto_msgTypes[2]
+	mi := &file_kvdpb_owners_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -156,7 +220,7 @@ func (x *AnnounceResponse) String() string {
 func (*AnnounceResponse) ProtoMessage() {}
 
 func (x *AnnounceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_owners_proto_msgTypes[2]
+	mi := &file_kvdpb_owners_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -169,7 +233,7 @@ func (x *AnnounceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AnnounceResponse.ProtoReflect.Descriptor instead.
 func (*AnnounceResponse) Descriptor() ([]byte, []int) {
-	return file_kvdpb_owners_proto_rawDescGZIP(), []int{2}
+	return file_kvdpb_owners_proto_rawDescGZIP(), []int{3}
 }
 
 var File_kvdpb_owners_proto protoreflect.FileDescriptor
@@ -179,11 +243,16 @@ const file_kvdpb_owners_proto_rawDesc = "" +
 	"\x12kvdpb/owners.proto\x12\x05kvdpb\"V\n" +
 	"\x0fAnnounceRequest\x12\x14\n" +
 	"\x05owner\x18\x01 \x01(\x04R\x05owner\x12-\n" +
-	"\x06claims\x18\x02 \x03(\v2\x15.kvdpb.AnnouncedClaimR\x06claims\"T\n" +
+	"\x06claims\x18\x02 \x03(\v2\x15.kvdpb.AnnouncedClaimR\x06claims\"\x83\x01\n" +
 	"\x0eAnnouncedClaim\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\x04R\x05shard\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x16\n" +
-	"\x06failed\x18\x03 \x01(\x04R\x06failed\"\x12\n" +
+	"\x06failed\x18\x03 \x01(\x04R\x06failed\x12-\n" +
+	"\bprevious\x18\x04 \x01(\v2\x11.kvdpb.EndedEpochR\bprevious\"=\n" +
+	"\n" +
+	"EndedEpoch\x12\x19\n" +
+	"\bnext_seq\x18\x01 \x01(\x04R\anextSeq\x12\x14\n" +
+	"\x05index\x18\x02 \x01(\x04R\x05index\"\x12\n" +
 	"\x10AnnounceResponse2E\n" +
 	"\x06Owners\x12;\n" +
 	"\bAnnounce\x12\x16.kvdpb.AnnounceRequest\x1a\x17.kvdpb.AnnounceResponseB#Z!github.com/kvd-io/kvd/proto/kvdpbb\x06proto3"
@@ -200,21 +269,23 @@ func file_kvdpb_owners_proto_rawDescGZIP() []byte {
 	return file_kvdpb_owners_proto_rawDescData
 }
 
-var file_kvdpb_owners_proto_msgTypes = make([]protoimpl.MessageInfo, 3)
+var file_kvdpb_owners_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
 var file_kvdpb_owners_proto_goTypes = []any{
 	(*AnnounceRequest)(nil),  // 0: kvdpb.AnnounceRequest
 	(*AnnouncedClaim)(nil),   // 1: kvdpb.AnnouncedClaim
-	(*AnnounceResponse)(nil), // 2: kvdpb.AnnounceResponse
+	(*EndedEpoch)(nil),       // 2: kvdpb.EndedEpoch
+	(*AnnounceResponse)(nil), // 3: kvdpb.AnnounceResponse
 }
 var file_kvdpb_owners_proto_depIdxs = []int32{
 	1, // 0: kvdpb.AnnounceRequest.claims:type_name -> kvdpb.AnnouncedClaim
-	0, // 1: kvdpb.Owners.Announce:input_type -> kvdpb.AnnounceRequest
-	2, // 2: kvdpb.Owners.Announce:output_type -> kvdpb.AnnounceResponse
-	2, // [2:3] is the sub-list for method output_type
-	1, // [1:2] is the sub-list for method input_type
-	1, // [1:1] is the sub-list for extension type_name
-	1, // [1:1] is the sub-list for extension extendee
-	0, // [0:1] is the sub-list for field type_name
+	2, // 1: kvdpb.AnnouncedClaim.previous:type_name -> kvdpb.EndedEpoch
+	0, // 2: kvdpb.Owners.Announce:input_type -> kvdpb.AnnounceRequest
+	3, // 3: kvdpb.Owners.Announce:output_type -> kvdpb.AnnounceResponse
+	3, // [3:4] is the sub-list for method output_type
+	2, // [2:3] is the sub-list for method input_type
+	2, // [2:2] is the sub-list for extension type_name
+	2, // [2:2] is the sub-list for extension extendee
+	0, // [0:2] is the sub-list for field type_name
 }
 
 func init() { file_kvdpb_owners_proto_init() }
@@ -228,7 +299,7 @@ func file_kvdpb_owners_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvdpb_owners_proto_rawDesc), len(file_kvdpb_owners_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   3,
+			NumMessages:   4,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -101,7 +101,7 @@ type Config struct {
 	// block.
 	Changed func(shard uint64)
 	// Claimed is shard.Config.OnClaim. It may be nil.
-	Claimed func(shard, epoch, failed uint64)
+	Claimed func(*kvdpb.AnnouncedClaim)
 	// Election is raft's election timeout, which protocol timeouts grow with. Zero means the
 	// default.
 	Election time.Duration

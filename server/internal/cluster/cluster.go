@@ -11,6 +11,7 @@ import (
 	"github.com/kvd-io/kvd/lease"
 	"github.com/kvd-io/kvd/placement"
 	"github.com/kvd-io/kvd/placement/clusterstate"
+	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/router"
 	"github.com/kvd-io/kvd/server/config"
 	"github.com/kvd-io/kvd/server/internal/fitness"
@@ -104,8 +105,12 @@ func (c *Cluster) Start() {
 		c.Hub.MapChanged()
 		c.Auth.Changed()
 		if own := v.Ownership; own.Member != sequencer {
-			if own.MustWait && sequencer != 0 && own.Member == c.Identity.Member && own.Incarnation == c.Identity.Incarnation {
-				c.Router.Claimed(placement.Shard, own.Epoch, sequencer)
+			if sequencer != 0 && own.Member == c.Identity.Member && own.Incarnation == c.Identity.Incarnation {
+				claim := &kvdpb.AnnouncedClaim{Shard: placement.Shard, Epoch: own.Epoch}
+				if own.MustWait {
+					claim.Failed = sequencer
+				}
+				c.Router.Claimed(claim)
 			}
 			sequencer = own.Member
 		}

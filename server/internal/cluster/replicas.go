@@ -45,10 +45,10 @@ func (t *replicaTable) wake() {
 }
 
 // superseded implements router.Config.Superseded.
-func (t *replicaTable) superseded(id, epoch uint64) {
+func (t *replicaTable) superseded(claim *kvdpb.AnnouncedClaim) {
 	if m := t.manager.Load(); m != nil {
-		if r, ok := m.Replica(id); ok {
-			r.Superseded(epoch)
+		if r, ok := m.Replica(claim.Shard); ok {
+			r.Superseded(claim)
 		}
 	}
 }

@@ -1,6 +1,11 @@
 package pipeline
 
-import "github.com/kvd-io/kvd/shard/command"
+import (
+	"slices"
+	"time"
+
+	"github.com/kvd-io/kvd/shard/command"
+)
 
 // Flight holds the writes of one raft command whose outcome was still unknown when the ownership
 // ended.
@@ -28,6 +33,39 @@ func (p *Pipeline) Take(err error) (flights []Flight) {
 		}
 	}
 	return flights
+}
+
+// Conclude ends the writes in flight of a stopped pipeline without waiting for the local store. The
+// caller knows that another member has claimed the next epoch at the given raft index, and that
+// exactly the batches below nextSeq have applied. Their writes succeed, and the others fail.
+//
+// A batch with transaction steps or a commit stays in flight, because its outcome needs the applied
+// state. Any other response was computed before the write was proposed. Sender.Applied is left out,
+// because the ownership's latches and caches are no longer used.
+func (p *Pipeline) Conclude(nextSeq, index uint64) {
+	var concluded []batch // copies, because a proposal may still update the originals
+	p.mu.Lock()
+	p.mu.stopped, p.mu.handed = true, true // Stop may still be running on another goroutine
+	p.mu.inflight = slices.DeleteFunc(p.mu.inflight, func(b *batch) bool {
+		if len(b.writes) == 0 || slices.ContainsFunc(b.writes, (*Write).commits) {
+			return false
+		}
+		p.settleLocked(b)
+		concluded = append(concluded, *b)
+		return true
+	})
+	p.mu.Unlock()
+	now := time.Now()
+	for _, b := range concluded {
+		for _, w := range b.writes {
+			if b.seq >= nextSeq {
+				w.Sender.Abandon(p.env.NotOwner())
+				continue
+			}
+			p.Discharge(w.Size)
+			w.Sender.Answer(Outcome{Index: index, Proposed: b.proposed, Applying: now, Answered: now})
+		}
+	}
 }
 
 // Relaunch puts writes of the previous epoch in flight again, with this epoch's sequence numbers.

@@ -78,7 +78,7 @@ type Pipeline struct {
 		reserved, reservedLast bool
 		// absorb is set once the command that merges the right neighbor into this shard is queued.
 		absorb *absorption
-		// stopped means that no more writes leave the queue. handed means that [Pipeline.Take] has
+		// stopped means that no more writes leave the queue. handed means that Take or Conclude has
 		// removed the batches in flight, to pass them to the next epoch or to fail them.
 		stopped, handed bool
 		// drained is set by Drain, and new writes are rejected from then on. It is closed when the
