@@ -24,7 +24,7 @@ type leaderWatch struct {
 // SequencerMember returns the member that owns the placement group, or zero if there is none or
 // this member is not in contact with it.
 func (n *Node) SequencerMember() uint64 {
-	if n.leader.leaderless.Load() {
+	if n.leader.leaderless.Load() && !n.awaitsAnnouncedClaim() {
 		return 0
 	}
 	member, _ := n.sequencer()

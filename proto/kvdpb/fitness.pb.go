@@ -81,7 +81,10 @@ type FitnessResponse struct {
 	PausedForSpace string `protobuf:"bytes,8,opt,name=paused_for_space,json=pausedForSpace,proto3" json:"paused_for_space,omitempty"`
 	// missing lists the members that share a Raft group with this member, and to which a connection is
 	// missing. It includes members that are down. It is empty for tenants and older releases.
-	Missing       []*MissingLink `protobuf:"bytes,9,rep,name=missing,proto3" json:"missing,omitempty"`
+	Missing []*MissingLink `protobuf:"bytes,9,rep,name=missing,proto3" json:"missing,omitempty"`
+	// stalled means that a write has been waiting for the disk for as long as a slow sync takes. The
+	// other fields count only finished syncs, so they do not show a hung disk.
+	Stalled       bool `protobuf:"varint,10,opt,name=stalled,proto3" json:"stalled,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -177,6 +180,13 @@ func (x *FitnessResponse) GetMissing() []*MissingLink {
 		return x.Missing
 	}
 	return nil
+}
+
+func (x *FitnessResponse) GetStalled() bool {
+	if x != nil {
+		return x.Stalled
+	}
+	return false
 }
 
 type MissingLink struct {
@@ -290,7 +300,7 @@ var File_kvdpb_fitness_proto protoreflect.FileDescriptor
 const file_kvdpb_fitness_proto_rawDesc = "" +
 	"\n" +
 	"\x13kvdpb/fitness.proto\x12\x05kvdpb\"\x10\n" +
-	"\x0eFitnessRequest\"\xf4\x02\n" +
+	"\x0eFitnessRequest\"\x8e\x03\n" +
 	"\x0fFitnessResponse\x12!\n" +
 	"\fno_sequencer\x18\x01 \x01(\bR\vnoSequencer\x12\x1b\n" +
 	"\tslow_disk\x18\x02 \x01(\bR\bslowDisk\x12(\n" +
@@ -301,7 +311,9 @@ const file_kvdpb_fitness_proto_rawDesc = "" +
 	"\flow_on_space\x18\a \x01(\bR\n" +
 	"lowOnSpace\x12(\n" +
 	"\x10paused_for_space\x18\b \x01(\tR\x0epausedForSpace\x12,\n" +
-	"\amissing\x18\t \x03(\v2\x12.kvdpb.MissingLinkR\amissing\"B\n" +
+	"\amissing\x18\t \x03(\v2\x12.kvdpb.MissingLinkR\amissing\x12\x18\n" +
+	"\astalled\x18\n" +
+	" \x01(\bR\astalled\"B\n" +
 	"\vMissingLink\x12\x1b\n" +
 	"\tmember_id\x18\x01 \x01(\x04R\bmemberId\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\"<\n" +

@@ -224,6 +224,10 @@ func (m *Manager) giveTo(ctx context.Context, r *shard.Replica, to *kvdpb.Replic
 	if m.cfg.Leaves(to.Member) {
 		return fmt.Errorf("member %016x is stopping", to.Member)
 	}
+	if m.cfg.Fitness.Impaired() {
+		// A release stops the shard for several log writes, which may take seconds here.
+		return r.Resign(ctx, to.Replica)
+	}
 	return m.release(ctx, r, to)
 }
 

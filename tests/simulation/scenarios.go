@@ -49,6 +49,7 @@ var scenarios = []scenario{
 	{name: "tenant-link-cut", members: 3, shards: 3, flags: []string{"--tenant-ports=23800-23809"}, story: cutLinkOfTenant},
 	{name: "slow-sequencer-disk", members: 3, shards: 3, story: slowDownSequencerDisk},
 	{name: "slow-only-disk", members: 1, shards: 2, story: slowDownOnlyDisk},
+	{name: "saturated-disks", members: 4, shards: 4, story: saturateDisks},
 	{name: "background-sync", members: 3, shards: 1, together: true, story: powerOffAfterBackgroundSync},
 	{name: "sole-voter-sync", members: 1, shards: 1, together: true, story: powerOffSoleVoter},
 	{name: "concurrent-puts", members: 3, shards: 4, together: true, story: countConcurrentPuts},

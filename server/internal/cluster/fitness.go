@@ -11,7 +11,7 @@ import (
 func (c *Cluster) openFitness() {
 	c.Fitness = fitness.New(fitness.Config{
 		Election: c.Config.ElectionTimeout, Disk: &c.Host.Disks.Health, Link: c.sequencerLink, Relayed: c.relayedLinks,
-		Missing: c.missingLinks, Conn: c.Calls.To, Changed: c.replicas.wake,
+		Missing: c.missingLinks, Conn: c.Calls.To, Changed: c.replicas.wake, Stall: c.Host.Raft.DiskStall,
 	})
 	c.hooks.accepts = c.Fitness.AcceptsNow
 	kvdpb.RegisterFitnessServer(c.Calls, c.Fitness)

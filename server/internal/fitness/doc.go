@@ -8,7 +8,8 @@
 // use the target's own health report, so ownership never moves back and forth: a member that would
 // give a shard away does not accept it from a healthy member. If all members are impaired, no shard
 // moves. Shards do keep moving if the members' disks are slow in turn. To make that less frequent,
-// a disk that is slow repeatedly takes longer to count as healthy each time.
+// a disk that is slow repeatedly takes longer to count as healthy each time. Nothing is handed to
+// a member while it waits for its disk, which may hang.
 //
 // Correctness never depends on this package. It only chooses among safe owners.
 //

@@ -128,6 +128,20 @@ func TestMemberOnProbationKeepsItsShardsFromASlowMember(t *testing.T) {
 	require.False(t, m.AcceptsNow(t.Context(), 2))
 }
 
+func TestNothingIsHandedToAMemberThatWaitsForItsDisk(t *testing.T) {
+	for stall, want := range map[time.Duration]bool{fast: true, slow: false} {
+		synctest.Test(t, func(t *testing.T) {
+			target := memberIn(Direct, 0, nil)
+			target.cfg.Stall = func() time.Duration { return stall }
+			m := memberIn(Direct, slowStreak, &target)
+			m.Relieves(2) // requests a report
+			synctest.Wait()
+			require.Equal(t, want, m.Relieves(2))
+			require.Equal(t, want, m.Accepts(2))
+		})
+	}
+}
+
 // reporter returns a fake connection that answers the Check RPC as member m does. If m is nil, it
 // simulates a member of an older release.
 func reporter(m *Member) testconn.Func {

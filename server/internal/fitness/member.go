@@ -40,10 +40,12 @@ const (
 	Missing
 )
 
-// Config holds the dependencies of a Member. All but Missing are required.
+// Config holds the dependencies of a Member. All but Missing and Stall are required.
 type Config struct {
 	Election time.Duration
 	Disk     *Disk
+	// Stall returns how long the oldest unfinished write has been waiting for the disk.
+	Stall func() time.Duration
 	// Link returns the state of this member's connection to the sequencer. Relayed lists this
 	// member's connections that go through a relay. Both must be cheap.
 	Link    func() Link
@@ -131,6 +133,7 @@ func (m *Member) Check(ctx context.Context, _ *kvdpb.FitnessRequest) (*kvdpb.Fit
 		NoSequencer: link != Direct, SlowDisk: slow, RecentSlowSync: recent, Relayed: m.cfg.Relayed(),
 		SequencerRelayed: link == Relayed, OutOfInodes: m.cfg.Disk.OutOfInodes(),
 		LowOnSpace: shortage.Low, PausedForSpace: shortage.PausedDir, Missing: missing,
+		Stalled: m.cfg.Stall != nil && m.cfg.Stall() >= m.scaled(slowSync),
 	}, nil
 }
 
@@ -171,13 +174,16 @@ func (m *Member) accepts(r *kvdpb.FitnessResponse) bool {
 	// A member with a slow disk is normally no target for a handover. Accept it anyway if this
 	// member's disk is still slow too, because this member is then no better as an owner.
 	slow, recent := m.cfg.Disk.State()
-	return Stores(r) && !r.NoSequencer && (!r.SlowDisk || slow && recent)
+	return Stores(r) && !r.Stalled && !r.NoSequencer && (!r.SlowDisk || slow && recent)
 }
 
 // Relieves reports whether member would clearly be a better shard owner than this member, which has
 // a slow disk or a bad link. Like Accepts, it does not block.
 func (m *Member) Relieves(member uint64) bool {
 	r := m.cached(member)
+	if r.GetStalled() {
+		return false
+	}
 	if r.GetSequencerRelayed() && Stores(r) && m.hasBadLink() && m.cfg.Link() == Missing {
 		return true // this member cannot serve at all, so even a target that needs a relay is better
 	}
