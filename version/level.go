@@ -77,15 +77,16 @@ const (
 	// transaction begins an anchor commit from this level on. A member's requests for revisions may
 	// overlap.
 	Level9
-	// Level10 is not settled yet, so no cluster rises to it by default.
-	// From this level on, a member's removal can be canceled. A cluster that is converted from
-	// etcd starts at this level, and continues etcd's Raft term. A marker file in the data
-	// directory keeps etcd from starting there. Commit groups pack their list of participants.
+	// Level10 adds the following:
+	//   - A member's removal can be canceled, and a waiting removal survives restarts.
+	//   - A cluster that is converted from etcd continues etcd's Raft term.
+	//   - A marker file in the data directory keeps etcd from starting there.
+	//   - Commit groups pack their list of participants.
 	Level10
 
 	// Newest is the highest compatibility level that this build supports.
 	Newest = Level10
 	// Settled is the highest compatibility level whose definition is final. Clusters rise to it
 	// automatically. New features belong to the next level.
-	Settled = Level9
+	Settled = Level10
 )

@@ -23,16 +23,15 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// newestCluster runs the members m0, m1 and m2 in this process, because the kvd command does not
-// raise a cluster to a level that is not settled.
-type newestCluster struct {
+// restartableCluster runs the members m0, m1 and m2 in this process.
+type restartableCluster struct {
 	t                    *testing.T
 	dirs, peers, clients [3]string
 	members              [3]*server.Member
 }
 
-func startNewestCluster(t *testing.T) *newestCluster {
-	c := &newestCluster{t: t}
+func startRestartableCluster(t *testing.T) *restartableCluster {
+	c := &restartableCluster{t: t}
 	for i := range c.members {
 		c.dirs[i], c.peers[i], c.clients[i] = t.TempDir(), "http://"+loopback.Address(t), "http://"+loopback.Address(t)
 	}
@@ -41,7 +40,7 @@ func startNewestCluster(t *testing.T) *newestCluster {
 	return c
 }
 
-func (c *newestCluster) each(members []int, do func(int) error) {
+func (c *restartableCluster) each(members []int, do func(int) error) {
 	errs := make([]error, len(c.members))
 	var wg sync.WaitGroup
 	for _, i := range members {
@@ -51,7 +50,7 @@ func (c *newestCluster) each(members []int, do func(int) error) {
 	require.NoError(c.t, errors.Join(errs...))
 }
 
-func (c *newestCluster) start(i int) error {
+func (c *restartableCluster) start(i int) error {
 	inv, err := config.Parse([]string{
 		"--name", fmt.Sprint("m", i), "--data-dir", c.dirs[i],
 		"--initial-cluster", fmt.Sprintf("m0=%s,m1=%s,m2=%s", c.peers[0], c.peers[1], c.peers[2]),
@@ -62,14 +61,14 @@ func (c *newestCluster) start(i int) error {
 	if err != nil {
 		return err
 	}
-	inv.Config.Logger, inv.Config.RaiseTo = zaptest.NewLogger(c.t, zaptest.Level(zap.WarnLevel)), version.Newest
+	inv.Config.Logger = zaptest.NewLogger(c.t, zaptest.Level(zap.WarnLevel))
 	ctx, cancel := context.WithTimeout(c.t.Context(), time.Minute)
 	defer cancel()
 	c.members[i], err = server.Start(ctx, inv.Config)
 	return err
 }
 
-func (c *newestCluster) stop(i int) error {
+func (c *restartableCluster) stop(i int) error {
 	if m := c.members[i]; m != nil {
 		c.members[i] = nil
 		m.Close()
@@ -78,7 +77,7 @@ func (c *newestCluster) stop(i int) error {
 }
 
 // await repeats a command until it prints the text. It returns the output and the exit code.
-func (c *newestCluster) await(via int, text string, args ...string) (said string, code int) {
+func (c *restartableCluster) await(via int, text string, args ...string) (said string, code int) {
 	c.t.Helper()
 	require.EventuallyWithT(c.t, func(t *assert.CollectT) {
 		out, errs, exit := kvctl(append([]string{"--endpoints", c.clients[via]}, args...)...)
@@ -91,7 +90,7 @@ func (c *newestCluster) await(via int, text string, args ...string) (said string
 // The removed member has the only replica of the only shard, and the copy of that replica takes
 // minutes. So the removal cannot finish, whether the member is running or down.
 func TestMemberRemoveCancelKeepsAMemberOnceItIsRunning(t *testing.T) {
-	c := startNewestCluster(t)
+	c := startRestartableCluster(t)
 	client, err := clientv3.New(clientv3.Config{Endpoints: c.clients[:], Logger: zap.NewNop()})
 	require.NoError(t, err)
 	defer client.Close()
@@ -168,7 +167,7 @@ func TestMemberRemoveCancelKeepsAMemberOnceItIsRunning(t *testing.T) {
 
 // Without repair, a removed member keeps its replicas, so its peers still accept its connections.
 func TestRestartedMemberSaysThatItWasRemoved(t *testing.T) {
-	c := startNewestCluster(t)
+	c := startRestartableCluster(t)
 	c.await(0, fmt.Sprintf(`"level":%d`, version.Newest), "status", "-w", "json")
 	c.await(0, "repair", "cluster", "settings", "set", "repair", "off")
 	require.NoError(t, c.stop(2))

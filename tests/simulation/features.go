@@ -50,7 +50,7 @@ const (
 var features = []feature{
 	{name: oldLevelFeature, setUp: holdLevel, burst: raiseLevel},
 	{name: "no-level-rise"},
-	{name: newestLevelFeature},
+	{name: previousLevelFeature},
 	{name: "zones", flags: func(m *member) []string { return []string{fmt.Sprint("--zone=z", m.Number%3)} }},
 	{name: "backup", setUp: startBackup, check: checkBackup},
 	{name: tenantFeature, flags: func(*member) []string { return []string{"--tenant-ports=23800-23809"} }, setUp: moveIntoTenant},

@@ -32,7 +32,7 @@ type scenario struct {
 	allReplicas bool
 	// smallDisks lets the seed choose the size of the disks.
 	smallDisks bool
-	// anyLevel makes odd seeds use the newest compatibility level instead of the settled one.
+	// anyLevel makes odd seeds use the previous compatibility level instead of the newest one.
 	anyLevel bool
 	// manual excludes the scenario from CI, so that it runs only when it is selected by name.
 	manual bool
@@ -139,7 +139,7 @@ func (c scenario) play(w *whole.World, seed uint64) {
 		p.diskBytes = pick(s.rng, diskSizes)
 	}
 	if c.anyLevel && seed%2 == 1 {
-		p.features = including(p.features, features, newestLevelFeature)
+		p.features = including(p.features, features, previousLevelFeature)
 	}
 	s.Note("seed %d: scenario %s", seed, c.name)
 	for range c.members {

@@ -15,15 +15,15 @@ const (
 	oldLevel        = version.Level8
 )
 
-// With newestLevelFeature, a cluster rises to the newest level, even if that level is not settled.
-const newestLevelFeature = "newest-level"
+// With previousLevelFeature, a cluster rises only to the level before the newest.
+const previousLevelFeature = "previous-level"
 
 // finalLevel returns the level to which upgraded members raise the cluster.
 func (p *plan) finalLevel() version.Level {
-	if p.has(newestLevelFeature) {
-		return version.Newest
+	if p.has(previousLevelFeature) {
+		return version.Newest - 1
 	}
-	return version.Settled
+	return version.Newest
 }
 
 // holdLevel upgrades the members, so that only the setting raise-level holds the level back.
