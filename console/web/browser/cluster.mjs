@@ -120,6 +120,24 @@ test('a member joins, leadership and a shard are transferred, a replica moves to
   await page.context().close()
 })
 
+test('a member that is being removed is listed, and offers no actions', async () => {
+  const page = await open('#/keys')
+  // A real removal ends too soon to be observed reliably.
+  await page.route('**/shardadmin/status', async route => {
+    const status = await (await route.fetch()).json()
+    const leaving = { member_id: '9', name: 'm9', up: true, replicas: 2 }
+    await route.fulfill({ json: { ...status, removals: [{ member_id: '9', name: 'm9', replicas: 2, status: leaving }] } })
+  })
+  await page.getByRole('link', { name: 'Overview' }).click()
+  await page.locator('tr', { hasText: 'being removed' }).getByRole('link', { name: 'm9' }).click()
+  await page.locator('.choose tr', { hasText: 'm9' }).getByText('being removed').waitFor()
+  const about = page.getByRole('complementary')
+  await about.getByText('being removed').waitFor()
+  assert.equal(await about.getByRole('button', { name: 'Remove', exact: true }).count(), 0)
+  await page.unrouteAll({ behavior: 'ignoreErrors' })
+  await page.context().close()
+})
+
 const phone = { viewport: { width: 390, height: 844 } }
 
 /**

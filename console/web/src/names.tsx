@@ -1,7 +1,7 @@
 // Formats keys, shard boundaries and members for display.
 import { fromBase64, printable, show } from './bytes.ts'
 import { id } from './format.ts'
-import type { MemberStatus, Replica, Traffic } from './types.ts'
+import type { MemberStatus, Replica, Status, Traffic } from './types.ts'
 
 export function memberName(name: string | undefined, member: string | undefined): string {
   return name ? printable(name) : id(member)
@@ -47,4 +47,13 @@ export function word(text: string): string {
 
 export function byName(a: MemberStatus, b: MemberStatus): number {
   return memberName(a.name, a.member_id).localeCompare(memberName(b.name, b.member_id), 'en', { numeric: true })
+}
+
+/** allMembers returns the members of a status by name, including those that are being removed. */
+export function allMembers(status: Status | undefined): MemberStatus[] {
+  return [...status?.members ?? [], ...(status?.removals ?? []).flatMap(one => one.status ?? [])].sort(byName)
+}
+
+export function beingRemoved(status: Status, member: MemberStatus): boolean {
+  return status.removals?.some(one => one.member_id === member.member_id) ?? false
 }

@@ -122,7 +122,7 @@ export interface Status {
   held_back?: string
   members?: MemberStatus[]
   shards?: { total?: number, serving?: number, electing?: number, lost?: number, blocked?: number, under_replicated?: number, changing?: number }
-  removals?: { member_id: string, name?: string, replicas?: number, tenants?: number }[]
+  removals?: { member_id: string, name?: string, replicas?: number, tenants?: number, status?: MemberStatus }[]
   operations?: { shard: string, what?: string }[]
   decisions?: Decision[]
   bottlenecks?: string[]

@@ -4,7 +4,7 @@ import { type Backup, backupsOf, bounds, contentKnown } from '../backup.ts'
 import { printable } from '../bytes.ts'
 import { count, many, moment, span } from '../format.ts'
 import { go, href, usePoll } from '../hooks.ts'
-import { memberName, word } from '../names.tsx'
+import { allMembers, memberName, word } from '../names.tsx'
 import { Answered, Aside, Badge, Command, Doing, Facts, Field, Heading, Notice, Rows, Search, type Tone } from '../parts.tsx'
 import { inTenant, tenantName } from '../tenancy.ts'
 import type { BackupWindow, Status, TenantStatus } from '../types.ts'
@@ -24,7 +24,7 @@ async function tenantsOrNone(signal: AbortSignal): Promise<TenantStatus[]> {
 /** listBackups returns this cluster's backups, and then those of its tenants, unhealthy tenants first. */
 async function listBackups(signal: AbortSignal): Promise<Backup[]> {
   const [status, tenants] = await Promise.all([call<Status>('shardadmin/status', {}, signal), tenantsOrNone(signal)])
-  const own = backupsOf('', (status.members ?? []).map(({ name, member_id, report }) => (
+  const own = backupsOf('', allMembers(status).map(({ name, member_id, report }) => (
     { name: memberName(name, member_id), reported: report !== undefined, backup: report?.archiver }
   )))
   return own.concat(tenants.filter(one => (one.tenant.state ?? 'SERVING') === 'SERVING').flatMap(({ tenant, seats = [] }) => (

@@ -4,7 +4,7 @@ import { printable } from '../bytes.ts'
 import { brief, count, id, limitSize, many, percent, rate, shortVersion, size, span } from '../format.ts'
 import { href, usePoll } from '../hooks.ts'
 import { load, type Load } from '../load.ts'
-import { byName, memberName, nameIn, word } from '../names.tsx'
+import { allMembers, beingRemoved, memberName, nameIn, word } from '../names.tsx'
 import { Answered, Aside, Badge, Command, Dialog, Doing, Empty, Facts, Field, Heading, Notice } from '../parts.tsx'
 import { inTenant } from '../tenancy.ts'
 import type { Certificate, Member, MemberStatus, Status } from '../types.ts'
@@ -40,7 +40,8 @@ export function Members({ query }: { query: URLSearchParams }) {
       {inTenant() && <p class="faint">The host cluster manages a tenant’s members automatically.</p>}
       <Answered polled={polled}>
         {both => {
-          const members = [...both.status.members ?? []].sort(byName)
+          const members = allMembers(both.status)
+          const before = allMembers(polled.before?.status)
           const there = members.find(one => one.member_id === chosen)
           if (there) last.current = there
           const member = there ?? (last.current?.member_id === chosen ? last.current : undefined)
@@ -51,14 +52,14 @@ export function Members({ query }: { query: URLSearchParams }) {
                   <div class="scroll">
                     <table class="choose">
                       <thead><tr><th>Name</th><th>State</th>{both.status.zones && <th class="roomy">Zone</th>}<th class="optional">Version</th><th class="number">Owns</th><th class="number roomy">Replicas</th><th class="number optional">Requests/s</th><th class="number optional" title="99th percentile of request latency">p99</th>{!inTenant() && <><th class="number optional">CPU</th><th class="number optional">Memory</th></>}<th class="number optional">Store</th>{!inTenant() && <th>Disk</th>}</tr></thead>
-                      <tbody>{members.map(one => <Row key={one.member_id} member={one} work={load(polled.before?.status.members, [one])} status={both.status} chosen={one === member} />)}</tbody>
+                      <tbody>{members.map(one => <Row key={one.member_id} member={one} work={load(before, [one])} status={both.status} chosen={one === member} />)}</tbody>
                     </table>
                   </div>
                 </section>
                 {member && <About key={member.member_id} member={member} gone={!there} both={both} changed={polled.refresh} />}
               </div>
               <Copies members={members} />
-              {!inTenant() && polled.at && <Resources members={members} before={polled.before?.status.members} at={polled.at} />}
+              {!inTenant() && polled.at && <Resources members={members} before={before} at={polled.at} />}
               <RoundTrips members={members} />
               {adding && <Add both={both} close={() => { setAdding(false); polled.refresh() }} />}
             </>
@@ -74,7 +75,7 @@ function Row({ member, work, status, chosen }: { member: MemberStatus, work: Loa
   return (
     <tr class={chosen ? 'chosen' : ''}>
       <td><a href={href('members', { id: member.member_id })} aria-current={chosen || undefined}>{memberName(member.name, member.member_id)}</a></td>
-      <td><MemberState member={member} leader={member.member_id === status.leader_member_id} /></td>
+      <td><MemberState member={member} status={status} /></td>
       {status.zones && <td class="roomy">{zoneOf(status, member) ?? 'none'}</td>}
       <td class="clip optional" title={version(member)}>{shortVersion(version(member))}</td>
       <td class="number">{count(member.owned)}</td>
@@ -131,7 +132,7 @@ function About({ member, gone, both, changed }: { member: MemberStatus, gone: bo
   const name = memberName(member.name, member.member_id)
   return (
     <Aside title={name} back={href('members')}>
-      {gone ? <Empty>This member has been removed.</Empty> : <p><MemberState member={member} leader={leads} /></p>}
+      {gone ? <Empty>This member has been removed.</Empty> : <p><MemberState member={member} status={status} /></p>}
       {!gone && status.problems?.filter(one => one.member_id === member.member_id).map((one, i) => <Trouble key={i} problem={one} here="members" />)}
       {!report && member.no_report && member.up && <Notice tone="plain" title={printable(member.no_report)} />}
       <Facts facts={[
@@ -147,10 +148,10 @@ function About({ member, gone, both, changed }: { member: MemberStatus, gone: bo
         ['Store', report && `${size(report.store_bytes)}${Number(report.quota_bytes ?? 0) > 0 ? ` of ${limitSize(report.quota_bytes)}` : ''}`],
         ...(report?.disks ?? []).map((disk): [string, preact.ComponentChildren] => [`Disk of ${printable(disk.path ?? '')}`, <DiskRoom disk={disk} />]),
         ['Damaged replicas', report?.damaged_replicas ? <Badge tone="bad">{count(report.damaged_replicas)}</Badge> : undefined],
-        ['Disconnected from', report?.absences?.length ? report.absences.map(one => `${nameIn(status.members, one.member_id)} for ${span(one.seconds)}`).join(', ') : undefined],
+        ['Disconnected from', report?.absences?.length ? report.absences.map(one => `${nameIn(allMembers(status), one.member_id)} for ${span(one.seconds)}`).join(', ') : undefined],
         ['Certificates', report?.certificates?.length ? <ul>{report.certificates.map(one => <li key={one.setting}>{certificate(one)}</li>)}</ul> : undefined],
       ]} />
-      <div class="deeds" hidden={gone}>
+      <div class="deeds" hidden={gone || beingRemoved(status, member)}>
         {!leads && member.up && !member.learner && <button type="button" onClick={() => setDeed('lead')}>Make leader</button>}
         {!inTenant() && (
           <>
@@ -172,7 +173,7 @@ function About({ member, gone, both, changed }: { member: MemberStatus, gone: bo
       {deed === 'lead' && (
         <Doing close={() => { setDeed(undefined); changed() }} deed={{
           title: `Make ${name} the leader`, button: 'Transfer leadership', command: `kvctl move-leader ${id(member.member_id)}`,
-          what: <p>{nameIn(status.members, status.leader_member_id)} stops assigning revisions, and {name} takes over. Writes wait briefly but do not fail. Shards without a preferred owner move to the new leader.</p>,
+          what: <p>{nameIn(allMembers(status), status.leader_member_id)} stops assigning revisions, and {name} takes over. Writes wait briefly but do not fail. Shards without a preferred owner move to the new leader.</p>,
           act: async () => { await call('shardadmin/moveleader', { member_id: member.member_id }); return `${name} is the leader.` },
         }} />
       )}

@@ -3,7 +3,7 @@ import { fromBase64, printable, show } from '../bytes.ts'
 import { brief, count, limitSize, many, rate, shortVersion, size, span } from '../format.ts'
 import { href, usePoll } from '../hooks.ts'
 import { load, type Load } from '../load.ts'
-import { bound, byName, memberName, nameIn } from '../names.tsx'
+import { allMembers, beingRemoved, bound, memberName, nameIn } from '../names.tsx'
 import { Answered, Badge, Command, Empty, Heading, Meter, Ranking, type Ranked, type Tone } from '../parts.tsx'
 import { inTenant } from '../tenancy.ts'
 import { Copies } from './copies.tsx'
@@ -27,7 +27,7 @@ export function Overview() {
   return (
     <>
       <Heading title="Overview" polled={polled} />
-      <Answered polled={polled}>{status => <Condition status={status} work={load(polled.before?.members, status.members)} />}</Answered>
+      <Answered polled={polled}>{status => <Condition status={status} work={load(allMembers(polled.before), allMembers(status))} />}</Answered>
     </>
   )
 }
@@ -35,8 +35,9 @@ export function Overview() {
 function Condition({ status, work }: { status: Status, work: Load | undefined }) {
   const problems = status.problems ?? []
   const shards = status.shards ?? {}
-  const members = [...status.members ?? []].sort(byName)
-  const up = members.filter(member => member.up).length
+  const members = allMembers(status)
+  const staying = status.members ?? []
+  const up = staying.filter(member => member.up).length
   const tolerance = status.fault_tolerance
   return (
     <>
@@ -70,7 +71,7 @@ function Condition({ status, work }: { status: Status, work: Load | undefined })
         </div>
       )}
       <dl class="tiles">
-        <Tile name="Members up" tone={up < members.length ? 'bad' : 'plain'} value={`${up} of ${members.length}`} note={resilience(status)} />
+        <Tile name="Members up" tone={up < staying.length ? 'bad' : 'plain'} value={`${up} of ${staying.length}`} note={resilience(status)} />
         <Tile name="Leader" tone={status.leader_member_id ? 'plain' : 'bad'} value={status.leader_member_id ? nameIn([...members, ...status.removals ?? []], status.leader_member_id) : 'none'}
           note={`level ${status.level ?? 0}` + (status.held_back ? ', held back' : '')} title={status.held_back} />
         <Tile name="Shards" tone={(shards.lost || shards.blocked) ? 'bad' : (shards.electing || shards.under_replicated) ? 'warn' : 'plain'}
@@ -193,7 +194,7 @@ function Row({ member, status }: { member: MemberStatus, status: Status }) {
   return (
     <tr>
       <td><a href={href('members', { id: member.member_id })}>{memberName(member.name, member.member_id)}</a></td>
-      <td><MemberState member={member} leader={member.member_id === status.leader_member_id} /></td>
+      <td><MemberState member={member} status={status} /></td>
       <td class="clip roomy" title={version(member)}>{shortVersion(version(member))}</td>
       <td class="number">{count(member.owned)}</td>
       <td class="number roomy">{count(member.replicas)}</td>
@@ -214,14 +215,15 @@ export function version(member: MemberStatus): string {
   return member.version ? printable(member.version) : member.older_release ? 'older' : '?'
 }
 
-export function MemberState({ member, leader }: { member: MemberStatus, leader: boolean }) {
+export function MemberState({ member, status }: { member: MemberStatus, status: Status }) {
   const seconds = Number(member.seconds ?? 0)
   const since = seconds >= 0 ? ' ' + span(seconds) : ''
   return (
     <>
       {member.up ? <Badge tone="good">up{since}</Badge> : member.name ? <Badge tone="bad">down{since}</Badge> : <Badge tone="warn">never started</Badge>}
-      {leader && <Badge>leader</Badge>}
+      {member.member_id === status.leader_member_id && <Badge>leader</Badge>}
       {member.learner && <Badge>learner</Badge>}
+      {beingRemoved(status, member) && <Badge tone="warn">being removed</Badge>}
     </>
   )
 }
