@@ -2,9 +2,11 @@ package clusterstate
 
 import (
 	"cmp"
+	"fmt"
 	"maps"
 	"slices"
 
+	"github.com/kvd-io/kvd/internal/base/printable"
 	"github.com/kvd-io/kvd/placement/authstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard/ownership"
@@ -103,6 +105,15 @@ func (v *View) Peer(id uint64) *kvdpb.Member {
 		}
 	}
 	return nil
+}
+
+// Name returns a member's name for messages, with control characters escaped. It returns the ID in
+// hexadecimal, as etcdctl shows it, if the member is unknown or has never started.
+func (v *View) Name(member uint64) string {
+	if name := v.Peer(member).GetName(); name != "" {
+		return printable.Line(name)
+	}
+	return fmt.Sprintf("%x", member)
 }
 
 // Departs reports whether a member was removed and still has replicas.

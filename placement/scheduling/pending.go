@@ -69,10 +69,6 @@ func (s *Plan) starts(reason string) bool {
 	return slices.ContainsFunc(s.commands, func(c *kvdpb.PlacementCommand) bool { return s.reasons[c] == reason })
 }
 
-func (s *Plan) name(member uint64) string {
-	return cmp.Or(s.view.Peer(member).GetName(), fmt.Sprintf("%x", member))
-}
-
 // learnerWithout returns a learner that needs a replica of the shard before its promotion, or nil.
 func (s *Plan) learnerWithout(d *kvdpb.Descriptor) *memberState {
 	for _, st := range s.learners {
@@ -88,9 +84,9 @@ func (s *Plan) learnerObstacle(d *kvdpb.Descriptor, learner *memberState) string
 	case !s.repairs():
 		return repairOffObstacle
 	case !learner.alive:
-		return s.name(learner.id) + " is down"
+		return s.view.Name(learner.id) + " is down"
 	case s.exceedsQuota(d, learner):
-		return s.name(learner.id) + " lacks the space within its quota"
+		return s.view.Name(learner.id) + " lacks the space within its quota"
 	}
 	return busyObstacle
 }
@@ -112,7 +108,7 @@ func (s *Plan) reliefNeeds() (needs []Need) {
 	}
 	for _, st := range s.receivers {
 		if _, to := s.pickRelief(st, movable[st.id], math.MaxInt); to != nil {
-			needs = append(needs, Need{What: "move replicas off " + s.name(st.id), Reason: "the member is short of disk space",
+			needs = append(needs, Need{What: "move replicas off " + s.view.Name(st.id), Reason: "the member is short of disk space",
 				Obstacle: obstacle, Urgent: true})
 		}
 	}
@@ -123,7 +119,7 @@ func (s *Plan) repairNeed(p *repairCandidate) Need {
 	need, copies := Need{What: "add a replica", Reason: s.countReason(p), Urgent: true}, true
 	switch {
 	case p.departing != nil:
-		need.What, need.Reason = "replace a replica", s.name(p.departing.Member)+" is being removed"
+		need.What, need.Reason = "replace a replica", s.view.Name(p.departing.Member)+" is being removed"
 		copies = p.staying < s.target && s.hasReceiver(p.Descriptor)
 	case p.promoted != nil || p.needless != nil:
 		need.What, need.Reason, copies = "promote or remove a non-voting replica", "its member has changed", false
@@ -131,7 +127,7 @@ func (s *Plan) repairNeed(p *repairCandidate) Need {
 		need.What, copies = "remove a replica", false
 	case p.gone != nil:
 		need.What = "replace a replica"
-		need.Reason = fmt.Sprintf("%s has been down for at least %v", s.name(p.gone.Member), clusterstate.RepairAfter(s.view.Settings))
+		need.Reason = fmt.Sprintf("%s has been down for at least %v", s.view.Name(p.gone.Member), clusterstate.RepairAfter(s.view.Settings))
 	case p.staying == s.target:
 		need.Reason, copies = learnerReason, false
 	}

@@ -3,6 +3,7 @@ package scheduling
 import (
 	"cmp"
 	"slices"
+	"sync"
 
 	"github.com/kvd-io/kvd/internal/store/capacity"
 	"github.com/kvd-io/kvd/internal/store/replication"
@@ -144,6 +145,7 @@ func (s *Plan) markRemovals() {
 	if s.view.Level() < version.Level10 {
 		return
 	}
+	waiting := sync.OnceValue(s.Waiting)
 	for _, m := range s.view.Departing {
 		awaits := m.AwaitsSpace
 		switch st := s.stateOf(m.Id); {
@@ -151,7 +153,7 @@ func (s *Plan) markRemovals() {
 			awaits = false
 		case st.alive && s.measure():
 			complete := !slices.ContainsFunc(s.receivers, func(o *memberState) bool { return !o.alive || !s.capacity.Measured(o.id) })
-			awaits = awaits && !complete || complete && s.capacity.Shortfall(m.Id) > 0 || slices.ContainsFunc(s.Waiting(), func(w Wait) bool {
+			awaits = awaits && !complete || complete && s.capacity.Shortfall(m.Id) > 0 || slices.ContainsFunc(waiting(), func(w Wait) bool {
 				return !w.ForZones && s.view.Map.ByID(w.Shard).VoterOn(m.Id) != nil
 			})
 		}

@@ -13,7 +13,6 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/kvd-io/kvd/internal/base/printable"
 	"github.com/kvd-io/kvd/internal/request/reqctx"
 	"github.com/kvd-io/kvd/internal/store/eventlog"
 	"github.com/kvd-io/kvd/internal/store/scheduler"
@@ -138,12 +137,7 @@ func (o *Operations) words(doing clusterstate.Operation, d *kvdpb.Descriptor) st
 }
 
 // Name returns a member's display name.
-func (o *Operations) Name(id uint64) string {
-	if m := o.placement.View().Peer(id); m.GetName() != "" {
-		return printable.Line(m.Name)
-	}
-	return fmt.Sprintf("%x", id)
-}
+func (o *Operations) Name(id uint64) string { return o.placement.View().Name(id) }
 
 // usable returns an error unless the member exists, is connected and is not a learner.
 func (o *Operations) usable(id uint64) error {

@@ -11,7 +11,6 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvd-io/kvd/internal/base/printable"
 	"github.com/kvd-io/kvd/internal/store/replication"
 	"github.com/kvd-io/kvd/placement"
 	"github.com/kvd-io/kvd/placement/clusterstate"
@@ -158,12 +157,7 @@ func (p *Picture) mayRecover(g *Group, gone Members, least Standing) bool {
 }
 
 // Name returns a member's name or, if it has none, its ID in hexadecimal like etcdctl.
-func Name(v *clusterstate.View, member uint64) string {
-	if m := v.Peer(member); m != nil && m.Name != "" {
-		return printable.Line(m.Name)
-	}
-	return fmt.Sprintf("%x", member)
-}
+func Name(v *clusterstate.View, member uint64) string { return v.Name(member) }
 
 func (p *Picture) names(ids []uint64) string {
 	texts := make([]string, len(ids))

@@ -51,9 +51,9 @@ func (r *round) copyObstacle(d *kvdpb.Descriptor) string {
 	switch joining := d.Changing(); {
 	case !joining.GetJoining():
 	case !r.snap.alive(joining.Member):
-		return r.snap.name(joining.Member) + " is down"
+		return r.snap.View.Name(joining.Member) + " is down"
 	case r.snap.Space != nil && r.snap.Space(false).Stuck[replication.Copy{Shard: d.Shard, Member: joining.Member}]:
-		return "the copy does not fit on the disk of " + r.snap.name(joining.Member) + ", or makes no progress"
+		return "the copy does not fit on the disk of " + r.snap.View.Name(joining.Member) + ", or makes no progress"
 	}
 	return ""
 }
@@ -63,7 +63,7 @@ func (r *round) listForeign() (all []*kvdpb.ScheduledOperation) {
 	m := r.snap.View.Map
 	for _, d := range m.Live() {
 		if doing := clusterstate.Doing(m, d); doing != "" && !r.occupied[d.Shard] && d.Merge.GetRight() != d.Shard {
-			all = append(all, &kvdpb.ScheduledOperation{What: fmt.Sprintf("shard %d: %s", d.Shard, doing.Words(d, r.snap.name)),
+			all = append(all, &kvdpb.ScheduledOperation{What: fmt.Sprintf("shard %d: %s", d.Shard, doing.Words(d, r.snap.View.Name)),
 				Reason: "an operator or an earlier leader started it", Waiting: r.copyObstacle(d), Shards: []uint64{d.Shard}})
 		}
 	}
@@ -114,7 +114,7 @@ func (r *round) listDownMembers() (all []*kvdpb.ScheduledOperation) {
 		}
 		// Once the member is gone, the needs of its shards and tenants replace this entry. Tenants
 		// have no such need while repair is off.
-		gone := r.snap.gone(m.Id)
+		gone := r.snap.Gone(m.Id)
 		shards := !gone && slices.ContainsFunc(v.Map.Live(), func(d *kvdpb.Descriptor) bool { return d.VoterOn(m.Id) != nil })
 		if tenants := (!gone || !repairs) && v.SeatsOn(m.Id) > 0; !shards && !tenants {
 			continue
@@ -123,7 +123,7 @@ func (r *round) listDownMembers() (all []*kvdpb.ScheduledOperation) {
 		if !repairs {
 			waiting = "the setting repair is off"
 		}
-		all = append(all, &kvdpb.ScheduledOperation{What: "replace the replicas on " + r.snap.name(m.Id),
+		all = append(all, &kvdpb.ScheduledOperation{What: "replace the replicas on " + r.snap.View.Name(m.Id),
 			Reason: fmt.Sprintf("the member has been down for %v", down.Round(time.Second)), Waiting: waiting})
 	}
 	return all
@@ -133,7 +133,7 @@ func (r *round) listDownMembers() (all []*kvdpb.ScheduledOperation) {
 // report.
 func (r *round) listLoad() (all []*kvdpb.ScheduledOperation) {
 	for _, b := range r.balancer.Bottlenecks() {
-		name := r.snap.name(b.Member)
+		name := r.snap.View.Name(b.Member)
 		all = append(all, &kvdpb.ScheduledOperation{What: "take load off " + name, Reason: "the member is overloaded", Waiting: name + " " + b.What})
 	}
 	for _, d := range r.balancer.PostponedSplits() {

@@ -59,7 +59,7 @@ func (r *round) firstStep(d balance.Decision) Step {
 		op.SplitKeys = keys
 		return Step{Operation: op}
 	case balance.HandOver:
-		op.What = fmt.Sprintf("transfer shard %d to %s", d.Shard, r.snap.name(d.Member))
+		op.What = fmt.Sprintf("transfer shard %d to %s", d.Shard, r.snap.View.Name(d.Member))
 	}
 	return Step{Operation: op, Command: &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_PreferOwner{
 		PreferOwner: &kvdpb.PreferOwner{Shard: d.Shard, Member: d.Member, Automatic: true}}}}

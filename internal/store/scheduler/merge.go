@@ -86,7 +86,7 @@ func (r *round) continueMerge(op *Operation) {
 	}
 	for _, d := range []*kvdpb.Descriptor{left, right} {
 		if doing := clusterstate.Doing(v.Map, d); doing != "" {
-			op.waiting = fmt.Sprintf("shard %d is busy: %s", d.Shard, doing.Words(d, r.snap.name))
+			op.waiting = fmt.Sprintf("shard %d is busy: %s", d.Shard, doing.Words(d, r.snap.View.Name))
 			return
 		}
 	}
@@ -108,10 +108,10 @@ func (r *round) continueMerge(op *Operation) {
 	}
 	switch fits, known := r.plan.Fits(right, to); {
 	case !known:
-		op.waiting = r.snap.name(to) + " has not reported its disk space"
+		op.waiting = r.snap.View.Name(to) + " has not reported its disk space"
 		r.callAgain(retryAfter)
 	case !fits:
-		r.end(op, op.notMerged(codes.ResourceExhausted, fmt.Sprintf("%s lacks the space for a replica of shard %d", r.snap.name(to), right.Shard)))
+		r.end(op, op.notMerged(codes.ResourceExhausted, fmt.Sprintf("%s lacks the space for a replica of shard %d", r.snap.View.Name(to), right.Shard)))
 	default:
 		r.take(Step{Operation: op, Command: r.plan.MoveToMerge(right, from, to)})
 	}
@@ -123,11 +123,11 @@ func (r *round) moveObstacle(right *kvdpb.Descriptor, from, to uint64) string {
 	case from == 0 || to == 0 || right.ReplicaOn(to) != nil:
 		return "they do not have the same number of replicas yet: try again later"
 	case m == nil:
-		return fmt.Sprintf("member %s is being removed: try again later", r.snap.name(to))
+		return fmt.Sprintf("member %s is being removed: try again later", r.snap.View.Name(to))
 	case m.Learner || right.ReplicaOn(from).Learner:
 		return "their replicas are on different learners: promote the learners first"
 	case !r.snap.alive(to):
-		return fmt.Sprintf("member %s is not connected", r.snap.name(to))
+		return fmt.Sprintf("member %s is not connected", r.snap.View.Name(to))
 	}
 	return ""
 }
@@ -168,7 +168,7 @@ func (op *Operation) mergeOutcome(snap *Snapshot) (over bool, err error) {
 	case op.receiver == 0:
 	case right.ReplicaOn(op.receiver) == nil || right.ReplicaOn(op.receiver).Leaving:
 		return true, op.notMerged(codes.Aborted, fmt.Sprintf("the move of shard %d to %s was aborted: it was canceled, "+
-			"or that member is down or lacks the disk space", right.Shard, snap.name(op.receiver)))
+			"or that member is down or lacks the disk space", right.Shard, snap.View.Name(op.receiver)))
 	case right.Changing() == nil:
 		op.receiver = 0
 	}

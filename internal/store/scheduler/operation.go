@@ -133,10 +133,10 @@ func (op *Operation) outcome(snap *Snapshot) (over bool, err error) {
 // replicaOperation returns the operation that a command of package scheduling begins.
 func replicaOperation(snap *Snapshot, cmd *kvdpb.PlacementCommand, reason string) *Operation {
 	if add := cmd.GetAddReplica(); add != nil {
-		d, to := snap.View.Map.ByID(add.Shard), snap.name(add.Member)
+		d, to := snap.View.Map.ByID(add.Shard), snap.View.Name(add.Member)
 		what := fmt.Sprintf("add a replica of shard %d on %s", add.Shard, to)
 		if old := d.ReplicaByID(add.Replaces); old != nil {
-			what = fmt.Sprintf("move a replica of shard %d from %s to %s", add.Shard, snap.name(old.Member), to)
+			what = fmt.Sprintf("move a replica of shard %d from %s to %s", add.Shard, snap.View.Name(old.Member), to)
 		} else if d.ReplicaOn(add.Member) != nil {
 			what = fmt.Sprintf("let the replica of shard %d on %s vote", add.Shard, to)
 		}
@@ -146,13 +146,13 @@ func replicaOperation(snap *Snapshot, cmd *kvdpb.PlacementCommand, reason string
 	if remove := cmd.GetRemoveReplica(); remove != nil {
 		member := snap.View.Map.ByID(remove.Shard).ReplicaByID(remove.Replica).GetMember()
 		return &Operation{Kind: Remove, Shards: []uint64{remove.Shard}, Reason: reason, leaving: remove.Replica,
-			What: fmt.Sprintf("remove the replica of shard %d on %s", remove.Shard, snap.name(member))}
+			What: fmt.Sprintf("remove the replica of shard %d on %s", remove.Shard, snap.View.Name(member))}
 	}
 	if c := cmd.GetAwaitSpace(); c.GetAwaits() {
-		return &Operation{Kind: Limit, What: "keep the replicas of " + snap.name(c.Id) + " until they have moved",
+		return &Operation{Kind: Limit, What: "keep the replicas of " + snap.View.Name(c.Id) + " until they have moved",
 			Reason: "they do not fit on the other members"}
 	} else if c != nil {
-		return &Operation{Kind: Limit, What: "continue the removal of " + snap.name(c.Id), Reason: "its data fits now, or waiting no longer helps"}
+		return &Operation{Kind: Limit, What: "continue the removal of " + snap.View.Name(c.Id), Reason: "its data fits now, or waiting no longer helps"}
 	}
 	if cmd.GetLimitReplicas().GetLimited() {
 		return &Operation{Kind: Limit, What: "keep three replicas per shard", Reason: "more replicas do not fit on the members' disks"}

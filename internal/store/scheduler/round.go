@@ -42,8 +42,8 @@ func (s *Scheduler) newRound(snap *Snapshot, now time.Duration) *round {
 }
 
 func (r *round) newPlan() {
-	r.plan, r.space = scheduling.NewPlan(r.snap.View, r.snap.alive, r.snap.gone), nil
-	r.plan.MayReturn, r.plan.Held = r.snap.MayReturn, r.held
+	r.plan, r.space = r.snap.Plan(), nil
+	r.plan.Held = r.held
 	r.plan.Occupied = func(shard uint64) bool { return r.occupied[shard] }
 	if r.snap.Space != nil {
 		r.plan.Space = func() *replication.Space {

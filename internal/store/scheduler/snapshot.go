@@ -1,13 +1,12 @@
 package scheduler
 
 import (
-	"fmt"
 	"time"
 
-	"github.com/kvd-io/kvd/internal/base/printable"
 	"github.com/kvd-io/kvd/internal/store/replication"
 	"github.com/kvd-io/kvd/placement/balance"
 	"github.com/kvd-io/kvd/placement/clusterstate"
+	"github.com/kvd-io/kvd/placement/scheduling"
 )
 
 // LostAfter is how long a member must be down before the copies to it are canceled.
@@ -55,14 +54,14 @@ func (s *Snapshot) downFor(member uint64, long time.Duration) bool {
 // lost reports whether the copies to a member should be canceled.
 func (s *Snapshot) lost(member uint64) bool { return s.downFor(member, LostAfter) }
 
-// gone reports whether a member's replicas should be rebuilt elsewhere.
-func (s *Snapshot) gone(member uint64) bool {
+// Gone reports whether a member's replicas should be rebuilt elsewhere.
+func (s *Snapshot) Gone(member uint64) bool {
 	return s.downFor(member, clusterstate.RepairAfter(s.View.Settings))
 }
 
-func (s *Snapshot) name(member uint64) string {
-	if name := s.View.Peer(member).GetName(); name != "" {
-		return printable.Line(name)
-	}
-	return fmt.Sprintf("%x", member)
+// Plan returns the planner that assigns shard replicas to members. It ignores disk space.
+func (s *Snapshot) Plan() *scheduling.Plan {
+	p := scheduling.NewPlan(s.View, s.alive, s.Gone)
+	p.MayReturn = s.MayReturn
+	return p
 }

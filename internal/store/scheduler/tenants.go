@@ -24,7 +24,7 @@ func (s *Snapshot) Seating() *seating.Plan {
 		if m.Learner && v.Level() < version.Level7 || m.Name == "" {
 			continue
 		}
-		lost := repairs && s.gone(m.Id) && !v.Departs(m.Id)
+		lost := repairs && s.Gone(m.Id) && !v.Departs(m.Id)
 		hosts = append(hosts, seating.Host{ID: m.Id, Zone: m.Zone, Alive: s.alive(m.Id), Lost: lost})
 	}
 	return seating.ForCluster(hosts, v)
@@ -75,9 +75,9 @@ func tenantOperation(snap *Snapshot, t *kvdpb.Tenant, include func(member uint64
 			continue
 		}
 		if op.TenantMembers = append(op.TenantMembers, member); seat.State == kvdpb.Seat_JOINING {
-			op.joins, to = append(op.joins, member), append(to, snap.name(seat.Host))
+			op.joins, to = append(op.joins, member), append(to, snap.View.Name(seat.Host))
 		} else {
-			op.leaves, from = append(op.leaves, member), append(from, snap.name(seat.Host))
+			op.leaves, from = append(op.leaves, member), append(from, snap.View.Name(seat.Host))
 		}
 	}
 	switch name, from, to := eventlog.Tenant(t), strings.Join(from, " and "), strings.Join(to, " and "); {
@@ -131,9 +131,9 @@ func (r *round) tenantObstacle(op *Operation) string {
 		switch seat := clusterstate.SeatOf(r.snap.View.Tenant(op.tenant), member); {
 		case seat.GetState() != kvdpb.Seat_JOINING:
 		case !r.snap.alive(seat.Host):
-			return r.snap.name(seat.Host) + " is down"
+			return r.snap.View.Name(seat.Host) + " is down"
 		case seat.AwaitsPromotion && r.snap.View.Member(seat.Host).GetLearner():
-			return r.snap.name(seat.Host) + " has the data, but is still a learner"
+			return r.snap.View.Name(seat.Host) + " has the data, but is still a learner"
 		}
 	}
 	return ""

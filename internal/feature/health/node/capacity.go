@@ -15,7 +15,6 @@ import (
 	"github.com/kvd-io/kvd/internal/store/capacity"
 	"github.com/kvd-io/kvd/internal/store/replication"
 	"github.com/kvd-io/kvd/placement/clusterstate"
-	"github.com/kvd-io/kvd/placement/scheduling"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/version"
 )
@@ -44,7 +43,7 @@ func (h *Health) measureData(ctx context.Context) *replication.Space {
 	if len(v.Tenants()) > 0 {
 		asking.Go(func() { s.Tenants = h.c.Tenants.Sizes(ctx) })
 	}
-	if len(v.Departing) > 0 || scheduling.NewPlan(v, h.c.Alive, h.gone(v)).NeedsCopies() {
+	if snap := h.c.Placement.Snapshot(v); len(v.Departing) > 0 || snap.Plan().NeedsCopies() {
 		h.MeasureShards(ctx, s)
 	}
 	return s
@@ -78,9 +77,10 @@ func capacityOf(c *capacity.Cluster) *kvdpb.StoreCapacity {
 	return &kvdpb.StoreCapacity{StoredBytes: c.Stored(), FreeBytes: free, ReplicaLimit: uint32(c.ReplicaLimit())}
 }
 
-// describeCapacity adds the capacity and its warning to a status. It compares the data with the
-// free space, not with the size of the disks, which other programs may share.
-func describeCapacity(status *kvdpb.StatusResponse, c *capacity.Cluster, replicas int, waiting waitingCopies) {
+// describeCapacity adds the capacity and its warning to a status, and returns the limits that other
+// advice must respect. It compares the data with the free space, not with the size of the disks,
+// which other programs may share.
+func describeCapacity(status *kvdpb.StatusResponse, c *capacity.Cluster, replicas int, waiting waitingCopies) spaceLimits {
 	for _, m := range health.AllMembers(status) {
 		m.ShortfallBytes, m.TenantBytes = c.Shortfall(m.MemberId), c.TenantBytes(m.MemberId)
 	}
@@ -89,7 +89,7 @@ func describeCapacity(status *kvdpb.StatusResponse, c *capacity.Cluster, replica
 	if status.Capacity = capacityOf(c); status.Capacity != nil {
 		warning.What = describeFullness(status, c, replicas)
 	}
-	withdrawRaise(status.FaultTolerance, replicas, int(status.Capacity.GetReplicaLimit()))
+	limits := spaceLimits{waitingCopies: waiting, replicas: int(status.Capacity.GetReplicaLimit())}
 	if what := waiting.describe(status.Shards.GetTotal()); what != "" {
 		warning.What, warning.ShardCount = what, uint32(len(waiting.shards))
 		for _, w := range waiting.shards[:min(len(waiting.shards), maxShards)] {
@@ -107,7 +107,7 @@ func describeCapacity(status *kvdpb.StatusResponse, c *capacity.Cluster, replica
 		}
 	}
 	if warning.What == "" {
-		return
+		return limits
 	}
 	advice, addMember := capacityAdvice(status, replicas)
 	if status.Capacity != nil {
@@ -121,18 +121,8 @@ func describeCapacity(status *kvdpb.StatusResponse, c *capacity.Cluster, replica
 		warning.Advice += "; to keep the member instead, run"
 	}
 	status.Warnings = append(status.Warnings, warning)
-	waiting.correctAdvice(status, advice)
-}
-
-// withdrawRaise replaces the advice to raise the replica count if that many replicas do not fit.
-// limit is StoreCapacity.ReplicaLimit.
-func withdrawRaise(t *kvdpb.FaultTolerance, replicas, limit int) {
-	for n := limit + 1; limit > 0 && n <= replication.Large; n++ {
-		if t.GetCommand() == setReplicasCommand(n) {
-			t.Advice, t.Command = fmt.Sprintf("the replica count is %d, and %d replicas do not fit on the members' disks: "+
-				"add disk space or members before you raise it", replicas, n), ""
-		}
-	}
+	limits.remedy = advice
+	return limits
 }
 
 // describeFullness fills in the repair shortfall of status.Capacity. It returns why the cluster

@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/kvd-io/kvd/internal/store/capacity"
 	"github.com/kvd-io/kvd/internal/store/replication"
@@ -12,12 +13,13 @@ import (
 
 // describeDisks calls describeDisksIn with sizes in megabytes.
 func describeDisks(status *kvdpb.StatusResponse, disks ...[2]int64) *kvdpb.StatusResponse {
-	return describeDisksIn(1e6, status, disks...)
+	describeDisksIn(1e6, status, disks...)
+	return status
 }
 
 // describeDisksIn adds a member to status for each pair of stored and free units, and describes the
 // capacity for 700 units of data. Other programs use nearly all of each disk.
-func describeDisksIn(unit int64, status *kvdpb.StatusResponse, disks ...[2]int64) *kvdpb.StatusResponse {
+func describeDisksIn(unit int64, status *kvdpb.StatusResponse, disks ...[2]int64) spaceLimits {
 	layout, s := capacity.Layout{Replicas: min(len(disks), 3), Shards: []*kvdpb.Descriptor{{Shard: 2}}}, replication.NewSpace()
 	s.Shards[2] = 700 * unit
 	for i, d := range disks {
@@ -26,8 +28,7 @@ func describeDisksIn(unit int64, status *kvdpb.StatusResponse, disks ...[2]int64
 		status.Members = append(status.Members, &kvdpb.MemberStatus{MemberId: id, Name: "m"})
 		s.Disks[id] = replication.Disk{Stored: d[0] * unit, Free: d[1] * unit, Total: unit << 20}
 	}
-	describeCapacity(status, capacity.New(layout, s), layout.Replicas, waitingCopies{})
-	return status
+	return describeCapacity(status, capacity.New(layout, s), layout.Replicas, waitingCopies{})
 }
 
 func TestStatusAdvisesAMemberUntilOneThatHelpsIsAdded(t *testing.T) {
@@ -50,7 +51,9 @@ func TestStatusAdvisesAMemberUntilOneThatHelpsIsAdded(t *testing.T) {
 func TestStatusAdvisesAMemberEarlierOnSmallDisks(t *testing.T) {
 	advises := func(unit, free int64) bool {
 		disk := [2]int64{700, free}
-		return describeDisksIn(unit, &kvdpb.StatusResponse{}, disk, disk, disk).Capacity.AddMember
+		s := &kvdpb.StatusResponse{}
+		describeDisksIn(unit, s, disk, disk, disk)
+		return s.Capacity.AddMember
 	}
 	require.False(t, advises(1e6, 500), "58% full, with 500 MB free")
 	require.True(t, advises(1e5, 500), "58% full, with 50 MB free")
@@ -58,7 +61,8 @@ func TestStatusAdvisesAMemberEarlierOnSmallDisks(t *testing.T) {
 
 	disk := [2]int64{700, 500}
 	withLearner := &kvdpb.StatusResponse{Members: []*kvdpb.MemberStatus{{MemberId: 9, Name: "m9", Learner: true}}}
-	require.Empty(t, describeDisksIn(3e5, withLearner, disk, disk, disk).Warnings, "58% full, with 150 MB free on each voter")
+	describeDisksIn(3e5, withLearner, disk, disk, disk)
+	require.Empty(t, withLearner.Warnings, "58% full, with 150 MB free on each voter")
 }
 
 func TestStatusReportsDataThatFitsOnNoOtherMember(t *testing.T) {
@@ -112,13 +116,16 @@ func TestStatusCountsTenantsForEachMember(t *testing.T) {
 }
 
 func TestStatusSuggestsFiveReplicasOnlyIfTheyFit(t *testing.T) {
-	describe := func(free int64) *kvdpb.StatusResponse {
+	advise := func(free int64) (advice, command string) {
 		d := [2]int64{420, free}
-		return describeDisks(&kvdpb.StatusResponse{FaultTolerance: &kvdpb.FaultTolerance{Command: setReplicasCommand(5)}}, d, d, d, d, d)
+		limits := describeDisksIn(1e6, &kvdpb.StatusResponse{}, d, d, d, d, d)
+		v := viewOf(5)
+		v.Settings.Replicas = proto.Uint32(3)
+		return layout{view: v, members: 5, voters: 5, cluster: 3}.advice("", limits)
 	}
-	require.NotEmpty(t, describe(500).FaultTolerance.Command)
-	s := describe(250)
-	require.EqualValues(t, 4, s.Capacity.ReplicaLimit)
-	require.Empty(t, s.FaultTolerance.Command)
-	require.Contains(t, s.FaultTolerance.Advice, "the replica count is 3, and 5 replicas do not fit")
+	_, command := advise(500)
+	require.Equal(t, "kvctl cluster settings set replicas 5", command)
+	advice, command := advise(250)
+	require.Empty(t, command)
+	require.Contains(t, advice, "the replica count is 3, and 5 replicas do not fit")
 }

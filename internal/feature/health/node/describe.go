@@ -21,8 +21,9 @@ const (
 	maxShards     = 100
 )
 
-// describe builds the status response from the gathered reports.
-func (c *Condition) describe(g *gathered, busiest int) *kvdpb.StatusResponse {
+// describe builds the status response from the gathered reports. The advice comes last, because it
+// depends on the capacity.
+func (c *Condition) describe(g *gathered, busiest int, addCapacity capacityDescriber) *kvdpb.StatusResponse {
 	v := c.cfg.Placement.View()
 	out := &kvdpb.StatusResponse{
 		ClusterId: v.ClusterID, Incarnation: v.Incarnation, MemberId: c.cfg.Member, LeaderMemberId: c.cfg.Placement.SequencerMember(),
@@ -31,6 +32,7 @@ func (c *Condition) describe(g *gathered, busiest int) *kvdpb.StatusResponse {
 	if c.cfg.Tenant != nil {
 		out.Tenant = c.cfg.Tenant()
 	}
+	to := suggest.Cluster(out.Tenant)
 	up := map[uint64]bool{}
 	for _, m := range slices.Concat(v.Members, v.Departing) {
 		up[m.Id] = c.cfg.Alive(m.Id) // a removed member serves its replicas until they have moved
@@ -39,11 +41,14 @@ func (c *Condition) describe(g *gathered, busiest int) *kvdpb.StatusResponse {
 	n := names{slices.Concat(v.Members, v.Departing)}
 	k := count(g.shards, up, safety.Wanted(v), n.of)
 	k.shortage, k.loss = g.safety.Shortage(), lossOf(v, g.safety.Groups, up)
-	faults := g.safety.Faults(suggest.Cluster(out.Tenant))
+	faults := g.safety.Faults(to)
 	k.hung = hungInLostGroups(g.safety.Groups, faults, n.of)
 	costs := g.safety.Costs()
-	out.Groups, out.Zones = uint32(len(g.safety.Groups)), zones(g.safety, suggest.Cluster(out.Tenant))
-	out.FaultTolerance = tolerance(g.safety, suggest.Cluster(out.Tenant))
+	var zoneRisk risk
+	out.Zones, zoneRisk = zones(g.safety)
+	var voters layout
+	out.FaultTolerance, voters = tolerance(g.safety)
+	out.Groups = uint32(len(g.safety.Groups))
 	out.Shards, out.Operations = k.counts, k.operations
 	for _, m := range n.members {
 		s := &kvdpb.MemberStatus{
@@ -80,6 +85,19 @@ func (c *Condition) describe(g *gathered, busiest int) *kvdpb.StatusResponse {
 	}
 	out.BusiestShards = busiestShards(g.shards, busiest, n.of)
 	out.BusiestPrefixes, out.BusiestClients = busiestOf(g.reports, busiest)
+	out.Warnings = uncheckedShards(out)
+	standby := migratenode.HealthOf(v, time.Now())
+	if p := standby.Warning(to); p != nil {
+		out.Warnings = append(out.Warnings, p)
+	}
+	if addCapacity != nil {
+		k.limits = addCapacity(out)
+	}
+	k.repairOff = !clusterstate.OrDefault(v.Settings.Repair, true)
+	if out.Zones != nil {
+		out.Zones.Advice, out.Zones.Command = zoneRisk.advice(v, to, k.limits)
+	}
+	out.FaultTolerance.Advice, out.FaultTolerance.Command = voters.advice(to, k.limits)
 	out.Problems = withImpairments(findProblems(out, k, n.of), g.safety.Impairments())
 	out.Problems = withFaults(out.Problems, faults)
 	if c.cfg.Excluded != nil && c.cfg.Excluded() { // the other problems follow from an outdated state
@@ -89,13 +107,8 @@ func (c *Condition) describe(g *gathered, busiest int) *kvdpb.StatusResponse {
 			Advice: "use another endpoint; this member exits once its replicas have been replaced",
 		}}
 	}
-	out.Warnings = uncheckedShards(out)
-	standby := migratenode.HealthOf(v, time.Now())
-	if p := standby.Problem(suggest.Cluster(out.Tenant)); p != nil {
+	if p := standby.Problem(to); p != nil {
 		out.Problems = append(out.Problems, p)
-	}
-	if p := standby.Warning(suggest.Cluster(out.Tenant)); p != nil {
-		out.Warnings = append(out.Warnings, p)
 	}
 	return out
 }

@@ -38,13 +38,20 @@ type gathered struct {
 
 // Status reports the cluster's health.
 func (c *Condition) Status(ctx context.Context, req *kvdpb.StatusRequest) (*kvdpb.StatusResponse, error) {
-	return c.status(ctx, &kvdpb.ReportRequest{Busiest: req.Busiest, ForOperator: true}, c.cfg.Safety)
+	return c.status(ctx, &kvdpb.ReportRequest{Busiest: req.Busiest, ForOperator: true}, c.cfg.Safety, nil)
 }
 
 // looker computes the state of the voters (see Config.Safety).
 type looker = func(ctx context.Context, infos []router.ShardInfo) *safety.Picture
 
-func (c *Condition) status(ctx context.Context, req *kvdpb.ReportRequest, look looker) (*kvdpb.StatusResponse, error) {
+// capacityDescriber adds the capacity to a status that has its members, zones and fault tolerance,
+// but no advice yet.
+type capacityDescriber = func(*kvdpb.StatusResponse) spaceLimits
+
+// status omits the capacity if addCapacity is nil.
+func (c *Condition) status(
+	ctx context.Context, req *kvdpb.ReportRequest, look looker, addCapacity capacityDescriber,
+) (*kvdpb.StatusResponse, error) {
 	if req.Busiest > maxBusiest {
 		return nil, status.Errorf(codes.InvalidArgument, "kvd: cannot list the %d busiest entries: the maximum is %d",
 			req.Busiest, maxBusiest)
@@ -53,7 +60,7 @@ func (c *Condition) status(ctx context.Context, req *kvdpb.ReportRequest, look l
 	if err := ctx.Err(); err != nil {
 		return nil, status.FromContextError(err).Err()
 	}
-	return c.describe(g, int(req.Busiest)), nil
+	return c.describe(g, int(req.Busiest), addCapacity), nil
 }
 
 func (c *Condition) gather(ctx context.Context, req *kvdpb.ReportRequest, look looker) *gathered {

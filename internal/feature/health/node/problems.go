@@ -127,11 +127,20 @@ func (j *problemFinder) shards() {
 			j.electionAdvice("electing an owner takes a few seconds"), j.to.Command("shard list"))
 		j.blocked()
 	}
-	shards(kvdpb.Problem_UNDER_REPLICATED, j.k.thin, "with fewer replicas than configured",
-		"the cluster adds replicas automatically if the repair setting is on; to start now, run", j.to.Command("shard rebalance"))
+	advice, command := "the cluster adds replicas automatically; to start now, run", j.to.Command("shard rebalance")
+	switch {
+	case j.k.repairOff:
+		advice, command = repairOffAdvice+"; to turn it on, run", j.to.Command("cluster settings reset repair")
+	case j.k.limits.weakens(j.k.thin.ids):
+		advice, command = j.k.limits.missingReplicasAdvice(), ""
+	}
+	shards(kvdpb.Problem_UNDER_REPLICATED, j.k.thin, "with fewer replicas than configured", advice, command)
 }
 
-const keepMembersAdvice = "do not stop any member or remove a member that holds data"
+const (
+	keepMembersAdvice = "do not stop any member or remove a member that holds data"
+	repairOffAdvice   = "missing replicas are not added while the setting repair is off"
+)
 
 // shortage reports the problem that no member is safe to stop. It is listed after the problems that
 // cause it, because fixing those resolves it.
@@ -145,6 +154,8 @@ func (j *problemFinder) shortage() {
 		switch {
 		case j.k.loss.ofTenants && j.k.lost.count == 0: // no other problem leads to the recovery
 			j.adviseOnLostShards(p)
+		case j.k.limits.weakens(short.Shards) || j.k.limits.weakTenants:
+			p.Advice, p.Command = keepMembersAdvice+"; "+j.k.limits.missingReplicasAdvice(), ""
 		case short.Member == "":
 			p.Command = j.to.Command("shard list")
 		default:
@@ -302,12 +313,9 @@ func (j *problemFinder) report(m *kvdpb.MemberStatus) {
 		j.certificate(m.MemberId, who, c)
 	}
 	if why := r.GetNotReady(); why != "" {
-		j.found(&kvdpb.Problem{
-			Kind: kvdpb.Problem_MEMBER_NOT_READY, MemberId: m.MemberId,
-			What:    fmt.Sprintf("%s has started but is not ready: %s", who, why),
-			Advice:  "it catches up automatically; if it makes no progress, check its log and disk. To follow its progress, run",
-			Command: j.to.Command("status --watch"),
-		})
+		p := &kvdpb.Problem{Kind: kvdpb.Problem_MEMBER_NOT_READY, MemberId: m.MemberId, What: fmt.Sprintf("%s has started but is not ready: %s", who, why)}
+		p.Advice, p.Command = j.notReadyAdvice()
+		j.found(p)
 	}
 	if n := r.GetDamagedReplicas(); n > 0 {
 		j.found(&kvdpb.Problem{
@@ -317,6 +325,20 @@ func (j *problemFinder) report(m *kvdpb.MemberStatus) {
 				"To follow the rebuild, run", Command: j.to.Command("shard list"),
 		})
 	}
+}
+
+// notReadyAdvice covers both a member whose replicas lag and a member that waits for new replicas,
+// because the member reports its reason only as text.
+func (j *problemFinder) notReadyAdvice() (advice, command string) {
+	switch {
+	case j.k.repairOff:
+		return "a replica that lags catches up automatically, but " + repairOffAdvice + ". If the member waits for copies, run",
+			j.to.Command("cluster settings reset repair")
+	case j.k.limits.lacksReplicas():
+		return "if it waits for copies, they need more space first: " + j.k.limits.remedy + ". Otherwise, check its log and disk", ""
+	}
+	return "it catches up automatically; if it makes no progress, check its log and disk. To follow its progress, run",
+		j.to.Command("status --watch")
 }
 
 const (

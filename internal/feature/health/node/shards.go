@@ -36,6 +36,9 @@ type census struct {
 	hung []string
 	// needed maps the ID of each member that must not be removed to advice on what to do instead.
 	needed map[uint64]string
+	// limits and repairOff say why missing replicas are not added.
+	limits    spaceLimits
+	repairOff bool
 	// revision is the highest revision that any shard has applied.
 	revision int64
 }

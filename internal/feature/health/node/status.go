@@ -35,33 +35,38 @@ func (h *Health) hostStatusOf(ctx context.Context, req *kvdpb.StatusRequest, of 
 	var copies map[uint64]bool
 	var asking sync.WaitGroup
 	asking.Go(func() { ofTenants, warnings, copies = h.c.Tenants.Problems(ctx) })
-	var space *replication.Space
 	look := func(ctx context.Context, infos []router.ShardInfo) *safety.Picture {
 		return h.Safety.LookPartly(ctx, infos, !of.quick, !of.idle)
 	}
+	var addCapacity capacityDescriber
 	if !of.quick {
-		asking.Go(func() { space = h.measureData(ctx) })
+		measured := sync.OnceValue(func() *replication.Space { return h.measureData(ctx) })
+		asking.Go(func() { measured() })
+		addCapacity = func(status *kvdpb.StatusResponse) spaceLimits { return h.addCapacity(status, measured()) }
 	}
-	resp, err := h.Condition.status(ctx, &kvdpb.ReportRequest{Busiest: req.Busiest, ForOperator: !of.background}, look)
+	resp, err := h.Condition.status(ctx, &kvdpb.ReportRequest{Busiest: req.Busiest, ForOperator: !of.background}, look, addCapacity)
 	asking.Wait()
 	if err != nil {
 		return nil, err
-	}
-	if space != nil {
-		for _, m := range resp.Members {
-			if m.Report != nil {
-				space.AddReport(m.MemberId, m.Report)
-			}
-		}
-		v := h.c.Placement.View()
-		snap := h.c.Placement.Snapshot(v)
-		describeCapacity(resp, v.Capacity(space), v.WantedReplicas(), findWaitingCopies(v, space, snap.Seating(), h.c.Alive, h.gone(v)))
 	}
 	explainInodeAlarms(resp.Problems)
 	resp.Problems = slices.Concat(resp.Problems, stalledCopies(resp), h.stalledOperations(pendingSteps, resp, copies), ofTenants)
 	resp.Warnings = slices.Concat(resp.Warnings, warnings, h.c.Tenants.Warnings(), h.accessWarnings(resp.Members),
 		keptEtcdFiles(resp.Members), differingSettings(resp.Members, len(h.c.Placement.View().Tenants()) > 0))
 	return resp, nil
+}
+
+// addCapacity completes the result of measureData with the members' reports, and adds the capacity
+// to the status.
+func (h *Health) addCapacity(status *kvdpb.StatusResponse, space *replication.Space) spaceLimits {
+	for _, m := range status.Members {
+		if m.Report != nil {
+			space.AddReport(m.MemberId, m.Report)
+		}
+	}
+	v := h.c.Placement.View()
+	snap := h.c.Placement.Snapshot(v)
+	return describeCapacity(status, v.Capacity(space), v.WantedReplicas(), findWaitingCopies(&snap, space))
 }
 
 // explainInodeAlarms corrects the advice for a member's NOSPACE alarm if the cause is that its disk

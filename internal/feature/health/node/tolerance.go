@@ -14,19 +14,13 @@ import (
 	"github.com/kvd-io/kvd/server/safety"
 )
 
-// This advice applies only if the copies can start (see waitingCopies.correctAdvice).
-const (
-	addingReplicasAdvice      = "replicas are being added: keep all members running until they have caught up"
-	addingTenantMembersAdvice = "tenants get more members automatically while all hosts are up; to see their members, run"
-)
-
 func setReplicasCommand(n int) string {
 	return suggest.Host.Command("cluster settings set replicas %d", n)
 }
 
 // tolerance computes how many more members can fail before writes stop. A low number is not
 // reported as a problem, because the operator may have chosen it.
-func tolerance(p *safety.Picture, to suggest.Cluster) *kvdpb.FaultTolerance {
+func tolerance(p *safety.Picture) (*kvdpb.FaultTolerance, layout) {
 	out := &kvdpb.FaultTolerance{Failures: math.MaxUint32}
 	l, own := layout{view: p.View, cluster: math.MaxInt, tenants: math.MaxInt}, 0
 	for _, g := range p.Groups {
@@ -56,13 +50,8 @@ func tolerance(p *safety.Picture, to suggest.Cluster) *kvdpb.FaultTolerance {
 		}
 	}
 	out.EtcdFailures = uint32(replication.Tolerates(l.members))
-	if slices.ContainsFunc(p.Groups, lostQuorum) {
-		return out // no replica can be added until quorum is restored
-	}
-	if out.Advice, out.Command = l.advice(); out.Advice != "" && to != suggest.Host {
-		out.Advice, out.Command = "if this persists, "+suggest.AskHostAdministrator, ""
-	}
-	return out
+	l.lostQuorum = slices.ContainsFunc(p.Groups, lostQuorum)
+	return out, l
 }
 
 // lostQuorum reports whether at least half of the voters of one of the cluster's own groups are
@@ -113,33 +102,53 @@ type layout struct {
 	// cluster is the number of voters in the cluster's smallest Raft group. tenants is the same for
 	// the smallest Raft group of any tenant.
 	cluster, tenants int
+	// lostQuorum is set if one of the cluster's own groups has lost quorum.
+	lostQuorum bool
 }
 
 // advice returns what the operator should do next to reach the fault tolerance of an etcd cluster
 // of the same size. It ignores members that are down, because those are reported as problems.
-func (l layout) advice() (advice, command string) {
+func (l layout) advice(to suggest.Cluster, limits spaceLimits) (advice, command string) {
+	if l.lostQuorum {
+		return "", "" // no replica can be added until quorum is restored
+	}
+	if advice, command = l.hostAdvice(limits); advice != "" && to != suggest.Host {
+		return "if this persists, " + suggest.AskHostAdministrator, ""
+	}
+	return advice, command
+}
+
+func (l layout) hostAdvice(limits spaceLimits) (advice, command string) {
 	tolerates := replication.Tolerates
 	possible, wanted := tolerates(min(l.voters, replication.Large)), safety.Wanted(l.view)
+	needed := 2*possible + 1
 	switch {
 	case l.view.ReplicasLimited && tolerates(wanted) < possible:
 		return "five replicas do not fit on the members' disks, so the replica count stays at 3. " +
 			"It rises automatically once you add disk space or members", ""
+	case tolerates(wanted) < possible && limits.replicas > 0 && limits.replicas < needed:
+		return fmt.Sprintf("the replica count is %d, and %d replicas do not fit on the members' disks: "+
+			"add disk space or members before you raise it", wanted, needed), ""
 	case tolerates(wanted) < possible:
 		return fmt.Sprintf("the replica count is %d: check that the members have disk space for more replicas, then run", wanted),
-			setReplicasCommand(2*possible + 1)
+			setReplicasCommand(needed)
 	case possible < tolerates(min(l.members, replication.Large)):
 		return fmt.Sprintf("only %d members vote: start any member that was added, or add members to the smaller zones, "+
 			"because no zone is given half of the votes", l.voters), ""
 	case tolerates(l.cluster) < possible && !clusterstate.OrDefault(l.view.Settings.Repair, true):
 		return "replicas are added automatically once the repair setting is on", suggest.Host.Command("cluster settings reset repair")
+	case tolerates(l.cluster) < possible && len(limits.weakShards) > 0:
+		return limits.missingReplicasAdvice(), ""
 	case tolerates(l.cluster) < possible:
-		return addingReplicasAdvice, ""
+		return "replicas are being added: keep all members running until they have caught up", ""
 	case tolerates(l.tenants) < possible && l.tenants >= clusterstate.DefaultReplicas &&
 		!l.view.ReplicasScale():
 		return "tenants that were created with three members keep three: to give a tenant five, stop its clients, " +
 			"save a snapshot of it and restore the tenant from that snapshot", ""
+	case tolerates(l.tenants) < possible && limits.weakTenants:
+		return limits.missingReplicasAdvice(), ""
 	case tolerates(l.tenants) < possible:
-		return addingTenantMembersAdvice, suggest.Host.Command("tenant list")
+		return "tenants get more members automatically while all hosts are up; to see their members, run", suggest.Host.Command("tenant list")
 	case tolerates(min(l.cluster, l.tenants)) < tolerates(l.members):
 		return "kvd is designed to survive two simultaneous failures; members beyond five add capacity. Replace failed members promptly", ""
 	}

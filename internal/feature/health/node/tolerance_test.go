@@ -61,13 +61,15 @@ func TestStatusReportsHowManyMembersCanFail(t *testing.T) {
 			for i := range int(c.members) {
 				v.Members = append(v.Members, &kvdpb.Member{Id: uint64(i) + 1, Name: "m", Votes: i < len(p.Groups[0].Voters)})
 			}
-			got := tolerance(p, "")
+			got, voters := tolerance(p)
+			advice, command := voters.advice("", spaceLimits{})
 			require.Equal(t, c.failures, got.Failures)
 			require.Equal(t, c.tenantFailures, got.GetTenantFailures())
 			require.Equal(t, c.tenant == "", got.TenantFailures == nil)
-			require.Contains(t, got.Advice+got.Command, c.advice)
-			require.Equal(t, c.advice == "", got.Advice == "")
-			require.Empty(t, tolerance(p, "a").Command, "a tenant cannot change its replica count")
+			require.Contains(t, advice+command, c.advice)
+			require.Equal(t, c.advice == "", advice == "")
+			_, command = voters.advice("a", spaceLimits{})
+			require.Empty(t, command, "a tenant cannot change its replica count")
 		})
 	}
 }

@@ -4,10 +4,9 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
-	"github.com/kvd-io/kvd/internal/base/suggest"
 	"github.com/kvd-io/kvd/internal/store/replication"
+	"github.com/kvd-io/kvd/internal/store/scheduler"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/placement/scheduling"
 	"github.com/kvd-io/kvd/placement/seating"
@@ -27,21 +26,20 @@ type waitingCopies struct {
 // lacksReplicas reports whether a waiting copy would add a replica, and not only move one.
 func (w waitingCopies) lacksReplicas() bool { return len(w.weakShards) > 0 || w.weakTenants }
 
-// gone returns a function that reports whether a member has been down long enough for repair.
-func (h *Health) gone(v *clusterstate.View) func(member uint64) bool {
-	absences := h.c.Placement.Absences()
-	return func(member uint64) bool {
-		since, away := absences[member]
-		return away && time.Since(since) >= clusterstate.RepairAfter(v.Settings)
-	}
+// weakens reports whether one of the shards lacks a replica because its copy waits.
+func (w waitingCopies) weakens(shards []uint64) bool {
+	return slices.ContainsFunc(w.weakShards, func(id uint64) bool { return slices.Contains(shards, id) })
 }
 
 // findWaitingCopies asks the scheduler's planners which copies do not fit into the given space.
-// tenants must be a new plan.
-func findWaitingCopies(v *clusterstate.View, space *replication.Space, tenants *seating.Plan, alive, gone func(member uint64) bool) (w waitingCopies) {
-	serves := func(id uint64) bool { return alive(id) || v.Member(id) != nil && !gone(id) }
+func findWaitingCopies(snap *scheduler.Snapshot, space *replication.Space) (w waitingCopies) {
+	v := snap.View
+	serves := func(id uint64) bool {
+		_, down := snap.Down[id]
+		return v.Peer(id) != nil && !down || v.Member(id) != nil && !snap.Gone(id)
+	}
 	if len(space.Shards) > 0 { // see measureData
-		plan := scheduling.NewPlan(v, alive, gone)
+		plan := snap.Plan()
 		plan.Space = func() *replication.Space { return space }
 		w.shards = plan.Waiting()
 	}
@@ -51,6 +49,7 @@ func findWaitingCopies(v *clusterstate.View, space *replication.Space, tenants *
 		}
 	}
 	if v.TenantsNeedSpace() {
+		tenants := snap.Seating()
 		tenants.Capacity = v.Capacity(space)
 		w.addTenants(tenants, serves)
 	}
@@ -89,26 +88,18 @@ func (w waitingCopies) describe(shards uint32) string {
 	return strings.Join(parts, "; ")
 }
 
-// correctAdvice replaces all advice to wait for copies or to start the scheduler, because neither
-// helps while the copies wait for space. remedy says how to get that space.
-func (w waitingCopies) correctAdvice(status *kvdpb.StatusResponse, remedy string) {
-	if len(w.shards) > 0 && status.Zones.GetCommand() == suggest.Host.Command("shard rebalance") {
-		status.Zones.Advice, status.Zones.Command = "the replicas need more space to spread across zones: "+remedy, ""
-	}
-	noSpace := "no member has the space for the missing replicas: " + remedy
-	for _, p := range status.Problems {
-		weak := slices.ContainsFunc(w.weakShards, func(id uint64) bool { return slices.Contains(p.Shards, id) })
-		switch {
-		case p.Kind == kvdpb.Problem_UNDER_REPLICATED && weak:
-			p.Advice, p.Command = noSpace, ""
-		case p.Kind == kvdpb.Problem_NOTHING_TO_SPARE && (weak || w.weakTenants) && strings.HasPrefix(p.Advice, keepMembersAdvice):
-			p.Advice, p.Command = keepMembersAdvice+"; "+noSpace, ""
-		case p.Kind == kvdpb.Problem_MEMBER_NOT_READY && w.lacksReplicas():
-			p.Advice, p.Command = "if it waits for copies, they need more space first: "+remedy+". Otherwise, check its log and disk", ""
-		}
-	}
-	t := status.FaultTolerance
-	if t.GetAdvice() == addingReplicasAdvice && len(w.weakShards) > 0 || t.GetAdvice() == addingTenantMembersAdvice && w.weakTenants {
-		t.Advice, t.Command = noSpace, ""
-	}
+// spaceLimits says what the members' disk space rules out. Neither waiting nor starting the
+// scheduler helps a copy that does not fit, so the status must advise something else. The zero
+// value rules out nothing.
+type spaceLimits struct {
+	waitingCopies
+	// replicas is the highest replica count that fits, or 0 if it is unknown.
+	replicas int
+	// remedy says how to get the space for the waiting copies.
+	remedy string
+}
+
+// missingReplicasAdvice is the advice for replicas that cannot be added for lack of space.
+func (l spaceLimits) missingReplicasAdvice() string {
+	return "no member has the space for the missing replicas: " + l.remedy
 }

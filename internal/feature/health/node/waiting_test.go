@@ -2,51 +2,114 @@ package node
 
 import (
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/kvd-io/kvd/internal/store/capacity"
 	"github.com/kvd-io/kvd/internal/store/replication"
+	"github.com/kvd-io/kvd/internal/store/scheduler"
+	"github.com/kvd-io/kvd/placement"
+	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/placement/scheduling"
 	"github.com/kvd-io/kvd/placement/seating"
 	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/router"
+	"github.com/kvd-io/kvd/server/safety"
 )
 
+// viewOf returns the view of a cluster with n voting members, each in its own zone, and no shards.
+func viewOf(n int) *clusterstate.View {
+	v := &clusterstate.View{Map: clusterstate.NewMap(1, nil), Settings: &kvdpb.ClusterSettings{}}
+	for id := range uint64(n) {
+		v.Members = append(v.Members, &kvdpb.Member{Id: id + 1, Name: name(id + 1), Zone: name(id + 1), Votes: true})
+	}
+	return v
+}
+
+// describeThinShard returns the status of three members. Shard 2 has replicas on the first two, and
+// the third member is not ready.
+func describeThinShard(v *clusterstate.View, addCapacity capacityDescriber) *kvdpb.StatusResponse {
+	c := New(Config{Member: 1, Placement: fakePlacement{v}, Alive: func(uint64) bool { return true }})
+	all, thin := groupOf("", "ccc"), groupOf("", "cc")
+	all.ID, thin.ID, thin.Wanted = placement.Shard, 2, 3
+	return c.describe(&gathered{
+		reports: map[uint64]*kvdpb.MemberReport{1: {}, 2: {}, 3: {NotReady: "the replica of shard 2 has not been copied to a member yet"}},
+		shards: []router.ShardInfo{{
+			Descriptor: &kvdpb.Descriptor{Shard: 2, Replicas: []*kvdpb.Replica{{Member: 1}, {Member: 2}}},
+			Status:     &kvdpb.ReplicaStatus{Phase: "serving", OwnerMember: 1},
+		}},
+		safety: &safety.Picture{View: v, Groups: []safety.Group{all, thin}},
+	}, 0, addCapacity)
+}
+
+func TestStatusAdvisesTurningRepairOnForMissingReplicas(t *testing.T) {
+	v := viewOf(3)
+	s := describeThinShard(v, nil)
+	require.Equal(t, "kvctl shard rebalance", s.Problems[0].Command)
+	require.Equal(t, "kvctl status --watch", s.Problems[2].Command)
+
+	v.Settings.Repair = proto.Bool(false)
+	s = describeThinShard(v, nil)
+	require.Equal(t, kvdpb.Problem_UNDER_REPLICATED, s.Problems[0].Kind)
+	require.Equal(t, kvdpb.Problem_MEMBER_NOT_READY, s.Problems[2].Kind)
+	for _, p := range []*kvdpb.Problem{s.Problems[0], s.Problems[2]} {
+		require.Contains(t, p.Advice, "while the setting repair is off", p.Kind)
+		require.Equal(t, "kvctl cluster settings reset repair", p.Command, p.Kind)
+	}
+}
+
 func TestStatusDoesNotAdviseWaitingForCopiesThatCannotStart(t *testing.T) {
-	describe := func(w waitingCopies, replicas int, tolerance string) *kvdpb.StatusResponse {
-		s := &kvdpb.StatusResponse{
-			Shards: &kvdpb.ShardCounts{Total: 5}, Zones: &kvdpb.Zones{Command: "kvctl shard rebalance"},
-			FaultTolerance: &kvdpb.FaultTolerance{Advice: tolerance},
-			Problems: []*kvdpb.Problem{
-				{Kind: kvdpb.Problem_UNDER_REPLICATED, Shards: []uint64{2}, Command: "kvctl shard rebalance"},
-				{Kind: kvdpb.Problem_NOTHING_TO_SPARE, Shards: []uint64{2}, Advice: keepMembersAdvice, Command: "kvctl member safe-to-stop"},
-				{Kind: kvdpb.Problem_MEMBER_NOT_READY, Command: "kvctl status --watch"},
-			},
-		}
-		describeCapacity(s, capacity.New(capacity.Layout{}, replication.NewSpace()), replicas, w)
-		return s
+	describe := func(w waitingCopies, replicas int) *kvdpb.StatusResponse {
+		return describeThinShard(viewOf(3), func(s *kvdpb.StatusResponse) spaceLimits {
+			return describeCapacity(s, capacity.New(capacity.Layout{}, replication.NewSpace()), replicas, w)
+		})
 	}
 	const remedy, lower = "delete keys and compact", "kvctl cluster settings set replicas 3"
 	handover := waitingCopies{shards: []scheduling.Wait{{Shard: 2, Reason: "no space"}}}
 	repair := waitingCopies{shards: handover.shards, weakShards: []uint64{2}}
 
-	s := describe(repair, 3, addingReplicasAdvice)
-	require.Equal(t, "copies of 1 of 5 shards cannot start: no space", s.Warnings[0].What)
+	s := describe(repair, 3)
+	require.Equal(t, "copies of 1 of 1 shards cannot start: no space", s.Warnings[0].What)
 	require.Empty(t, s.Zones.Command)
+	require.Contains(t, s.Zones.Advice, remedy)
+	require.Len(t, s.Problems, 3)
 	require.Contains(t, s.FaultTolerance.Advice, remedy)
 	for _, p := range s.Problems {
 		require.Contains(t, p.Advice, remedy, p.Kind)
 		require.NotContains(t, p.Advice, lower, p.Kind)
 		require.Empty(t, p.Command, p.Kind)
 	}
-	require.Contains(t, describe(repair, 5, "").Problems[0].Advice, lower)
-	require.NotEmpty(t, describe(handover, 3, "").Problems[1].Command, "the shard has all its replicas, so waiting helps")
+	require.Contains(t, describe(repair, 5).Problems[0].Advice, lower)
+	require.NotEmpty(t, describe(handover, 3).Problems[1].Command, "the shard has all its replicas, so waiting helps")
 
-	s = describe(waitingCopies{tenants: []string{"a"}, weakTenants: true}, 3, addingTenantMembersAdvice)
+	s = describe(waitingCopies{tenants: []string{"a"}, weakTenants: true}, 3)
 	require.Equal(t, "copies of tenant a cannot start: no suitable host has the disk space", s.Warnings[0].What)
-	for _, advice := range []string{s.Problems[1].Advice, s.Problems[2].Advice, s.FaultTolerance.Advice} {
+	ofTenants, _ := layout{view: viewOf(3), members: 3, voters: 3, cluster: 3, tenants: 2}.
+		advice("", spaceLimits{waitingCopies: waitingCopies{weakTenants: true}, remedy: remedy})
+	for _, advice := range []string{s.Problems[1].Advice, s.Problems[2].Advice, ofTenants} {
 		require.Contains(t, advice, remedy)
 	}
+}
+
+// The scheduler repairs the shards of a removed member that has been down for long, and no longer
+// hands them over. The status must give the same reason.
+func TestStatusAndSchedulerAgreeThatARemovedMemberIsGone(t *testing.T) {
+	v := viewOf(3)
+	v.Departing = []*kvdpb.Member{{Id: 4, Name: "m4", AwaitsSpace: true}}
+	v.Map = clusterstate.NewMap(1, map[uint64]*kvdpb.Descriptor{2: {
+		Shard: 2, Replicas: []*kvdpb.Replica{{Member: 1, Replica: 1}, {Member: 2, Replica: 2}, {Member: 4, Replica: 3}},
+	}})
+	space := replication.NewSpace()
+	space.Shards[2], space.Disks[3] = 1e9, replication.Disk{Free: 1}
+	reason := func(down time.Duration) string {
+		w := findWaitingCopies(&scheduler.Snapshot{View: v, Down: map[uint64]time.Duration{4: down}}, space)
+		require.Len(t, w.shards, 1)
+		return w.shards[0].Reason
+	}
+	require.Contains(t, reason(time.Second), "the member that is being removed")
+	require.Equal(t, "no member has the space for a new replica", reason(clusterstate.RepairAfter(v.Settings)))
 }
 
 func TestTenantWaitsOnlyIfNoHostHasTheSpace(t *testing.T) {

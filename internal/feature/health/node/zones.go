@@ -13,9 +13,9 @@ import (
 	"github.com/kvd-io/kvd/server/safety"
 )
 
-// zones reports the impact of losing each zone, or nil if no member has a zone. This is not
-// reported as a problem, because many healthy clusters have only one or two zones.
-func zones(p *safety.Picture, to suggest.Cluster) *kvdpb.Zones {
+// zones reports the impact of losing each zone and its cause, or nil if no member has a zone. This
+// is not reported as a problem, because many healthy clusters have only one or two zones.
+func zones(p *safety.Picture) (*kvdpb.Zones, risk) {
 	members := map[string][]uint64{}
 	for _, m := range slices.Concat(p.View.Members, p.View.Departing) {
 		if m.Zone != "" {
@@ -23,7 +23,7 @@ func zones(p *safety.Picture, to suggest.Cluster) *kvdpb.Zones {
 		}
 	}
 	if len(members) == 0 {
-		return nil
+		return nil, risk{}
 	}
 	out := &kvdpb.Zones{}
 	var why risk
@@ -39,8 +39,7 @@ func zones(p *safety.Picture, to suggest.Cluster) *kvdpb.Zones {
 		}
 		out.Each = append(out.Each, z)
 	}
-	out.Advice, out.Command = why.advice(p.View, to)
-	return out
+	return out, why
 }
 
 // risk records why the loss of a zone would cost some Raft groups their quorum.
@@ -70,7 +69,7 @@ func (r *risk) note(g *safety.Group, zone safety.Members) {
 
 // advice returns what the operator should do next so that the cluster survives the loss of a zone.
 // It never advises removing a member or a replica.
-func (r risk) advice(v *clusterstate.View, to suggest.Cluster) (advice, command string) {
+func (r risk) advice(v *clusterstate.View, to suggest.Cluster, limits spaceLimits) (advice, command string) {
 	// takers counts, by zone, the members that can hold replicas. Members without a zone are
 	// counted under "".
 	takers := map[string]int{}
@@ -105,6 +104,8 @@ func (r risk) advice(v *clusterstate.View, to suggest.Cluster) (advice, command 
 		return fmt.Sprintf("the smaller zones cannot hold a majority of %d replicas: add members to those zones", wanted), ""
 	case r.shards && !clusterstate.OrDefault(v.Settings.Repair, true):
 		return "replicas are spread across zones automatically once the repair setting is on", to.Command("cluster settings reset repair")
+	case r.shards && len(limits.shards) > 0:
+		return "the replicas need more space to spread across zones: " + limits.remedy, ""
 	case r.shards:
 		return "replicas are spread across zones automatically; to start now, run", to.Command("shard rebalance")
 	}

@@ -57,7 +57,9 @@ func TestStatusReportsImpactOfLosingEachZone(t *testing.T) {
 				}
 				p.Groups = append(p.Groups, g)
 			}
-			got, costs := zones(p, ""), ""
+			got, why := zones(p)
+			advice, command := why.advice(p.View, "", spaceLimits{})
+			costs := ""
 			for _, z := range got.Each {
 				switch {
 				case z.StopsCluster:
@@ -69,10 +71,11 @@ func TestStatusReportsImpactOfLosingEachZone(t *testing.T) {
 				}
 			}
 			require.Equal(t, c.costs, costs)
-			require.Contains(t, got.Advice, c.advice)
-			require.Equal(t, c.advice == "", got.Advice == "")
-			require.Equal(t, c.command, got.Command)
+			require.Contains(t, advice, c.advice)
+			require.Equal(t, c.advice == "", advice == "")
+			require.Equal(t, c.command, command)
 		})
 	}
-	require.Nil(t, zones(&safety.Picture{View: &clusterstate.View{Members: []*kvdpb.Member{{Id: 1}}}}, ""))
+	got, _ := zones(&safety.Picture{View: &clusterstate.View{Members: []*kvdpb.Member{{Id: 1}}}})
+	require.Nil(t, got)
 }

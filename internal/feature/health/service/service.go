@@ -61,7 +61,7 @@ func (s Sources) caughtUp(context.Context) error {
 		return nil
 	}
 	if err := s.Ready(); err != nil {
-		return fmt.Errorf("%w. The member catches up automatically; if it makes no progress, run kvctl status", err)
+		return fmt.Errorf("%w. If this persists, run kvctl status", err)
 	}
 	return nil
 }
