@@ -29,7 +29,7 @@ func NewCommand() *cobra.Command {
 	cmd := cli.RejectUnknownSubcommands(&cobra.Command{
 		Use:     "adopt <subcommand>",
 		Short:   "Finishes or undoes the conversion of an etcd member by kvd --adopt-etcd",
-		GroupID: cli.GroupID,
+		GroupID: cli.RecoveryGroupID,
 	})
 	cmd.AddCommand(newFinishCommand(), newUndoCommand())
 	return cmd

@@ -62,7 +62,7 @@ func NewCommand(global *command.GlobalFlags) *cobra.Command {
 		Example: `  kvctl recover --lost m2,m5 --dry-run
   kvctl recover --lost m2,m5`,
 		Args:    cobra.NoArgs,
-		GroupID: cli.GroupID,
+		GroupID: cli.RecoveryGroupID,
 		RunE:    func(cmd *cobra.Command, _ []string) error { return r.run(cmd, global) },
 	}
 	flags := cmd.Flags()
