@@ -59,15 +59,15 @@ type machine struct {
 
 var _ multiraft.StateMachine = (*Replica)(nil)
 
-// maxGroupBytes bounds the total size of the raft commands that are applied in one batch of the
-// store.
+// maxGroupBytes bounds the total uncompressed size of the raft commands that are applied in one
+// batch of the store.
 const maxGroupBytes = 4 << 20
 
 // joinsGroup reports whether the write command cmd may be applied in the same store batch as the
 // commands before it. size is the total size of those commands. A command with a bulk delete needs
 // a new batch, because it must read their effects from the store.
 func joinsGroup(cmd []byte, size int) bool {
-	return size+len(cmd) <= maxGroupBytes && !command.HasBulkDeletes(cmd)
+	return size+command.Size(cmd) <= maxGroupBytes && !command.HasBulkDeletes(cmd)
 }
 
 // Open implements multiraft.StateMachine.
@@ -152,7 +152,7 @@ func (r *Replica) Apply(entries []multiraft.Entry) error {
 	for len(entries) > 0 {
 		n, size := 0, 0
 		for n < len(entries) && command.IsBatch(entries[n].Cmd) && (n == 0 || joinsGroup(entries[n].Cmd, size)) {
-			size += len(entries[n].Cmd)
+			size += command.Size(entries[n].Cmd)
 			n++
 		}
 		var before shardstate.State

@@ -81,7 +81,7 @@ const (
 	//   - A member's removal can be canceled, and a waiting removal survives restarts.
 	//   - A cluster that is converted from etcd continues etcd's Raft term.
 	//   - A marker file in the data directory keeps etcd from starting there.
-	//   - Commit groups pack their list of participants.
+	//   - Commit groups pack their list of participants, and imported history is compressed.
 	Level10
 
 	// Newest is the highest compatibility level that this build supports.

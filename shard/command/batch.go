@@ -17,6 +17,7 @@ import (
 //   - Version4 starts a list of the clients that made the writes. A batch of an earlier version
 //     follows.
 //   - Version5 precedes a batch of an earlier version that holds bulk deletes.
+//   - Version6 precedes a compressed batch of version 4 or earlier.
 //
 // No protobuf message starts with one of these bytes: as tags they would denote field 0, which does
 // not exist.
@@ -29,6 +30,8 @@ const (
 	Version4 = 0x04
 	// Version5 requires cluster compatibility level 5.
 	Version5 = 0x05
+	// Version6 requires cluster compatibility level 10.
+	Version6 = 0x06
 )
 
 // ErrMalformed is wrapped by every error of Decode.
@@ -107,7 +110,7 @@ const maxPreallocated = 1024
 
 // IsBatch tells a batch from other commands by its first byte.
 func IsBatch(cmd []byte) bool {
-	return len(cmd) > 0 && cmd[0] >= Version1 && cmd[0] <= Version5
+	return len(cmd) > 0 && cmd[0] >= Version1 && cmd[0] <= Version6
 }
 
 // HasBulkDeletes reports whether an encoded batch contains bulk deletes. Applying such a batch has
@@ -239,15 +242,22 @@ func appendEffect(dst []byte, e *mvcc.Effect) []byte {
 	return append(dst, e.Value...)
 }
 
-// Decode parses cmd into b, and reuses the slices of b. The decoded keys and values point into cmd.
+// Decode parses cmd into b, and reuses the slices of b. The decoded keys and values point into cmd,
+// unless it is compressed.
+//
 // If Decode succeeds, the revisions are positive and strictly increasing, and no key is empty.
 func (b *Batch) Decode(cmd []byte) error {
 	b.Txns, b.effects, b.subs = b.Txns[:0], b.effects[:0], b.subs[:0]
 	bulk := HasBulkDeletes(cmd)
 	if bulk {
 		cmd = cmd[1:]
+	} else if isCompressed(cmd) {
+		var err error
+		if cmd, err = decompress(cmd); err != nil {
+			return err
+		}
 	}
-	if !IsBatch(cmd) || HasBulkDeletes(cmd) {
+	if !IsBatch(cmd) || cmd[0] > Version4 {
 		return fmt.Errorf("%w: unknown version", ErrMalformed)
 	}
 	cmd, err := b.decodeRuns(cmd)

@@ -162,6 +162,7 @@ func FuzzDecode(f *testing.F) {
 	f.Add(commit.Encode())
 	f.Add([]byte{Version3, 1, 1, 1, 5, 1, flagTombstone | flagGap, 1, 1, 4})
 	f.Add([]byte{Version4, 1, 1, 1, 119, Version1, 1, 1, 1, 5, 1, flagTombstone, 1, 1})
+	f.Add(CompressHistory(historyOf(make([]byte, minCompressedBytes)).Encode()))
 	f.Add([]byte(nil))
 	f.Fuzz(func(t *testing.T, cmd []byte) {
 		var b, again Batch

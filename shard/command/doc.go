@@ -22,11 +22,15 @@
 //
 //	effect = flags key end count lease
 //
+// A first byte of 6 precedes a batch without bulk deletes that is compressed as one S2 block. The
+// original has at most 8 MiB.
+//
 // Numbers are unsigned varints. Keys and values are prefixed with their length. The first byte is
 // the format version. No encoded kvdpb.ShardCommand starts with that byte, so both kinds of command
 // can share a log ([IsBatch]).
 //
-// Decoding does not copy: keys and values alias the command's bytes. For any input, decoding never
-// panics and allocates at most a fixed multiple of the input size. An unknown version is an error
-// and is never skipped, because a replica that does not understand an entry must stop.
+// Decoding does not copy: keys and values alias the command's bytes, or the decompressed bytes. For
+// any input, decoding never panics and allocates at most a fixed multiple of the input's [Size]. An
+// unknown version is an error and is never skipped, because a replica that does not understand an
+// entry must stop.
 package command
