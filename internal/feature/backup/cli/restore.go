@@ -171,6 +171,7 @@ func (f *restoreFlags) toCluster(cmd *cobra.Command, global *command.GlobalFlags
 	f.from.IntoTenant = true
 	cfg := f.cluster
 	cfg.Conn, cfg.Newest = client.ActiveConnection(), f.point == archive.Point{}
+	cfg.UsesPassword = client.Username != ""
 	cfg.TempDir, cfg.Say = cli.TempDir(), output.LinePrinter(cmd.ErrOrStderr())
 	cfg.Resolve = func() (wanted archive.Wanted, err error) {
 		_, wanted, err = f.resolve(ctx, cmd)

@@ -10,6 +10,7 @@ import (
 	"sort"
 
 	"golang.org/x/sync/errgroup"
+	"golang.org/x/sync/semaphore"
 
 	"github.com/kvd-io/kvd/backup/archive"
 	"github.com/kvd-io/kvd/backup/etcdfile"
@@ -18,10 +19,17 @@ import (
 )
 
 const (
-	// A batch is sent at maxBatchBytes, or earlier if all ranges together would exceed bufferBytes.
-	maxBatchBytes = 1 << 20
-	bufferBytes   = 64 << 20
-	maxInFlight   = 16
+	// A batch is sent at largeBatchBytes or smallBatchBytes (see job.batchBytes), or earlier if the
+	// ranges that are being collected would together exceed bufferBytes.
+	//
+	// A store flushes a batch that exceeds its memtable as a whole, and the empty shards of a
+	// restore have small memtables. For Kubernetes pods, large batches leave a fifth as many files,
+	// and save a quarter of a member's CPU time.
+	largeBatchBytes = 4 << 20
+	smallBatchBytes = 1 << 20
+	bufferBytes     = 64 << 20
+	// The batches in flight hold at most inFlightBytes. Each counts as at least smallBatchBytes.
+	inFlightBytes = 16 << 20
 	leasesPerCall = 1024
 )
 
@@ -44,8 +52,8 @@ func newKeyRange(start []byte) *keyRange {
 // loader is the second pass over the backup.
 type loader struct {
 	*job
-	ranges     []*keyRange
-	batchBytes int64
+	ranges   []*keyRange
+	inFlight *semaphore.Weighted
 	// calls are the batches in flight. ctx ends when one of them fails.
 	calls *errgroup.Group
 	ctx   context.Context
@@ -53,9 +61,8 @@ type loader struct {
 
 func (j *job) load(ctx context.Context, from *archive.Replay, ranges []*keyRange, leases []etcdfile.Lease) error {
 	j.checkDisks(ctx)
-	l := &loader{job: j, ranges: ranges, batchBytes: min(maxBatchBytes, bufferBytes/int64(len(ranges)), j.maxMessage()/2)}
+	l := &loader{job: j, ranges: ranges, inFlight: semaphore.NewWeighted(inFlightBytes)}
 	l.calls, l.ctx = errgroup.WithContext(ctx)
-	l.calls.SetLimit(maxInFlight + 1)
 	l.calls.Go(func() error { return l.rows(from) })
 	if err := l.calls.Wait(); err != nil {
 		return err
@@ -72,16 +79,31 @@ func (j *job) load(ctx context.Context, from *archive.Replay, ranges []*keyRange
 	return nil
 }
 
+// batchBytes returns the size of a batch while that many ranges are collected at once.
+//
+// A large batch is a stream of several messages. It does not pay if each stream costs a login, and
+// it might not fit into a tenant's memory for requests.
+func (j *job) batchBytes(ranges int) int64 {
+	limit := int64(largeBatchBytes)
+	if j.UsesPassword || j.before.Capabilities.GetTenantLimits() != nil {
+		limit = min(smallBatchBytes, j.maxMessage()/2)
+	}
+	return min(limit, bufferBytes/int64(ranges))
+}
+
 func (l *loader) rows(from *archive.Replay) (err error) {
+	add := func(r *keyRange, rev etcdfile.Revision, kv *etcdfile.KeyValue) error {
+		return l.add(r, l.batchBytes(len(l.ranges)), rev, kv)
+	}
 	if from.KeyOrder {
 		err = l.sortBase(from)
 	} else {
-		err = from.ReadBase(l.ctx, l.route(l.add))
+		err = from.ReadBase(l.ctx, l.route(add))
 	}
 	if err != nil {
 		return err
 	}
-	if _, err = from.ReadLog(l.ctx, l.route(l.add)); err != nil {
+	if _, err = from.ReadLog(l.ctx, l.route(add)); err != nil {
 		return err
 	}
 	for _, r := range l.ranges {
@@ -102,10 +124,11 @@ func (l *loader) route(use func(*keyRange, etcdfile.Revision, *etcdfile.KeyValue
 	}
 }
 
-// add adds a range's next row in revision order.
-func (l *loader) add(r *keyRange, rev etcdfile.Revision, kv *etcdfile.KeyValue) error {
+// add adds a range's next row in revision order. It first sends the batch if the row begins a
+// revision and would take the batch beyond limit.
+func (l *loader) add(r *keyRange, limit int64, rev etcdfile.Revision, kv *etcdfile.KeyValue) error {
 	size := rowBytes(kv.Key, kv.Value)
-	if n := len(r.events); n > 0 && r.bytes+size > l.batchBytes && r.events[n-1].Revision != rev.Main {
+	if n := len(r.events); n > 0 && r.bytes+size > limit && r.events[n-1].Revision != rev.Main {
 		if err := l.flush(r); err != nil {
 			return err
 		}
@@ -133,11 +156,16 @@ func (l *loader) flush(r *keyRange) error {
 	}
 	parts, size := l.messages(r), r.bytes
 	r.events, r.bytes = nil, 0
+	weight := min(max(size, smallBatchBytes), inFlightBytes)
+	if err := l.inFlight.Acquire(l.ctx, weight); err != nil {
+		return err
+	}
 	l.calls.Go(func() error {
 		if err := l.retry(l.ctx, func() error { return l.send(l.ctx, parts) }); err != nil {
 			return err
 		}
 		l.progress.done.Add(size)
+		l.inFlight.Release(weight) // a failure ends l.ctx instead
 		<-r.busy
 		return nil
 	})

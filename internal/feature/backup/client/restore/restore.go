@@ -24,6 +24,8 @@ import (
 type Config struct {
 	// Conn leads to the destination, with the root role.
 	Conn grpc.ClientConnInterface
+	// UsesPassword means that Conn logs in with a password, which it does again for every stream.
+	UsesPassword bool
 	// Resolve lists the backup and selects the state to restore.
 	Resolve func() (archive.Wanted, error)
 	// Newest means that the operator has chosen no point in time. An unfinished restore then keeps

@@ -58,7 +58,7 @@ func (l *loader) sortBase(from *archive.Replay) error {
 }
 
 func (l *loader) sendSorted(ctx context.Context, r *keyRange, sorter *extsort.Sorter) error {
-	return sorter.Sort(ctx, func(key, value []byte) error {
+	err := sorter.Sort(ctx, func(key, value []byte) error {
 		rev, err := etcdfile.ParseRevision(key)
 		if err != nil {
 			return err
@@ -67,6 +67,10 @@ func (l *loader) sendSorted(ctx context.Context, r *keyRange, sorter *extsort.So
 		if err != nil {
 			return err
 		}
-		return l.add(r, rev, &kv)
+		return l.add(r, l.batchBytes(maxSorted), rev, &kv)
 	})
+	if err != nil {
+		return err
+	}
+	return l.flush(r) // otherwise every range would keep a large batch in memory
 }
