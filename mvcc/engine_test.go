@@ -134,14 +134,14 @@ func TestMemtableLimitsOfManyStoresFitTheBudget(t *testing.T) {
 	e, err := NewEngine(EngineOptions{FS: vfs.NewMem()})
 	require.NoError(t, err)
 	defer func() { require.NoError(t, e.Close()) }()
-	require.EqualValues(t, memtableBytes, e.memtableBytes(), "few stores have large ones")
-	size := uint64(0)
+	require.EqualValues(t, memtableBytes, e.memtableSizeOf("new").actual, "few stores have large ones")
+	size := int64(0)
 	for i := range 40 {
-		size += e.memtableBytes()
+		size += e.memtableSizeOf("new").actual
 		openStore(t, e, fmt.Sprint(i))
 	}
-	require.Less(t, size, uint64(e.opts.MemtableBudget))
-	require.GreaterOrEqual(t, e.memtableBytes(), uint64(minMemtableBytes))
+	require.Less(t, size, e.opts.MemtableBudget)
+	require.GreaterOrEqual(t, e.memtableSizeOf("new").actual, int64(minMemtableBytes))
 }
 
 // Flush does nothing if there were no writes since the last flush.

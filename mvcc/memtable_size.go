@@ -8,44 +8,58 @@ import (
 )
 
 const (
-	// baseMemtables is the size limit of Pebble's base level, in memtables. Each compaction of
-	// level 0 rewrites that whole level, so the limit must shrink with the flushes. With memtables
-	// of 512 KiB, a store that grows to 240 MiB compacts 6.4 bytes per byte written. It compacts
-	// 11.3 with a limit of maxBaseBytes, and 8.7 with a limit of 8 memtables.
+	// baseMemtables is the size limit of Pebble's base level, in full-size memtables. Each
+	// compaction of level 0 rewrites that whole level, so the limit must shrink with the flushes.
+	// With memtables of 512 KiB, a store that grows to 240 MiB compacts 6.4 bytes per byte written.
+	// It compacts 11.3 with a limit of maxBaseBytes, and 8.7 with a limit of 8 memtables.
 	baseMemtables = 16
 	maxBaseBytes  = 64 << 20
 )
 
-// setMemtableSize sets a database's memtable size limit, and the base level size that suits it.
+// memtableSize is the size limit of a database's memtables. It is fixed when the database opens.
+//
+// A store of small values gets memtables of as little as half the full size, and collects
+// correspondingly more of them in level 0. Its compactions therefore rewrite the same number of
+// bytes as with the full size. On a member with 8 shards, the memtables then take 58 instead of 96
+// MiB. Large values need the full size, because each flush adds a blob file.
+type memtableSize struct {
+	// full determines the sizes of level 0 and the base level. actual is Pebble's limit.
+	full, actual int64
+}
+
+// configure sets the memtable size limit in o, and the base level size that suits it.
 //
 // The base level size is not part of the storage format. If a database is opened with a smaller one
 // than before, Pebble adds a level above the existing ones, and moves at most maxBaseBytes down.
-func setMemtableSize(o *pebble.Options, bytes uint64) {
-	o.MemTableSize = bytes
-	o.LBaseMaxBytes = min(baseMemtables*int64(bytes), maxBaseBytes)
+func (m memtableSize) configure(o *pebble.Options) {
+	o.MemTableSize = uint64(m.actual)
+	o.LBaseMaxBytes = min(baseMemtables*m.full, maxBaseBytes)
 }
 
-// memtableBytes returns the memtable size limit for the next store that is opened. The limit
-// shrinks with the number of stores. Pebble grows each store's memtables up to the limit and
-// charges them to the block cache, so a hundred full-size memtables would leave no space for
-// blocks.
-func (e *Engine) memtableBytes() uint64 {
-	share := e.opts.MemtableBudget / 4 / int64(e.OpenStores()+1)
-	return uint64(min(max(share, minMemtableBytes), memtableBytes))
-}
+// extraLayers returns how many level 0 sublevels the database collects in addition to maxLayers.
+func (m memtableSize) extraLayers() int64 { return maxLayers*m.full/m.actual - maxLayers }
 
-// memtableBytesOf returns the memtable size limit for the database in dir, which is about to be
-// opened. It is normally the result of [Engine.memtableBytes]. A database with blob files gets
-// largeValueMemtableBytes instead, provided that half-full memtables of that size for all stores
-// would fit in the budget.
-func (e *Engine) memtableBytesOf(dir string) uint64 {
-	size := e.memtableBytes()
-	if size >= largeValueMemtableBytes || int64(e.OpenStores()+1)*largeValueMemtableBytes/2 > e.opts.MemtableBudget {
-		return size
-	}
+// memtableSizeOf returns the memtable size for the database in dir, which is about to be opened.
+//
+// The size shrinks with the number of stores. Pebble grows each store's memtables up to the limit
+// and charges them to the block cache, so a hundred of the largest memtables would leave no space
+// for blocks. A database with blob files gets at least largeValueMemtableBytes, provided that
+// half-full memtables of that size for all stores would fit in the budget.
+func (e *Engine) memtableSizeOf(dir string) memtableSize {
 	names, _ := e.fs.List(dir) // a new database has no directory, and Open reports other errors
-	if slices.ContainsFunc(names, func(name string) bool { return strings.HasSuffix(name, valuesSuffix) }) {
-		return largeValueMemtableBytes
+	has := func(suffix string) bool {
+		return slices.ContainsFunc(names, func(name string) bool { return strings.HasSuffix(name, suffix) })
 	}
-	return size
+	clamp := func(bytes int64) int64 { return min(max(bytes, minMemtableBytes), memtableBytes) }
+
+	stores := int64(e.OpenStores() + 1)
+	share := e.opts.MemtableBudget / 4 / stores
+	full := clamp(share)
+	switch large := has(valuesSuffix); {
+	case large && stores*largeValueMemtableBytes/2 <= e.opts.MemtableBudget:
+		full = max(full, largeValueMemtableBytes)
+	case !large && has(tableSuffix): // An empty store may yet receive large values.
+		return memtableSize{full: full, actual: clamp(share / 2)}
+	}
+	return memtableSize{full: full, actual: full}
 }

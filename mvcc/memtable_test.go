@@ -1,11 +1,17 @@
 package mvcc
 
 import (
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/kvd-io/kvd/internal/base/monotime"
 	"github.com/kvd-io/kvd/internal/disk/pebblemem"
 )
 
@@ -39,13 +45,58 @@ func TestStoreWithLargeValuesGetsLargerMemtables(t *testing.T) {
 	apply(t, large, 2, largePut("k", 1, 0))
 	size := func(s *Store) int {
 		require.NoError(t, s.Flush())
-		return int(e.memtableBytesOf(e.fs.PathJoin(s.dir, s.current.Load().name)))
+		return int(e.memtableSizeOf(e.fs.PathJoin(s.dir, s.current.Load().name)).actual)
 	}
 	e.opts.MemtableBudget = 6 << 20
 	require.Equal(t, minMemtableBytes, size(small))
 	require.Equal(t, largeValueMemtableBytes, size(large))
 	e.opts.MemtableBudget = 5 << 20
 	require.Equal(t, minMemtableBytes, size(large), "the budget is too small for a third store")
+}
+
+func TestStoreWithSmallValuesCollectsMoreFlushesOfSmallerMemtables(t *testing.T) {
+	const mib = 1 << 20
+	for name, tt := range map[string]struct {
+		effect                       *Effect
+		budget, memtable, base, most int64
+	}{
+		"small values":    {put("k", "v", 1), 16 * mib, 2 * mib, 64 * mib, 2 * maxLayers},
+		"small budget":    {put("k", "v", 1), 4 * mib, minMemtableBytes, 16 * mib, 2 * maxLayers},
+		"smallest budget": {put("k", "v", 1), 2 * mib, minMemtableBytes, 8 * mib, maxLayers},
+		"large budget":    {put("k", "v", 1), 64 * mib, memtableBytes, 64 * mib, maxLayers},
+		"large values":    {largePut("k", 1, 0), 24 * mib, 6 * mib, 64 * mib, maxLayers},
+		"empty":           {nil, 16 * mib, 4 * mib, 64 * mib, maxLayers},
+	} {
+		t.Run(name, func(t *testing.T) {
+			e := newTestEngineOn(t, newMem())
+			e.opts.MemtableBudget = tt.budget
+			if tt.effect != nil {
+				s := openStore(t, e, "/store")
+				apply(t, s, 2, tt.effect)
+				require.NoError(t, errors.Join(s.Flush(), s.Close()))
+			}
+			g := openStore(t, e, "/store").current.Load()
+
+			dir := e.fs.PathJoin("/store", g.name)
+			names, err := e.fs.List(dir)
+			require.NoError(t, err)
+			names = slices.DeleteFunc(names, func(name string) bool { return !strings.HasPrefix(name, "OPTIONS-") })
+			f, err := e.fs.Open(e.fs.PathJoin(dir, slices.Max(names)))
+			require.NoError(t, err)
+			defer f.Close()
+			options, err := io.ReadAll(f)
+			require.NoError(t, err)
+			require.Contains(t, string(options), fmt.Sprintf("mem_table_size=%d\n", tt.memtable))
+			require.Contains(t, string(options), fmt.Sprintf("lbase_max_bytes=%d\n", tt.base))
+
+			now := time.Now()
+			g.slots.pacer.written.Store(monotime.Of(now))
+			for _, layers := range []int64{tt.most - 1, tt.most} {
+				due, _ := g.slots.pacer.due(now, (&layeredDB{layers: int32(layers), bytes: 100 * mib}).Metrics())
+				require.Equal(t, layers == tt.most, due, "with %d sublevels", layers)
+			}
+		})
+	}
 }
 
 func TestSparesStayInTheGoHeapOnlyWithinTheMemtableBudget(t *testing.T) {

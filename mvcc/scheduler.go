@@ -75,7 +75,7 @@ func (d *dbSlots) yields() bool {
 	c.mu.Lock()
 	congested, taken := c.mu.congested, c.mu.running > 0 || time.Now().Before(c.mu.yieldUntil)
 	c.mu.Unlock()
-	return taken && congested != nil && congested() && d.pacer.metrics != nil && d.pacer.metrics().Levels[0].Sublevels < maxLayers
+	return taken && congested != nil && congested() && d.pacer.metrics != nil && !d.pacer.full(d.pacer.metrics())
 }
 
 // rest pauses new compactions for pauseDuration, unless a pause began within the last
