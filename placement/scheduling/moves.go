@@ -1,6 +1,7 @@
 package scheduling
 
 import (
+	"math"
 	"slices"
 
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -103,6 +104,21 @@ func (s *Plan) moveToBalance(d *kvdpb.Descriptor, canReceive func(*memberState) 
 		}
 	}
 	return from, to
+}
+
+// receiverLimit returns the replica count from which a member receives no balancing move for now.
+// While a member below the mean is being filled, the limit is the mean. A member above it would
+// soon have to pass a replica on, which made a tenth more copies after members had joined.
+func (s *Plan) receiverLimit() int {
+	total := 0
+	for _, st := range s.receivers {
+		total += st.replicas
+	}
+	mean := total / max(len(s.receivers), 1)
+	if slices.ContainsFunc(s.receivers, func(st *memberState) bool { return st.alive && st.incoming > 0 && st.replicas < mean }) {
+		return mean
+	}
+	return math.MaxInt
 }
 
 // Even reports whether the replicas are balanced. Without zones, that means that the members'

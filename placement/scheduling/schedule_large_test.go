@@ -134,6 +134,22 @@ func TestConcurrentReplicaMovesDoNotOvershootBalance(t *testing.T) {
 	require.Equal(t, 6, moves, "no more than needed")
 }
 
+// The old members' counts differ for a while, but they all give replicas to the new member anyway.
+func TestOldMembersExchangeNoReplicasWhileANewMemberIsFilled(t *testing.T) {
+	const members, shards = 31, 992
+	s := evenState(t, members, shards)
+	addMembers(t, s, members+1)
+	for clusterstate.ReplicasOn(s.Shards, members+1)+maxIncoming < 3*shards/(members+1) {
+		begun := Schedule(s.View(nil, 1), allMembers, noMembers)
+		require.NotEmpty(t, begun)
+		begin(t, s, begun)
+		for _, cmd := range begun {
+			require.EqualValues(t, members+1, cmd.GetAddReplica().GetMember())
+			carryOut(s, s.Shards[cmd.GetAddReplica().GetShard()])
+		}
+	}
+}
+
 // BenchmarkSchedule measures one scheduling pass over 100,000 shards on 200 members: when the
 // cluster is balanced, and when a member is unreachable, is lost or has just joined.
 func BenchmarkSchedule(b *testing.B) {
