@@ -1,7 +1,6 @@
 package scheduling
 
 import (
-	"math"
 	"slices"
 
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -106,19 +105,26 @@ func (s *Plan) moveToBalance(d *kvdpb.Descriptor, canReceive func(*memberState) 
 	return from, to
 }
 
-// receiverLimit returns the replica count from which a member receives no balancing move for now.
-// While a member below the mean is being filled, the limit is the mean. A member above it would
-// soon have to pass a replica on, which made a tenth more copies after members had joined.
-func (s *Plan) receiverLimit() int {
+// balanceCounts plans balancing moves, first from members above the mean replica count to members
+// below it. Other moves wait while such a member is being filled, because later moves would make up
+// for most of them. That saves a tenth of the copies after members have joined.
+func (s *Plan) balanceCounts() {
 	total := 0
 	for _, st := range s.receivers {
 		total += st.replicas
 	}
 	mean := total / max(len(s.receivers), 1)
-	if slices.ContainsFunc(s.receivers, func(st *memberState) bool { return st.alive && st.incoming > 0 && st.replicas < mean }) {
-		return mean
+	s.moveAll(func(d *kvdpb.Descriptor, canReceive func(*memberState) bool) (*kvdpb.Replica, *memberState) {
+		from, to := s.moveToBalance(d, func(st *memberState) bool { return st.replicas < mean && canReceive(st) })
+		if to == nil || s.stateOf(from.Member).replicas <= mean {
+			return nil, nil
+		}
+		return from, to
+	}, countsReason)
+	filling := func(st *memberState) bool { return st.alive && st.incoming > 0 && st.replicas < mean }
+	if len(s.commands) == 0 && !slices.ContainsFunc(s.receivers, filling) {
+		s.moveAll(s.moveToBalance, countsReason)
 	}
-	return math.MaxInt
 }
 
 // Even reports whether the replicas are balanced. Without zones, that means that the members'

@@ -39,10 +39,7 @@ func (s *Plan) SpreadZones() {
 // EvenCounts is the rule that gives the members equal numbers of replicas.
 func (s *Plan) EvenCounts() {
 	if len(s.commands) == 0 && !s.repairing && !s.sameCounts() && s.balances() {
-		limit := s.receiverLimit()
-		s.moveAll(func(d *kvdpb.Descriptor, canReceive func(*memberState) bool) (*kvdpb.Replica, *memberState) {
-			return s.moveToBalance(d, func(st *memberState) bool { return st.replicas < limit && canReceive(st) })
-		}, countsReason)
+		s.balanceCounts()
 	}
 }
 
