@@ -58,7 +58,7 @@ func (c *scaleCluster) underLoad(parent context.Context, during func(*scaleLoad)
 	defer client.Close()
 	ctx, cancel := context.WithCancel(parent)
 	defer cancel()
-	clients, size := scaleClients, scaleValueBytes
+	clients, size := c.o.method.Clients, scaleValueBytes
 	if c.workload == diskWorkload {
 		clients, size = diskClients, diskValueBytes
 	}

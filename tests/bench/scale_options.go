@@ -31,6 +31,7 @@ const (
 type scaleMethod struct {
 	Cores         float64 `json:"coresPerMember"`
 	DiskMiB       float64 `json:"diskMiBPerSecond"`
+	Clients       int     `json:"clientsPerMember"`
 	Rounds        int     `json:"rounds"`
 	Seconds       float64 `json:"seconds"`
 	WarmupSeconds float64 `json:"warmupSeconds"`
@@ -62,6 +63,7 @@ func parseScaleOptions(args []string) (o *scaleOptions, err error) {
 	systems := fs.String("systems", strings.Join(scaleSystems, ","), "systems to measure; "+kvdThreeReplicas+" is kvd with three replicas")
 	workloads := fs.String("workloads", strings.Join(scaleWorkloads, ","), "workloads to measure")
 	members := fs.String("members", "3,5,7,9", "numbers of members")
+	fs.IntVar(&m.Clients, "clients", scaleClients, "requests in flight per member, except in the workload "+diskWorkload)
 	fs.IntVar(&m.Rounds, "rounds", scaleRounds, "rounds per cell")
 	fs.Float64Var(&m.Seconds, "seconds", scaleSeconds, "measured `seconds` per round")
 	fs.Float64Var(&m.WarmupSeconds, "warmup", 3, "`seconds` of load before each round")
@@ -93,6 +95,8 @@ func parseScaleOptions(args []string) (o *scaleOptions, err error) {
 		return nil, fmt.Errorf("unexpected argument %q", fs.Arg(0))
 	case o.members[0] < baseMembers || slices.Max(o.members) > maxScaleMembers:
 		return nil, fmt.Errorf("-members: %d to %d are possible", baseMembers, maxScaleMembers)
+	case m.Clients < 1 || m.Clients > scaleKeys/slices.Max(o.members):
+		return nil, fmt.Errorf("-clients: 1 to %d are possible, because each client needs its own key", scaleKeys/slices.Max(o.members))
 	case m.Cores < minCores:
 		return nil, fmt.Errorf("-quota: the kernel needs at least %v cores", minCores)
 	case m.Rounds < 1 || m.Seconds < 1 || m.DiskMiB < 1:

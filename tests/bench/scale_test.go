@@ -91,7 +91,8 @@ func TestScaleChartDrawsSubsets(t *testing.T) {
 }
 
 func TestScaleRejectsBadFlags(t *testing.T) {
-	for _, args := range []string{"-systems empty", "-workloads put,", "-members 1", "-members 3,200", "-quota 0.01", "-rounds 0", "-adapt -1s", "put"} {
+	for _, args := range []string{"-systems empty", "-workloads put,", "-members 1", "-members 3,200", "-quota 0.01", "-rounds 0", "-adapt -1s", "put",
+		"-clients 0", "-members 3,25 -clients 400"} {
 		if _, err := parseScaleOptions(strings.Fields(args)); err == nil {
 			t.Errorf("%s was accepted", args)
 		}
