@@ -3,6 +3,8 @@ package upgrade
 import (
 	"context"
 	"encoding/json"
+	"os"
+	"path/filepath"
 	"testing"
 	"time"
 
@@ -89,11 +91,15 @@ func rises(t *testing.T, c *cluster.Cluster, before, after steady.Build) {
 	awaitLevel(t, c, after.Kvctl, version.Settled)
 	checkTxns()
 	m := c.Members[0]
+	marker := filepath.Join(m.DataDir, "member")
 	require.NoError(t, m.Stop(ctx))
 	m.SetBinary(before.Kvd)
 	require.NoError(t, m.Start())
 	if err := m.WaitReady(ctx); err != nil {
-		require.ErrorContains(t, err, "written by a newer kvd")
+		// Older releases take the marker for etcd's data, and advise moving it. That must be safe.
+		require.NoError(t, os.Remove(marker))
+		require.NoError(t, m.Start())
+		require.ErrorContains(t, m.WaitReady(ctx), "written by a newer kvd")
 	} else {
 		for knows := false; !knows; { // the others hear of it once they are connected again
 			require.NoError(t, ctx.Err(), "a build serves a cluster at a level that it does not know")
@@ -106,6 +112,7 @@ func rises(t *testing.T, c *cluster.Cluster, before, after steady.Build) {
 	m.SetBinary(after.Kvd)
 	require.NoError(t, m.Start())
 	require.NoError(t, m.WaitReady(ctx))
+	require.FileExists(t, marker)
 }
 
 // equal checks that all members have the same data, and that no alarm is active.
