@@ -10,12 +10,19 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"go.uber.org/zap"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/placement/sequencer"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard/ownership"
 )
+
+// takeOverTimeout limits the wait for the target of a handover. Members reject requests once they
+// have missed a sequencer at three checks, which are one election timeout apart.
+const takeOverTimeout = 1500 * time.Millisecond
 
 // HandOver gives up the sequencer role and transfers raft leadership to another member. That member
 // can then become the sequencer without waiting for this member's lease to expire.
@@ -158,7 +165,9 @@ func successors(members []*kvdpb.Member, stays func(uint64) bool) []*kvdpb.Membe
 func (c *claimant) transferLeadership(ctx context.Context, to *kvdpb.Member) error {
 	epoch := c.View().Ownership.Epoch
 	return c.retry(ctx, func(context.Context) (bool, error) {
-		if leader, _ := c.cfg.Raft.Leader(); leader != c.cfg.Replica {
+		// On a slow disk, the successor's announcement arrives before the local replica steps down.
+		successor, known := c.sequencer()
+		if leader, _ := c.cfg.Raft.Leader(); leader != c.cfg.Replica || known > epoch && successor != c.cfg.Member {
 			return true, nil
 		}
 		// Do not start with Raft's leadership transfer. Raft ignores a transfer if the target has
@@ -187,9 +196,18 @@ func (c *claimant) handOver(ctx context.Context, to uint64) error {
 	if err := c.release(ctx); err != nil {
 		return fmt.Errorf("placement: hand over: %w", err)
 	}
+	// There is no sequencer now. If the target does not take over, for example because its disk
+	// hangs, claim the role again before clients' requests fail.
+	wait, cancel := context.WithTimeout(ctx, timeutil.ScaleTimeout(takeOverTimeout, c.cfg.Election))
+	defer cancel()
 	// A member other than the target may win the election. That member then becomes the sequencer.
-	if err := c.transferLeadership(ctx, m); err != nil {
+	switch err := c.transferLeadership(wait, m); {
+	case err == nil:
+		return nil
+	case ctx.Err() == nil && wait.Err() != nil:
+		// Clients would repeat a call that timed out, and pause the cluster each time.
+		return status.Errorf(codes.FailedPrecondition, "kvd: member %016x did not take over as the leader in time; check it with kvctl status", to)
+	default:
 		return fmt.Errorf("placement: hand over: %w", err)
 	}
-	return nil
 }

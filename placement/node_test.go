@@ -13,6 +13,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/kvd-io/kvd/mvcc/keyspace"
@@ -143,6 +145,18 @@ func TestRestartedSequencerDoesNotWaitForItsOldLease(t *testing.T) {
 		c.log.lead(1)
 		require.EqualValues(t, end, c.allocate(ctx, 2, 1))
 		require.Less(t, time.Since(began), 200*time.Millisecond)
+	})
+}
+
+func TestSequencerResumesSoonIfTheTargetDoesNotTakeOver(t *testing.T) {
+	bubble(t, 3, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
+		c.log.lead(1)
+		before := c.allocate(ctx, 2, 1)
+		c.isolate(3, true)
+		began := time.Now()
+		require.Equal(t, codes.FailedPrecondition, status.Code(c.node(1).HandOver(ctx, 3)), "clients do not retry this code")
+		require.Equal(t, before+1, c.allocate(ctx, 2, 1))
+		require.Less(t, time.Since(began), 2*time.Second)
 	})
 }
 
