@@ -135,7 +135,7 @@ func (s *Plan) cancelStuck() {
 // stuck reports whether a joining replica's copy has stopped. A member below its reserve pauses
 // its replicas, and then reports no copy. A learner's replica has nowhere else to go.
 func (s *Plan) stuck(d *kvdpb.Descriptor, r *kvdpb.Replica) bool {
-	return s.space.Stuck[replication.Copy{Shard: d.Shard, Member: r.Member}] || !r.Learner && s.space.Disks[r.Member].Free < 0
+	return s.space.Stopped(replication.Copy{Shard: d.Shard, Member: r.Member}) || !r.Learner && s.space.Disks[r.Member].Free < 0
 }
 
 // markRemovals records which removals wait for space (see View.AwaitsSpace). A member that is down

@@ -26,6 +26,9 @@ type sizedCluster struct {
 	// lost is a zone that has been down for too long.
 	lost     string
 	failures replication.Failures
+	// hung is a member whose disk hangs.
+	hung uint64
+	now  time.Time
 }
 
 func newSizedCluster(t *testing.T, members, shards int, disk int64) *sizedCluster {
@@ -53,7 +56,8 @@ func (c *sizedCluster) add(id uint64, disk int64, learner bool) {
 }
 
 func (c *sizedCluster) plan() *Plan {
-	space := &replication.Space{Disks: map[uint64]replication.Disk{}, Shards: map[uint64]int64{}, Held: map[replication.Copy]int64{}, Stuck: c.stuck}
+	space := replication.NewSpace()
+	space.Stuck = c.stuck
 	stored := map[uint64]int64{}
 	for _, d := range c.Shards {
 		space.Shards[d.Shard] = 100
@@ -66,11 +70,13 @@ func (c *sizedCluster) plan() *Plan {
 	}
 	gone := func(id uint64) bool { return c.lost != "" && c.Members[id].GetZone() == c.lost }
 	for id, size := range c.disks {
-		if !gone(id) && (id != c.down || !c.silent) {
+		if id == c.hung {
+			space.AddReport(id, &kvdpb.MemberReport{DiskHung: true})
+		} else if !gone(id) && (id != c.down || !c.silent) {
 			space.Disks[id] = replication.Disk{Free: size, Quota: c.quota}.With(stored[id])
 		}
 	}
-	c.failures.Observe(space, time.Time{})
+	c.failures.Observe(space, c.now)
 	plan := NewPlan(c.view(), func(id uint64) bool { return id != c.down && !gone(id) }, gone)
 	plan.Space = func() *replication.Space { return space }
 	return plan
@@ -158,6 +164,26 @@ func TestStuckRepairMovesToMemberWithSpace(t *testing.T) {
 	c.stuck = nil // the receiver forgets a canceled copy
 	c.settle()
 	require.Equal(t, []int{0, 0, 1}, []int{c.replicasOn(3), c.replicasOn(4), c.replicasOn(5)})
+}
+
+func TestRepairsAvoidAndLeaveAMemberWhoseDiskHangs(t *testing.T) {
+	c := newSizedCluster(t, 3, 12, 10000)
+	c.add(4, 10000, false)
+	c.RemoveMember(&kvdpb.RemoveMember{Id: 3})
+	begin(t, c.State, c.decide())
+	c.hung = 4
+	c.add(5, 10000, false)
+	require.Empty(t, c.decide(), "the copies use up max-changes")
+	c.now = c.now.Add(50 * time.Second)
+	require.Empty(t, c.decide(), "the disk may come back")
+	c.hung = 0
+	require.Empty(t, c.decide())
+	c.hung, c.now = 4, c.now.Add(50*time.Second)
+	require.Empty(t, c.decide(), "it did come back in between")
+
+	c.now = c.now.Add(time.Minute)
+	c.settle()
+	require.Equal(t, []int{0, 0, 12}, []int{c.replicasOn(3), c.replicasOn(4), c.replicasOn(5)})
 }
 
 func TestLearnerReceivesNoMoreThanItsQuota(t *testing.T) {

@@ -373,7 +373,9 @@ type MemberReport struct {
 	SharedSettings map[string]string `protobuf:"bytes,110,rep,name=shared_settings,json=sharedSettings,proto3" json:"shared_settings,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// kept_etcd_dir is the member's data directory while it still has the files of the etcd member
 	// that it was converted from.
-	KeptEtcdDir   string `protobuf:"bytes,140,opt,name=kept_etcd_dir,json=keptEtcdDir,proto3" json:"kept_etcd_dir,omitempty"`
+	KeptEtcdDir string `protobuf:"bytes,140,opt,name=kept_etcd_dir,json=keptEtcdDir,proto3" json:"kept_etcd_dir,omitempty"`
+	// disk_hung means that a write has been blocked for seconds, although the disk is not full.
+	DiskHung      bool `protobuf:"varint,150,opt,name=disk_hung,json=diskHung,proto3" json:"disk_hung,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -581,6 +583,13 @@ func (x *MemberReport) GetKeptEtcdDir() string {
 		return x.KeptEtcdDir
 	}
 	return ""
+}
+
+func (x *MemberReport) GetDiskHung() bool {
+	if x != nil {
+		return x.DiskHung
+	}
+	return false
 }
 
 // ReplicaCopy is the progress of a copy of a shard's data, as its receiver sees it.
@@ -2578,7 +2587,7 @@ const file_kvdpb_status_proto_rawDesc = "" +
 	"\rReportRequest\x12\x18\n" +
 	"\abusiest\x18\x01 \x01(\rR\abusiest\x12!\n" +
 	"\fwith_surplus\x18\x02 \x01(\bR\vwithSurplus\x12!\n" +
-	"\ffor_operator\x18\x03 \x01(\bR\vforOperator\"\xa6\t\n" +
+	"\ffor_operator\x18\x03 \x01(\bR\vforOperator\"\xc4\t\n" +
 	"\fMemberReport\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x12%\n" +
 	"\x0euptime_seconds\x18\x02 \x01(\x03R\ruptimeSeconds\x12%\n" +
@@ -2609,7 +2618,8 @@ const file_kvdpb_status_proto_rawDesc = "" +
 	"\vfirst_epoch\x18d \x01(\x04H\x01R\n" +
 	"firstEpoch\x88\x01\x01\x12P\n" +
 	"\x0fshared_settings\x18n \x03(\v2'.kvdpb.MemberReport.SharedSettingsEntryR\x0esharedSettings\x12#\n" +
-	"\rkept_etcd_dir\x18\x8c\x01 \x01(\tR\vkeptEtcdDir\x1aA\n" +
+	"\rkept_etcd_dir\x18\x8c\x01 \x01(\tR\vkeptEtcdDir\x12\x1c\n" +
+	"\tdisk_hung\x18\x96\x01 \x01(\bR\bdiskHung\x1aA\n" +
 	"\x13SharedSettingsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x10\n" +

@@ -14,9 +14,12 @@ const failureMemory = 10 * time.Minute
 type Failures struct {
 	mu    sync.Mutex
 	stuck map[Copy]time.Time
+	// unresponsive holds the time since which every measurement has omitted a running member.
+	unresponsive map[uint64]time.Time
 }
 
-// Observe records the stuck copies of a measurement, and fills in its field Failed.
+// Observe records the stuck copies of a measurement, and fills in its field Failed and the
+// durations in Unresponsive.
 func (f *Failures) Observe(s *Space, now time.Time) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -28,6 +31,15 @@ func (f *Failures) Observe(s *Space, now time.Time) {
 			f.stuck[c] = now
 		}
 	}
+	since := map[uint64]time.Time{}
+	for member := range s.Unresponsive {
+		began, known := f.unresponsive[member]
+		if !known {
+			began = now
+		}
+		since[member], s.Unresponsive[member] = began, now.Sub(began)
+	}
+	f.unresponsive = since
 	s.Failed = map[Copy]bool{}
 	for c, at := range f.stuck {
 		if now.Sub(at) < failureMemory {

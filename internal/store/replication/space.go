@@ -3,6 +3,7 @@ package replication
 import (
 	"cmp"
 	"strings"
+	"time"
 
 	"github.com/kvd-io/kvd/internal/base/copyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -11,7 +12,7 @@ import (
 // Space is a measurement of the members' free disk space and of the data that may be copied to
 // them. All sizes are in bytes.
 type Space struct {
-	// Disks omits the members that did not respond.
+	// Disks omits the members that did not respond, or whose disk hangs.
 	Disks   map[uint64]Disk
 	Shards  map[uint64]int64
 	Tenants map[uint32]int64
@@ -20,6 +21,9 @@ type Space struct {
 	// Stuck holds the copies that wait for disk space, or have made no progress for minutes. Failed
 	// holds the copies that were stuck recently (see Failures).
 	Stuck, Failed map[Copy]bool
+	// Unresponsive holds the running members that Disks omits, and for how long they have been
+	// omitted (see Failures). Such a member cannot report that its copies are stuck.
+	Unresponsive map[uint64]time.Duration
 	// Records are the tenants' records at the time of the measurement. They may be omitted if the
 	// measurement is used at once.
 	Records []*kvdpb.Tenant
@@ -30,11 +34,26 @@ const Unlimited = 1 << 54
 
 // NewSpace returns an empty measurement.
 func NewSpace() *Space {
-	return &Space{Disks: map[uint64]Disk{}, Shards: map[uint64]int64{}, Held: map[Copy]int64{}, Stuck: map[Copy]bool{}}
+	return &Space{
+		Disks: map[uint64]Disk{}, Shards: map[uint64]int64{}, Held: map[Copy]int64{}, Stuck: map[Copy]bool{},
+		Unresponsive: map[uint64]time.Duration{},
+	}
+}
+
+// maxUnresponsive is how long a copy waits for an unresponsive member, as for one that is down.
+const maxUnresponsive = time.Minute
+
+// Stopped reports whether a copy is stuck, or its receiver has been unresponsive for too long.
+func (s *Space) Stopped(c Copy) bool {
+	return s.Stuck[c] || s.Unresponsive[c.Member] >= maxUnresponsive
 }
 
 // AddReport records a member's disk and its copies in progress. Fill in Shards first.
 func (s *Space) AddReport(member uint64, report *kvdpb.MemberReport) {
+	if report.DiskHung {
+		s.Unresponsive[member] = 0
+		return
+	}
 	disk := Disk{Free: Unlimited, Stored: report.StoreBytes, Quota: report.QuotaBytes, Surplus: max(report.SurplusBytes, 0)}
 	if len(report.Disks) > 0 {
 		d := report.Disks[0] // the disk of the data directory

@@ -52,7 +52,7 @@ func (r *round) copyObstacle(d *kvdpb.Descriptor) string {
 	case !joining.GetJoining():
 	case !r.snap.alive(joining.Member):
 		return r.snap.View.Name(joining.Member) + " is down"
-	case r.snap.Space != nil && r.snap.Space(false).Stuck[replication.Copy{Shard: d.Shard, Member: joining.Member}]:
+	case r.snap.Space != nil && r.snap.Space(false).Stopped(replication.Copy{Shard: d.Shard, Member: joining.Member}):
 		return "the copy does not fit on the disk of " + r.snap.View.Name(joining.Member) + ", or makes no progress"
 	}
 	return ""

@@ -58,7 +58,7 @@ func Open(c *cluster.Cluster, s Sources) *Health {
 		Conn: c.Conn, Peers: c.Mesh.Peers, Decisions: c.Operations.Decisions, Bottlenecks: c.Operations.Bottlenecks,
 		Space: s.Storage.Guard, Dirs: c.Host.Disks.Dirs, Size: s.Storage.LiveBytes, HistoryShare: s.Storage.HistoryShare,
 		Surplus: s.Storage.SurplusBytes, Busiest: s.Usage.Busiest, Work: h.work, Archiver: s.Backup, Unchecked: s.Unchecked,
-		Excluded: c.Membership.Excluded,
+		Excluded: c.Membership.Excluded, Hung: h.hung,
 	})
 	h.condition = h.Condition
 	h.Condition.Register(c.Mesh.Registrar())

@@ -39,6 +39,8 @@ func (h *Health) measureSpace(ctx context.Context) *replication.Space {
 	for _, m := range silent {
 		if m.OlderRelease {
 			s.AddReport(m.MemberId, &kvdpb.MemberReport{})
+		} else if h.c.Alive(m.MemberId) {
+			s.Unresponsive[m.MemberId] = 0
 		}
 	}
 	for key, held := range s.Held {

@@ -87,6 +87,8 @@ type Config struct {
 	Copying func() []uint64
 	// Unchecked lists the owned shards whose corruption checks do not finish. It may be nil.
 	Unchecked func() []uint64
+	// Hung returns how long the disk has been hanging, or 0 if it works. It may be nil.
+	Hung func() time.Duration
 	// Copies describes the unfinished replica copies to this member. It may be nil.
 	Copies func() []*kvdpb.ReplicaCopy
 	// SharedSettings holds the settings that should be equal on all members. It may be nil.

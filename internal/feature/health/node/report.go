@@ -57,6 +57,7 @@ func (c *Condition) report(ctx context.Context, req *kvdpb.ReportRequest) *kvdpb
 		StoreBytes: c.storeBytes(), QuotaBytes: c.cfg.Space.Quota(),
 		Certificates: c.cfg.Certificates(), DamagedReplicas: uint32(c.cfg.Damaged()), Decisions: c.cfg.Decisions(),
 		SharedSettings: c.cfg.SharedSettings, KeptEtcdDir: keptEtcdDir(c.cfg.DataDir),
+		DiskHung: c.cfg.Hung != nil && c.cfg.Hung() > 0,
 	}
 	if c.cfg.Bottlenecks != nil {
 		r.Bottlenecks = c.cfg.Bottlenecks()
