@@ -40,12 +40,12 @@ func NewSpace() *Space {
 	}
 }
 
-// maxUnresponsive is how long a copy waits for an unresponsive member, as for one that is down.
-const maxUnresponsive = time.Minute
+// LostAfter is how long a member must be down or unresponsive before the copies to it are canceled.
+const LostAfter = time.Minute
 
 // Stopped reports whether a copy is stuck, or its receiver has been unresponsive for too long.
 func (s *Space) Stopped(c Copy) bool {
-	return s.Stuck[c] || s.Unresponsive[c.Member] >= maxUnresponsive
+	return s.Stuck[c] || s.Unresponsive[c.Member] >= LostAfter
 }
 
 // AddReport records a member's disk and its copies in progress. Fill in Shards first.

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/kvd-io/kvd/internal/store/replication"
 	"github.com/kvd-io/kvd/placement/balance"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 )
@@ -44,7 +45,7 @@ func (s *Scheduler) Decide(snap Snapshot, now time.Duration) (steps []Step, next
 		rule(r)
 	}
 	for _, down := range snap.Down {
-		r.callAgain(LostAfter - down)
+		r.callAgain(replication.LostAfter - down)
 		r.callAgain(clusterstate.RepairAfter(snap.View.Settings) - down)
 	}
 	if len(r.plan.Commands()) > 0 { // the rules after the first command have yet to run

@@ -112,7 +112,7 @@ func TestMergeEndsIfItsMoveIsCanceledOrImpossible(t *testing.T) {
 		"it was cancelled":    func(c *cluster) { c.WithdrawMerge(2) },
 		"the move of shard 3 to m1 was aborted": func(c *cluster) {
 			c.decide()
-			c.snap.Down[1] = LostAfter
+			c.snap.Down[1] = replication.LostAfter
 			require.Equal(t, []string{"remove the replica of shard 3 on m1"}, c.decide())
 		},
 	} {
@@ -187,7 +187,7 @@ func TestListSaysWhyARepairCannotStart(t *testing.T) {
 	c := newCluster(t, 3, "m")
 	c.snap.Down[3] = time.Second
 	require.Empty(t, c.decide())
-	require.Equal(t, LostAfter-time.Second, c.next)
+	require.Equal(t, replication.LostAfter-time.Second, c.next)
 	require.Equal(t, []string{"replace the replicas on m3 | repairs begin after 30m0s (repair-after-seconds)"}, c.list())
 	c.snap.Down[3] = time.Hour
 	require.Equal(t, []string{"replace a replica (2 shards) | every live member already has a replica of the shard"}, c.list())

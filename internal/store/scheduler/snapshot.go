@@ -9,9 +9,6 @@ import (
 	"github.com/kvd-io/kvd/placement/scheduling"
 )
 
-// LostAfter is how long a member must be down before the copies to it are canceled.
-const LostAfter = time.Minute
-
 // Snapshot is the cluster as one member sees it at one time.
 type Snapshot struct {
 	View *clusterstate.View
@@ -52,7 +49,7 @@ func (s *Snapshot) downFor(member uint64, long time.Duration) bool {
 }
 
 // lost reports whether the copies to a member should be canceled.
-func (s *Snapshot) lost(member uint64) bool { return s.downFor(member, LostAfter) }
+func (s *Snapshot) lost(member uint64) bool { return s.downFor(member, replication.LostAfter) }
 
 // Gone reports whether a member's replicas should be rebuilt elsewhere.
 func (s *Snapshot) Gone(member uint64) bool {
