@@ -7,7 +7,6 @@ import (
 	"github.com/kvd-io/kvd/internal/base/slowest"
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
-	"github.com/kvd-io/kvd/shard/command"
 	"github.com/kvd-io/kvd/shard/ownership"
 	"github.com/kvd-io/kvd/shard/shardstate"
 	"github.com/kvd-io/kvd/version"
@@ -15,19 +14,13 @@ import (
 
 // These methods implement pipeline.Tenure and lessor.Tenure, which document them.
 
-func (t *tenure) Level() version.Level        { return t.r.Level() }
-func (t *tenure) Served() keyspace.Span       { return *t.served.Load() }
-func (t *tenure) NotOwner() error             { return t.r.notOwner() }
-func (t *tenure) ReadError(cause error) error { return t.r.readError(cause) }
-func (t *tenure) Observe(s ownership.Stamp)   { t.readLease.observe(s) }
-func (t *tenure) Resent()                     { t.counters.resent.Add(1) }
-
-func (t *tenure) Propose(cmd []byte) (Proposal, error) {
-	if t.Level() >= version.Level10 {
-		cmd = command.CompressHistory(cmd)
-	}
-	return t.leaseLog.proposeBehind(cmd)
-}
+func (t *tenure) Level() version.Level                 { return t.r.Level() }
+func (t *tenure) Served() keyspace.Span                { return *t.served.Load() }
+func (t *tenure) NotOwner() error                      { return t.r.notOwner() }
+func (t *tenure) ReadError(cause error) error          { return t.r.readError(cause) }
+func (t *tenure) Propose(cmd []byte) (Proposal, error) { return t.leaseLog.proposeBehind(cmd) }
+func (t *tenure) Observe(s ownership.Stamp)            { t.readLease.observe(s) }
+func (t *tenure) Resent()                              { t.counters.resent.Add(1) }
 
 // The components of a [tenure], such as its read lease, reach the replica through these accessors.
 

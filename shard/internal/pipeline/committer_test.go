@@ -11,6 +11,7 @@ import (
 	"github.com/kvd-io/kvd/internal/admission/pressure"
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/shard/command"
+	"github.com/kvd-io/kvd/version"
 )
 
 // silent is a fake [Tenure] whose proposals get no outcome until the test signals on the channel
@@ -21,6 +22,7 @@ type silent struct {
 	lost chan multiraft.Signal
 }
 
+func (s *silent) Level() version.Level             { return version.Newest }
 func (s *silent) Serves() bool                     { return !s.Over() }
 func (s *silent) Over() bool                       { return s.over.Load() }
 func (s *silent) Propose([]byte) (Proposal, error) { return s, nil }

@@ -87,6 +87,6 @@ func (p *Pipeline) Relaunch(f Flight) error {
 	c.Epoch, c.Seq = p.env.Epoch, p.mu.nextSeq
 	p.mu.ticket++
 	p.mu.nextSeq++
-	p.mu.inflight = append(p.mu.inflight, &batch{ticket: p.mu.ticket, seq: c.Seq, writes: f.Writes, cmd: c.Encode()})
+	p.mu.inflight = append(p.mu.inflight, &batch{ticket: p.mu.ticket, seq: c.Seq, writes: f.Writes, cmd: c.Encode(), history: c.History})
 	return nil
 }

@@ -112,6 +112,9 @@ type batch struct {
 	writes      []*Write
 	steps       []Step
 	cmd         []byte
+	// history means that the writes are another store's history. Such a command is compressed when
+	// it is proposed, which happens outside the pipeline's lock.
+	history bool
 	// lazy is the batch that must be proposed just before this batch, or nil. It holds the
 	// transaction steps that were waiting for the next log entry ([Step.Lazy]).
 	lazy *batch

@@ -49,7 +49,11 @@ func (p *Pipeline) propose(b *batch) bool {
 	if invariants.Enabled {
 		p.checkTurn()
 	}
-	proposal, err := p.env.Propose(b.cmd)
+	cmd := b.cmd
+	if b.history && p.env.Level() >= version.Level10 {
+		cmd = command.CompressHistory(cmd)
+	}
+	proposal, err := p.env.Propose(cmd)
 	if err != nil {
 		if errors.Is(err, multiraft.ErrTooLarge) {
 			// The limits on request size should make this impossible.
@@ -181,7 +185,7 @@ func (p *Pipeline) launchLocked(b *batch) {
 		}
 	}
 	b.seq, b.launched = p.mu.nextSeq, p.env.Now()
-	b.cmd = c.Encode()
+	b.cmd, b.history = c.Encode(), c.History
 	b.proposal = nil
 	p.mu.nextSeq++
 	p.mu.inflight = append(p.mu.inflight, b)
