@@ -92,8 +92,9 @@ func (j *job) batchBytes(ranges int) int64 {
 }
 
 func (l *loader) rows(from *archive.Replay) (err error) {
+	limit := l.batchBytes(len(l.ranges))
 	add := func(r *keyRange, rev etcdfile.Revision, kv *etcdfile.KeyValue) error {
-		return l.add(r, l.batchBytes(len(l.ranges)), rev, kv)
+		return l.add(r, limit, rev, kv)
 	}
 	if from.KeyOrder {
 		err = l.sortBase(from)

@@ -58,6 +58,7 @@ func (l *loader) sortBase(from *archive.Replay) error {
 }
 
 func (l *loader) sendSorted(ctx context.Context, r *keyRange, sorter *extsort.Sorter) error {
+	limit := l.batchBytes(maxSorted)
 	err := sorter.Sort(ctx, func(key, value []byte) error {
 		rev, err := etcdfile.ParseRevision(key)
 		if err != nil {
@@ -67,7 +68,7 @@ func (l *loader) sendSorted(ctx context.Context, r *keyRange, sorter *extsort.So
 		if err != nil {
 			return err
 		}
-		return l.add(r, l.batchBytes(maxSorted), rev, &kv)
+		return l.add(r, limit, rev, &kv)
 	})
 	if err != nil {
 		return err
