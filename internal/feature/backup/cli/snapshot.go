@@ -120,7 +120,7 @@ If the path is a directory that "snapshot save" has saved to, the newest snapsho
 			cfg.DataDir = cmp.Or(cfg.DataDir, cfg.Name+".etcd")
 			cmd.SilenceUsage = true
 			var err error
-			if cfg.File, err = newestIn(cfg.File); err != nil {
+			if cfg.File, err = newestIn(cfg.File, cmd.ErrOrStderr()); err != nil {
 				return err
 			}
 			if output.IsTerminal(cmd.ErrOrStderr()) {

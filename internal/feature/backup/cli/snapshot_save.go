@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvd-io/kvd/internal/base/activity"
+	"github.com/kvd-io/kvd/internal/cli"
 	"github.com/kvd-io/kvd/internal/cli/exitcode"
 	"github.com/kvd-io/kvd/internal/cli/output"
 	"github.com/kvd-io/kvd/internal/disk/durable"
@@ -33,7 +34,7 @@ func save(cmd *cobra.Command, global *command.GlobalFlags) {
 	cmd.Use = "save <filename or directory>"
 	cmd.Long = `Saves a snapshot of the whole store to a file. A snapshot of the host cluster holds no tenants, and the command warns if there are any. With several endpoints, the command prefers a healthy, up-to-date follower and prints its choice.
 
-If the path is a directory, the file is named after the current time. With --keep N, the command then deletes all but the newest N snapshots that it has saved there. It never deletes other files.`
+If the path is a directory, the file is named after the current time. With --keep N, the command then deletes all but the newest N snapshots that it has saved there. It never deletes other files. With --tenant, the name includes the tenant, and only that tenant's snapshots count. Otherwise, give each cluster its own directory.`
 	cmd.Flags().IntVar(&keep, "keep", 0, "number of snapshots to keep in the directory; 0 keeps all")
 	cmd.Run = nil
 	cmd.Args = exactlyOneFile
@@ -43,6 +44,7 @@ If the path is a directory, the file is named after the current time. With --kee
 		if err != nil {
 			return exitcode.Wrap(cobrautl.ExitBadArgs, err)
 		}
+		target.tenant = string(cli.SelectedCluster(cmd))
 		client, err := connectToBest(cmd, global)
 		if err != nil {
 			return err

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"crypto/sha256"
+	"io"
 	"os"
 	"path/filepath"
 	"strings"
@@ -95,10 +96,10 @@ func TestSnapshotRotationDeletesOnlyOldFilesThatKvctlSaved(t *testing.T) {
 		return names
 	}
 	require.ElementsMatch(t, append(foreign, saved[2:]...), names())
-	newest, err := newestIn(directory)
+	newest, err := newestIn(directory, io.Discard)
 	require.NoError(t, err)
 	require.Equal(t, saved[3], filepath.Base(newest))
-	_, err = newestIn(t.TempDir())
+	_, err = newestIn(t.TempDir(), io.Discard)
 	require.ErrorContains(t, err, "no saved snapshot found in")
 
 	member.Damaged = true
@@ -115,6 +116,33 @@ func TestSnapshotRotationDeletesOnlyOldFilesThatKvctlSaved(t *testing.T) {
 		require.Equal(t, cobrautl.ExitBadArgs, code)
 		require.Contains(t, errs, want)
 	}
+}
+
+func TestTenantsAndTheHostClusterCanShareADirectoryOfSnapshots(t *testing.T) {
+	directory, now := t.TempDir(), time.Now()
+	save := func(tenant string) string {
+		now = now.Add(time.Second)
+		sum := sha256.Sum256([]byte(tenant))
+		path := saveTarget{path: directory, directory: true, tenant: tenant}.name(now, sum[:])
+		require.NoError(t, os.WriteFile(path, sum[:], 0o600))
+		require.NoError(t, removeOlder(path, 1, io.Discard))
+		return path
+	}
+	requireNewest := func(want, warning string) {
+		var warnings strings.Builder
+		got, err := newestIn(directory, &warnings)
+		require.NoError(t, err)
+		require.Equal(t, want, got)
+		require.Regexp(t, warning, warnings.String())
+	}
+	requireNewest(save("a"), "^$")
+	host := save("")
+	requireNewest(host, "^$")
+	b, a := save("a-b"), save("a")
+	requireNewest(a, `is of the tenant "a"`)
+	kept, err := savedIn(directory)
+	require.NoError(t, err)
+	require.Equal(t, []string{a, b, host}, kept)
 }
 
 // Rotation never removes the snapshot that was just saved, even if the clock was set back.

@@ -22,6 +22,9 @@ type saveTarget struct {
 	directory bool
 	// keep is how many snapshots stay in the directory, 0 for all.
 	keep int
+	// tenant is the selected tenant, or empty. It is part of a generated name, so that a tenant's
+	// snapshots do not replace those of other clusters in the same directory.
+	tenant string
 }
 
 // newSaveTarget checks the target path before the download. The parameter limited is true if --keep
@@ -63,23 +66,31 @@ func (t saveTarget) name(now time.Time, checksum []byte) string {
 	if !t.directory {
 		return t.path
 	}
-	return filepath.Join(t.path, fmt.Sprintf("snapshot-%s-%x.db", now.UTC().Format("20060102T150405.000Z"), checksum[:markBytes]))
+	name := fmt.Sprintf("snapshot-%s-%x", now.UTC().Format("20060102T150405.000Z"), checksum[:markBytes])
+	if t.tenant != "" {
+		name += "-" + t.tenant
+	}
+	return filepath.Join(t.path, name+".db")
 }
 
 // markBytes is how many bytes of the checksum a generated file name contains.
 const markBytes = 6
 
-var savedName = regexp.MustCompile(`^snapshot-\d{8}T\d{6}\.\d{3}Z-([0-9a-f]{12})\.db$`)
+var savedName = regexp.MustCompile(`^snapshot-\d{8}T\d{6}\.\d{3}Z-([0-9a-f]{12})(?:-(.+))?\.db$`)
+
+// tenantOf returns the tenant in the generated name of a saved snapshot, or "" if it has none.
+func tenantOf(saved string) string { return savedName.FindStringSubmatch(filepath.Base(saved))[2] }
 
 // removeOlder deletes the oldest saved snapshots in a directory, until only the given number
 // remain. The parameter newest is the path of the latest snapshot in that directory. That file is
-// never deleted, and counts toward the number.
+// never deleted, and counts toward the number. Files with another tenant in their name, or none,
+// neither count nor are deleted.
 func removeOlder(newest string, keep int, report io.Writer) error {
 	older, err := savedIn(filepath.Dir(newest))
 	if err != nil {
 		return err
 	}
-	older = slices.DeleteFunc(older, func(path string) bool { return path == newest })
+	older = slices.DeleteFunc(older, func(path string) bool { return path == newest || tenantOf(path) != tenantOf(newest) })
 	for _, path := range older[min(keep-1, len(older)):] {
 		if err := os.Remove(path); err != nil {
 			return fmt.Errorf("cannot remove an older snapshot: %w", err)
@@ -105,8 +116,9 @@ func savedIn(directory string) ([]string, error) {
 	return saved, nil
 }
 
-// newestIn returns the newest saved snapshot if path is a directory, and otherwise path itself.
-func newestIn(path string) (string, error) {
+// newestIn returns the newest saved snapshot if path is a directory, and otherwise path itself. It
+// warns if that snapshot is a tenant's, and the directory also holds others.
+func newestIn(path string, warnings io.Writer) (string, error) {
 	if info, err := os.Stat(path); err != nil || !info.IsDir() {
 		return path, nil // not a directory; if Stat failed, opening the file reports the error
 	}
@@ -116,6 +128,11 @@ func newestIn(path string) (string, error) {
 	}
 	if len(saved) == 0 {
 		return "", fmt.Errorf("no saved snapshot found in %s", path)
+	}
+	tenant := tenantOf(saved[0])
+	if i := slices.IndexFunc(saved, func(s string) bool { return tenantOf(s) != tenant }); tenant != "" && i >= 0 {
+		fmt.Fprintf(warnings, "Warning: the newest snapshot in the directory is of the tenant %q. To restore another one, name its file, such as %q\n",
+			tenant, saved[i])
 	}
 	return saved[0], nil
 }
