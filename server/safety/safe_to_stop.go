@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvd-io/kvd/internal/base/printable"
 	"github.com/kvd-io/kvd/internal/store/replication"
 	"github.com/kvd-io/kvd/placement"
 	"github.com/kvd-io/kvd/placement/clusterstate"
@@ -117,7 +118,7 @@ func describeMembers(v *clusterstate.View) string {
 			texts = append(texts, fmt.Sprintf("and %d more", len(v.Members)-most))
 			break
 		}
-		texts = append(texts, fmt.Sprintf("%s (%x)", cmp.Or(m.Name, "unstarted member"), m.Id))
+		texts = append(texts, fmt.Sprintf("%s (%x)", cmp.Or(printable.Line(m.Name), "unstarted member"), m.Id))
 	}
 	return strings.Join(texts, ", ")
 }

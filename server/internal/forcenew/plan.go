@@ -1,7 +1,6 @@
 package forcenew
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -10,6 +9,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/kvd-io/kvd/internal/base/printable"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/server/internal/groups"
@@ -54,11 +54,15 @@ type UnaccountedError struct{ Members []*kvdpb.Member }
 
 func (e *UnaccountedError) Error() string { return "no response from " + Names(e.Members, ", ") }
 
-// Names joins the names of members. It uses the ID of a member that has no name.
+// Names joins the names of members. It uses the ID of a member that has no printable name.
 func Names(members []*kvdpb.Member, separator string) string {
 	var names []string
 	for _, m := range members {
-		names = append(names, cmp.Or(m.Name, fmt.Sprintf("%x", m.Id)))
+		name := m.Name
+		if name == "" || printable.Line(name) != name {
+			name = fmt.Sprintf("%x", m.Id) // unlike an escaped name, it works as an argument
+		}
+		names = append(names, name)
 	}
 	return strings.Join(names, separator)
 }

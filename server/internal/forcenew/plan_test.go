@@ -129,3 +129,8 @@ func TestPlanCoversEachKeyWithItsNewestData(t *testing.T) {
 		})
 	}
 }
+
+func TestMembersWithoutAPrintableNameAreNamedByID(t *testing.T) {
+	members := []*kvdpb.Member{{Id: 0xa, Name: "m1"}, {Id: 0xb}, {Id: 0xc, Name: "m3\x1b[31m\nm4"}}
+	require.Equal(t, "m1,b,c", Names(members, ","))
+}

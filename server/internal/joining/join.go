@@ -19,6 +19,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvd-io/kvd/backup/datadir"
+	"github.com/kvd-io/kvd/internal/base/printable"
 	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/multiraft/peer"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -245,7 +246,7 @@ func formatMembers(resp *kvdpb.MembershipResponse) string {
 		all = append(all, cmp.Or(m.Name, fmt.Sprintf("%x", m.Id))+"="+strings.Join(m.PeerUrls, "+"))
 	}
 	slices.Sort(all)
-	return strings.Join(all, ",")
+	return printable.Line(strings.Join(all, ","))
 }
 
 // ProbePeers asks the peers whether this member may start without data. It fails if a peer knows
