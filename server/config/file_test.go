@@ -371,6 +371,9 @@ func TestLaterYAMLDocumentsAreIgnoredWithAWarning(t *testing.T) {
 		"---\n---\n- a list\n":               {warns: true},
 		"---\nname: [\n":                     {warns: true},
 		"---\nzone: a\nauth-bootstrap: true": {warns: true, failsCheck: true},
+		"cors: a.example\n---\nname: [\n":    {warns: true},
+		"...\nauth-bootstrap: true\n":        {warns: true, failsCheck: true},
+		"---\na:\n\tclient-cert-auth: true":  {warns: true, failsCheck: true},
 		"---\ncors: a.example":               {warns: true, failsCheck: true},
 	} {
 		cfg, err := fromText(t, "---\nname: m1\n"+rest)
