@@ -30,6 +30,8 @@ one at a time. If an undo is interrupted, kvctl prints the command that finishes
 If the time is older than the cluster's history, use --from to read it from a continuous backup. kvctl reads the backup
 itself, so this machine must be able to reach it.
 
+An argument that begins with a double quote is a Go string literal, such as "/app/\x00". That is how kvctl prints unusual keys.
+
 ` + parse.TimeHelp + `
 
 You need permission to read and write all keys with the prefix. With -w json, the output is an UndoPlan message of kvd's

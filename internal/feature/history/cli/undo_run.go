@@ -88,10 +88,12 @@ func (u *undoRun) run(ctx context.Context) error {
 		u.req.Key = u.req.Prefix
 	}
 	plan, err := u.client.Plan(ctx, u.sent())
-	if err != nil {
+	// An older release rejects the backup's key, because it lacks the prefix from u.sent.
+	rejected := u.exact && strings.Contains(status.Convert(err).Message(), "or has another prefix")
+	if err != nil && !rejected {
 		return u.explain(err)
 	}
-	if u.exact && !plan.OneKey {
+	if u.exact && !plan.GetOneKey() {
 		return exitcode.Wrap(cobrautl.ExitBadFeature, errors.New("the endpoint runs an older release, which does not support --exact"))
 	}
 	if u.req.WrittenByUndo && !plan.WrittenByUndo {

@@ -181,3 +181,15 @@ func runUndo(line, answer string, conn *grpc.ClientConn) string {
 	_ = cmd.Execute() // the command prints its own error
 	return strings.ReplaceAll(out.String(), "\n\n", "\n.\n")
 }
+
+// rejectingUndo responds as an older release does to a backup's key that lacks the request's prefix.
+type rejectingUndo struct{ undoCalls }
+
+func (rejectingUndo) Plan(context.Context, *kvdpb.UndoRequest, ...grpc.CallOption) (*kvdpb.UndoPlan, error) {
+	return nil, status.Error(codes.InvalidArgument, `kvd: the key "/a" of the backup comes after "", or has another prefix`)
+}
+
+func TestExactUndoFromABackupNamesAnOlderRelease(t *testing.T) {
+	u := &undoRun{client: rejectingUndo{}, req: &kvdpb.UndoRequest{Prefix: []byte("/a"), To: 2}, exact: true}
+	require.ErrorContains(t, u.run(t.Context()), "older release, which does not support --exact")
+}
