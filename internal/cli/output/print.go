@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"strings"
 	"sync"
 
 	"github.com/spf13/cobra"
@@ -12,8 +13,13 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// Note prints a remark that is not part of the result.
-func Note(to io.Writer, words string) { _, _ = fmt.Fprintln(to, "Note:", OneLine(words)) }
+// Note prints a remark that is not part of the result. A warning keeps its own label.
+func Note(to io.Writer, words string) {
+	if !strings.HasPrefix(words, "WARNING: ") {
+		words = "Note: " + words
+	}
+	_, _ = fmt.Fprintln(to, OneLine(words))
+}
 
 // LinePrinter returns a function that prints lines, and is safe for concurrent use.
 func LinePrinter(w io.Writer) func(format string, args ...any) {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"strconv"
 	"strings"
 	"text/tabwriter"
 
@@ -80,7 +79,7 @@ func showSpace(w io.Writer, resp *kvdpb.SpaceResponse) error {
 	}
 	table("PREFIX", resp.Prefixes, func(u *kvdpb.SpaceUse) string { return output.Key(u.Prefix) })
 	table("KIND", resp.Kinds, func(u *kvdpb.SpaceUse) string { return output.OneLine(u.Kind) })
-	fmt.Fprintf(&out, "%s keys, %s live and %s history; %s on disk\n", strconv.FormatInt(resp.Total.GetKeys(), 10),
+	fmt.Fprintf(&out, "%s, %s live and %s history; %s on disk\n", output.Count(resp.Total.GetKeys(), "key"),
 		output.Size(resp.Total.GetLiveBytes()), output.Size(resp.Total.GetHistoryBytes()), output.Size(resp.DiskBytes))
 	if resp.Estimated {
 		out.WriteString("These numbers are estimates from a sample of the keys.\n")
