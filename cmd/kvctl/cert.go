@@ -190,9 +190,22 @@ func showInherited(cmd *cobra.Command, d *pki.Directory, member string) {
 	for _, s := range d.Inherited.Copied {
 		fmt.Fprintf(cmd.OutOrStdout(), "Copied %s from %s.\n", s.Name, s.Source.File)
 	}
+	file := filepath.Join(d.MemberDir(member), "kvd.yaml")
+	if !d.Inherited.ClientCertAuth() {
+		output.Note(cmd.ErrOrStderr(), fmt.Sprintf("client-cert-auth is false on all other members, so it and auth-bootstrap are false in %s.", file))
+	} else if !d.Inherited.AuthBootstrap() {
+		output.Note(cmd.ErrOrStderr(), fmt.Sprintf("auth-bootstrap is false on all other members, so it is false in %s.", file))
+	}
+	for _, difference := range d.Inherited.Differences() {
+		output.Note(cmd.ErrOrStderr(), fmt.Sprintf("%s. Check the value in %s, and give all members the same value.", difference, file))
+	}
+	if keys := d.Inherited.KeyFiles(); len(keys) > 0 {
+		output.Note(cmd.ErrOrStderr(), fmt.Sprintf("auth-token needs key files that were not copied: %s. "+
+			"Copy them from another member's machine before you start %s.", strings.Join(keys, ", "), member))
+	}
 	if omitted := d.Inherited.Omitted; len(omitted) > 0 {
 		output.Note(cmd.ErrOrStderr(), fmt.Sprintf("other members also set %s. Add what %s needs to %s.",
-			strings.Join(omitted, ", "), member, filepath.Join(d.MemberDir(member), "kvd.yaml")))
+			strings.Join(omitted, ", "), member, file))
 	}
 }
 

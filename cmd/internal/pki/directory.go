@@ -146,7 +146,7 @@ func Open(path string) (d *Directory, err error) {
 		if err != nil {
 			return nil, err
 		}
-		d.Inherited.add(cfg)
+		d.Inherited.add(name, cfg)
 		d.Members = append(d.Members, Member{Name: name, ClientURLs: cfg.AdvertiseClientURLs, PeerURLs: cfg.AdvertisePeerURLs, join: cfg.Join})
 	}
 	return d, nil

@@ -160,12 +160,14 @@ func (d *Directory) configFile(m Member, all []Member, token string) ([]byte, er
 			initial = append(initial, other.Name+"="+other.PeerURLs.String())
 		}
 	}
+	clientTLS := files(serverPair, clientCAFile)
+	clientTLS.ClientCertAuth = d.Inherited.ClientCertAuth()
 	text, err := yamlfile.Encode(memberConfig{
 		Name: m.Name, DataDir: d.DataDir,
 		ListenClient: listenURL(m.ClientURLs[0]), AdvertiseClient: m.ClientURLs.String(),
 		ListenPeer: listenURL(m.PeerURLs[0]), AdvertisePeer: m.PeerURLs.String(),
-		InitialCluster: strings.Join(initial, ","), Token: token, Join: m.joinList(all).String(), AuthBootstrap: true,
-		ClientTLS: files(serverPair, clientCAFile), PeerTLS: files(peerPair, peerCAFile),
+		InitialCluster: strings.Join(initial, ","), Token: token, Join: m.joinList(all).String(),
+		AuthBootstrap: d.Inherited.AuthBootstrap(), ClientTLS: clientTLS, PeerTLS: files(peerPair, peerCAFile),
 	})
 	if err != nil {
 		return nil, err

@@ -196,6 +196,64 @@ zone: a
 	require.Equal(t, old.Shared(), cfg.Shared())
 	require.Equal(t, old.AuthToken, cfg.AuthToken)
 	require.Empty(t, cfg.Zone)
+	require.Equal(t, []string{"/etc/kvd/jwt"}, d.Inherited.KeyFiles())
+}
+
+// addAfterEditing applies edit to each member's file, adds m4, and returns m4's configuration.
+func addAfterEditing(t *testing.T, edit func(member, text string) string) (*Directory, *config.Config) {
+	d := prepared(t)
+	for _, m := range d.Members {
+		path := filepath.Join(d.MemberDir(m.Name), configFile)
+		text, err := os.ReadFile(path)
+		require.NoError(t, err)
+		require.NoError(t, os.WriteFile(path, []byte(edit(m.Name, string(text))), 0o600))
+	}
+	d, err := Open(d.Path)
+	require.NoError(t, err)
+	added, err := ParseMembers([]string{"m4=10.0.0.4"})
+	require.NoError(t, err)
+	require.NoError(t, d.AddMember(added[0], year))
+	cfg, err := config.FromFile(filepath.Join(d.MemberDir("m4"), configFile))
+	require.NoError(t, err)
+	return d, cfg
+}
+
+func TestSettingsThatDifferBetweenMembersAreReported(t *testing.T) {
+	d, cfg := addAfterEditing(t, func(member, text string) string {
+		return text + map[string]string{
+			"007": "auto-compaction-retention: 1h\n",
+			"m1":  "auto-compaction-retention: 60m\nmax-txn-ops: 256\n",
+			"m3":  "auto-compaction-retention: 1000\nauto-compaction-mode: revision\n",
+		}[member]
+	})
+	require.Equal(t, []string{
+		`auto-compaction-retention differs between members ("1000 revisions" on m3; "1h0m0s" on 007, m1)`,
+		`max-txn-ops differs between members ("128" on 007, m3; "256" on m1)`,
+	}, d.Inherited.Differences())
+	require.Equal(t, "1h0m0s", cfg.Shared()["auto-compaction-retention"])
+}
+
+func TestNewMemberDoesNotEnableAuthenticationIfNoMemberDoes(t *testing.T) {
+	_, cfg := addAfterEditing(t, func(_, text string) string {
+		return strings.Replace(text, "auth-bootstrap: true", "auth-bootstrap: false", 1)
+	})
+	require.False(t, cfg.AuthBootstrap)
+	require.True(t, cfg.ClientTLS.ClientCertAuth)
+}
+
+func TestNewMemberDisablesClientCertAuthOnlyIfAllMembersDo(t *testing.T) {
+	for _, enabledOn := range []string{"", "m3"} {
+		d, cfg := addAfterEditing(t, func(member, text string) string {
+			if member == enabledOn {
+				return text
+			}
+			text = strings.Replace(text, "client-cert-auth: true", "client-cert-auth: false", 1)
+			return strings.Replace(text, "auth-bootstrap: true", "auth-bootstrap: false", 1)
+		})
+		require.Equal(t, enabledOn != "", cfg.ClientTLS.ClientCertAuth)
+		require.Equal(t, enabledOn != "", len(d.Inherited.Differences()) > 0)
+		require.True(t, cfg.PeerTLS.ClientCertAuth)
+	}
 }
 
 func TestTenantUsersGetCertificatesFromTheTenantsOwnCA(t *testing.T) {
