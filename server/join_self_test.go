@@ -129,6 +129,28 @@ func TestReaddedInitialMemberUsesItsNewMemberID(t *testing.T) {
 	require.Equal(t, added.Member.ID, c.members[2].host.Identity.Member)
 }
 
+// A member that cannot start on its machine does not add itself to the cluster.
+func TestMemberWithLocalProblemDoesNotJoin(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 1)
+	c.peers, c.clients = append(c.peers, freeURL(t)), append(c.clients, freeURL(t))
+	defer c.stop(0)
+	c.startSelf(t, 0)
+	cli := c.client(t, 0)
+	for flag, want := range map[string]string{
+		"--auth-token=jwt,sign-method=HS256,priv-key=" + filepath.Join(c.dir, "missing"): "no such file",
+		"--listen-peer-urls=" + c.peers[0]:                                               "address already in use",
+		"--listen-client-urls=" + c.clients[0]:                                           "address already in use",
+		"--listen-metrics-urls=" + c.clients[0]:                                          "address already in use",
+	} {
+		_, err := Start(t.Context(), c.config(t, 1, "--join="+c.peers[0], flag))
+		require.ErrorContains(t, err, want, flag)
+		list, err := cli.MemberList(t.Context())
+		require.NoError(t, err)
+		require.Len(t, list.Members, 1, flag)
+	}
+}
+
 // A member fails immediately if --join lists only its own URLs.
 func TestJoinWithOnlyOwnURLFails(t *testing.T) {
 	c := newCluster(t, 1)

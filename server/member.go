@@ -7,6 +7,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/kvd-io/kvd/auth"
 	"github.com/kvd-io/kvd/internal/admission/memlimit"
 	adoptnode "github.com/kvd-io/kvd/internal/feature/adopt/node"
 	tenantnode "github.com/kvd-io/kvd/internal/feature/tenant/node"
@@ -40,6 +41,11 @@ type Member struct {
 // Start starts a member and returns when it is ready: the sequencer has responded, and the member
 // has published its client URLs. Start gives up when ctx ends.
 func Start(ctx context.Context, cfg *config.Config) (*Member, error) {
+	// The JWT keys are not loaded until the member has joined, and a failure then leaves a learner
+	// in the cluster.
+	if err := auth.CheckTokenOption(cfg.AuthToken); err != nil {
+		return nil, err
+	}
 	if err := adoptnode.Run(ctx, cfg, cmp.Or(cfg.Logger, zap.NewNop())); err != nil {
 		return nil, err
 	}

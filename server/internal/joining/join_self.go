@@ -132,6 +132,9 @@ func requestJoin(ctx context.Context, cfg *config.Config) (*runningCluster, erro
 	if len(urls) == 0 {
 		return nil, errors.New("--join lists only this member's own URLs: " + bootstrapAdvice)
 	}
+	if err := checkPorts(cfg); err != nil {
+		return nil, err
+	}
 	var waitsFor string
 	respondedAt := time.Now()
 	for {
@@ -160,6 +163,21 @@ func requestJoin(ctx context.Context, cfg *config.Config) (*runningCluster, erro
 			return nil, fmt.Errorf("cannot join the cluster at %s: %w", cfg.Join, err)
 		}
 	}
+}
+
+// checkPorts opens the member's ports and closes them again. A member that joined and then failed
+// to listen would remain in the cluster as a learner, and block the next member.
+func checkPorts(cfg *config.Config) error {
+	for _, listen := range []func() ([]config.Listener, error){cfg.ListenPeers, cfg.ListenClients, cfg.ListenClientHTTP, cfg.ListenMetrics} {
+		opened, err := listen()
+		if err != nil {
+			return err
+		}
+		for _, l := range opened {
+			defer l.Close() // all ports stay open until the end, so that they can conflict with each other
+		}
+	}
+	return nil
 }
 
 // joinAny tries the URLs in order until one succeeds. Otherwise it returns the last rejection, or
