@@ -182,10 +182,19 @@ func revokeAccess(t *testing.T, g *guide) {
 	_, err := g.sh.try(t, asUser("leaked", "4")+"get /app/hello")
 	require.ErrorContains(t, err, "permission denied")
 
+	g.sh.run(t, `sed -i 's/^sans:.*/sans: ["*.kvd.example"]/' prod/cluster.yaml; kvctl cert renew prod; kvctl cert add-tenant prod team-b app`)
 	for _, step := range []string{"cert init new", "mkdir both", "context use new", "m$i/peer-ca.crt", "systemctl restart"} {
 		g.run(step)
 	}
 	g.retry("user list")
+	// The members keep their additional names, and a tenant's client trusts only the new CA.
+	base := filepath.Join(g.sh.dir, "new/members/m4/server")
+	installed, err := tls.LoadX509KeyPair(base+".crt", base+".key")
+	require.NoError(t, err)
+	require.NoError(t, installed.Leaf.VerifyHostname("team-b.kvd.example"))
+	g.sh.run(t, "cmp new/ca/client-ca.crt new/tenants/team-b/users/app/ca.crt")
+	g.sh.run(t, "cmp prod/tenants/team-b/client-ca.crt new/tenants/team-b/client-ca.crt")
+
 	const get = "kvctl --endpoints https://10.0.0.4:2379 --cacert new/ca/client-ca.crt " +
 		"--cert %s/client.crt --key %[1]s/client.key get /app/hello --print-value-only"
 	require.Equal(t, "world\n", g.sh.retry(t, fmt.Sprintf(get, "new/users/web")))
