@@ -150,8 +150,9 @@ func (rp *repairer) advance(now time.Time) {
 		p, d := key.(replicaID), value.(*damage)
 		desc := rp.placement.described(p.shard)
 		r := desc.ReplicaByID(p.replica)
-		if desc != nil && r == nil {
-			rp.damaged.Delete(p) // the corrupt replica was replaced or removed
+		if r == nil && (desc != nil || !rp.harmed(p.shard)) {
+			// The corrupt replica was replaced or removed, or has stopped after a merge of its shard.
+			rp.damaged.Delete(p)
 			rp.fencing(p.shard)
 			return true
 		}

@@ -52,6 +52,14 @@ func TestCorruptReplicaIsRebuiltOrRemoved(t *testing.T) {
 	require.NoError(t, m.Close(t.Context()))
 }
 
+func TestCorruptReplicaOfAMergedShardIsForgotten(t *testing.T) {
+	m, _ := damagedManager(t, nil, descriptor(2, 0, live))
+	m.repairs.harm(replicaID{3, 2}, errors.New("broke"))
+	m.repairs.advance(time.Now())
+	require.Zero(t, m.Damaged())
+	require.NoError(t, m.Close(t.Context()))
+}
+
 // A corrupt replica is kept if too few others are alive, and repeated replacements back off.
 func TestCorruptReplicaIsNotReplacedWithoutQuorumOrDuringBackoff(t *testing.T) {
 	up := map[uint64]bool{10: true}
