@@ -8,12 +8,14 @@ import (
 	"io"
 	"slices"
 	"sort"
+	"sync/atomic"
 
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sync/semaphore"
 
 	"github.com/kvd-io/kvd/backup/archive"
 	"github.com/kvd-io/kvd/backup/etcdfile"
+	"github.com/kvd-io/kvd/internal/base/monotime"
 	"github.com/kvd-io/kvd/lease"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
@@ -54,6 +56,8 @@ type loader struct {
 	*job
 	ranges   []*keyRange
 	inFlight *semaphore.Weighted
+	// failed is when the last batch failed, on the clock of package monotime, or 0.
+	failed atomic.Int64
 	// calls are the batches in flight. ctx ends when one of them fails.
 	calls *errgroup.Group
 	ctx   context.Context
@@ -155,17 +159,18 @@ func (l *loader) flush(r *keyRange) error {
 	if err := l.progress.awaitSpace(l.ctx); err != nil {
 		return err
 	}
-	parts, size := l.messages(r), r.bytes
+	events, size := r.events, r.bytes
 	r.events, r.bytes = nil, 0
 	weight := min(max(size, smallBatchBytes), inFlightBytes)
 	if err := l.inFlight.Acquire(l.ctx, weight); err != nil {
 		return err
 	}
 	l.calls.Go(func() error {
-		if err := l.retry(l.ctx, func() error { return l.send(l.ctx, parts) }); err != nil {
-			return err
+		for len(events) > 0 {
+			if err := l.retry(l.ctx, func() (err error) { events, err = l.sendSome(r.keys, events); return err }); err != nil {
+				return err
+			}
 		}
-		l.progress.done.Add(size)
 		l.inFlight.Release(weight) // a failure ends l.ctx instead
 		<-r.busy
 		return nil
@@ -173,13 +178,33 @@ func (l *loader) flush(r *keyRange) error {
 	return nil
 }
 
+// sendSome imports the first revisions of a batch, and returns the others.
+//
+// It normally sends all of them. Soon after a failure, it sends only smallBatchBytes, because a slow
+// connection that keeps breaking might never complete a large batch. A shard skips the revisions that
+// it has, so it does not matter whether the failed call was applied.
+func (l *loader) sendSome(keys *kvdpb.RestoreRange, events []*kvdpb.HistoryEvent) (rest []*kvdpb.HistoryEvent, err error) {
+	failed := l.failed.Load()
+	small := failed != 0 && monotime.Since(failed) < outageTimeout
+	n, size := 0, int64(0)
+	for ; n < len(events) && (!small || size < smallBatchBytes || events[n].Revision == events[n-1].Revision); n++ {
+		size += rowBytes(events[n].Key, events[n].Value)
+	}
+	if err := l.send(l.ctx, l.messages(keys, events[:n])); err != nil {
+		l.failed.Store(monotime.Now())
+		return events, err
+	}
+	l.progress.done.Add(size)
+	return events[n:], nil
+}
+
 // messages divides a range's batch into messages that the destination accepts.
-func (l *loader) messages(r *keyRange) (parts []*kvdpb.RestoreBatch) {
+func (l *loader) messages(keys *kvdpb.RestoreRange, events []*kvdpb.HistoryEvent) (parts []*kvdpb.RestoreBatch) {
 	var used int64
-	for _, e := range r.events {
+	for _, e := range events {
 		size := rowBytes(e.Key, e.Value)
 		if used += size; parts == nil || used > l.maxMessage() {
-			parts, used = append(parts, &kvdpb.RestoreBatch{Session: l.session.Load(), Range: r.keys}), size
+			parts, used = append(parts, &kvdpb.RestoreBatch{Session: l.session.Load(), Range: keys}), size
 		}
 		last := parts[len(parts)-1]
 		last.Events = append(last.Events, e)

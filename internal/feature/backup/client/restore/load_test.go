@@ -24,6 +24,8 @@ const testMessageBytes = 1536 << 10
 type destination struct {
 	grpc.ClientConnInterface
 	failure error
+	// resets makes the connection break during every batch of several messages.
+	resets  bool
 	mu      sync.Mutex
 	batches [][]*kvdpb.RestoreBatch
 }
@@ -31,6 +33,9 @@ type destination struct {
 func (d *destination) take(parts ...*kvdpb.RestoreBatch) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+	if d.resets && len(parts) > 1 {
+		return status.Error(codes.Unavailable, "connection reset")
+	}
 	d.batches = append(d.batches, parts)
 	return d.failure
 }
@@ -95,6 +100,19 @@ func TestBatchesAreLargeUnlessStreamsAreCostly(t *testing.T) {
 		}
 		require.Equal(t, 96, events, "%s: a sorted range leaves no batch in memory", name)
 	}
+}
+
+func TestBatchesShrinkIfTheConnectionKeepsBreaking(t *testing.T) {
+	to, events := &destination{resets: true}, 0
+	require.NoError(t, sendRange(t, to, false, nil))
+	for _, parts := range to.batches {
+		require.Zero(t, events%3, "a batch holds whole revisions")
+		for _, e := range parts[0].Events {
+			require.EqualValues(t, events, 3*(e.Revision-2)+e.Sub)
+			events++
+		}
+	}
+	require.Equal(t, 96, events)
 }
 
 func TestNoBatchFollowsAFailedOne(t *testing.T) {
