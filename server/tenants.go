@@ -39,7 +39,7 @@ func newTenants(c *cluster.Cluster) (serving.Hosted, error) {
 	return serving.Hosted{TLS: clientTLS, Tenants: tenantnode.New(tenantnode.Config{
 		Host: h.Identity.Member, HostCluster: c.Placement, Dir: h.Dir.Join(datadir.TenantsName), Flags: h.Config, TLS: clientTLS,
 		Alive: c.Alive, Overloaded: h.Raft.Strained, Conn: c.Conn, LimitListener: h.Descriptors.Clients, Ports: ports, FormerDomains: former,
-		Events: c.EventLog,
+		Events: c.EventLog, Healthy: c.Fitness.Healthy,
 		Read: func(ctx context.Context) error {
 			_, err := c.Router.Range(auth.Exempt(ctx), &pb.RangeRequest{Key: []byte{0}, KeysOnly: true})
 			return err

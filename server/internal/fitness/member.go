@@ -194,6 +194,13 @@ func (m *Member) Relieves(member uint64) bool {
 	return r != nil && !r.NoSequencer && (m.hasBadLink() || !r.SlowDisk && !r.RecentSlowSync)
 }
 
+// Healthy reports whether another member can serve clients without delay. Like Accepts, it does not
+// block, and returns false until a report has arrived.
+func (m *Member) Healthy(member uint64) bool {
+	r := m.cached(member)
+	return Stores(r) && !r.Stalled && !r.SlowDisk && (!r.NoSequencer || r.SequencerRelayed)
+}
+
 // Stores reports whether a member has responded, and all its replicas accept log entries.
 func Stores(r *kvdpb.FitnessResponse) bool {
 	return r != nil && r.OutOfInodes == "" && r.PausedForSpace == ""

@@ -54,14 +54,9 @@ func (d *Door) route(ctx context.Context, head *kvdpb.SeatsCarryRequest, conn ne
 		if waits {
 			continue
 		}
-		var hosts []uint64
-		for _, seat := range clusterstate.Seats(t) {
-			if seat.Host != d.cfg.Host && d.cfg.Alive(seat.Host) {
-				hosts = append(hosts, seat.Host)
-			}
-		}
-		for _, i := range rand.Perm(len(hosts)) {
-			if d.forwardTo(hosts[i], head, conn) {
+		for _, host := range d.otherHosts(t) {
+			if f := d.forwardTo(host, head, conn); f != nil {
+				d.track(f)
 				return nil
 			}
 		}
@@ -69,10 +64,28 @@ func (d *Door) route(ctx context.Context, head *kvdpb.SeatsCarryRequest, conn ne
 	return errNoSeat
 }
 
+// otherHosts returns the other live hosts of a tenant in random order, but the healthy ones first.
+func (d *Door) otherHosts(t *kvdpb.Tenant) []uint64 {
+	var healthy, rest []uint64
+	for _, seat := range clusterstate.Seats(t) {
+		switch host := seat.Host; {
+		case host == d.cfg.Host || !d.cfg.Alive(host):
+		case d.cfg.Healthy(host):
+			healthy = append(healthy, host)
+		default:
+			rest = append(rest, host)
+		}
+	}
+	for _, hosts := range [][]uint64{healthy, rest} {
+		rand.Shuffle(len(hosts), func(i, j int) { hosts[i], hosts[j] = hosts[j], hosts[i] })
+	}
+	return append(healthy, rest...)
+}
+
 // routeToHost is like route, but uses only the tenant member on the given host, and tries only
 // once.
 func (d *Door) routeToHost(host uint64, head *kvdpb.SeatsCarryRequest, conn net.Conn) error {
-	if host == d.cfg.Host && d.serveLocally(head, conn) || host != d.cfg.Host && d.cfg.Alive(host) && d.forwardTo(host, head, conn) {
+	if host == d.cfg.Host && d.serveLocally(head, conn) || host != d.cfg.Host && d.cfg.Alive(host) && d.forwardTo(host, head, conn) != nil {
 		return nil
 	}
 	return status.Error(codes.Unavailable, "kvd: this member of the tenant is not available")
@@ -133,18 +146,18 @@ func withClientIdentity(conn net.Conn, head *kvdpb.SeatsCarryRequest) net.Conn {
 	return c
 }
 
-// forwardTo forwards a connection to the tenant's member on another host, and reports whether that
-// member accepted it.
-func (d *Door) forwardTo(host uint64, head *kvdpb.SeatsCarryRequest, conn net.Conn) (taken bool) {
+// forwardTo forwards a connection to the tenant's member on another host. It returns nil if that
+// member did not accept it.
+func (d *Door) forwardTo(host uint64, head *kvdpb.SeatsCarryRequest, conn net.Conn) (taken *forwarded) {
 	ctx, cancel := context.WithCancel(d.ctx)
 	defer func() {
-		if !taken {
+		if taken == nil {
 			cancel()
 		}
 	}()
 	peer, err := d.cfg.Conn(host)
 	if err != nil {
-		return false
+		return nil
 	}
 	late := time.AfterFunc(forwardTimeout, cancel)
 	stream, err := kvdpb.NewSeatsClient(peer).Carry(ctx)
@@ -154,11 +167,15 @@ func (d *Door) forwardTo(host uint64, head *kvdpb.SeatsCarryRequest, conn net.Co
 	if err == nil {
 		_, err = stream.Recv()
 	}
-	return late.Stop() && err == nil && d.begin(func() {
+	begun := late.Stop() && err == nil && d.begin(func() {
 		defer cancel()
 		defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
 		streamrelay.Copy(conn, func(b []byte) error { return stream.Send(&kvdpb.SeatsCarryRequest{Data: b}) }, stream.Recv)
 	})
+	if !begun {
+		return nil
+	}
+	return &forwarded{tenant: head.Number, host: host, ctx: ctx, close: cancel}
 }
 
 // Carry implements kvdpb.SeatsServer.

@@ -32,6 +32,7 @@ type Door struct {
 	// client whose tenant does not exist or does not admit it. overLimit is for a tenant that has
 	// reached its connection limit.
 	unknown, overLimit *rejecter
+	forwarded          forwardedConns
 
 	// Canceling ctx closes the connections that are forwarded to other hosts.
 	ctx    context.Context
