@@ -2,6 +2,7 @@ package router
 
 import (
 	"context"
+	"math"
 	"math/rand/v2"
 	"sync"
 	"sync/atomic"
@@ -37,11 +38,16 @@ type shardWaits struct {
 }
 
 // queue identifies a queue of requests that wait to retry on a shard. Requests for keys that are
-// moving to another shard have their own queue.
+// moving to another shard have their own queue. No request waits in the zero queue.
 type queue struct {
 	shard  uint64
 	moving bool
 }
+
+// noShard is the queue of the requests that wait for no particular shard, such as cross-shard
+// transactions. A success at some shard must not wake them: a transaction's own steps would then
+// end each of its pauses at once.
+var noShard = queue{shard: math.MaxUint64}
 
 type shardWait struct {
 	waiters int

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
 
 // Of the requests that wait for an unavailable shard, only one retries at short intervals. The
@@ -73,4 +74,23 @@ func TestSuccessOnOtherKeysDoesNotWakeRequestsWhoseKeysAreBeingMoved(t *testing.
 	cancel()
 	n.enter(moving)
 	require.ErrorIs(t, n.wait(ctx, moving, 30), context.Canceled)
+}
+
+// Otherwise a transaction that cannot commit would retry without a pause, because its other steps
+// succeed.
+func TestSuccessAtAShardDoesNotWakeTransactions(t *testing.T) {
+	r := newWorld(t, 1).member(1).router
+	sc := r.shardClient
+	f := sc.takeFlight()
+	defer sc.putFlight(f)
+	require.NoError(t, sc.pause(t.Context(), f, nil, 0, errNoRoute))
+	s, _ := sc.waits.enter(f.waited)
+	sc.waits.waiting.Add(1)
+	_, err := r.Put(t.Context(), &pb.PutRequest{Key: []byte("a")})
+	require.NoError(t, err)
+	select {
+	case <-s.woken:
+		t.Fatal("a put has woken the transactions")
+	default:
+	}
 }

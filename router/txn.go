@@ -61,6 +61,9 @@ func (x *transactions) runLatched(ctx context.Context, req *pb.TxnRequest, run e
 		_, _ = rand.Read(a.id)
 		attemptCtx, discard := memlimit.Temporary(ctx)
 		res, err := a.try(attemptCtx)
+		if err == nil {
+			x.shardClient.waits.served(noShard)
+		}
 		var aborted *errAgain
 		if !errors.As(err, &aborted) {
 			return res, err

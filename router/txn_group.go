@@ -41,7 +41,7 @@ func (x *transactions) write(ctx context.Context, f *flight, q *op) (Response, e
 		res, err := x.sendToCoordinator(ctx, f, q, x.chooseCoordinator(attempt, func() []eval.Touch { return eval.Spans(q.txn) }))
 		switch {
 		case err == nil:
-			x.shardClient.waits.served(f.waited)
+			x.shardClient.waits.served(noShard)
 			return Response{Message: res.Msg, Body: res.Body, Revision: res.Revision}, nil
 		case isTooLarge(err):
 			return x.doAcross(ctx, q.txn)
