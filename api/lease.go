@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"sync"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -174,7 +175,13 @@ func (s *leaseServer) LeaseKeepAlive(stream grpc.BidiStreamingServer[pb.LeaseKee
 
 // keepAlive renews a lease. The response has a TTL of 0 if the lease does not exist.
 func (s *leaseServer) keepAlive(ctx context.Context, id int64) (*pb.LeaseKeepAliveResponse, error) {
+	began := time.Now()
 	l, err := s.leases.KeepAlive(ctx, id)
+	// Clients count the TTL from the response, and renew after a third of it. If the call was slow,
+	// for example in a failover, much of the TTL may already have passed.
+	if err == nil && time.Since(began) > time.Duration(l.TTL)*time.Second/3 {
+		l, err = s.leases.KeepAlive(ctx, id)
+	}
 	if errors.Is(err, rpctypes.ErrGRPCLeaseNotFound) {
 		l, err = lease.Info{ID: id, Revision: l.Revision}, nil
 	}
