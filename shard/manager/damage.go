@@ -151,7 +151,7 @@ func (rp *repairer) advance(now time.Time) {
 		desc := rp.placement.described(p.shard)
 		r := desc.ReplicaByID(p.replica)
 		if r == nil && (desc != nil || !rp.harmed(p.shard)) {
-			// The corrupt replica was replaced or removed, or has stopped after a merge of its shard.
+			// The corrupt replica was replaced or removed, or has stopped after a merge.
 			rp.damaged.Delete(p)
 			rp.fencing(p.shard)
 			return true

@@ -47,7 +47,7 @@ var scenarios = []scenario{
 	{name: "no-relay", members: 5, shards: 10, story: cutWithoutRelay},
 	{name: "distant-members", members: 3, shards: 3, flags: []string{"--heartbeat-interval=500", "--election-timeout=5000"}, story: delayAllLinks},
 	{name: "tenant-link-cut", members: 3, shards: 3, flags: []string{"--tenant-ports=23800-23809"}, story: cutLinkOfTenant},
-	{name: "forwarded-tenant-clients", members: 4, shards: 1, together: true, flags: []string{"--tenant-ports=23800-23809"}, story: hangDisksBehindForwardingHost},
+	{name: "tenant-forwarding", members: 4, shards: 1, together: true, flags: []string{"--tenant-ports=23800-23809"}, story: hangDisksBehindForwardingHost},
 	{name: "slow-sequencer-disk", members: 3, shards: 3, story: slowDownSequencerDisk},
 	{name: "slow-only-disk", members: 1, shards: 2, story: slowDownOnlyDisk},
 	{name: "saturated-disks", members: 4, shards: 4, story: saturateDisks},

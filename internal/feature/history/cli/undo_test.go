@@ -182,7 +182,7 @@ func runUndo(line, answer string, conn *grpc.ClientConn) string {
 	return strings.ReplaceAll(out.String(), "\n\n", "\n.\n")
 }
 
-// rejectingUndo responds as an older release does to a backup's key that lacks the request's prefix.
+// rejectingUndo responds as an older release does to a backup's key without the request's prefix.
 type rejectingUndo struct{ undoCalls }
 
 func (rejectingUndo) Plan(context.Context, *kvdpb.UndoRequest, ...grpc.CallOption) (*kvdpb.UndoPlan, error) {

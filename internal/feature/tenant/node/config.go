@@ -35,8 +35,8 @@ type Config struct {
 	// Alive reports whether a host is connected. Conn returns a connection to another host.
 	Alive func(host uint64) bool
 	Conn  func(host uint64) (grpc.ClientConnInterface, error)
-	// Healthy reports whether another host has recently reported a working disk and contact with the
-	// leader. It does not block.
+	// Healthy reports whether another host has recently reported a working disk and contact with
+	// the leader. It does not block.
 	Healthy func(host uint64) bool
 	// LimitListener makes a listener reject the connections that exceed the file descriptor budget.
 	LimitListener func(net.Listener) net.Listener

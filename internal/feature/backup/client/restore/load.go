@@ -180,9 +180,9 @@ func (l *loader) flush(r *keyRange) error {
 
 // sendSome imports the first revisions of a batch, and returns the others.
 //
-// It normally sends all of them. Soon after a failure, it sends only smallBatchBytes, because a slow
-// connection that keeps breaking might never complete a large batch. A shard skips the revisions that
-// it has, so it does not matter whether the failed call was applied.
+// It normally sends all of them. Soon after a failure, it sends only smallBatchBytes, because a
+// slow connection that keeps breaking might never complete a large batch. A shard skips the
+// revisions that it has, so it does not matter whether the failed call was applied.
 func (l *loader) sendSome(keys *kvdpb.RestoreRange, events []*kvdpb.HistoryEvent) (rest []*kvdpb.HistoryEvent, err error) {
 	failed := l.failed.Load()
 	small := failed != 0 && monotime.Since(failed) < outageTimeout
