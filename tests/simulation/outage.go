@@ -23,6 +23,8 @@ type outage struct {
 	leases     map[*member]*renewedLease
 	// causes describes the faults so far.
 	causes []string
+	// struckTwice is the member that both faults hit, if there is one.
+	struckTwice *member
 }
 
 // outage plays an outage that begins with the given fault. The cluster must be healthy.
@@ -35,7 +37,9 @@ func (r *round) outage(f fault) {
 	victim := o.inject(f)
 	if second := pick(r.rng, r.faults); tolerated > 1 && f.costsMember() && second.costsMember() {
 		time.Sleep(between(r.rng, time.Millisecond, 3*time.Second))
-		o.inject(second)
+		if o.inject(second) == victim {
+			o.struckTwice = victim
+		}
 		r.Counts["outages of two members"]++
 	}
 	o.checkMembers()

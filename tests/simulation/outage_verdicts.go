@@ -90,7 +90,9 @@ func (o *outage) checkHungDisksReported() {
 				return err
 			}
 			for _, s := range status.Members {
-				if s.Name == m.Name && hasProblem(status, kvdpb.Problem_DISK_SLOW, s.MemberId) {
+				// The other fault may keep the member from reporting its disk.
+				down := m == o.struckTwice && hasProblem(status, kvdpb.Problem_MEMBER_DOWN, s.MemberId)
+				if s.Name == m.Name && (down || hasProblem(status, kvdpb.Problem_DISK_SLOW, s.MemberId)) {
 					return nil
 				}
 			}
