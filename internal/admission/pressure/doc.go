@@ -1,6 +1,6 @@
 // Package pressure measures whether this process is short of CPU, disk or memory, and reads its
-// container's limits (cgroup v1 and v2). Tenant throttling, the pacer for background work and the
-// scheduler all use it.
+// container's limits (cgroup v1 and v2). Tenant throttling, the pacer for background work, group
+// commits and the scheduler all use it.
 //
 // A resource is short if one of these held between the last two samples:
 //

@@ -37,6 +37,9 @@ var system = gauge{root: "/", cpuTime: process.CPUTime, heapShare: heapShare}
 // describes the average over that pause.
 func Short() bool { return system.short() }
 
+// ShortOfCPU is like [Short], but considers only the CPUs.
+func ShortOfCPU() bool { return system.shortage().cpu }
+
 // RecentCPUShare returns the share of its CPUs that the process has used. It describes the time
 // between two calls that were at least a second apart, and is 0 at first.
 func RecentCPUShare() float64 { return system.recentCPUShare() }
@@ -67,7 +70,7 @@ type gauge struct {
 		limitsAt time.Time
 
 		last  sample
-		short bool
+		short shortage
 
 		lastCPU  sample
 		cpuShare float64
@@ -76,6 +79,9 @@ type gauge struct {
 		machineAt time.Time
 	}
 }
+
+// shortage says whether the CPUs are short, and whether the disk or memory is.
+type shortage struct{ cpu, other bool }
 
 // sample holds cumulative counters. A counter that is unavailable is 0.
 type sample struct {
@@ -113,10 +119,12 @@ func (g *gauge) recentCPUShare() float64 {
 	return g.mu.cpuShare
 }
 
-func (g *gauge) short() bool {
+func (g *gauge) short() bool { return g.shortage() != shortage{} }
+
+func (g *gauge) shortage() shortage {
 	now := sample{at: time.Now(), cpuTime: g.cpuTime()}
 	if now.cpuTime == 0 {
-		return false
+		return shortage{}
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -125,25 +133,32 @@ func (g *gauge) short() bool {
 		if !now.readStalls(g.root, g.mu.groups) {
 			now.readTicks(g.root)
 		}
-		g.mu.last, g.mu.short = now, now.shortSince(last, cpus) || g.heapShare() >= fullHeap
+		g.mu.last, g.mu.short = now, now.shortageSince(last, cpus)
+		g.mu.short.other = g.mu.short.other || g.heapShare() >= fullHeap
 	}
 	return g.mu.short
 }
 
-func (s *sample) shortSince(last sample, cpus float64) bool {
+func (s *sample) shortageSince(last sample, cpus float64) (short shortage) {
 	if last.at.IsZero() {
-		return false
+		return short
 	}
 	elapsed := s.at.Sub(last.at)
+	short.cpu = CPUShare(s.cpuTime-last.cpuTime, elapsed, cpus) >= busyCPUs
 	for i, stall := range stalls {
-		if float64(s.stalled[i]-last.stalled[i]) >= stall.limit*float64(elapsed) {
-			return true
+		switch {
+		case float64(s.stalled[i]-last.stalled[i]) < stall.limit*float64(elapsed):
+		case stall.resource == "cpu":
+			short.cpu = true
+		default:
+			short.other = true
 		}
 	}
+	// These ticks include waiting for the disk, so they do not show that the CPUs are short.
 	if ticks := s.allTicks - last.allTicks; ticks > 0 && float64(s.busyTicks-last.busyTicks) >= busyCPUs*float64(ticks) {
-		return true
+		short.other = true
 	}
-	return CPUShare(s.cpuTime-last.cpuTime, elapsed, cpus) >= busyCPUs
+	return short
 }
 
 // readStalls reads the PSI of the innermost cgroup that has it, or else the machine's. It reports

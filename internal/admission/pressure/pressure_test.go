@@ -54,6 +54,7 @@ func TestEachShortageIsDetectedAndEnds(t *testing.T) {
 			writeFiles(t, g.root, c.files)
 			used, heap = used+c.cpu, c.heap
 			require.Equal(t, c.want, g.short(), name)
+			require.Equal(t, name == "quota used up" || name == "waiting for CPU", g.shortage().cpu, name)
 			heap = 0
 			require.Equal(t, c.want, g.short(), "%s: the sample is still valid", name)
 			time.Sleep(sampleInterval)

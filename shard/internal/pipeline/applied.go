@@ -34,7 +34,9 @@ func (p *Pipeline) Applied(seq uint64, rejection shardstate.Rejection, index uin
 	p.mu.inflight = p.mu.inflight[1:]
 	p.mu.moved = true
 	if !b.launched.IsZero() {
-		p.mu.pacer.observe(p.env.Now().Sub(b.launched), countRevisions(b.writes), len(b.cmd), p.env.GroupCommitter.busy.Load())
+		took := p.env.Now().Sub(b.launched)
+		p.env.GroupCommitter.committed(took)
+		p.mu.pacer.observe(took, countRevisions(b.writes), len(b.cmd), p.env.GroupCommitter.busy.Load())
 	}
 	p.settleLocked(b)
 	p.mu.Unlock()

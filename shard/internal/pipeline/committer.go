@@ -21,10 +21,11 @@ import (
 // stepped, synced, sent, acknowledged and applied together, so their clients also return together.
 // One such group commit is called a round.
 //
-// There is no timer: a round starts as soon as a pipeline has joined, with all that have joined by
-// then. Pipelines that join during the sequencer request form the next round. If CPU is scarce and
-// fewer writes than usual have arrived, other runnable goroutines go first (yield). If the
-// sequencer is far away, rounds overlap and start at even intervals instead (overlap.go).
+// A round starts as soon as a pipeline has joined, with all that have joined by then. Pipelines
+// that join during the sequencer request form the next round. If fewer writes than usual have
+// arrived, other runnable goroutines go first (yield). If CPU is scarce and the entries are small,
+// the round also waits for more writes (linger.go). If the sequencer is far away, rounds overlap
+// and start at even intervals instead (overlap.go).
 //
 // # Invariants
 //
@@ -39,6 +40,8 @@ type GroupCommitter struct {
 	// writes in recent group commits. Only the committer's goroutine uses usual.
 	arrived atomic.Int64
 	usual   int64
+
+	lingering lingering
 	// busy is the number of pipelines that have raft proposals with unknown outcomes. It is a copy
 	// of len(mu.proposed) that can be read without the lock.
 	busy atomic.Int64
@@ -110,6 +113,7 @@ func (c *GroupCommitter) run() {
 	var participants []participant
 	for {
 		c.yield()
+		c.linger()
 		c.mu.Lock()
 		all = c.takeWaitingLocked(all)
 		running := len(all) > 0
@@ -152,7 +156,9 @@ func (c *GroupCommitter) yield() {
 
 // noteRoundSize updates c.usual, a decaying maximum of the number of writes per group commit, and
 // resets the count of new writes.
-func (c *GroupCommitter) noteRoundSize(writes int) {
+func (c *GroupCommitter) noteRoundSize(writes, entries int) {
+	c.lingering.writes, c.lingering.entries = int64(writes), int64(entries)
+	c.lingering.others.Store(unanswered)
 	c.usual = max(int64(writes), c.usual*7/8)
 	c.arrived.Store(0)
 }
@@ -192,7 +198,7 @@ func (c *GroupCommitter) gather(all []*Pipeline, participants []participant, ove
 		}
 	}
 	if count > 0 {
-		c.noteRoundSize(count)
+		c.noteRoundSize(count, len(participants))
 	}
 	return participants, due
 }

@@ -45,8 +45,8 @@
 // Each entry costs a message and a response per follower plus a log record, so entries should be
 // few and large. If fewer writes than usual have arrived, the [GroupCommitter] yields to other
 // goroutines up to three times before a group commit, so that clients that just got a response make
-// it into the next entry. Waiting on a timer brought no gain. One raft worker then steps and saves
-// all ready groups with a single sync.
+// it into the next entry. It waits on a timer only if the CPUs are the limit (linger.go). One raft
+// worker then steps and saves all ready groups with a single sync.
 //
 // Rejected alternative: a caller that finds the pipeline idle could propose on its own goroutine.
 // That saves one hop for a single client, but halves the batch size with many clients.

@@ -195,7 +195,7 @@ func (p *Pipeline) Enqueue(w *Write) bool {
 	p.mu.queue = slices.Insert(p.mu.queue, p.placeLocked(w), w)
 	p.mu.queueBytes += w.Bytes
 	p.queueChangedLocked()
-	p.env.GroupCommitter.arrived.Add(int64(w.revisions()))
+	p.env.GroupCommitter.arrive(w.revisions())
 	// If nothing can be sent now, the write stays queued. The pipeline checks again when a batch in
 	// flight has applied.
 	next := p.nextLocked()
