@@ -72,7 +72,8 @@ func measureEtcdTool(ctx context.Context, o *options, r *report, members int) er
 	defer closeAll(systems)
 	for _, c := range toolCommands {
 		c.args = scaleTotal(c.args, o.toolShare)
-		rates, err := sampleRounds(ctx, systems, o.pairs, func(_ int, s *system) (float64, error) {
+		columns := []column[float64]{{c.name + ", per second", func(rate float64) float64 { return rate }, true}}
+		rates, err := sampleRounds(ctx, o, systems, columns, func(_ int, s *system) (float64, error) {
 			args := append([]string{"--endpoints=" + strings.Join(s.cluster.Endpoints(), ",")}, strings.Fields(c.args)...)
 			out, err := exec.CommandContext(ctx, o.etcdTool, args...).CombinedOutput()
 			if err != nil {
@@ -83,8 +84,7 @@ func measureEtcdTool(ctx context.Context, o *options, r *report, members int) er
 		if err != nil {
 			return err
 		}
-		addTable(r, fmt.Sprintf("`benchmark %s`, %d members, medians of %d:", c.args, members, o.pairs), systems, rates,
-			[]column[float64]{{c.name + ", per second", func(rate float64) float64 { return rate }, true}})
+		addTable(r, fmt.Sprintf("`benchmark %s`, %d members, medians of %d:", c.args, members, len(rates[0])), systems, rates, columns)
 	}
 	return nil
 }

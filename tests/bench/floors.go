@@ -76,9 +76,47 @@ func (l line) floor() (checked, kept bool) {
 	return false, false
 }
 
+// floorsClear reports whether the rounds clearly keep or miss each floor of a benchmark case.
+func floorsClear(systems []*system, c cell, rounds []round) bool {
+	votes := tally{}
+	for i := range rounds {
+		for _, l := range summarize(systems, c, rounds[i:i+1]) {
+			if checked, kept := l.floor(); checked {
+				votes.add(l.system, kept)
+			}
+		}
+	}
+	return votes.clear()
+}
+
+// columnFloorsClear is like floorsClear, for the columns of a table.
+func columnFloorsClear[S any](systems []*system, took [][]S, columns []column[S]) bool {
+	votes := tally{}
+	for n := range took[0] {
+		round := make([][]S, len(took))
+		for i := range took {
+			round[i] = took[i][n : n+1]
+		}
+		eachFloor(systems, round, columns, func(system, column string, _, _ float64, kept bool) {
+			votes.add(system+column, kept)
+		})
+	}
+	return votes.clear()
+}
+
 // missedFloors returns a message for each table column in which kvd misses its performance
 // threshold.
 func missedFloors[S any](systems []*system, took [][]S, columns []column[S]) (missed []string) {
+	eachFloor(systems, took, columns, func(system, column string, ratio, limit float64, kept bool) {
+		if !kept {
+			missed = append(missed, fmt.Sprintf("%s MISSED its floor in %q: %.2f x etcd, and the limit is %.2f", system, column, ratio, limit))
+		}
+	})
+	return missed
+}
+
+// eachFloor calls check for each system and table column that has a performance threshold.
+func eachFloor[S any](systems []*system, took [][]S, columns []column[S], check func(system, column string, ratio, limit float64, kept bool)) {
 	etcd := slices.IndexFunc(systems, func(s *system) bool { return s.kind == kindEtcd })
 	for i, s := range systems {
 		for _, c := range columns {
@@ -86,12 +124,10 @@ func missedFloors[S any](systems []*system, took [][]S, columns []column[S]) (mi
 			if most+least == 0 || etcd < 0 || !hasFloors(s.name) {
 				continue
 			}
-			if ratio := c.medianRatio(took[i], took[etcd]); ratio < least || most > 0 && ratio > most {
-				missed = append(missed, fmt.Sprintf("%s MISSED its floor in %q: %.2f x etcd, and the limit is %.2f", s.name, c.name, ratio, most+least))
-			}
+			ratio := c.medianRatio(took[i], took[etcd])
+			check(s.name, c.name, ratio, most+least, ratio >= least && (most == 0 || ratio <= most))
 		}
 	}
-	return missed
 }
 
 // addTable prints a result table and checks it against the performance thresholds. It also keeps

@@ -2,6 +2,7 @@ package main
 
 import (
 	"io"
+	"slices"
 	"testing"
 
 	"github.com/dustin/go-humanize"
@@ -33,6 +34,30 @@ func TestPutThroughputAndMemoryThresholdsAreEnforced(t *testing.T) {
 	} {
 		if checked, kept := c.line.floor(); !checked || kept != c.kept {
 			t.Errorf("%s: checked is %v and kept is %v", name, checked, kept)
+		}
+	}
+}
+
+func TestRoundsAreAddedUntilTheyAgreeAboutAFloor(t *testing.T) {
+	systems := []*system{{name: "etcd", kind: kindEtcd}, {name: "kvd/1", kind: kindKvd}}
+	columns := []column[float64]{{"range, per second", func(v float64) float64 { return v }, true}}
+	for _, c := range []struct {
+		ratios []float64
+		clear  bool
+	}{
+		{[]float64{2, 2, 2}, true},
+		{[]float64{0.5, 0.5, 0.5}, true},
+		{[]float64{2, 2, 0.5}, false},
+		{[]float64{0.5, 2, 0.5}, false},
+		{[]float64{0.5, 2, 2, 2, 2}, true},
+	} {
+		var rounds []round
+		for _, ratio := range c.ratios {
+			rounds = append(rounds, round{{opsPerSecond: 1}, {opsPerSecond: ratio}})
+		}
+		took := [][]float64{slices.Repeat([]float64{1}, len(c.ratios)), c.ratios}
+		if floorsClear(systems, cell{clients: 100}, rounds) != c.clear || columnFloorsClear(systems, took, columns) != c.clear {
+			t.Errorf("%v: clear should be %v", c.ratios, c.clear)
 		}
 	}
 }

@@ -25,7 +25,7 @@ func measureIdle(ctx context.Context, o *options, r *report, members int) error 
 	}
 	defer closeAll(systems)
 	window := max(idleTime, o.load.duration)
-	took, err := sampleRounds(ctx, systems, o.pairs, func(_ int, s *system) (idleSample, error) { return s.idle(ctx, window) })
+	took, err := sampleRounds(ctx, o, systems, nil, func(_ int, s *system) (idleSample, error) { return s.idle(ctx, window) })
 	if err != nil {
 		return err
 	}

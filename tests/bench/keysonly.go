@@ -49,22 +49,23 @@ func measureKeysOnly(ctx context.Context, o *options, r *report, members int) er
 // runKeysOnly runs the keys-only benchmark on systems that are already running. It measures the
 // requests that do not need to read values, such as keys-only ranges and counts.
 func runKeysOnly(ctx context.Context, o *options, r *report, systems []*system) error {
-	took, err := sampleRounds(ctx, systems, o.pairs, func(_ int, s *system) (keysOnlySample, error) { return s.keysOnly(ctx, o.load) })
-	if err != nil {
-		return err
-	}
-	keys := o.load.keys
-	title := fmt.Sprintf("%d keys with values of %d bytes on %d members: a keys-only range, a count and a compare over all keys, "+
-		"a range delete of %d keys, the revocation of a lease with %d keys, and how late such a lease expires; medians of %d.",
-		keys, o.load.valueBytes, systems[0].members(), keys/deletedShare, keys/leasedShare, o.pairs)
-	addTable(r, title, systems, took, []column[keysOnlySample]{
+	columns := []column[keysOnlySample]{
 		{"keys-only, ms", func(s keysOnlySample) float64 { return milliseconds(s.list) }, true},
 		{"count, ms", func(s keysOnlySample) float64 { return milliseconds(s.count) }, true},
 		{"compare, ms", func(s keysOnlySample) float64 { return milliseconds(s.compare) }, true},
 		{"delete, ms", func(s keysOnlySample) float64 { return milliseconds(s.remove) }, true},
 		{"revoke, ms", func(s keysOnlySample) float64 { return milliseconds(s.revoke) }, true},
 		{"expiry, ms", func(s keysOnlySample) float64 { return milliseconds(s.expiry) }, true},
-	})
+	}
+	took, err := sampleRounds(ctx, o, systems, columns, func(_ int, s *system) (keysOnlySample, error) { return s.keysOnly(ctx, o.load) })
+	if err != nil {
+		return err
+	}
+	keys := o.load.keys
+	title := fmt.Sprintf("%d keys with values of %d bytes on %d members: a keys-only range, a count and a compare over all keys, "+
+		"a range delete of %d keys, the revocation of a lease with %d keys, and how late such a lease expires; medians of %d.",
+		keys, o.load.valueBytes, systems[0].members(), keys/deletedShare, keys/leasedShare, len(took[0]))
+	addTable(r, title, systems, took, columns)
 	return nil
 }
 

@@ -40,7 +40,7 @@ func runKill(ctx context.Context, o *options, r *report, systems []*system) erro
 	if err := takeTurns(ctx, systems, 0, func(_ int, s *system) error { return s.own(ctx, o) }); err != nil {
 		return err
 	}
-	gaps, err := sampleRounds(ctx, systems, o.pairs, func(_ int, s *system) (float64, error) {
+	gaps, err := sampleRounds(ctx, o, systems, nil, func(_ int, s *system) (float64, error) {
 		gap, err := s.killLeader(ctx, o)
 		return gap.Seconds(), err
 	})

@@ -81,7 +81,7 @@ func measureKubernetes(ctx context.Context, o *options, r *report, members int) 
 	if common == 0 {
 		return errors.New("a store does not carry the least number of nodes")
 	}
-	took, err := sampleRounds(ctx, systems, o.pairs, func(n int, s *system) (sample kubeSample, err error) {
+	took, err := sampleRounds(ctx, o, systems, nil, func(n int, s *system) (sample kubeSample, err error) {
 		for range 1 + o.retries {
 			sample, err = under(slices.Index(systems, s), s, common, true)
 			if err != nil || sample.cores > 0 {

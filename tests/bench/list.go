@@ -43,7 +43,7 @@ func measureList(ctx context.Context, o *options, r *report, members int) error 
 		return err
 	}
 	defer closeAll(systems)
-	took, err := sampleRounds(ctx, systems, o.pairs, func(_ int, s *system) (listSample, error) { return s.list(ctx, big.load.keys) })
+	took, err := sampleRounds(ctx, o, systems, nil, func(_ int, s *system) (listSample, error) { return s.list(ctx, big.load.keys) })
 	if err != nil {
 		return err
 	}

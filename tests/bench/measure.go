@@ -109,22 +109,24 @@ func measureOnce(ctx context.Context, o *options, s *system, c cell) (sample, er
 
 // measure runs benchmark case c in rounds, in each of which every system is measured once. It needs
 // o.pairs rounds in which other programs did not use too much CPU. If it does not have them after
-// o.retries extra rounds, it returns the least disturbed rounds.
+// o.retries extra rounds, it keeps the least disturbed rounds. If floors are checked, it then adds
+// rounds while they disagree about a floor.
 func measure(ctx context.Context, o *options, systems []*system, c cell, progress func(string)) ([]round, error) {
 	var rounds []round
-	calm := 0
-	for n := 0; calm < o.pairs && n < o.pairs+o.retries; n++ {
-		r := make(round, len(systems))
-		err := takeTurns(ctx, systems, n, func(at int, s *system) (err error) {
+	addRound := func() error {
+		n, r := len(rounds), make(round, len(systems))
+		rounds = append(rounds, r)
+		return takeTurns(ctx, systems, n, func(at int, s *system) (err error) {
 			progress(fmt.Sprintf("%v: round %d, %s", c, n+1, s.name))
 			r[at], err = measureOnce(ctx, o, s, c)
 			return err
 		})
-		if err != nil {
+	}
+	for calm := 0; calm < o.pairs && len(rounds) < o.pairs+o.retries; {
+		if err := addRound(); err != nil {
 			return nil, err
 		}
-		rounds = append(rounds, r)
-		if r.foreign() <= disturbance {
+		if rounds[len(rounds)-1].foreign() <= disturbance {
 			calm++
 		}
 	}
@@ -137,7 +139,13 @@ func measure(ctx context.Context, o *options, systems []*system, c cell, progres
 		}
 		return 0
 	})
-	return rounds[:min(o.pairs, len(rounds))], nil
+	rounds = rounds[:min(o.pairs, len(rounds))]
+	for o.mayAddRound(len(rounds)) && !floorsClear(systems, c, rounds) {
+		if err := addRound(); err != nil {
+			return nil, err
+		}
+	}
+	return rounds, nil
 }
 
 // median returns the median of v. It sorts v in place.

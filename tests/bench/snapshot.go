@@ -56,7 +56,7 @@ func measureSnapshot(ctx context.Context, o *options, r *report, members int) er
 
 // runSnapshot measures saving and restoring snapshots of running systems.
 func runSnapshot(ctx context.Context, o *options, r *report, systems []*system) error {
-	took, err := sampleRounds(ctx, systems, o.pairs, func(n int, s *system) (snapshotSample, error) {
+	took, err := sampleRounds(ctx, o, systems, nil, func(n int, s *system) (snapshotSample, error) {
 		if n == 0 {
 			if err := s.update(ctx, o.load.keys/10, o.load); err != nil {
 				return snapshotSample{}, err
@@ -90,7 +90,8 @@ func measureSave(ctx context.Context, o *options, r *report, members int) error 
 // runSave measures how long running systems take to save a snapshot.
 func runSave(ctx context.Context, o *options, r *report, systems []*system) error {
 	file := filepath.Join(o.dir, "save.db")
-	took, err := sampleRounds(ctx, systems, o.pairs, func(_ int, s *system) (time.Duration, error) {
+	columns := []column[time.Duration]{{"snapshot save, s", time.Duration.Seconds, true}}
+	took, err := sampleRounds(ctx, o, systems, columns, func(_ int, s *system) (time.Duration, error) {
 		took, err := s.save(ctx, o, file)
 		if err != nil {
 			return 0, err
@@ -101,8 +102,8 @@ func runSave(ctx context.Context, o *options, r *report, systems []*system) erro
 		return err
 	}
 	title := fmt.Sprintf("Snapshot of %d keys with values of %d bytes on %d members, medians of %d.",
-		o.load.keys, o.load.valueBytes, systems[0].members(), o.pairs)
-	addTable(r, title, systems, took, []column[time.Duration]{{"snapshot save, s", time.Duration.Seconds, true}})
+		o.load.keys, o.load.valueBytes, systems[0].members(), len(took[0]))
+	addTable(r, title, systems, took, columns)
 	return nil
 }
 
