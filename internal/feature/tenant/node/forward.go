@@ -110,8 +110,8 @@ func (d *Door) serveLocally(head *kvdpb.SeatsCarryRequest, conn net.Conn) bool {
 	if l == nil {
 		return false
 	}
-	r := l.serving()
-	if r == nil || r.Placement().View().Member(l.member) == nil || r.Placement().Learner() { // it is starting, leaving or joining
+	r := l.takingClients()
+	if r == nil {
 		l.prioritize()
 		return false
 	}

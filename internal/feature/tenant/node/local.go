@@ -120,6 +120,15 @@ func (l *localSeat) serving() *run {
 	return r
 }
 
+// takingClients is like serving, but also returns nil while the member is joining or leaving.
+func (l *localSeat) takingClients() *run {
+	r := l.serving()
+	if r == nil || r.Placement().View().Member(l.member) == nil || r.Placement().Learner() {
+		return nil
+	}
+	return r
+}
+
 func (l *localSeat) set(r *run, failure error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

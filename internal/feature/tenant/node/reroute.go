@@ -84,7 +84,7 @@ func (d *Door) hasBetterHost(f *forwarded) bool {
 				return true
 			}
 		default:
-			if l := d.supervisor.seat(f.tenant); l != nil && l.serving() != nil {
+			if l := d.supervisor.seat(f.tenant); l != nil && l.takingClients() != nil {
 				return true
 			}
 		}
