@@ -28,18 +28,25 @@ func TestMain(m *testing.M) {
 // os.Stdout, exit on failure, and set gRPC's global logger.
 func kvctlProcess(t *testing.T, stdin string, args ...string) (stdout, stderr string, code int) {
 	t.Helper()
-	executable, err := os.Executable()
-	require.NoError(t, err)
 	var out, errs bytes.Buffer
-	cmd := exec.CommandContext(t.Context(), executable, args...)
-	cmd.Env = append(os.Environ(), asKvctl+"=1")
+	cmd := kvctlCommand(t, args...)
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = strings.NewReader(stdin), &out, &errs
-	err = cmd.Run()
+	err := cmd.Run()
 	var exit *exec.ExitError
 	if err != nil && !errors.As(err, &exit) {
 		require.NoError(t, err)
 	}
 	return out.String(), errs.String(), cmd.ProcessState.ExitCode()
+}
+
+// kvctlCommand returns a command that runs the test binary as kvctl.
+func kvctlCommand(t *testing.T, args ...string) *exec.Cmd {
+	t.Helper()
+	executable, err := os.Executable()
+	require.NoError(t, err)
+	cmd := exec.CommandContext(t.Context(), executable, args...)
+	cmd.Env = append(os.Environ(), asKvctl+"=1")
+	return cmd
 }
 
 // kvctl runs a command line in this process and returns its output and exit code.

@@ -79,6 +79,7 @@ func newRoot() *cobra.Command {
 	root.AddCommand(diagnosticscli.NewCommands(global)...)
 	diagnosticscli.AddLeaseStatus(root, global)
 	addAuthApply(root, global)
+	escapeNameLists(root, global)
 	trackOperations(root)
 	keepAbbreviation(root)
 	keepConsoleAbbreviation(root)
