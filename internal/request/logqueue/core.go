@@ -3,7 +3,11 @@ package logqueue
 import (
 	"bytes"
 	"errors"
+	"fmt"
 	"time"
+	"unicode"
+	"unicode/utf16"
+	"unicode/utf8"
 
 	"go.uber.org/zap"
 	"go.uber.org/zap/zapcore"
@@ -76,7 +80,24 @@ func (c core) encode(entry zapcore.Entry, fields ...zapcore.Field) ([]byte, erro
 		return nil, err
 	}
 	defer buf.Free()
-	return bytes.Clone(buf.Bytes()), nil
+	return escape(buf.String()), nil
+}
+
+// escape writes unprintable characters as JSON escapes, except for the tabs and line breaks that
+// structure the log. zap leaves those above ASCII as they are, although they can control a
+// terminal or reverse the text. A JSON parser reads the same values as before.
+func escape(text string) []byte {
+	escaped := make([]byte, 0, len(text))
+	for _, r := range text {
+		if unicode.IsPrint(r) || r == '\t' || r == '\n' {
+			escaped = utf8.AppendRune(escaped, r)
+			continue
+		}
+		for _, unit := range utf16.AppendRune(nil, r) {
+			escaped = fmt.Appendf(escaped, `\u%04x`, unit)
+		}
+	}
+	return escaped
 }
 
 func (c core) dropNotice(lines int) []byte {

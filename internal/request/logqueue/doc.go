@@ -9,4 +9,6 @@
 //   - Audit lines are never dropped from a queue. They have their own capacity, and when that is
 //     used up, only the audited calls wait.
 //   - Sync returns within two seconds per output, so that the process can always exit.
+//
+// Lines cannot control a terminal, because unprintable characters in them are escaped.
 package logqueue
