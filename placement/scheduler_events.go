@@ -76,7 +76,7 @@ func (s *schedulerLoop) event(op *scheduler.Operation) *kvdpb.ClusterEvent {
 		e.Shards = append(e.Shards[:len(e.Shards):len(e.Shards)], s.View().Map.Lookup(key).GetShard())
 	}
 	if took := (time.Since(s.began) - op.Began).Round(100 * time.Millisecond); op.Bytes > 0 {
-		e.Message += fmt.Sprintf(" (%s in %v)", humanize.IBytes(uint64(op.Bytes)), took)
+		e.Message += fmt.Sprintf(" (%s in %v)", humanize.Bytes(uint64(op.Bytes)), took)
 	} else if op.Kind == scheduler.Tenant {
 		e.Message += fmt.Sprintf(" (in %v)", took)
 	}

@@ -65,7 +65,7 @@ func spaceCheck(guard *space.Guard) func(bytes int64) error {
 		}
 		if free := max(disks[0].Free-disks[0].Reserve, 0); free < bytes {
 			return fmt.Errorf("the restore needs up to %s of disk space, but only %s is available",
-				humanize.IBytes(uint64(bytes)), humanize.IBytes(uint64(free)))
+				humanize.Bytes(uint64(bytes)), humanize.Bytes(uint64(free)))
 		}
 		return nil
 	}

@@ -50,7 +50,7 @@ func (r *checkReport) etcdMember(cfg *config.Config) {
 		names = append(names, cmp.Or(m.Name, fmt.Sprintf("%x", m.ID)))
 	}
 	r.means("member", "%s takes over member %x of etcd %s cluster %x, with %s of data in %s",
-		cfg.Name, info.MemberID, strings.TrimSuffix(info.Version, ".0"), info.ClusterID, humanize.IBytes(uint64(info.Bytes)), cfg.DataDir)
+		cfg.Name, info.MemberID, strings.TrimSuffix(info.Version, ".0"), info.ClusterID, humanize.Bytes(uint64(info.Bytes)), cfg.DataDir)
 	r.means("conversion", "begins once kvd has replaced etcd on all of these members: %s", strings.Join(names, ", "))
 	for _, obstacle := range info.Obstacles {
 		r.wrong(adoptFlag, errors.New(obstacle))

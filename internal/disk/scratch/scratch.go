@@ -21,7 +21,7 @@ type Dir string
 func (d Dir) Allow(bytes int64) error {
 	if size, err := fssize.Of(string(d)); err == nil && size.Total != 0 && uint64(max(bytes, 0)) > uint64(size.Free) {
 		return fmt.Errorf("%w in %s: at least %s more is needed, and %s is free",
-			ErrNoSpace, d, humanize.IBytes(uint64(bytes)), humanize.IBytes(uint64(size.Free)))
+			ErrNoSpace, d, humanize.Bytes(uint64(bytes)), humanize.Bytes(uint64(size.Free)))
 	}
 	return nil
 }

@@ -38,7 +38,7 @@ func (d Disk) spareFor(size, replaces int64) int64 {
 
 func noSpace(need, spare int64) error {
 	return fmt.Errorf("%w: it needs %s more, and %s are available above the disk reserve; see docs/scaling.md#disk-space-for-copies",
-		ErrNoSpace, humanize.IBytes(uint64(need)), humanize.IBytes(uint64(max(spare, 0))))
+		ErrNoSpace, humanize.Bytes(uint64(need)), humanize.Bytes(uint64(max(spare, 0))))
 }
 
 // fileKey identifies a file that several copies may want.
