@@ -79,7 +79,7 @@ func (j largeJSON) writeLargeRange(ctx context.Context, to http.ResponseWriter, 
 // omitLargeRange replaces a response that writeLargeRange has sent with an empty body.
 func omitLargeRange(ctx context.Context, m proto.Message) (any, error) {
 	if isLargeRange(ctx, m) {
-		return &httpbody.HttpBody{}, nil
+		return &httpbody.HttpBody{ContentType: "application/json"}, nil
 	}
 	return m, nil
 }
