@@ -348,13 +348,17 @@ kubernetes: ## Regenerate the console's Kubernetes type descriptions. Run make c
 tools: $(TOOLS)/buf $(TOOLS)/protoc-gen-go $(TOOLS)/protoc-gen-go-grpc $(TOOLS)/staticcheck ## Build the pinned tools.
 
 $(TOOLS)/buf: PKG := github.com/bufbuild/buf/cmd/buf
-$(TOOLS)/protoc-gen-go: PKG := google.golang.org/protobuf/cmd/protoc-gen-go
 $(TOOLS)/protoc-gen-go-grpc: PKG := google.golang.org/grpc/cmd/protoc-gen-go-grpc
 $(TOOLS)/staticcheck: PKG := honnef.co/go/tools/cmd/staticcheck
 
 $(TOOLS)/%: tools/go.mod tools/go.sum
 	@mkdir -p $(TOOLS)
 	go -C tools build -trimpath -buildvcs=false -o ../$@ $(PKG)
+	@touch $@
+
+# The generator has the version of kvd's protobuf library. tools/go.mod has buf's, which can be a prerelease.
+$(TOOLS)/protoc-gen-go: go.mod
+	go build -buildvcs=false -o $@ google.golang.org/protobuf/cmd/protoc-gen-go
 	@touch $@
 
 include tools/etcd.mk

@@ -2,9 +2,6 @@
 # Runs the fuzz targets of the given directories, or all of them: tools/fuzz.sh [LIMIT [DIRECTORY...]]. LIMIT is a duration
 # such as 10s, or a number of inputs such as 5000x. Stops at the first failure, whose input go test writes to testdata/fuzz/
 # next to the target.
-#
-# CI uses a number of inputs. With a duration, Go before 1.27 occasionally fails a target with "context deadline exceeded"
-# although it found nothing (https://go.dev/issue/75804).
 set -euo pipefail
 cd "$(dirname "$0")/.."
 limit=${1:-10s}

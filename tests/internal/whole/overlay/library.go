@@ -9,7 +9,7 @@ import (
 
 // Release is the Go release for which the standard library edits are written. They usually also
 // apply to its patch releases.
-const Release = "go1.26"
+const Release = "go1.27"
 
 var (
 	//go:embed runtime.txt
@@ -116,7 +116,7 @@ var libraryEdits = []edit{
 // installation to edit, and version is its release.
 func (o *Overlay) Simulate(goroot, version string) error {
 	if err := o.editLibrary(filepath.Join(goroot, "src"), version); err != nil {
-		return fmt.Errorf("the simulator does not fit %s: %w\nRun it with %s (for example, GOTOOLCHAIN=%[3]s.8), "+
+		return fmt.Errorf("the simulator does not fit %s: %w\nRun it with %s (for example, GOTOOLCHAIN=%[3]s.5), "+
 			"or port the edits in tests/internal/whole/overlay/library.go", version, err, Release)
 	}
 	return nil
