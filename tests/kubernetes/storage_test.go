@@ -4,6 +4,7 @@ import (
 	"context"
 	"io"
 	"os"
+	"path"
 	"sync/atomic"
 	"testing"
 
@@ -34,6 +35,12 @@ const resource = "/configmaps"
 func keyOf(object runtime.Object) (string, error) {
 	of := object.(*corev1.ConfigMap)
 	return resource + "/" + of.Namespace + "/" + of.Name, nil
+}
+
+// nameOf is the inverse of keyOf.
+func nameOf(key string) (name, namespace string, err error) {
+	directory, name := path.Split(key)
+	return name, path.Base(directory), nil
 }
 
 func attributes(object runtime.Object) (labels.Set, fields.Set, error) {
@@ -88,7 +95,7 @@ func apiServerOver(t *testing.T, transport storagebackend.TransportConfig) (cach
 	group := schema.GroupResource{Resource: "configmaps"}
 	one := func() runtime.Object { return &corev1.ConfigMap{} }
 	list := func() runtime.Object { return &corev1.ConfigMapList{} }
-	raw, destroy, err := factory.Create(*config.ForResource(group), one, list, resource)
+	raw, destroy, err := factory.Create(*config.ForResource(group), one, list, nameOf, resource)
 	require.NoError(t, err)
 	t.Cleanup(destroy)
 	below = &counted{Interface: raw}
