@@ -89,6 +89,7 @@ func (r *rowServer) Rows(req *kvdpb.RowsRequest, stream grpc.ServerStreamingServ
 	}
 	return sendAll(ctx, src, req.Start, max(src.compacted(), min(history.CompactRevision, history.Revision)), func(c *kvdpb.RowsChunk) error {
 		if req.Compress && len(c.Rows) <= maxCompressedChunk {
+			//lint:ignore SA1019 members of earlier releases expect S2
 			c.CompressedRows, c.Rows = s2.Encode(nil, c.Rows), nil
 		}
 		return stream.Send(c)

@@ -77,7 +77,7 @@ func TestRandomHistoriesAreRestoredByRevisionAndByTime(t *testing.T) {
 // newKeys generates a key pair for encrypting and decrypting a backup.
 func newKeys(t *testing.T) (*seal.Recipients, *seal.Identities) {
 	t.Helper()
-	key, err := age.GenerateX25519Identity()
+	key, err := age.GenerateHybridIdentity()
 	require.NoError(t, err)
 	to, err := seal.ParseRecipients(key.Recipient().String())
 	require.NoError(t, err)

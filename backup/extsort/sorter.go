@@ -227,6 +227,7 @@ func (s *Sorter) spill(b *buffer) error {
 			write(b.value(r))
 			continue
 		}
+		//lint:ignore SA1019 kvd needs S2 for its other formats anyway
 		packed = s2.Encode(packed[:cap(packed)], b.value(r))
 		write(binary.AppendUvarint(w.AvailableBuffer(), uint64(len(packed))))
 		write(packed)

@@ -27,6 +27,7 @@ func CompressHistory(cmd []byte) []byte {
 	}
 	packed := make([]byte, 1+s2.MaxEncodedLen(len(cmd)))
 	packed[0] = Version6
+	//lint:ignore SA1019 S2 is part of the Raft log's format
 	if n := 1 + len(s2.Encode(packed[1:], cmd)); n <= len(cmd)/2 {
 		return packed[:n]
 	}

@@ -52,6 +52,7 @@ func TestOnlyHistoryThatShrinksIsCompressed(t *testing.T) {
 }
 
 func TestDecompressionIsBounded(t *testing.T) {
+	//lint:ignore SA1019 S2 is part of the Raft log's format
 	pack := func(cmd []byte) []byte { return append([]byte{Version6}, s2.Encode(nil, cmd)...) }
 	plain := historyOf([]byte("v")).Encode()
 	require.NoError(t, new(Batch).Decode(pack(plain)))

@@ -63,6 +63,7 @@ func testGuides(t *testing.T, w *seaweed) {
 
 // writeKey writes a new age private key to path, as age-keygen does, and returns the public key.
 func writeKey(t *testing.T, path string) string {
+	//lint:ignore SA1019 the guide's age-keygen makes this kind of key
 	key, err := age.GenerateX25519Identity()
 	require.NoError(t, err)
 	require.NoError(t, os.WriteFile(path, []byte(key.String()+"\n"), 0o600))

@@ -29,7 +29,7 @@ func TestContinuousBackupRestoresAnyRevisionAfterMemberKill(t *testing.T) {
 	c := testcluster.Start(t, cluster.Options{Members: 3, Args: noFsync("--initial-split-keys=m")})
 	cli := testcluster.Client(t, c)
 	place, key := "file://"+t.TempDir(), filepath.Join(t.TempDir(), "key.txt")
-	pair, err := age.GenerateX25519Identity()
+	pair, err := age.GenerateHybridIdentity()
 	must(t, "make a key", err)
 	must(t, "save the key", os.WriteFile(key, []byte("# mine\r\n"+pair.String()+"\r\n"), 0o600))
 	kvctl := func(ctx context.Context, args ...string) (string, error) {

@@ -90,10 +90,12 @@ func parseRecipient(text string) (r age.Recipient, normal string, err error) {
 	case strings.HasPrefix(text, "age1pq1"):
 		r, err = age.ParseHybridRecipient(text)
 	case strings.HasPrefix(text, "age1"):
+		//lint:ignore SA1019 keys that a release accepted must keep working
 		r, err = age.ParseX25519Recipient(text)
 	case strings.HasPrefix(text, "ssh-"):
 		fields := strings.Fields(text)
 		text = strings.Join(fields[:min(len(fields), 2)], " ") // drop the SSH key's comment
+		//lint:ignore SA1019 keys that a release accepted must keep working
 		r, err = agessh.ParseRecipient(text)
 	default:
 		return nil, "", fmt.Errorf("%.40q is not a public key: age keys begin with age1, and SSH keys with ssh-", text)

@@ -1,5 +1,7 @@
 package seal
 
+//lint:file-ignore SA1019 kvd still accepts X25519 keys
+
 import (
 	"bytes"
 	"crypto/ed25519"

@@ -68,6 +68,7 @@ func (p *Packer) pack(data []byte) *kvdpb.CopyPiece {
 		return piece
 	}
 	began := time.Now()
+	//lint:ignore SA1019 members of earlier releases expect S2
 	piece.Data = s2.Encode(nil, data)
 	p.charge(time.Since(began))
 	return piece

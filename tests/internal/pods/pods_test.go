@@ -1,5 +1,7 @@
 package pods
 
+//lint:file-ignore SA1019 kvd compresses with S2
+
 import (
 	"testing"
 

@@ -329,7 +329,7 @@ func TestDivergedHistoryStartsNewBackupTimeline(t *testing.T) {
 // Members can resume an encrypted backup, merge its files and remove expired files, although they
 // cannot decrypt it.
 func TestEncryptedBackupIsResumedMergedAndPrunedWithoutDecrypting(t *testing.T) {
-	key, err := age.GenerateX25519Identity()
+	key, err := age.GenerateHybridIdentity()
 	require.NoError(t, err)
 	path := filepath.Join(t.TempDir(), "key")
 	require.NoError(t, os.WriteFile(path, []byte(key.String()), 0o600))
