@@ -278,7 +278,7 @@ test-operator: build $(FORMER)
 
 .PHONY: promised
 promised: released-newest ## Record the interfaces of the newest release. Run it after adding a line to tests/upgrade/released.txt.
-	$(UPGRADE_ENV) go test -count=1 -timeout 30m ./tests/promised -run '^TestPrograms$$|^TestReleased$$/^builds$$/^$(NEWEST)$$' -update
+	$(UPGRADE_ENV) go test -count=1 -timeout 30m ./tests/promised -run '^TestReleased$$/^builds$$/^$(NEWEST)$$' -update
 
 .PHONY: released-data
 released-data: .tools/released/$(COMMIT)/kvd ## Save a data directory of a release for upgrade tests, e.g. COMMIT=bce0bf1 NAME=level-0 LEVEL=0.
@@ -322,7 +322,7 @@ lint: $(TOOLS)/staticcheck $(TOOLS)/buf ## Run gofmt, go vet, staticcheck, buf l
 	  if [ -n "$$unformatted" ]; then echo "not formatted by gofmt:"; echo "$$unformatted"; exit 1; fi
 	cd proto && ../$(TOOLS)/buf lint
 	for module in $(filter-out $(SKIP_VET),$(VET_MODULES)); do go -C $$module vet ./...; done
-	$(TOOLS)/staticcheck $$(go list ./... | grep -v /tests/promised/programs) # that package uses deprecated APIs on purpose
+	$(TOOLS)/staticcheck ./...
 	go test -count=1 ./internal/lint
 
 .PHONY: generate

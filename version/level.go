@@ -83,10 +83,13 @@ const (
 	//   - A marker file in the data directory keeps etcd from starting there.
 	//   - Commit groups pack their list of participants, and imported history is compressed.
 	Level10
+	// Level11 adds the following:
+	//   - A tenant can be marked as open to clients without credentials.
+	Level11
 
 	// Newest is the highest compatibility level that this build supports.
-	Newest = Level10
+	Newest = Level11
 	// Settled is the highest compatibility level whose definition is final. Clusters rise to it
 	// automatically. New features belong to the next level.
-	Settled = Level10
+	Settled = Level11
 )

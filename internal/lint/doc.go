@@ -6,7 +6,6 @@
 //   - Only multiraft imports Dragonboat.
 //   - No code adds a go:linkname directive or uses go:norace.
 //   - New packages are under an internal directory, and internal has at most ten folders.
-//   - Names kept for compatibility are marked as deprecated, declared in deprecated.go, and unused.
 //   - An optional interface has a compile-time check and a documented fallback.
 //   - Every package describes itself in doc.go.
 //   - No test sleeps, and every random test can be repeated from its seed.

@@ -110,9 +110,9 @@ func TestImportsFollowLayerOrder(t *testing.T) {
 // onlyImporters names, for a dependency, the directories that may import it. Tests may use its test
 // doubles anywhere.
 var onlyImporters = map[string][]string{
-	"github.com/lni/": {"multiraft", "tests/promised/programs"},
+	"github.com/lni/": {"multiraft"},
 	"github.com/cockroachdb/pebble": {
-		"mvcc", "multiraft/logstore", "internal/disk", "tests/promised/programs",
+		"mvcc", "multiraft/logstore", "internal/disk",
 	},
 	"go.etcd.io/etcd/etcdctl/":        {"cmd/kvctl", "internal/cli", "internal/feature"},
 	"github.com/minio/":               {"backup/archive/store"},

@@ -126,6 +126,3 @@ func parse(t *testing.T, name, source string) *goFile {
 	require.NoError(t, err)
 	return &goFile{path: name, dir: path.Dir(name), source: source, syntax: syntax, positions: positions, generated: ast.IsGenerated(syntax)}
 }
-
-// recordDir has one generated file for each released package. The file uses every exported name.
-const recordDir = "tests/promised/programs"

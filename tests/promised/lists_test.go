@@ -1,6 +1,7 @@
 package promised
 
 import (
+	"flag"
 	"os"
 	"path/filepath"
 	"slices"
@@ -13,6 +14,21 @@ import (
 
 	"github.com/kvd-io/kvd/tests/cluster"
 )
+
+// top is the root of the repository.
+const top = "../.."
+
+var update = flag.Bool("update", false, "write what released commits have")
+
+// commits returns the released commits, oldest first.
+func commits(t *testing.T) []string {
+	t.Helper()
+	list, err := os.ReadFile(filepath.Join(top, "tests/upgrade/released.txt"))
+	require.NoError(t, err)
+	all := strings.Fields(string(list))
+	require.NotEmpty(t, all)
+	return all
+}
 
 // kinds are the kinds of names that a build exposes. Each has a list in released.KIND.txt. Metrics
 // come last, because requesting the routes creates some of them.
