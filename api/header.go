@@ -1,17 +1,35 @@
 package api
 
-import pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+import (
+	"sync/atomic"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+)
 
 // headers creates the response headers of a member.
 type headers struct {
 	member  uint64
 	cluster Cluster
+	// returned is the highest revision that the member has put into a header. Its serializable
+	// reads do not go below that revision.
+	returned *atomic.Int64
+}
+
+// note must be called before a revision is sent to a client.
+func (h headers) note(revision int64) {
+	for {
+		old := h.returned.Load()
+		if revision <= old || h.returned.CompareAndSwap(old, revision) {
+			return
+		}
+	}
 }
 
 // fill sets the fields of a header. revision is 0 for a response without a revision.
 func (h headers) fill(to *pb.ResponseHeader, revision int64) {
 	to.ClusterId, to.MemberId, to.RaftTerm = h.cluster.ClusterID(), h.member, h.cluster.Term()
 	to.Revision = revision
+	h.note(revision)
 }
 
 func (h headers) header(revision int64) *pb.ResponseHeader {

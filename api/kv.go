@@ -116,6 +116,7 @@ func (s *kvServer) serve(ctx context.Context, m proto.Message, raw []byte, reply
 		return err
 	}
 	s.busy.Note(ctx, m)
+	ctx = s.withFloor(ctx, m)
 	r.Control, r.Copies = s.admit, copiesOf(ctx)
 	defer r.End()
 	var res router.Response
@@ -140,6 +141,15 @@ func (s *kvServer) serve(ctx context.Context, m proto.Message, raw []byte, reply
 	s.fill(&reply.Header, res.Revision)
 	reply.Message, reply.Body = res.Message, res.Body
 	return nil
+}
+
+// withFloor makes a serializable read see every revision that this member has returned, as in etcd.
+// Without quorum, the read takes what the local replicas have.
+func (s *kvServer) withFloor(ctx context.Context, m proto.Message) context.Context {
+	if r, ok := m.(*pb.RangeRequest); !ok || !r.Serializable || s.gate.alone() {
+		return ctx
+	}
+	return reqctx.WithRevisionFloor(ctx, s.returned.Load())
 }
 
 // do waits until the request is admitted, and then passes it to the router. It stores the response
@@ -247,7 +257,7 @@ func rangeStreamMethod(srv any, stream grpc.ServerStream) error {
 	if err := s.gate.admitKV(stream.Context(), req); err != nil {
 		return err
 	}
-	return s.admit.StreamKV(stream.Context(), req, s.router.RangeStream, func(m *pb.RangeResponse) error {
+	return s.admit.StreamKV(s.withFloor(stream.Context(), req), req, s.router.RangeStream, func(m *pb.RangeResponse) error {
 		if m.Header != nil {
 			s.fill(m.Header, m.Header.Revision)
 		}

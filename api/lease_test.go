@@ -2,6 +2,7 @@ package api
 
 import (
 	"context"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -48,7 +49,7 @@ func TestSlowKeepAliveIsRepeatedOnce(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			l := &delayedLease{end: time.Now(), delays: c.delays}
-			s := &leaseServer{headers: headers{cluster: fixedIDs{}}, leases: l}
+			s := &leaseServer{headers: headers{cluster: fixedIDs{}, returned: new(atomic.Int64)}, leases: l}
 			resp, err := s.keepAlive(t.Context(), 7)
 			require.NoError(t, err, name)
 			require.Equal(t, c.ttl, resp.TTL, name)

@@ -280,7 +280,7 @@ func (s *Server) tap(ctx context.Context, info *tap.Info) (context.Context, erro
 }
 
 func (s *Server) register() {
-	h := headers{member: s.cfg.Member, cluster: s.cfg.Cluster}
+	h := headers{member: s.cfg.Member, cluster: s.cfg.Cluster, returned: new(atomic.Int64)}
 	s.inner = inner.New(codec.Codec{}, s.unaryInterceptors(), s.streamInterceptors())
 	outer := grpc.ServiceRegistrar(s.grpc)
 	if s.memory != nil {

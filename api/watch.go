@@ -84,6 +84,7 @@ type sender struct {
 
 func (s *sender) send(r *watch.Response) error {
 	began := time.Now()
+	s.note(r.Revision)
 	h := watch.Header{ClusterID: s.cluster.ClusterID(), MemberID: s.member, RaftTerm: s.cluster.Term()}
 	// s.msg can be reused for every response, because gRPC has encoded it by the time SendMsg
 	// returns.

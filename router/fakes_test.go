@@ -104,6 +104,8 @@ type fakeMember struct {
 	without map[uint64]bool
 	// staleCopies makes every call of View on this member's replicas fail with ErrStaleView.
 	staleCopies bool
+	// appliedRevision, if set, is the revision that this member's replicas report as their newest.
+	appliedRevision int64
 	// closesAt makes the nth View fail as if its replica had closed during the read. 0 disables it.
 	closesAt int
 	views    int
@@ -506,7 +508,7 @@ func (r *fakeReplica) Resolve(ctx context.Context, rev int64) (shard.Resolved, e
 	if r.s.owner != r.m.id {
 		return shard.Resolved{}, &shard.NotOwnerError{Shard: r.s.desc.Shard, Owner: r.s.owner, Epoch: r.s.epoch}
 	}
-	return shard.Resolved{Shard: r.s.desc.Shard, Generation: r.s.desc.Generation, Span: spanOf(r.s.desc), Applied: w.index, Revision: rev}, nil
+	return shard.Resolved{Shard: r.s.desc.Shard, Generation: r.s.desc.Generation, Span: spanOf(r.s.desc), Applied: w.index, Revision: cmp.Or(rev, w.rev)}, nil
 }
 
 func spanOf(d *kvdpb.Descriptor) keyspace.Span { return keyspace.Span{Start: d.Start, End: d.End} }
@@ -520,6 +522,7 @@ func (r *fakeReplica) View(_ context.Context, generation, applied uint64, rev in
 		return nil, ErrStaleView
 	}
 	view := &fakeView{fakeReader: fakeReader{w: w, at: w.rev}, desc: r.s.desc, compact: w.heldLocked(), applied: w.index}
+	view.revision = cmp.Or(r.m.appliedRevision, view.at)
 	if r.m.views == r.m.closesAt {
 		return closedView{view}, nil
 	}
@@ -767,12 +770,13 @@ func (r *fakeReader) Count(_ context.Context, span keyspace.Span, rev int64) (in
 
 type fakeView struct {
 	fakeReader
-	desc    *kvdpb.Descriptor
-	compact int64
-	applied uint64
+	revision int64
+	desc     *kvdpb.Descriptor
+	compact  int64
+	applied  uint64
 }
 
-func (v *fakeView) Revision() int64        { return v.at }
+func (v *fakeView) Revision() int64        { return v.revision }
 func (v *fakeView) CompactRevision() int64 { return v.compact }
 func (v *fakeView) Applied() uint64        { return v.applied }
 func (v *fakeView) Generation() uint64     { return v.desc.Generation }

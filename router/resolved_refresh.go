@@ -5,72 +5,34 @@ import (
 	"math"
 	"time"
 
-	"github.com/kvd-io/kvd/placement/clusterstate"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 )
 
-// warm runs before a serializable read. For the shards that have had no recent serializable read,
-// it asks the owners up to which revision the local replicas are complete (their resolved
-// revision). It waits at most firstReadTimeout. For most reads it has nothing to do.
-func (r *staleReader) warm(ctx context.Context, pieces []piece) {
-	if len(r.table.touch(pieces, time.Now())) == 0 {
-		return
-	}
-	ctx, cancel := context.WithTimeout(ctx, firstReadTimeout)
-	defer cancel()
-	select {
-	case r.table.asking <- struct{}{}:
-		defer func() { <-r.table.asking }()
-	case <-ctx.Done():
-		return
-	}
-	// The previous holder of the semaphore may have refreshed these shards.
-	cold := r.table.touch(pieces, time.Now())
-	if len(cold) == 0 {
-		return
-	}
-	r.refresh(ctx, r.cfg.Placement.Map(), cold)
-	// Mark the shards as recently read even if the refresh failed, so that later reads do not wait
-	// for another refresh.
-	r.table.want(cold, time.Now())
-}
+// idleTicks is the number of intervals after which each shard's resolved revision is refreshed.
+const idleTicks = 5
 
-// refreshResolved periodically refreshes the resolved revisions of the local replicas. While
-// [staleReader.settled] reports that nothing needs a refresh, it sends no queries and wakes only
-// every idleTicks intervals, or when a serializable read arrives.
+// refreshResolved periodically refreshes the resolved revisions of the local replicas, a part of
+// them in each interval. While [staleReader.settled] reports that nothing needs a refresh, it sends
+// no queries and wakes only every idleTicks intervals.
 func (r *staleReader) refreshResolved(ctx context.Context) {
-	timer := time.NewTimer(r.cfg.ResolveInterval)
-	defer timer.Stop()
-	// read is signaled by a serializable read of an idle shard. It is non-nil only while refreshing
-	// is suspended.
-	var read <-chan struct{}
-	for tick := uint64(0); ; tick++ {
-		select {
-		case <-ctx.Done():
-			return
-		case <-timer.C:
-		case <-read:
-		}
-		timer.Reset(r.cfg.ResolveInterval)
+	pause, suspended := r.cfg.ResolveInterval, false
+	for tick := uint64(0); timeutil.Sleep(ctx, pause); tick++ {
 		switch {
 		case r.settled():
-			read = r.table.read
-			timer.Reset(idleTicks * r.cfg.ResolveInterval)
-		case read != nil:
-			read = nil
+			pause, suspended = idleTicks*r.cfg.ResolveInterval, true
+		case suspended:
 			r.refreshDue(ctx, func(uint64) bool { return true })
+			pause, suspended = r.cfg.ResolveInterval, false
 		default:
 			r.refreshOnce(ctx, tick)
 		}
 	}
 }
 
-// settled reports whether the resolved revisions need no refresh. That is the case if there are no
-// recent serializable reads, every shard has a local replica, and each replica is known to be
-// complete up to both the newest write and the compaction revision.
+// settled reports whether the resolved revisions need no refresh. That is the case if every shard
+// has a local replica, and each replica is known to be complete up to both the newest write and the
+// compaction revision.
 func (r *staleReader) settled() bool {
-	if r.table.wantedAny(time.Now()) {
-		return false
-	}
 	newest, resolved := int64(0), int64(math.MaxInt64)
 	if r.cfg.Compacted != nil {
 		newest = r.cfg.Compacted()
@@ -89,10 +51,10 @@ func (r *staleReader) settled() bool {
 // refreshOnce refreshes the resolved revisions of the shards that are due at the given tick of the
 // refresh loop.
 func (r *staleReader) refreshOnce(ctx context.Context, tick uint64) {
-	now := time.Now()
-	r.refreshDue(ctx, func(shard uint64) bool { return r.table.due(shard, tick, now) })
+	r.refreshDue(ctx, func(shard uint64) bool { return (shard+tick)%idleTicks == 0 })
 }
 
+// refreshDue queries and stores the resolved revisions of the due shards. It ignores failures.
 func (r *staleReader) refreshDue(ctx context.Context, due func(shard uint64) bool) {
 	ctx, cancel := context.WithTimeout(ctx, max(r.cfg.ResolveInterval, time.Second))
 	defer cancel()
@@ -103,18 +65,10 @@ func (r *staleReader) refreshDue(ctx context.Context, due func(shard uint64) boo
 			ids = append(ids, d.Shard)
 		}
 	}
-	r.refresh(ctx, m, ids)
-}
-
-// refresh queries and stores the resolved revisions of shards. It ignores failures.
-func (r *staleReader) refresh(ctx context.Context, m *clusterstate.Map, ids []uint64) {
 	if len(ids) == 0 {
 		return
 	}
-	g, err := r.cfg.Placement.Current(ctx)
-	if err != nil {
-		return
-	}
-	got, _ := resolveAll(ctx, r.shardClient, g.First, ids)
-	r.table.learn(got, func(id uint64) bool { return m.ByID(id) != nil })
+	got, _ := resolveAll(ctx, r.shardClient, 0, ids)
+	r.table.learn(got...)
+	r.table.keep(func(id uint64) bool { return m.ByID(id) != nil })
 }

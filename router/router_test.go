@@ -511,17 +511,16 @@ func TestSerializableReadSucceedsOnMemberPartitionedSinceFirstStart(t *testing.T
 // revision is refreshed.
 func TestResolvedRevisionOfIdleShardAdvances(t *testing.T) {
 	table := newResolvedTable()
-	v := &fakeView{fakeReader: fakeReader{at: 5}, applied: 20, desc: &kvdpb.Descriptor{Generation: 2, Start: keyspace.Min(), End: keyspace.Max()}}
+	v := &fakeView{revision: 5, applied: 20, desc: &kvdpb.Descriptor{Generation: 2, Start: keyspace.Min(), End: keyspace.Max()}}
 	require.Equal(t, int64(5), table.at(1, v))
-	always := func(uint64) bool { return true }
 	res := shard.Resolved{Shard: 1, Generation: 2, Span: keyspace.All(), Applied: 20, Revision: 90}
-	table.learn([]shard.Resolved{res}, always)
+	table.learn(res)
 	require.Equal(t, int64(90), table.at(1, v))
 	v.applied = 19 // the replica lags behind the owner's applied index
 	require.Equal(t, int64(5), table.at(1, v))
 	v.applied, v.desc = 21, &kvdpb.Descriptor{Generation: 3, Start: keyspace.Min(), End: keyspace.Max()}
 	require.Equal(t, int64(5), table.at(1, v))
-	table.learn(nil, func(uint64) bool { return false })
+	table.keep(func(uint64) bool { return false })
 	require.Empty(t, table.shards)
 
 	w := newWorld(t, 2, "m")
@@ -534,43 +533,13 @@ func TestResolvedRevisionOfIdleShardAdvances(t *testing.T) {
 	require.Len(t, w.member(2).router.stale.table.shards, 2)
 }
 
-// The resolved revision of a shard without serializable reads is refreshed on every fifth tick. The
-// first read triggers a refresh, and the shard is then refreshed on every tick for a while.
-func TestResolvedRevisionsOfUnreadShardsAreRefreshedLessOften(t *testing.T) {
+// The resolved revision of each shard is refreshed on every fifth tick.
+func TestResolvedRevisionsAreRefreshedInTurn(t *testing.T) {
 	w := newWorld(t, 2, "b", "c", "d", "e", "f", "g", "h", "i", "j") // ten shards
-	gateway := w.member(2)
-	questions := func(f func()) int {
-		before := w.resolves.Load()
-		f()
-		return int(w.resolves.Load() - before)
+	for tick := range uint64(idleTicks) {
+		w.member(2).router.stale.refreshOnce(t.Context(), tick)
+		require.EqualValues(t, 2*(tick+1), w.resolves.Load())
 	}
-	ticks := func(n uint64) func() {
-		return func() {
-			for tick := range n {
-				gateway.router.stale.refreshOnce(context.Background(), tick)
-			}
-		}
-	}
-	require.Equal(t, 10, questions(ticks(idleTicks)))
-	put(t, w.member(1).router, "a", "v")
-	read := func() {
-		m, err := gateway.router.Range(context.Background(), &pb.RangeRequest{Key: []byte("a"), RangeEnd: []byte{0}, Serializable: true})
-		require.NoError(t, err)
-		require.Equal(t, w.rev, m.Header.Revision)
-		require.Len(t, m.Kvs, 1)
-	}
-	require.Equal(t, 10, questions(read), "the first read asks")
-	require.Zero(t, questions(read), "the second does not")
-	require.Equal(t, 10*idleTicks, questions(ticks(idleTicks)))
-	began := gateway.router.stale.table.began
-	gateway.router.stale.table.began = began.Add(-recentReadWindow)
-	require.Equal(t, 10, questions(ticks(idleTicks)), "nobody has read for long")
-
-	// On a partitioned member, the first read tries a refresh and falls back to the cache. Later
-	// reads do not try again.
-	gateway.setDown(1, true)
-	require.Equal(t, 5, questions(read), "the owners that can be asked")
-	require.Zero(t, questions(read))
 }
 
 func TestListAndSplitShardsThroughAnyMember(t *testing.T) {
@@ -733,7 +702,7 @@ func TestReplicaStatusIsRankedByEpochOwnershipAndAppliedIndex(t *testing.T) {
 	require.False(t, moreAuthoritative(nil, nil))
 }
 
-// Refreshing of resolved revisions is suspended until there is a write or a serializable read.
+// Refreshing of resolved revisions is suspended until there is a write.
 func TestIdleClusterStopsRefreshingResolvedRevisions(t *testing.T) {
 	w := newWorld(t, 2, "m")
 	gateway := w.member(2)
@@ -747,8 +716,4 @@ func TestIdleClusterStopsRefreshingResolvedRevisions(t *testing.T) {
 	require.True(t, stale.settled())
 	gateway.without[100] = true
 	require.False(t, stale.settled(), "writes elsewhere are not seen here")
-	gateway.without[100] = false
-	_, err := gateway.router.Range(t.Context(), &pb.RangeRequest{Key: []byte("a"), Serializable: true})
-	require.NoError(t, err)
-	require.False(t, stale.settled())
 }

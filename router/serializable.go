@@ -3,12 +3,15 @@ package router
 import (
 	"context"
 	"math"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"github.com/kvd-io/kvd/internal/admission/memlimit"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/internal/request/reqctx"
+	"github.com/kvd-io/kvd/internal/store/crossshard"
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/shard/eval"
@@ -19,53 +22,55 @@ import (
 // after its first start and has never learned a resolved revision.
 const emptyRevision = 1
 
+const (
+	// catchUpTimeout is how long a serializable read waits for the shards' owners before it
+	// considers their quorum lost. A member waits as long for a missing leader.
+	catchUpTimeout = 3 * time.Second
+	// briefCatchUpTimeout replaces catchUpTimeout if this member is connected to too few voters of
+	// a shard. The owner may still reach them.
+	briefCatchUpTimeout = 100 * time.Millisecond
+	// catchUpRetry is the pause before the owners are queried again.
+	catchUpRetry = 20 * time.Millisecond
+)
+
 // staleReader serves serializable ranges from local replicas.
+//
+// A response is exact: it is the state at the highest revision up to which all the replicas that it
+// reads are known to have every write. That revision can be lower than one which this member has
+// already returned, because an idle shard does not learn that other shards have moved on, and
+// because a follower acknowledges a forwarded write before it applies it. A client's read therefore
+// has a floor ([reqctx.RevisionFloor]):
+//
+//  1. The floor is raised to the newest revision that any of the read's replicas has applied.
+//  2. If a replica is not known to be complete up to the floor, the read asks the shard's owner for
+//     its resolved revision. That is the current revision, and so at least the floor.
+//  3. If the replica does not reach that revision promptly, the read becomes linearizable.
+//  4. Only if an owner does not respond, the read is served below its floor.
 type staleReader struct {
 	cfg         *Config
 	shardClient *shardClient
 	table       *resolvedTable
 }
 
-// serializable serves a range from local replicas. By default, it reads at the highest revision up
-// to which all these replicas are known to have every write. It contacts other members only for the
-// first read of an idle shard (see resolvedTable). It returns errNotResolved if a shard has no
+// serializable serves a range from local replicas. It returns errNotResolved if a shard has no
 // local replica, or if the replicas are too far behind.
 func (r *staleReader) serializable(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error) {
 	span := keyspace.UserSpan(req.Key, req.RangeEnd)
 	if span.Empty() {
 		return nil, errNotResolved
 	}
-	pieces, ok := r.shardClient.routes.split(span)
-	if !ok {
-		return nil, errNotResolved
+	views, err := r.openAtFloor(ctx, span)
+	if err != nil {
+		return nil, err
 	}
-	r.warm(ctx, pieces)
-	scoped := reqctx.WithReadScope(ctx, span.Start, span.End)
-	views := make(multiView, 0, len(pieces))
-	defer func() {
-		for _, v := range views {
-			v.view.Close()
-		}
-	}()
+	defer views.close()
 	exact, compacted := int64(math.MaxInt64), int64(0)
 	if r.cfg.Compacted != nil { // enforce the compaction revision, because replicas may keep older history
 		compacted = r.cfg.Compacted()
 	}
-	for _, p := range pieces {
-		rep, ok := r.cfg.Replicas.Replica(p.desc.Shard)
-		if !ok || r.cfg.Fenced(p.desc.Shard) {
-			return nil, errNotResolved
-		}
-		view, err := rep.View(scoped, 0, 0, 0)
-		if err != nil {
-			return nil, errNotResolved
-		}
-		views = append(views, patch{span: p.span, view: view})
-		if !view.Span().ContainsSpan(p.span) {
-			return nil, errNotResolved
-		}
-		exact = min(exact, max(r.table.at(p.desc.Shard, view), emptyRevision))
-		compacted = max(compacted, view.CompactRevision())
+	for _, v := range views {
+		exact = min(exact, v.resolved)
+		compacted = max(compacted, v.view.CompactRevision())
 	}
 	at := exact
 	if req.Revision > 0 {
@@ -85,15 +90,139 @@ func (r *staleReader) serializable(ctx context.Context, req *pb.RangeRequest) (*
 	return m, nil
 }
 
+// openAtFloor opens the local replicas of a span once they are complete up to the request's floor,
+// or once it has given up on their owners.
+func (r *staleReader) openAtFloor(ctx context.Context, span keyspace.Span) (multiView, error) {
+	views, err := r.open(ctx, span)
+	floor, ok := reqctx.RevisionFloor(ctx)
+	if err != nil || !ok {
+		return views, err
+	}
+	for _, v := range views {
+		floor = max(floor, v.view.Revision())
+	}
+	began, answered := time.Now(), false
+	for {
+		behind := views.behind(floor)
+		if len(behind) == 0 {
+			return views, nil
+		}
+		if answered {
+			views.close()
+			return nil, errNotResolved
+		}
+		remaining := r.catchUpTimeout(behind) - time.Since(began)
+		if remaining <= 0 {
+			return views, nil
+		}
+		views.close()
+		answered = r.catchUp(ctx, behind, remaining)
+		if !answered && !timeutil.Sleep(ctx, catchUpRetry) {
+			return nil, ctx.Err()
+		}
+		views, err = r.open(ctx, span)
+		if err != nil {
+			return nil, err
+		}
+	}
+}
+
+// catchUpTimeout returns how long a read waits for the owners of the given shards.
+func (r *staleReader) catchUpTimeout(shards []uint64) time.Duration {
+	m := r.cfg.Placement.Map()
+	for _, id := range shards {
+		if !crossshard.HasQuorum(m.ByID(id), r.shardClient.connected) {
+			return timeutil.ScaleTimeout(briefCatchUpTimeout, r.cfg.Election)
+		}
+	}
+	return timeutil.ScaleTimeout(catchUpTimeout, r.cfg.Election)
+}
+
+// catchUp gets the resolved revisions of shards, and gives the local replicas a moment to reach
+// them. It reports whether all owners responded within the timeout.
+func (r *staleReader) catchUp(ctx context.Context, shards []uint64, timeout time.Duration) (answered bool) {
+	query, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	got, err := resolveAll(query, r.shardClient, 0, shards)
+	wait, cancel := context.WithTimeout(ctx, copyWait)
+	defer cancel()
+	for _, res := range got {
+		rep, ok := r.cfg.Replicas.Replica(res.Shard)
+		if !ok {
+			continue
+		}
+		// An entry that the replica has not reached would only displace a usable one.
+		if view, err := rep.View(wait, res.Generation, res.Applied, 0); err == nil {
+			view.Close()
+			r.table.learn(res)
+		}
+	}
+	return err == nil
+}
+
+// open takes a snapshot of each local replica of a span. The caller must close them.
+func (r *staleReader) open(ctx context.Context, span keyspace.Span) (multiView, error) {
+	pieces, ok := r.shardClient.routes.split(span)
+	if !ok {
+		return nil, errNotResolved
+	}
+	views := make(multiView, 0, len(pieces))
+	for _, p := range pieces {
+		view, ok := r.openPiece(ctx, p)
+		if !ok {
+			views.close()
+			return nil, errNotResolved
+		}
+		resolved := max(r.table.at(p.desc.Shard, view), emptyRevision)
+		views = append(views, patch{span: p.span, view: view, shard: p.desc.Shard, resolved: resolved})
+	}
+	return views, nil
+}
+
+func (r *staleReader) openPiece(ctx context.Context, p piece) (_ View, ok bool) {
+	rep, ok := r.cfg.Replicas.Replica(p.desc.Shard)
+	if !ok || r.cfg.Fenced(p.desc.Shard) {
+		return nil, false
+	}
+	view, err := rep.View(ctx, 0, 0, 0)
+	if err != nil {
+		return nil, false
+	}
+	if !view.Span().ContainsSpan(p.span) {
+		view.Close()
+		return nil, false
+	}
+	return view, true
+}
+
 // patch is a snapshot of one local replica, together with the portion of the requested span that is
 // read from it.
 type patch struct {
-	span keyspace.Span
-	view View
+	span  keyspace.Span
+	view  View
+	shard uint64
+	// resolved is the revision up to which the snapshot is known to have every write of its shard.
+	resolved int64
 }
 
 // multiView combines the snapshots of adjacent shards, in key order, into one eval.Reader.
 type multiView []patch
+
+// behind returns the shards whose snapshots are not known to be complete up to a revision.
+func (w multiView) behind(revision int64) (shards []uint64) {
+	for _, p := range w {
+		if p.resolved < revision {
+			shards = append(shards, p.shard)
+		}
+	}
+	return shards
+}
+
+func (w multiView) close() {
+	for _, p := range w {
+		p.view.Close()
+	}
+}
 
 func (w multiView) Range(ctx context.Context, span keyspace.Span, o mvcc.RangeOptions, fn func(*mvccpb.KeyValue) bool) error {
 	// left is the number of keys that the limit still allows, or negative if there is no limit.

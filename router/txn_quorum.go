@@ -36,11 +36,10 @@ func backOff(ctx context.Context, attempt int, cause error) {
 // owner.
 func (a *latchedTxn) awaitOwners(ctx context.Context) error {
 	sc := a.x.shardClient
-	connected := func(member uint64) bool { return member == sc.cfg.Member || sc.cfg.Connected(member) }
 	// Skip the first shard. It is latched first, so the transaction holds no latch while it waits
 	// for that shard.
 	for _, p := range a.parts[1:] {
-		if crossshard.HasQuorum(sc.cfg.Placement.Map().Lookup(p.extent.Start), connected) {
+		if crossshard.HasQuorum(sc.cfg.Placement.Map().Lookup(p.extent.Start), sc.connected) {
 			continue
 		}
 		// Test whether the owner is serving by sending it a keepalive for the transaction's
@@ -53,4 +52,9 @@ func (a *latchedTxn) awaitOwners(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// connected reports whether requests can be sent to a member, which may be this one.
+func (sc *shardClient) connected(member uint64) bool {
+	return member == sc.cfg.Member || sc.cfg.Connected(member)
 }

@@ -39,8 +39,6 @@ const maxCopyAttempts = 8
 // The read is linearizable if revision, applied index and generation come from the owner
 // (Request.Confirm).
 func (r *Replica) Copy(ctx context.Context, generation, applied uint64, rev int64) (*Copy, error) {
-	r.awaitAcknowledged(ctx)
-	r.awaitDelivered(ctx)
 	sn, v, err := capture(ctx, r, generation, applied, rev, func(store *mvcc.Store) (*mvcc.Snapshot, error) {
 		sn := store.NewSnapshot()
 		err := sn.Err()

@@ -32,10 +32,9 @@ type Replica struct {
 	// tenure holds the state that this process needs as the shard's owner, such as latches and the
 	// read lease. It belongs to the last epoch that this process owned, which may have ended.
 	tenure atomic.Pointer[tenure]
-	// offered describes the writes that this shard has logged for a cross-shard transaction (a
-	// parallel commit) whose outcome is not applied yet. Their events were passed to the event sink
-	// early, so that watches need not wait for that outcome. It is nil if there are no such writes.
-	offered atomic.Pointer[offeredPart]
+	// offered is the ID of the undecided parallel commit whose writes this shard has passed to
+	// [StagedSink.Staged], or nil.
+	offered atomic.Pointer[string]
 
 	counters counters
 	surveyed atomic.Pointer[survey]

@@ -1,13 +1,11 @@
 package shard
 
 import (
-	"context"
 	"fmt"
 	"sync"
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/kvd-io/kvd/internal/request/reqctx"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
@@ -45,20 +43,5 @@ func init() {
 			out += fmt.Sprintf(" %d.%d %s", e.Revision, e.Sub, keyspace.Format(e.KV.Key))
 		}
 		return out
-	}
-	// get-local shows the revision at which a replica serves a serializable read of a key.
-	storyCommands["get-local"] = func(s *story) string {
-		r, ctx := s.begin()
-		replica, span := s.node().replica, keyspace.UserSpan(s.bytes("key"), nil)
-		go func(ctx context.Context) {
-			c, err := replica.Copy(ctx, 0, 0, 0)
-			if err != nil {
-				r.done <- describeError(err)
-				return
-			}
-			defer c.Close()
-			r.done <- fmt.Sprintf("revision %d", c.Revision())
-		}(reqctx.WithReadScope(ctx, span.Start, span.End))
-		return ""
 	}
 }

@@ -1,14 +1,7 @@
 package shard
 
 import (
-	"context"
-	"slices"
-	"sync/atomic"
-	"time"
-
-	"github.com/kvd-io/kvd/internal/request/reqctx"
 	"github.com/kvd-io/kvd/internal/store/partlist"
-	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard/command"
 	"github.com/kvd-io/kvd/shard/internal/txn"
@@ -36,23 +29,6 @@ type StagedSink interface {
 	Staged(shard uint64, group string, parts int, events func() ([]Event, error))
 }
 
-// offeredPart describes this shard's writes of an undecided parallel commit, which were passed to
-// [StagedSink.Staged] so that watches can get their events early.
-type offeredPart struct {
-	group string
-	// withdrawn is closed when the transaction's commit or abort has been applied to the store, or
-	// when the replica has stopped.
-	withdrawn chan struct{}
-	// delivered holds the events and the time at which they were handed out for delivery to
-	// watches. It is nil before that.
-	delivered atomic.Pointer[delivery]
-}
-
-type delivery struct {
-	events []Event
-	at     time.Time
-}
-
 // offerStaged passes the writes of a parallel commit that this shard has just logged to the sink,
 // ahead of the commit decision. It does nothing if another transaction is undecided here, because
 // that transaction's events could come first.
@@ -65,13 +41,11 @@ func (m *machine) offerStaged(c *kvdpb.ShardTransactions) {
 		if p.Staged == nil || p.Staged.DeliverWithDecision || m.Txns.Prepared[string(p.Txn)] != p {
 			continue
 		}
-		o := &offeredPart{group: string(p.Txn), withdrawn: make(chan struct{})}
-		m.r.offered.Store(o)
-		sink.Staged(m.r.cfg.Shard, o.group, partlist.Len(p), func() ([]Event, error) {
+		group := string(p.Txn)
+		m.r.offered.Store(&group)
+		sink.Staged(m.r.cfg.Shard, group, partlist.Len(p), func() ([]Event, error) {
 			txns, err := txn.DecodeStaged(p.Staged)
-			events := eventsOf(countEffects(txns), txns)
-			o.delivered.Store(&delivery{events: events, at: time.Now()})
-			return events, err
+			return eventsOf(countEffects(txns), txns), err
 		})
 	}
 }
@@ -80,15 +54,14 @@ func (m *machine) offerStaged(c *kvdpb.ShardTransactions) {
 // transaction to the event sink early. Once the transaction's commit or abort has been applied,
 // withdrawDecided tells the sink to drop those writes.
 func (m *machine) withdrawDecided() {
-	if o := m.r.offered.Load(); o != nil && m.Txns.Prepared[o.group] == nil {
+	if group := m.r.offered.Load(); group != nil && m.Txns.Prepared[*group] == nil {
 		m.r.withdrawStaged()
 	}
 }
 
 func (r *Replica) withdrawStaged() {
-	if o := r.offered.Swap(nil); o != nil {
-		r.cfg.Sink.(StagedSink).Staged(r.cfg.Shard, o.group, 0, nil)
-		close(o.withdrawn)
+	if group := r.offered.Swap(nil); group != nil {
+		r.cfg.Sink.(StagedSink).Staged(r.cfg.Shard, *group, 0, nil)
 	}
 }
 
@@ -97,49 +70,4 @@ func countEffects(txns []command.Txn) (count int) {
 		count += len(txns[i].Effects)
 	}
 	return count
-}
-
-// awaitDelivered makes a serializable read at least as recent as the events that this member's
-// watches have delivered, as in etcd. Watches may get the events of a parallel commit before the
-// writes are in the store. So a read of those keys waits until the writes are applied. It waits at
-// most until acknowledgedTimeout after the delivery, so that reads also succeed without quorum.
-func (r *Replica) awaitDelivered(ctx context.Context) {
-	o := r.offered.Load()
-	if o == nil {
-		return
-	}
-	d := o.delivered.Load()
-	start, end, scoped := reqctx.ReadScope(ctx)
-	read := keyspace.Span{Start: start, End: end}
-	if d == nil || !scoped || !slices.ContainsFunc(d.events, func(e Event) bool { return read.Contains(e.KV.Key) }) {
-		return
-	}
-	timeout := time.NewTimer(r.cfg.scaled(acknowledgedTimeout) - time.Since(d.at))
-	defer timeout.Stop()
-	select {
-	case <-o.withdrawn:
-	case <-timeout.C:
-	case <-ctx.Done():
-	}
-}
-
-// acknowledgedTimeout limits how long a serializable read waits until the outcome of a cross-shard
-// transaction is applied. The limit is needed because a serializable read must also succeed without
-// quorum.
-const acknowledgedTimeout = 500 * time.Millisecond
-
-// awaitAcknowledged lets a serializable read on the owner's member see the parallel commits that
-// were acknowledged before the read, as it would see an acknowledged put.
-func (r *Replica) awaitAcknowledged(ctx context.Context) {
-	t := r.tenure.Load()
-	if t == nil || t.parts.Unapplied() == nil {
-		return
-	}
-	start, end, ok := reqctx.ReadScope(ctx)
-	if w := t.parts.UnappliedIn(keyspace.Span{Start: start, End: end}); ok && w != nil {
-		ctx, cancel := context.WithTimeout(ctx, t.cfg.scaled(acknowledgedTimeout))
-		defer cancel()
-		// After an error, the read is merely stale.
-		_ = t.parts.AwaitApplied(ctx, w)
-	}
 }

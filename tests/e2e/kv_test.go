@@ -269,13 +269,21 @@ func testReadYourWrites(t *testing.T, e *env, p string) {
 }
 
 // testSerializable checks that a serializable read, although it may be stale, matches the store at
-// the revision in its header, and eventually shows the latest write.
+// the revision in its header, includes its member's writes, and eventually shows the latest write.
 func testSerializable(t *testing.T, e *env, p string) {
 	e.split(t, p+"b")
 	var last int64
 	for i := range 50 {
 		e.put(t, p+"a", fmt.Sprint(i))
 		last = e.put(t, p+"b", fmt.Sprint(i))
+		writer := e.pinned[i%len(e.pinned)]
+		put, err := writer.Put(testcluster.Context(t), p+"a", "own")
+		require.NoError(t, err)
+		for _, key := range []string{p + "b", p} { // the other shard, and then both
+			got, err := writer.Get(testcluster.Context(t), key, clientv3.WithPrefix(), clientv3.WithSerializable())
+			require.NoError(t, err)
+			require.GreaterOrEqual(t, got.Header.Revision, put.Header.Revision)
+		}
 		for _, cli := range e.pinned {
 			got, err := cli.Get(testcluster.Context(t), p, clientv3.WithPrefix(), clientv3.WithSerializable())
 			require.NoError(t, err)
