@@ -22,12 +22,13 @@ const (
 
 // The values of Config.ReadMode.
 const (
-	// ReadModeLease lets the sequencer serve reads without a quorum round while its read lease is
-	// valid. The lease is measured on its monotonic clock.
-	ReadModeLease = "lease"
 	// ReadModeQuorum makes the sequencer confirm its ownership with a quorum for each batch. It
-	// does not depend on a clock, so use it on machines whose clocks stop while they are paused.
+	// does not depend on a clock, and is the default.
 	ReadModeQuorum = "quorum"
+	// ReadModeLease lets the sequencer serve reads without a quorum round while its read lease is
+	// valid. The lease is measured on its monotonic clock, so this is unsafe on machines whose
+	// clocks stop while they are paused.
+	ReadModeLease = "lease"
 )
 
 // dataDirSuffix is appended to the member name to form the default data directory.
@@ -289,7 +290,7 @@ func Default() *Config {
 		GRPCKeepAliveTimeout:        20 * time.Second,
 		WatchProgressNotifyInterval: defaultProgressInterval,
 		WarningUnaryRequestDuration: 300 * time.Millisecond,
-		ReadMode:                    ReadModeLease,
+		ReadMode:                    ReadModeQuorum,
 		BlockCacheBytes:             defaultBlockCacheBytes,
 		MemtableBytes:               defaultMemtableBytes,
 		AutoCompactionMode:          "periodic",

@@ -116,7 +116,7 @@ peer-transport-security:
   key-file: pk
   allowed-hostname: [h]
   auto-tls: true
-read-mode: quorum
+read-mode: lease
 `)
 	require.NoError(t, err)
 	require.Equal(t, 3*time.Second, cfg.GRPCKeepAliveInterval)
@@ -134,7 +134,7 @@ read-mode: quorum
 	require.Equal(t, "pk", cfg.PeerTLS.KeyFile)
 	require.Equal(t, []string{"h"}, cfg.PeerTLS.AllowedHostnames)
 	require.True(t, cfg.PeerAutoTLS)
-	require.Equal(t, ReadModeQuorum, cfg.ReadMode)
+	require.Equal(t, ReadModeLease, cfg.ReadMode)
 	require.True(t, cfg.Explicit("peer-cert-file"))
 }
 

@@ -32,7 +32,7 @@ func TestDefaultConfigIsOneMemberOnLocalhost(t *testing.T) {
 	require.Equal(t, "http://localhost:2380", cfg.ListenPeerURLs.String())
 	require.Equal(t, "http://localhost:2380", cfg.AdvertisePeerURLs.String())
 	require.Equal(t, "default=http://localhost:2380", cfg.InitialCluster)
-	require.Equal(t, ReadModeLease, cfg.ReadMode)
+	require.Equal(t, ReadModeQuorum, cfg.ReadMode)
 	require.Equal(t, uint32(math.MaxUint32), cfg.MaxConcurrentStreams)
 	require.Empty(t, cfg.Warnings)
 }
@@ -113,7 +113,7 @@ func TestFlagsSetConfigFields(t *testing.T) {
 		"--warning-unary-request-duration=5s", "--cert-file=c", "--key-file=k", "--trusted-ca-file=ca", "--client-cert-auth",
 		"--client-crl-file=crl", "--peer-cert-file=pc", "--peer-key-file=pk", "--peer-trusted-ca-file=pca",
 		"--peer-client-cert-auth", "--peer-cert-allowed-cn=x, y,x", "--peer-skip-client-san-verification",
-		"--cipher-suites=TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256", "--tls-max-version=TLS1.3", "--read-mode=quorum",
+		"--cipher-suites=TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256", "--tls-max-version=TLS1.3", "--read-mode=lease",
 		`--initial-split-keys=m,b\x2cc,\x00\xff`, "--block-cache-bytes=2000000", "--memtable-bytes=3000000",
 		"--unsafe-no-fsync", "--memory-mlock", "--log-level=debug", "--log-format=console", "--log-outputs=stderr,/f")
 	require.Equal(t, "m1", cfg.Name)
@@ -151,7 +151,7 @@ func TestFlagsSetConfigFields(t *testing.T) {
 	require.True(t, cfg.PeerTLS.SkipClientSANVerify)
 	require.Equal(t, []string{"TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256"}, cfg.CipherSuites)
 	require.Equal(t, "TLS1.3", cfg.TLSMaxVersion)
-	require.Equal(t, ReadModeQuorum, cfg.ReadMode)
+	require.Equal(t, ReadModeLease, cfg.ReadMode)
 	require.Equal(t, [][]byte{{0, 0xff}, []byte("b,c"), []byte("m")}, cfg.InitialSplitKeys)
 	require.Equal(t, int64(2000000), cfg.BlockCacheBytes)
 	require.Equal(t, int64(3000000), cfg.MemtableBytes)
@@ -221,7 +221,7 @@ func TestMalformedCommandLineReturnsUsageError(t *testing.T) {
 
 func TestEnvironmentSetsFlagsNotOnCommandLine(t *testing.T) {
 	invocation, err := Parse([]string{"--data-dir=/d"}, []string{
-		"HOME=/root", "ETCD_NAME=a", "KVD_MAX_TXN_OPS=5", "ETCD_MAX_TXN_OPS=5", "KVD_READ_MODE=quorum", "ETCD_WAL_DIR=",
+		"HOME=/root", "ETCD_NAME=a", "KVD_MAX_TXN_OPS=5", "ETCD_MAX_TXN_OPS=5", "KVD_READ_MODE=lease", "ETCD_WAL_DIR=",
 		"ETCD_UNSUPPORTED_ARCH=arm64", "KVD_SERVICE_HOST=10.0.0.1", "ETCD_LISTEN_CLIENT_URLS=http://127.0.0.1:9",
 		"ETCD_ADVERTISE_CLIENT_URLS=http://127.0.0.1:9", "novalue"})
 	require.NoError(t, err)
@@ -229,7 +229,7 @@ func TestEnvironmentSetsFlagsNotOnCommandLine(t *testing.T) {
 	require.Equal(t, "a", cfg.Name)
 	require.Equal(t, "/d", cfg.DataDir)
 	require.Equal(t, uint(5), cfg.MaxTxnOps)
-	require.Equal(t, ReadModeQuorum, cfg.ReadMode)
+	require.Equal(t, ReadModeLease, cfg.ReadMode)
 	require.Empty(t, cfg.WALDir)
 	require.True(t, cfg.Explicit("name"))
 	require.Equal(t, []Warning{{"KVD_SERVICE_HOST", "unrecognized environment variable"}}, cfg.Warnings)

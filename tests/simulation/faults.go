@@ -44,10 +44,10 @@ var faults = []fault{
 		}
 	}, nil},
 	{"pause", func(_ *round, m, _ *member) { m.Pause() }, allButVictim},
-	// Stop the machine's clocks only if the cluster uses --read-mode=quorum. Otherwise it serves
-	// reads from read leases, which are safe only while the clocks keep running.
+	// Stop the machine's clocks too, unless the round has chosen to rely on them.
 	{"suspend", func(r *round, m, _ *member) {
-		if m.Pause(); r.quorumReads {
+		m.Pause()
+		if !r.leaseReads {
 			m.Suspend()
 		}
 	}, allButVictim},

@@ -24,8 +24,8 @@ type plan struct {
 	threeReplicas bool
 	// splitKeys divide the keys into the initial shards.
 	splitKeys []string
-	// quorumReads selects --read-mode=quorum.
-	quorumReads bool
+	// leaseReads selects --read-mode=lease.
+	leaseReads bool
 	// spreadOwners spreads shard ownership over the members, instead of leaving all shards on the
 	// sequencer's member.
 	spreadOwners bool
@@ -64,7 +64,7 @@ func newPlan(seed uint64, only []string) (*plan, error) {
 	}
 	p := &plan{
 		seed: seed, founders: pick(rng, sizes), threeReplicas: rng.IntN(2) == 0,
-		quorumReads: rng.IntN(4) == 0, spreadOwners: rng.IntN(3) > 0,
+		leaseReads: rng.IntN(4) == 0, spreadOwners: rng.IntN(3) > 0,
 		features: subset(rng, features, 4, only), operations: subset(rng, operations, 2, only), faults: subset(rng, faults, 4, only),
 	}
 	if len(p.faults) == 0 {

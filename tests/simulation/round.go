@@ -78,8 +78,8 @@ type member struct {
 
 func (p *plan) play(w *whole.World) {
 	r := &round{plan: p, World: w, rng: rand.New(rand.NewPCG(p.seed, 2)), traffic: traffic.New(), stop: make(chan struct{})}
-	r.Note("seed %d: %d members, disks of %d MiB, three replicas %t, split keys %v, quorum reads %t, spread owners %t, %s",
-		p.seed, p.founders, p.diskBytes>>20, p.threeReplicas, p.splitKeys, p.quorumReads, p.spreadOwners, strings.Join(p.names(), ","))
+	r.Note("seed %d: %d members, disks of %d MiB, three replicas %t, split keys %v, lease reads %t, spread owners %t, %s",
+		p.seed, p.founders, p.diskBytes>>20, p.threeReplicas, p.splitKeys, p.leaseReads, p.spreadOwners, strings.Join(p.names(), ","))
 	r.OnExit, r.hashes = r.exited, map[int64]uint32{}
 	r.Network.Bandwidth = fastBandwidth
 	r.startCluster()
@@ -146,8 +146,8 @@ func (r *round) newMember() *member {
 	if len(r.splitKeys) > 0 {
 		m.Flags = append(m.Flags, "--initial-split-keys="+strings.Join(r.splitKeys, ","))
 	}
-	if r.quorumReads {
-		m.Flags = append(m.Flags, "--read-mode=quorum")
+	if r.leaseReads {
+		m.Flags = append(m.Flags, "--read-mode=lease")
 	}
 	for _, f := range r.features {
 		if f.flags != nil {

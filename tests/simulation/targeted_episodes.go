@@ -104,9 +104,11 @@ func deposeOwner(r *round) {
 	}
 	// Prefer an owner that does not run the sequencer. After such an owner has been replaced, it
 	// can still get the current revision from the sequencer, so it is more likely to serve a stale
-	// read.
+	// read. Stopped clocks are the exception, because only the sequencer reads its clock.
+	f := pick(r.rng, faultsNamed("half-open", "stall-raft", "suspend"))
 	shard, sequencer := pick(r.rng, shards), r.sequencer()
-	for tries := 0; tries < 4 && r.member(shard.OwnerMemberName) == sequencer; tries++ {
+	wantSequencer := f.name == "suspend"
+	for tries := 0; tries < 4 && (r.member(shard.OwnerMemberName) == sequencer) != wantSequencer; tries++ {
 		shard = pick(r.rng, shards)
 	}
 	victim := r.member(shard.OwnerMemberName)
@@ -128,7 +130,6 @@ func deposeOwner(r *round) {
 	send(victim, read) // this read makes the owner acquire a read lease
 	time.Sleep(between(r.rng, 10*time.Millisecond, 100*time.Millisecond))
 
-	f := pick(r.rng, faultsNamed("half-open", "stall-raft", "suspend"))
 	r.Note("FAULT %s: %s (owner of shard %d)", f, victim.Name, shard.Id)
 	r.Counts["faults"]++
 	f.inject(r, victim, other)
