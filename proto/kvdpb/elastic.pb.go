@@ -1225,7 +1225,9 @@ type JoinRequest struct {
 	PeerUrls []string `protobuf:"bytes,1,rep,name=peer_urls,json=peerUrls,proto3" json:"peer_urls,omitempty"`
 	// level is the highest compatibility level that the process supports. The request is rejected if
 	// that is below the cluster's level.
-	Level         uint32 `protobuf:"varint,2,opt,name=level,proto3" json:"level,omitempty"`
+	Level uint32 `protobuf:"varint,2,opt,name=level,proto3" json:"level,omitempty"`
+	// cluster_token is the process's --initial-cluster-token, or empty if that flag is not set.
+	ClusterToken  string `protobuf:"bytes,3,opt,name=cluster_token,json=clusterToken,proto3" json:"cluster_token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1272,6 +1274,13 @@ func (x *JoinRequest) GetLevel() uint32 {
 		return x.Level
 	}
 	return 0
+}
+
+func (x *JoinRequest) GetClusterToken() string {
+	if x != nil {
+		return x.ClusterToken
+	}
+	return ""
 }
 
 type MembershipRequest struct {
@@ -1597,10 +1606,11 @@ const file_kvdpb_elastic_proto_rawDesc = "" +
 	"\x0e_backup_formatJ\x04\b\x14\x10\x15\"b\n" +
 	"\x12SetClusterSettings\x122\n" +
 	"\bsettings\x18\x01 \x01(\v2\x16.kvdpb.ClusterSettingsR\bsettings\x12\x18\n" +
-	"\aversion\x18\x02 \x01(\x04R\aversion\"@\n" +
+	"\aversion\x18\x02 \x01(\x04R\aversion\"e\n" +
 	"\vJoinRequest\x12\x1b\n" +
 	"\tpeer_urls\x18\x01 \x03(\tR\bpeerUrls\x12\x14\n" +
-	"\x05level\x18\x02 \x01(\rR\x05level\"?\n" +
+	"\x05level\x18\x02 \x01(\rR\x05level\x12#\n" +
+	"\rcluster_token\x18\x03 \x01(\tR\fclusterToken\"?\n" +
 	"\x11MembershipRequest\x12\x14\n" +
 	"\x05local\x18\x01 \x01(\bR\x05local\x12\x14\n" +
 	"\x05level\x18\x02 \x01(\rR\x05level\"\xb9\x01\n" +

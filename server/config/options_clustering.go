@@ -13,8 +13,12 @@ func (c *Config) clusteringOptions() []option {
 		{name: "join", group: groupClustering, value: urls(&c.Join),
 			usage: "Peer URLs of members of a running cluster. If this member has a new data directory and is not in that cluster, " +
 				"it asks them to add it, and becomes a voter once it has caught up. Initial members also need --initial-cluster."},
+		{name: "allow-unauthenticated-join", group: groupClustering, value: boolean(&c.AllowUnauthenticatedJoin),
+			usage: "Let members join through this member without a peer certificate or member add, although authentication is enabled. " +
+				"Set it only if a firewall protects the peer port."},
 		{name: "initial-cluster-token", group: groupClustering, value: text(&c.InitialClusterToken),
-			usage: "Token that distinguishes clusters that are bootstrapped with the same members."},
+			usage: "Token that distinguishes clusters that are bootstrapped with the same members. " +
+				"A member that sets it cannot --join a cluster with another token."},
 		{name: "advertise-client-urls", group: groupClustering, value: urls(&c.AdvertiseClientURLs),
 			usage: "List of this member's client URLs to advertise to the public."},
 		{name: "discovery-srv", group: groupClustering, value: text(&c.DiscoverySRV),

@@ -1,6 +1,7 @@
 package joining
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -25,34 +26,43 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// A member that is started with --join needs no prior `member add`. It asks a running cluster to
-// add it as a learner, and to promote it once it has caught up. The request is idempotent: a
-// cluster that already knows the peer URLs returns the existing member. A member that has served
-// before and lost its data directory is rejected as usual.
+// A member that is started with --join asks a running cluster to add it as a learner, and to
+// promote it once it has caught up. It needs a prior `member add` only if authentication is enabled
+// and it has no peer certificate. The request is idempotent: a cluster that already knows the peer
+// URLs returns the existing member. A member that has served before and lost its data directory is
+// rejected as usual.
 
 // joinService serves the requests of processes that want to join.
 type joinService struct {
 	kvdpb.MembershipServer
-	add AddMember
-	log *zap.Logger
+	cfg         *config.Config
+	authEnabled func() bool
+	add         AddMember
+	log         *zap.Logger
 }
 
 // AddMember has the signature of api.Membership.AddMember.
 type AddMember func(ctx context.Context, peerURLs []string, learner bool) (*kvdpb.Member, []*kvdpb.Member, error)
 
 // NewService adds Join to the membership service of a placement node.
-func NewService(base kvdpb.MembershipServer, add AddMember, log *zap.Logger) kvdpb.MembershipServer {
-	return &joinService{base, add, log}
+func NewService(base kvdpb.MembershipServer, cfg *config.Config, authEnabled func() bool, add AddMember, log *zap.Logger) kvdpb.MembershipServer {
+	return &joinService{base, cfg, authEnabled, add, log}
 }
 
 // Join implements kvdpb.MembershipServer.
 func (s *joinService) Join(ctx context.Context, req *kvdpb.JoinRequest) (*kvdpb.MembershipResponse, error) {
 	request := &kvdpb.MembershipRequest{Level: req.Level}
-	cluster, err := s.Describe(ctx, request)
-	if err != nil || hasMemberAt(cluster.Members, req.PeerUrls) {
-		return cluster, err
+	cluster, err := s.Describe(ctx, request) // this also brings the state of authentication up to date
+	if err != nil {
+		return nil, err
 	}
-	_, _, err = s.add(ctx, req.PeerUrls, true)
+	err = s.admit(ctx, req, cluster.Members)
+	if err == nil && hasMemberAt(cluster.Members, req.PeerUrls) {
+		return cluster, nil
+	}
+	if err == nil {
+		_, _, err = s.add(ctx, req.PeerUrls, true)
+	}
 	if !postponed(err) {
 		audit.Log(ctx, s.log, audit.Entry{
 			Action: "Membership/Join", Target: strings.Join(req.PeerUrls, ","), Result: status.Code(err),
@@ -135,10 +145,14 @@ func requestJoin(ctx context.Context, cfg *config.Config) (*runningCluster, erro
 	if err := checkPorts(cfg); err != nil {
 		return nil, err
 	}
+	request := &kvdpb.JoinRequest{PeerUrls: cfg.AdvertisePeerURLs.StringSlice(), Level: uint32(version.Newest)}
+	if cfg.Explicit("initial-cluster-token") {
+		request.ClusterToken = cfg.InitialClusterToken
+	}
 	var waitsFor string
 	respondedAt := time.Now()
 	for {
-		resp, err := joinAny(ctx, urls, cfg.AdvertisePeerURLs.StringSlice(), clientTLS)
+		resp, err := joinAny(ctx, urls, request, clientTLS)
 		if err == nil {
 			me := memberAt(ctx, cfg.Logger, cfg.AdvertisePeerURLs, resp.Members)
 			if me == nil {
@@ -156,6 +170,8 @@ func requestJoin(ctx context.Context, cfg *config.Config) (*runningCluster, erro
 			}
 		case status.Code(err) == codes.FailedPrecondition, status.Code(err) == codes.InvalidArgument:
 			return nil, fmt.Errorf("cannot join the cluster at %s: %w", cfg.Join, err)
+		case status.Code(err) == codes.PermissionDenied:
+			return nil, fmt.Errorf("cannot join the cluster at %s: %s", cfg.Join, status.Convert(err).Message())
 		case time.Since(respondedAt) > joinTimeout:
 			return nil, fmt.Errorf("cannot join the cluster at %s: %w", cfg.Join, explainFailure(ctx, urls, clientTLS, err))
 		}
@@ -182,11 +198,11 @@ func checkPorts(cfg *config.Config) error {
 
 // joinAny tries the URLs in order until one succeeds. Otherwise it returns the last rejection, or
 // the reasons why no member could be reached.
-func joinAny(ctx context.Context, urls, own []string, clientTLS *tls.Config) (*kvdpb.MembershipResponse, error) {
-	var refusal error
+func joinAny(ctx context.Context, urls []string, request *kvdpb.JoinRequest, clientTLS *tls.Config) (*kvdpb.MembershipResponse, error) {
+	var refusal, denial error
 	var failures []error
 	for _, url := range urls {
-		resp, err := joinAt(ctx, url, own, clientTLS)
+		resp, err := joinAt(ctx, url, request, clientTLS)
 		switch status.Code(err) {
 		case codes.OK:
 			return resp, nil
@@ -196,6 +212,8 @@ func joinAny(ctx context.Context, urls, own []string, clientTLS *tls.Config) (*k
 					"use a peer URL, or kvctl member add and --initial-cluster-state=existing", url))
 		case codes.FailedPrecondition, codes.InvalidArgument:
 			refusal = err
+		case codes.PermissionDenied: // another URL may use TLS, and so accept the member's certificate
+			denial = err
 		default:
 			if rpctypes.Error(err) == rpctypes.ErrUnhealthy {
 				refusal = err
@@ -203,13 +221,13 @@ func joinAny(ctx context.Context, urls, own []string, clientTLS *tls.Config) (*k
 			failures = append(failures, fmt.Errorf("%s: %w", url, err))
 		}
 	}
-	if refusal != nil {
-		return nil, refusal
+	if err := cmp.Or(refusal, denial); err != nil {
+		return nil, err
 	}
 	return nil, errors.Join(failures...)
 }
 
-func joinAt(ctx context.Context, url string, own []string, clientTLS *tls.Config) (*kvdpb.MembershipResponse, error) {
+func joinAt(ctx context.Context, url string, request *kvdpb.JoinRequest, clientTLS *tls.Config) (*kvdpb.MembershipResponse, error) {
 	conn, err := peer.Ask(url, clientTLS)
 	if err != nil {
 		return nil, err
@@ -217,7 +235,7 @@ func joinAt(ctx context.Context, url string, own []string, clientTLS *tls.Config
 	defer conn.Close()
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	return kvdpb.NewMembershipClient(conn).Join(ctx, &kvdpb.JoinRequest{PeerUrls: own, Level: uint32(version.Newest)})
+	return kvdpb.NewMembershipClient(conn).Join(ctx, request)
 }
 
 // CheckRejoin returns an error if the flags do not allow reusing a directory whose member has left
