@@ -33,7 +33,8 @@ const proxyUsage = `Usage:
   --from-cacert '', --from-cert '', --from-key ''
     CA bundle, client certificate and client key for connections to --from.
   --to-cacert '', --to-cert '', --to-key ''
-    CA bundle, client certificate and client key for connections to --to.
+    CA bundle, client certificate and client key for connections to --to. A client never acts as the user of
+    --from-cert or --to-cert: with authentication enabled, clients must log in with a password.
   --user ''
     name:password of a user with the root role, if authentication is enabled. Set KVD_PROXY_USER instead to keep
     the password out of the process list.

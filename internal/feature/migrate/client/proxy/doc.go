@@ -25,8 +25,8 @@
 //
 // # Limitations
 //
-// The proxy presents its own certificate, so with certificate authentication all clients appear as
-// the proxy's user. Simple tokens of one cluster are invalid in the other. After the cutover,
-// streams that use such a token end with an error, after which etcd's clients log in again and
-// continue automatically.
+// The proxy presents its own certificate, but never lends that certificate's user to a client. With
+// authentication enabled, clients must therefore log in with a password. Simple tokens of one
+// cluster are invalid in the other. After the cutover, streams that use such a token end with an
+// error, after which etcd's clients log in again and continue automatically.
 package proxy

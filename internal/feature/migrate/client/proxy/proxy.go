@@ -165,8 +165,14 @@ func (p *Proxy) handle(_ any, stream grpc.ServerStream) error {
 // hop lists the hop-by-hop headers, which are not forwarded.
 var hop = []string{"connection", "te", "accept-encoding", "x-forwarded-for", "grpc-accept-encoding"}
 
+// gatewayHeader marks a request that is sent on behalf of another client. etcd and kvd then do not
+// treat the common name of the connection's certificate as the request's user.
+const gatewayHeader = "grpcgateway-accept"
+
+// outgoing returns the metadata with which a client's call is forwarded.
 func outgoing(incoming metadata.MD) metadata.MD {
 	out := incoming.Copy()
 	maps.DeleteFunc(out, func(name string, _ []string) bool { return strings.HasPrefix(name, ":") || slices.Contains(hop, name) })
+	out.Set(gatewayHeader, "*/*")
 	return out
 }

@@ -15,6 +15,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
 
 	"github.com/kvd-io/kvd/internal/feature/migrate/client/fence"
 	"github.com/kvd-io/kvd/internal/feature/migrate/client/internal/verbatim"
@@ -115,6 +116,12 @@ var callOptions = []grpc.CallOption{
 	grpc.ForceCodecV2(verbatim.Frames{}), grpc.MaxCallRecvMsgSize(math.MaxInt32), grpc.MaxCallSendMsgSize(math.MaxInt32),
 }
 
+// ownRequest returns the context for one of the proxy's own requests. It drops the metadata of the
+// client's call that caused the request.
+func ownRequest(ctx context.Context) (context.Context, context.CancelFunc) {
+	return context.WithTimeout(metadata.NewOutgoingContext(ctx, metadata.MD{}), checkTimeout)
+}
+
 // seen is the result of checking a cluster's alarms with side.look.
 type seen struct {
 	// fenced is true if the cluster must not get client requests: its writes are blocked for a
@@ -131,7 +138,7 @@ type seen struct {
 // checks whether the cluster is marked as not ready (fence.Reserve). The alarm query goes through
 // the Raft log, so the result reflects the whole cluster and not just one member.
 func (s *side) look(ctx context.Context, reserved bool) (seen, error) {
-	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
+	ctx, cancel := ownRequest(ctx)
 	defer cancel()
 	own, err := s.asker()
 	if err != nil {
@@ -162,7 +169,7 @@ func (s *side) takes(ctx context.Context, revision int64) (bool, error) {
 	if err != nil || found.fenced || found.corrupt {
 		return false, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
+	ctx, cancel := ownRequest(ctx)
 	defer cancel()
 	own, err := s.asker()
 	if err != nil {
