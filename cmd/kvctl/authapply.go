@@ -1,13 +1,10 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"path/filepath"
-	"slices"
-	"strings"
 
 	"github.com/spf13/cobra"
 	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
@@ -32,7 +29,10 @@ prefixes. A user without password-file loses any password, and can log in only w
 Other users and roles stay unchanged. The file looks like this:
 
   users:
-    - {name: app, password-file: app.txt, readwrite: [/app/], read: [/shared/]}`,
+    - {name: app, password-file: app.txt, readwrite: [/app/], read: [/shared/]}
+
+A prefix that looks like a typing error, such as "/a/ /b/" or "/app/*", is rejected. To grant such a
+prefix on purpose, add "literal: true" to the user.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			users, passwords, err := readUsers(path)
@@ -41,9 +41,6 @@ Other users and roles stay unchanged. The file looks like this:
 			}
 			if len(users) == 0 {
 				output.Warnf(cmd, "%s lists no users, so nothing changes", path)
-			}
-			for _, user := range users {
-				warnOfWildcards(cmd, user)
 			}
 			client, err := cli.Connect(cmd, global)
 			if err != nil {
@@ -78,17 +75,6 @@ Other users and roles stay unchanged. The file looks like this:
 	for _, cmd := range root.Commands() {
 		if cmd.Name() == "auth" {
 			cmd.AddCommand(apply)
-		}
-	}
-}
-
-// warnOfWildcards warns about prefixes that look like patterns. They are valid, but match only keys
-// that contain the star.
-func warnOfWildcards(cmd *cobra.Command, user grants.User) {
-	for _, prefix := range slices.Concat(user.Read, user.ReadWrite) {
-		if before, _, found := strings.Cut(prefix, "*"); found {
-			output.Warnf(cmd, "the * in the prefix %q of user %s is not a wildcard: write only the start of the keys, such as %q",
-				prefix, output.OneLine(user.Name), cmp.Or(before, "/"))
 		}
 	}
 }

@@ -13,7 +13,8 @@ func TestAuthApplyExplainsLikelyMistakes(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "users.yaml")
 	for content, want := range map[string]string{
 		"users: [{name: a, read: /a/}]":        "line 1: expected a list: put the value in brackets",
-		"users: [{name: a, read: ['/app/*']}]": `is not a wildcard: write only the start of the keys, such as "/app/"`,
+		"users: [{name: a, read: ['/app/*']}]": "* is not a wildcard",
+		"users: [{name: a, read: [/a/ /b/]}]":  "set literal: true",
 		"# none yet":                           "lists no users",
 	} {
 		require.NoError(t, os.WriteFile(path, []byte(content), 0o600))

@@ -275,10 +275,10 @@ The JSON gateway rejects a certificate that names a user. For its clients, such 
 	}
 	cmd.Flags().StringArrayVar(&user.Read, "read", nil, "a key prefix that the user may read (repeatable)")
 	cmd.Flags().StringArrayVar(&user.ReadWrite, "readwrite", nil, "a key prefix that the user may read and write (repeatable)")
+	cmd.Flags().BoolVar(&user.Literal, "literal", false, "accept prefixes that look like typing errors, such as one with a * or a trailing space")
 	cmd.Flags().BoolVar(&jsonClient, "json-client", false, "issue a certificate for the JSON gateway, whose clients log in with a password")
 	return withValidity(cmd, func(args []string, validity time.Duration) error {
 		user.Name = args[1]
-		warnOfWildcards(cmd, user)
 		granting := len(user.Read)+len(user.ReadWrite) > 0
 		if err := user.Check(); granting && err != nil {
 			return exitcode.Wrap(cobrautl.ExitBadArgs, err)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -20,10 +21,24 @@ type User struct {
 	ReadWrite []string `yaml:"readwrite"`
 	// PasswordFile is empty for a user that logs in with a certificate.
 	PasswordFile string `yaml:"password-file"`
+	// Literal accepts prefixes that look like typing errors.
+	Literal bool `yaml:"literal"`
+}
+
+// prefixMistakes lists the signs that a prefix is not what the operator meant.
+var prefixMistakes = []struct {
+	pattern *regexp.Regexp
+	cause   string
+}{
+	{regexp.MustCompile(`^["'\p{Pi}\p{Pf}„‚]|["'\p{Pi}\p{Pf}]$`), "the quotes are part of the prefix: remove them"},
+	{regexp.MustCompile(`^[\s\pZ\p{Cf}]|[\s\pZ\p{Cf}]$`), "it begins or ends with a space or an invisible character: remove that"},
+	{regexp.MustCompile(`[/:,;][\s\pZ]|[\s\pZ,;，]/|/[,;，]|[,;]$|^\[.*\]$`), "it looks like a list, but is one prefix: list each prefix separately"},
+	{regexp.MustCompile(`\*`), "* is not a wildcard: write only the start of the keys, such as /app/"},
+	{regexp.MustCompile(`\$[A-Z{(]|\{\{`), "variables are not expanded: write the value"},
 }
 
 // Check returns an error if the user has no name, is root (which cannot be limited to prefixes), or
-// has an empty prefix.
+// has a prefix that is empty or looks like a typing error.
 func (u *User) Check() error {
 	switch {
 	case u.Name == "":
@@ -32,6 +47,16 @@ func (u *User) Check() error {
 		return errors.New("root has access to all keys, and cannot be limited to prefixes")
 	case slices.Contains(u.Read, "") || slices.Contains(u.ReadWrite, ""):
 		return fmt.Errorf("user %s has an empty prefix: name a prefix, such as /app/", u.Name)
+	case u.Literal:
+		return nil
+	}
+	for _, prefix := range slices.Concat(u.Read, u.ReadWrite) {
+		for _, mistake := range prefixMistakes {
+			if mistake.pattern.MatchString(prefix) {
+				return fmt.Errorf("the prefix %q of user %s looks like a typing error, because %s. To grant exactly this prefix, "+
+					"set literal: true for the user in a file, or add --literal to kvctl cert add-user", prefix, output.OneLine(u.Name), mistake.cause)
+			}
+		}
 	}
 	return nil
 }

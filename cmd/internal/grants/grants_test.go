@@ -1,0 +1,21 @@
+package grants
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+func TestPrefixesThatLookLikeTypingErrorsNeedLiteral(t *testing.T) {
+	for prefix, cause := range map[string]string{
+		"/a/ /b/": "list", "/a/, /b/": "list", "/a/,/b/": "list", "a/ b/": "list", "[/a/]": "list", "“/a/”": "quotes", "'/a/'": "quotes",
+		"/a/ ": "space", "\u00a0/a/": "space", "/a/\n": "space", "/a/*": "wildcard", "/${APP}/": "variables",
+	} {
+		user := User{Name: "app", Read: []string{"/fine/"}, ReadWrite: []string{prefix}}
+		require.ErrorContains(t, user.Check(), cause, prefix)
+		user.Literal = true
+		require.NoError(t, user.Check(), prefix)
+	}
+	user := User{Name: "app", Read: []string{"/", "app", "/my app/", "cn=a,dc=b", "/grüße/", "/o'neil/", "user:", "/$sys/"}}
+	require.NoError(t, user.Check())
+}
