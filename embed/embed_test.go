@@ -120,7 +120,8 @@ func TestStartupErrorsAreReported(t *testing.T) {
 		{Config{DataDir: t.TempDir(), Flags: []string{"--version"}}, "must not request the help or the version"},
 		{Config{DataDir: t.TempDir(), Flags: []string{"--config-file=" + file}}, "must not specify a configuration file"},
 		{Config{DataDir: t.TempDir(), Flags: []string{"--election-timeout=100", "--heartbeat-interval=100"}}, "at least as 5 times"},
-		{Config{DataDir: t.TempDir(), Flags: []string{"--cert-file=/nonexistent", "--key-file=/nonexistent"}}, "/nonexistent"},
+		{Config{DataDir: t.TempDir(), Flags: []string{"--peer-cert-file=/nonexistent", "--peer-key-file=/nonexistent",
+			"--listen-peer-urls=https://127.0.0.1:0"}}, "/nonexistent"},
 	} {
 		m, err := Start(wrong.config)
 		require.ErrorContains(t, err, wrong.want)

@@ -82,11 +82,8 @@ func runCheck(p *invocation) int {
 	if invocation != nil && invocation.Config != nil {
 		report.checkMachine(invocation.Config, err == nil)
 	}
-	report.Starts = len(report.Problems) == 0
-	if invocation != nil && invocation.Config != nil {
-		report.addSecurityProblems(invocation.Config)
-	}
 	report.OK = len(report.Problems) == 0
+	report.Starts = report.OK
 	write := report.text
 	if c.format == "json" {
 		write = report.json
@@ -100,9 +97,8 @@ func runCheck(p *invocation) int {
 // checkReport is the result of a check. Scripts use its JSON form, so fields may be added but never
 // changed.
 type checkReport struct {
-	// OK is true if the check found no problems. Starts is true if a member would start. The two
-	// differ for unknown configuration keys that look like security settings: a member ignores
-	// them, but the check reports them as problems.
+	// OK is true if the check found no problems. Starts is true if a member would start, which is
+	// the same.
 	OK         bool   `json:"ok"`
 	Starts     bool   `json:"starts"`
 	ConfigFile string `json:"config_file,omitempty"`
@@ -151,19 +147,7 @@ func (r *checkReport) describe(cfg *config.Config) {
 		r.Settings = append(r.Settings, setting)
 	}
 	for _, warning := range cfg.Warnings {
-		if cfg.Doubt(warning) == nil {
-			r.Warnings = append(r.Warnings, checkFinding{Setting: warning.Flag, Text: warning.Reason})
-		}
-	}
-}
-
-// addSecurityProblems reports unknown configuration keys as problems if they look like security
-// settings.
-func (r *checkReport) addSecurityProblems(cfg *config.Config) {
-	for _, warning := range cfg.Warnings {
-		if problem := cfg.Doubt(warning); problem != nil {
-			r.addProblems(problem)
-		}
+		r.Warnings = append(r.Warnings, checkFinding{Setting: warning.Flag, Text: warning.Reason})
 	}
 }
 
@@ -242,12 +226,9 @@ func (r *checkReport) text(w io.Writer, all bool) error {
 	for _, problem := range r.Problems {
 		fmt.Fprintf(&out, "problem: %s\n", oneLine(problem.Text))
 	}
-	switch {
-	case r.OK:
+	if r.OK {
 		out.WriteString("A member would start with this configuration.\n")
-	case r.Starts:
-		out.WriteString("A member would start with this configuration, but would ignore the settings listed as problems.\n")
-	default:
+	} else {
 		out.WriteString("No member would start with this configuration.\n")
 	}
 	_, err := io.WriteString(w, out.String())

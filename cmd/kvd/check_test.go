@@ -68,7 +68,7 @@ func TestCheckReportsWhereEachSettingComesFrom(t *testing.T) {
 	_, out, _ := checked(t, append(ports, "--dry-run", "--all")...)
 	require.Regexp(t, `snapshot-count +10000 +default`, out)
 
-	require.NoError(t, os.WriteFile("kvd.yaml", []byte("name: m1\n\nclient-transport-security:\n  auto-tls: yes\n"), 0o600))
+	require.NoError(t, os.WriteFile("kvd.yaml", []byte("name: m1\n\nclient-transport-security:\n  auto-tls: yes\nlisten-client-urls: https://127.0.0.1:0\n"), 0o600))
 	report := checkedJSON(t, exitStopped, "--config-file=kvd.yaml", "--max-wals=3")
 	require.Contains(t, report.Settings, checkSetting{Name: "auto-tls", Value: "true", From: "file", Source: "kvd.yaml:4"})
 	require.Contains(t, report.Settings, checkSetting{Name: "max-txn-ops", Value: "128", From: "default"})
@@ -91,7 +91,7 @@ func TestConfigCheckFindsErrorsThatWouldPreventStartup(t *testing.T) {
 		"couldn't find local name":                 {"--initial-cluster=m2=http://127.0.0.1:1"},
 		"--data-dir: read data directory":          {"--data-dir=file/below"},
 		"contains an etcd member":                  {"--data-dir=etcds"},
-		"file contains no PEM data":                {"--cert-file=file", "--key-file=file"},
+		"file contains no PEM data":                {"--cert-file=file", "--key-file=file", "--listen-metrics-urls=https://127.0.0.1:0"},
 		"does not belong to this machine":          {"--listen-metrics-urls=http://192.0.2.1:1"},
 		"--auth-token: auth: invalid auth options": {"--auth-token=jwt,sign-method=RS256,priv-key=file"},
 		"--log-outputs: stat none":                 {"--log-outputs=none/log"},
@@ -123,19 +123,16 @@ func TestConfigCheckFindsErrorsThatWouldPreventStartup(t *testing.T) {
 	}
 }
 
-// A member ignores unknown configuration keys. kvd check fails on those that look like security
-// settings.
+// An unknown configuration key is a problem only if it looks like a security setting.
 func TestCheckRejectsUnknownSecuritySettings(t *testing.T) {
 	t.Chdir(t.TempDir())
 	ports := "listen-peer-urls: http://127.0.0.1:0\nlisten-client-urls: http://127.0.0.1:0\n"
 	require.NoError(t, os.WriteFile("kvd.yaml", []byte(ports+"password-file: x\nweather: fine\n"), 0o600))
 	report := checkedJSON(t, exitFailed, "--config-file=kvd.yaml")
-	require.True(t, report.Starts && !report.OK)
+	require.False(t, report.Starts)
 	require.Len(t, report.Problems, 1)
 	require.Equal(t, 3, report.Problems[0].Line)
 	require.Contains(t, report.Warnings, checkFinding{Setting: "weather", Text: "unknown key in line 4 of the configuration file"})
-	_, out, _ := checked(t, "check", "kvd.yaml")
-	require.Contains(t, out, "\nA member would start with this configuration, but would ignore the settings listed as problems.\n")
 	require.NoError(t, os.WriteFile("kvd.yaml", []byte(ports+"x-tls-notes: fine\n"), 0o600))
 	require.True(t, checkedJSON(t, exitStopped, "--config-file=kvd.yaml").Starts)
 }

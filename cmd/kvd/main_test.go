@@ -141,7 +141,7 @@ func TestFailedStartLogsErrorAndExitsWithFailure(t *testing.T) {
 	require.Contains(t, log, `"error":"not this time"`)
 	require.Contains(t, log, `"setting":"max-wals","reason":"all shards share one raft log`)
 
-	h = newHarness(t, "--cert-file=/nonexistent", "--key-file=/nonexistent")
+	h = newHarness(t, "--cert-file=/nonexistent", "--key-file=/nonexistent", "--listen-metrics-urls=https://127.0.0.1:0")
 	code, log = h.run(t)
 	require.Equal(t, exitFailed, code)
 	require.Contains(t, log, "certificates of the client port")

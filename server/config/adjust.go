@@ -2,11 +2,7 @@ package config
 
 import (
 	"fmt"
-	"strings"
 	"time"
-
-	"go.etcd.io/etcd/client/pkg/v3/transport"
-	"go.etcd.io/etcd/client/pkg/v3/types"
 )
 
 // adjust corrects out-of-range settings and adds a warning for each. If etcd accepts a value but
@@ -53,28 +49,5 @@ func (c *Config) adjust() {
 			c.warn(limit.flag, "a negative duration is treated as 0")
 			*limit.value = 0
 		}
-	}
-	c.dropIncompleteKeyPair("", &c.ClientTLS, c.ListenClientURLs, c.ListenClientHTTPURLs, c.ListenMetricsURLs)
-	c.dropIncompleteKeyPair("peer-", &c.PeerTLS, c.ListenPeerURLs, c.AdvertisePeerURLs)
-}
-
-// dropIncompleteKeyPair ignores a certificate without a key, or a key without a certificate, if the
-// port does not serve TLS.
-func (c *Config) dropIncompleteKeyPair(prefix string, info *transport.TLSInfo, served ...types.URLs) {
-	for _, urls := range served {
-		if Secure(urls) {
-			return
-		}
-	}
-	for _, pair := range []struct {
-		flag      string
-		cert, key *string
-	}{{prefix + "cert-file", &info.CertFile, &info.KeyFile}, {prefix + "client-cert-file", &info.ClientCertFile, &info.ClientKeyFile}} {
-		if (*pair.cert == "") == (*pair.key == "") {
-			continue
-		}
-		c.warn(pair.flag,
-			"has no effect: TLS is not enabled; enabling it requires --"+pair.flag+" and --"+strings.Replace(pair.flag, "cert-file", "key-file", 1))
-		*pair.cert, *pair.key = "", ""
 	}
 }

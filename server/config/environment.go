@@ -62,6 +62,10 @@ func (e environment) unknown(cfg *Config, table []option, name string, wrong *pr
 			wrong.addf("unrecognized environment variable %s: did you mean %s?", name, variable(prefix, meant))
 			return
 		}
+		if flag := directoryMeant(bare); flag != "" {
+			cfg.suspect(flag, Source{Origin: FromVariable, Name: name},
+				"unrecognized environment variable %s: did you mean %s?", name, variable(prefix, flag))
+		}
 		if near, meant := nearest(bare, maps.Keys(flags)); meant && !flags[near].fileOnly {
 			reason += ": did you mean " + variable(prefix, near) + "?"
 		}

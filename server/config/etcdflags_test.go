@@ -16,7 +16,7 @@ var etcdFlags = map[string]string{
 	"name": "m", "data-dir": "d", "wal-dir": "w", "snapshot-count": "5", "heartbeat-interval": "50", "election-timeout": "900",
 	"initial-election-tick-advance": "false", "listen-peer-urls": "http://127.0.0.1:1", "listen-client-urls": "",
 	"listen-client-http-urls": "http://127.0.0.1:2", "max-snapshots": "3", "max-wals": "3", "memory-mlock": "true",
-	"quota-backend-bytes": "1000", "backend-bbolt-freelist-type": "array", "backend-batch-interval": "1s", "backend-batch-limit": "9",
+	"quota-backend-bytes": "1000000", "backend-bbolt-freelist-type": "array", "backend-batch-interval": "1s", "backend-batch-limit": "9",
 	"max-txn-ops": "9", "max-request-bytes": "9999", "max-concurrent-streams": "9", "grpc-keepalive-min-time": "1s",
 	"grpc-keepalive-interval": "1h", "grpc-keepalive-timeout": "1s", "socket-reuse-port": "true", "socket-reuse-address": "true",
 	"enable-grpc-gateway": "false", "raft-read-timeout": "1s", "raft-write-timeout": "1s", "feature-gates": "FastLeaseKeepAlive=false",
@@ -31,10 +31,10 @@ var etcdFlags = map[string]string{
 	"v2-deprecation": "not-yet",
 
 	"cert-file": "", "key-file": "", "client-cert-auth": "", "client-cert-file": "", "client-key-file": "",
-	"client-crl-file": "r", "client-cert-allowed-hostname": "h", "trusted-ca-file": "", "auto-tls": "", "peer-cert-file": "",
+	"client-crl-file": "", "client-cert-allowed-hostname": "", "trusted-ca-file": "", "auto-tls": "", "peer-cert-file": "",
 	"peer-key-file": "", "peer-client-cert-auth": "", "peer-client-cert-file": "", "peer-client-key-file": "",
 	"peer-trusted-ca-file": "", "peer-cert-allowed-cn": "", "peer-cert-allowed-hostname": "", "peer-auto-tls": "",
-	"self-signed-cert-validity": "2", "peer-crl-file": "r", "cipher-suites": "", "cors": "http://x", "host-whitelist": "x",
+	"self-signed-cert-validity": "2", "peer-crl-file": "", "cipher-suites": "", "cors": "http://x", "host-whitelist": "x",
 	"tls-min-version": "TLS1.3", "tls-max-version": "TLS1.3",
 
 	"auth-token": "", "bcrypt-cost": "5", "auth-token-ttl": "9",

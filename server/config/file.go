@@ -54,27 +54,28 @@ var nested = map[string]map[string]string{
 	},
 }
 
-// FromFile reads a configuration file. The error is an *InvalidError.
+// FromFile reads a configuration file, which may be for another machine: unlike Parse, it does not
+// look at the data directory. The error is an *InvalidError.
 func FromFile(path string) (*Config, error) {
-	invocation, err := inspectFile(path)
-	if err != nil {
+	cfg, wrong := readFile(path)
+	if cfg == nil {
+		return nil, wrong.err()
+	}
+	if _, err := finish(&Invocation{}, cfg, wrong); err != nil {
 		return nil, err
 	}
-	return invocation.Config, nil
+	return cfg, nil
 }
 
-// inspectFile is like FromFile, but also returns an invalid configuration, as far as it could be
-// parsed.
-func inspectFile(path string) (*Invocation, error) {
+// readFile parses a configuration file as far as it can. The Config is nil if the file is unreadable.
+func readFile(path string) (*Config, problems) {
 	content, err := readBounded(path)
 	if err != nil {
-		return nil, &InvalidError{Problems: []error{&Problem{Err: fmt.Errorf("reading the configuration file: %w", err)}}}
+		return nil, problems{&Problem{Err: fmt.Errorf("reading the configuration file: %w", err)}}
 	}
 	cfg, wrong := fromYAML(path, content)
 	cfg.File = path
-	invocation, err := finish(&Invocation{}, cfg, wrong)
-	cfg.keepDirectories()
-	return invocation, err
+	return cfg, wrong
 }
 
 func readBounded(path string) ([]byte, error) {
@@ -90,7 +91,7 @@ func readBounded(path string) ([]byte, error) {
 
 // fromYAML parses a configuration file: top-level keys named like the flags, and etcd's nested
 // tables. Keys may have any case, as in etcd, and any separator between words. Unknown keys are
-// ignored with a warning, as in etcd, unless they are misspelled security settings.
+// ignored with a warning, as in etcd, unless they look like access control settings.
 func fromYAML(path string, content []byte) (*Config, problems) {
 	cfg := Default()
 	f := &file{path: path, cfg: cfg, table: named(cfg.options()), written: make(map[string]entry)}
@@ -117,7 +118,7 @@ func fromYAML(path string, content []byte) (*Config, problems) {
 			f.section(e)
 		case e.name == "discovery-config":
 			f.problem(e.line, []string{"discovery"}, "discovery-config: %s: use initial-cluster or discovery-srv", noDiscovery)
-		case f.table[e.name] != nil && (!e.respelled || f.table[e.name].group != groupUnsafe):
+		case f.table[e.name] != nil:
 			f.assign(e, e.name)
 		default:
 			f.unknown(e)
@@ -172,8 +173,10 @@ type file struct {
 
 // problem records an error about the given settings at a line. Line 0 stands for the whole file.
 func (f *file) problem(line int, settings []string, format string, args ...any) {
-	f.wrong.add(&Problem{Settings: settings, Source: Source{Origin: FromFileKey, File: f.path, Line: line}, Err: fmt.Errorf(format, args...)})
+	f.wrong.add(&Problem{Settings: settings, Source: f.at(line), Err: fmt.Errorf(format, args...)})
 }
+
+func (f *file) at(line int) Source { return Source{Origin: FromFileKey, File: f.path, Line: line} }
 
 // entry is a key in the file and its value.
 type entry struct {
@@ -282,46 +285,32 @@ func (f *file) section(table entry) {
 			f.assign(e, flag)
 			continue
 		}
-		guards := func(yield func(string) bool) {
-			for name, flag := range known {
-				if f.table[flag].guards() && !yield(name) {
-					return
-				}
-			}
-		}
-		if meant := misspelled(e.name, guards); meant != "" && !empty(e.content) {
-			f.problem(e.line, []string{known[meant]}, "unknown key %s: did you mean %s?", e.path, meant)
+		if slices.Contains(slices.Collect(maps.Values(known)), e.name) { // such as peer-cert-file in the peers' section
+			f.assign(e, e.name)
 			continue
 		}
 		near, _ := nearest(e.name, maps.Keys(known))
-		f.ignore(e, ": did you mean "+near+"?", table.name != socketOptions)
+		// Old configurations of etcd name the CA twice, once with the obsolete key ca-file.
+		redundant := e.name == "ca-file" && slices.ContainsFunc(entries, func(other entry) bool {
+			return other.name == "trusted-ca-file" && sameScalar(e.content, other.content)
+		})
+		secure := table.name != socketOptions || f.controlsAccess(e.name)
+		f.ignore(e, ": did you mean "+near+"?", secure && !redundant)
 	}
 }
 
-// unknown reports an unknown top-level key: as an error if it is a misspelled security setting, and
-// otherwise as a warning.
+// unknown reports an unknown top-level key.
 func (f *file) unknown(e entry) {
-	securityKeys := func(yield func(string) bool) {
-		for name := range guards(f.table) {
-			if !yield(name) {
-				return
-			}
-		}
-		for name := range nested {
-			if name != socketOptions && !yield(name) {
-				return
-			}
-		}
-	}
-	if meant := misspelled(e.name, securityKeys); meant != "" && !empty(e.content) {
-		f.problem(e.line, []string{meant}, "unknown key %s: did you mean %s?", e.path, meant)
+	if strings.HasPrefix(e.name, "x-") || e.content.Anchor != "" { // an extension field or a YAML anchor
+		f.cfg.warn(e.path, fmt.Sprintf("unknown key in line %d of the configuration file", e.line))
 		return
 	}
-	remark := strings.HasPrefix(e.name, "x-") || e.content.Anchor != "" // an extension field or a YAML anchor
-	secure := !remark && soundsSecure(e.name)
+	secure := f.controlsAccess(e.path)
 	hint := ""
 	if setting := clusterSetting(e.name); setting != "" {
 		hint = ", which is a setting of the whole cluster: use kvctl cluster settings set " + setting + " VALUE"
+	} else if meant := misspelled(e.name, guards(f.table)); meant != "" {
+		hint = ": did you mean " + meant + "?"
 	} else if near, meant := nearest(strings.TrimPrefix(e.name, "experimental-"), f.topKeys()); meant {
 		hint = ": did you mean " + near + "?"
 	} else if secure {
@@ -330,21 +319,66 @@ func (f *file) unknown(e entry) {
 	f.ignore(e, hint, secure)
 }
 
-// ignore warns about an unknown key. The parameter secure is true if the key looks like a security
-// setting. Such a key also makes `kvd check` fail, unless its value is empty.
+// ignore reports an unknown key: as an error if it has a value and looks like an access control
+// setting (secure), and otherwise as a warning.
 func (f *file) ignore(e entry, hint string, secure bool) {
-	f.cfg.warn(e.path, fmt.Sprintf("unknown key in line %d of the configuration file%s", e.line, hint))
 	if secure && !empty(e.content) {
-		f.cfg.addDoubt(&Problem{Source: Source{Origin: FromFileKey, File: f.path, Line: e.line}, Err: fmt.Errorf("unknown key %s%s", e.path, hint)})
+		f.problem(e.line, nil, "unknown key %s%s", e.path, hint)
+		return
+	}
+	f.cfg.warn(e.path, fmt.Sprintf("unknown key in line %d of the configuration file%s", e.line, hint))
+	if flag := directoryOf(e.name, e.content); flag != "" {
+		f.cfg.suspect(flag, f.at(e.line), "unknown key %s: did you mean %s?", e.path, flag)
+	}
+	f.checkIgnored(e.content, "it is indented under "+e.path)
+}
+
+// checkIgnored looks for settings that must not be ignored in a part of the file that is not read,
+// for the given reason.
+func (f *file) checkIgnored(node *yaml.Node, reason string) {
+	for i, child := range node.Content {
+		if node.Kind != yaml.MappingNode || i%2 == 1 {
+			f.checkIgnored(child, reason)
+			continue
+		}
+		key, value := child, node.Content[i+1]
+		if f.controlsAccess(key.Value) && !empty(value) {
+			f.problem(key.Line, nil, "%s has no effect: %s", key.Value, reason)
+		} else if flag := directoryOf(key.Value, value); flag != "" {
+			f.cfg.suspect(flag, f.at(key.Line), "%s has no effect: %s", key.Value, reason)
+		}
 	}
 }
 
-// secureWords are words that suggest a security setting.
-var secureWords = wordsOf("auth ca cert certificate crl mtls password security ssl tls token")
+// directoryOf returns the directory setting that an ignored key was probably meant to be, or "".
+func directoryOf(key string, value *yaml.Node) string {
+	switch {
+	case empty(value) || value.Kind == yaml.MappingNode:
+		return ""
+	case vagueDataDir.MatchString(plain(key)):
+		return "data-dir"
+	}
+	return directoryMeant(key)
+}
 
-// soundsSecure reports whether an unknown key looks like a security setting.
-func soundsSecure(key string) bool {
-	return slices.ContainsFunc(wordsOf(key), func(word string) bool { return slices.Contains(secureWords, word) })
+// secureWords are words that suggest a security setting.
+var secureWords = wordsOf("acl allowed allowlist auth authentication authorization ca cacert cert certificate crl mtls " +
+	"password rbac security ssl tls token whitelist")
+
+// wordStart matches the start of a word within a camelCase key.
+var wordStart = regexp.MustCompile(`([a-z])([A-Z])`)
+
+// controlsAccess reports whether a key is, or looks like, an access control setting.
+func (f *file) controlsAccess(key string) bool {
+	words := wordsOf(wordStart.ReplaceAllString(key, "$1-$2"))
+	if slices.ContainsFunc(words, func(word string) bool { return slices.Contains(secureWords, word) }) {
+		return true
+	}
+	near, meant := nearest(key, f.topKeys())
+	if meant && (strings.HasSuffix(near, "-security") || f.table[near] != nil && f.table[near].guards()) {
+		return true
+	}
+	return misspelled(key, guards(f.table)) != ""
 }
 
 // guards returns the names of the settings in table that control access.
@@ -383,15 +417,22 @@ func (f *file) assign(e entry, flag string) {
 	text, err := written(e.content, option.value.kind)
 	if err != nil && option.group == groupOlder { // earlier releases ignored these keys
 		f.cfg.warn(e.path, fmt.Sprintf("the value in line %d of the configuration file has no effect: %v", e.line, err))
+		f.checkIgnored(e.content, "it is indented under "+e.path)
 		return
 	}
 	if err != nil {
 		f.problem(e.line, []string{flag}, "invalid value for %s: %w", e.path, err)
 		return
 	}
+	if leadingZero.MatchString(e.content.Value) {
+		text = e.content.Value // YAML has read it as an octal number, which Set must reject
+	}
 	if err := option.value.Set(text); err != nil {
 		f.problem(e.line, []string{flag}, "invalid value %q for %s: %w", shown(e.content, text), e.path, err)
 		return
+	}
+	if e.respelled && option.group == groupUnsafe && option.value.String() == "true" {
+		f.problem(e.line, []string{flag}, "%s is unsafe, and etcd ignores this spelling: write %s, or remove the key", e.path, flag)
 	}
 	if other, twice := f.written[flag]; twice {
 		if before, err := written(other.content, option.value.kind); err == nil && before == text {

@@ -68,6 +68,9 @@ tls-min-version: 'TLS1.2'
 tls-max-version: 'TLS1.3'
 `
 
+// secureURLs enables TLS on both ports.
+const secureURLs = "listen-client-urls: https://127.0.0.1:1\nlisten-peer-urls: https://127.0.0.1:2\n"
+
 func fromText(t *testing.T, text string) (*Config, error) {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "kvd.yaml")
@@ -115,9 +118,10 @@ peer-transport-security:
   cert-file: pc
   key-file: pk
   allowed-hostname: [h]
+  client-cert-auth: true
   auto-tls: true
 read-mode: quorum
-`)
+`+secureURLs)
 	require.NoError(t, err)
 	require.Equal(t, 3*time.Second, cfg.GRPCKeepAliveInterval)
 	require.Equal(t, 4*time.Second, cfg.GRPCKeepAliveTimeout)
@@ -177,7 +181,7 @@ Client-Transport-Security:
   Trusted-CA-File: ca
 PEER-transport-security: {AUTO-TLS: on}
 Socket-Options: {Reuse-Port: true}
-`, "\n", "\r\n"))
+`+secureURLs, "\n", "\r\n"))
 	require.NoError(t, err)
 	require.Equal(t, "m1", cfg.Name)
 	require.Equal(t, int64(8<<30), cfg.QuotaBackendBytes)
@@ -205,6 +209,7 @@ defaults: &secure {client-cert-auth: true, cert-file: 1, key-file: 2}
 client-transport-security:
   <<: *secure
   cert-file: "3"
+listen-client-urls: https://127.0.0.1:1
 `)
 	require.NoError(t, err)
 	require.Equal(t, "007", cfg.Name)
@@ -234,7 +239,6 @@ func TestMisspelledSecuritySettingsInFileAreRejected(t *testing.T) {
 	}
 }
 
-// Earlier releases ignored these keys and started, so later releases must start with them too.
 func TestUnknownConfigFileKeysOnlyCauseWarnings(t *testing.T) {
 	for text, want := range map[string]Warning{
 		"weather: fine":                  {"weather", "unknown key in line 1 of the configuration file"},
@@ -245,30 +249,37 @@ func TestUnknownConfigFileKeysOnlyCauseWarnings(t *testing.T) {
 		"socket-options: {reuse: true}": {
 			"socket-options.reuse", "unknown key in line 1 of the configuration file: did you mean reuse-port?",
 		},
-		"Name: a\nname: b":        {"Name", "has no effect: it is the same key as name in line 2 of the configuration file"},
-		"force_new_cluster: true": {"force_new_cluster", "unknown key in line 1 of the configuration file: did you mean force-new-cluster?"},
+		"Name: a\nname: b":         {"Name", "has no effect: it is the same key as name in line 2 of the configuration file"},
+		"force_new_cluster: false": {},
 		"socket-reuse-port: no\nsocket-options: {reuse-port: }": {},
 	} {
 		cfg, err := fromText(t, text)
 		require.NoError(t, err, text)
 		if want.Flag != "" {
 			require.Contains(t, cfg.Warnings, want)
-			require.Nil(t, cfg.Doubt(want))
 		}
 		require.False(t, cfg.ForceNewCluster)
 	}
+}
+
+func TestUnknownSecuritySettingsInFileAreRejected(t *testing.T) {
 	for text, want := range map[string]string{
 		"ca-file: x":                            "kvd.yaml:1: unknown key ca-file: did you mean trusted-ca-file?",
 		"peer-transport-security: {ca-file: x}": "kvd.yaml:1: unknown key peer-transport-security.ca-file: did you mean trusted-ca-file?",
 		"password-file: /etc/kvd/password":      "kvd.yaml:1: unknown key password-file: did you mean auth-bootstrap-password-file?",
 		"admin-password: x": "kvd.yaml:1: unknown key admin-password, which looks like a security setting: " +
 			"did you mean ",
-		"require-client-certs: true": "which looks like a security setting: did you mean client-cert-auth?",
+		"enableAuth: true":                                  "unknown key enableAuth, which looks like a security setting",
+		"clent-crt-aut: true":                               "did you mean client-cert-auth?",
+		"etcd: {client-cert-auth: true}":                    "client-cert-auth has no effect: it is indented under etcd",
+		"debug:\n  cors: a.example":                         "cors has no effect: it is indented under debug",
+		"socket-options: {client-cert-auth: true}":          "unknown key socket-options.client-cert-auth",
+		"client-transport-security: {auth-bootstrap: true}": "unknown key client-transport-security.auth-bootstrap",
+		"force_new_cluster: true":                           "force_new_cluster is unsafe, and etcd ignores this spelling: write force-new-cluster",
+		"require-client-certs: true":                        "which looks like a security setting: did you mean client-cert-auth?",
 	} {
-		cfg, err := fromText(t, text)
-		require.NoError(t, err, text)
-		require.NotEmpty(t, cfg.Warnings, text)
-		require.ErrorContains(t, cfg.Doubt(cfg.Warnings[0]), want)
+		_, err := fromText(t, text)
+		require.ErrorContains(t, err, want, text)
 	}
 }
 
@@ -277,8 +288,9 @@ func TestConfigFileKeysAcceptUnderscoresAndCamelCase(t *testing.T) {
 quota_backend_bytes: 1073741824
 maxTxnOps: 7
 client cert allowed cn: m1
-client_transport_security: {client_cert_auth: true, trustedCaFile: ca}
+client_transport_security: {client_cert_auth: true, trustedCaFile: ca, auto_tls: true}
 socketOptions: {reuse_port: true}
+listen_client_urls: https://127.0.0.1:1
 `)
 	require.NoError(t, err)
 	require.Equal(t, int64(1<<30), cfg.QuotaBackendBytes)
@@ -363,29 +375,25 @@ func TestConfigFileAcceptsBOMCRLFAndUTF16(t *testing.T) {
 	require.ErrorContains(t, wrong.err(), "line 2 is not valid UTF-8")
 }
 
-func TestLaterYAMLDocumentsAreIgnoredWithAWarning(t *testing.T) {
-	for rest, want := range map[string]struct{ warns, failsCheck bool }{
+func TestLaterYAMLDocumentsMustNotControlAccess(t *testing.T) {
+	for rest, want := range map[string]struct{ warns, fails bool }{
 		"":                                   {},
 		"---\n# nothing\n...\n":              {},
 		"---\nname: other\n":                 {warns: true},
 		"---\n---\n- a list\n":               {warns: true},
-		"---\nname: [\n":                     {warns: true},
-		"---\nzone: a\nauth-bootstrap: true": {warns: true, failsCheck: true},
-		"cors: a.example\n---\nname: [\n":    {warns: true},
-		"...\nauth-bootstrap: true\n":        {warns: true, failsCheck: true},
-		"---\na:\n\tclient-cert-auth: true":  {warns: true, failsCheck: true},
-		"---\ncors: a.example":               {warns: true, failsCheck: true},
+		"---\nname: [\n":                     {fails: true},
+		"---\nzone: a\nauth-bootstrap: true": {fails: true},
+		"...\nauth-bootstrap: true\n":        {fails: true},
+		"---\na:\n  client-cert-auth: true":  {fails: true},
+		"---\ncors: a.example":               {fails: true},
 	} {
 		cfg, err := fromText(t, "---\nname: m1\n"+rest)
-		require.NoError(t, err, rest)
-		require.Equal(t, "m1", cfg.Name)
-		require.False(t, cfg.AuthBootstrap)
-		if !want.warns {
-			require.Empty(t, cfg.Warnings, rest)
+		if want.fails {
+			require.ErrorContains(t, err, "only the first YAML document", rest)
 			continue
 		}
-		require.Len(t, cfg.Warnings, 1, rest)
-		require.Contains(t, cfg.Warnings[0].Reason, "only the first YAML document")
-		require.Equal(t, want.failsCheck, cfg.Doubt(cfg.Warnings[0]) != nil, rest)
+		require.NoError(t, err, rest)
+		require.Equal(t, "m1", cfg.Name)
+		require.Equal(t, want.warns, len(cfg.Warnings) > 0, rest)
 	}
 }

@@ -5,6 +5,8 @@ import (
 	"flag"
 	"fmt"
 	"io"
+	"slices"
+	"strconv"
 	"strings"
 
 	etcdflags "go.etcd.io/etcd/pkg/v3/flags"
@@ -135,55 +137,81 @@ func Inspect(args, environ []string, more ...func(*flag.FlagSet)) (*Invocation, 
 		cfg.File = environment.get(configFileFlag)
 	}
 	if cfg.File != "" {
-		invocation, err := inspectFile(cfg.File)
-		if invocation != nil {
-			invocation.Config.warnOfShadowed(set, environment)
+		fromFile, wrong := readFile(cfg.File)
+		if fromFile == nil {
+			return nil, wrong.err()
 		}
-		return invocation, err
+		shadowed := func(wrong *problems) { fromFile.checkShadowed(set, environment, wrong) }
+		return finish(invocation, fromFile, wrong, shadowed, fromFile.checkDirectories)
 	}
 
 	set.Visit(func(f *flag.Flag) {
-		cfg.from(f.Name, Source{Origin: FromFlag, Name: f.Name, text: f.Value.String()})
+		source := Source{Origin: FromFlag, Name: f.Name, text: f.Value.String()}
+		if v, ok := f.Value.(*value); ok && v.kind == kindSize {
+			source.text = v.written // with its unit, if any
+		}
+		cfg.from(f.Name, source)
 	})
 	for _, name := range legacyFlags {
 		if cfg.Explicit(name) {
 			cfg.warn(name, "flag is no longer supported")
 		}
 	}
+	if cfg.Explicit("config") {
+		cfg.suspect("data-dir", cfg.source("config"), "--config has no effect: did you mean --config-file?")
+	}
+	if cfg.Explicit("data-dir") && cfg.DataDir == "" {
+		cfg.suspect("data-dir", cfg.source("data-dir"), "--data-dir is empty, perhaps because a variable is not set: set or remove the flag")
+	}
 	var wrong problems
 	environment.apply(cfg, table, &wrong)
 	if cfg.Explicit("listen-client-urls") && !cfg.Explicit("advertise-client-urls") {
 		cfg.AdvertiseClientURLs = nil // the default would be wrong; Validate requires a value
 	}
-	return finish(invocation, cfg, wrong)
+	return finish(invocation, cfg, wrong, cfg.checkDirectories)
 }
 
-// warnOfShadowed warns about flags and variables that are ignored because a configuration file is
-// used.
-func (c *Config) warnOfShadowed(set *flag.FlagSet, variables environment) {
+// checkShadowed reports the flags and variables that are ignored because a configuration file is
+// used. That is an error if the member would be open or empty without the setting.
+func (c *Config) checkShadowed(set *flag.FlagSet, variables environment, wrong *problems) {
 	const reason = "has no effect: flags and environment variables are ignored when a configuration file is used"
+	report := func(o *option, source Source, value string) {
+		c.warn(source.Name, reason)
+		enabled, err := strconv.ParseBool(value)
+		switch {
+		case c.Explicit(o.name) || value == o.value.String() || err == nil && !enabled:
+		case slices.Contains(restrictions, o.name):
+			wrong.addf("%s %s: move the setting into %s", source, reason, c.File)
+		case o.name == "data-dir" && (source.Origin == FromFlag || holdsMember(value)): // images and units preset the variable
+			c.suspect(o.name, source, "%s %s: move the setting into %s", source, reason, c.File)
+		}
+	}
 	table := c.options()
 	flags := named(table)
 	set.Visit(func(f *flag.Flag) {
-		if flags[f.Name] != nil {
-			c.warn(f.Name, reason)
+		if option := flags[f.Name]; option != nil {
+			report(option, Source{Origin: FromFlag, Name: f.Name}, f.Value.String())
 		}
 	})
 	for _, option := range table {
 		for _, prefix := range prefixes {
 			if name := variable(prefix, option.name); variables[name] != "" && !option.fileOnly {
-				c.warn(name, reason)
+				report(&option, Source{Origin: FromVariable, Name: name}, variables[name])
 			}
 		}
 	}
 }
 
 // finish completes and validates a parsed configuration. Its error includes the parse errors in
-// wrong.
-func finish(invocation *Invocation, cfg *Config, wrong problems) (*Invocation, error) {
+// wrong, and the problems that the further checks find.
+func finish(invocation *Invocation, cfg *Config, wrong problems, checks ...func(*problems)) (*Invocation, error) {
 	cfg.translateOlder(&wrong)
 	cfg.Complete()
+	cfg.keepDirectories()
 	wrong = append(wrong, cfg.problems()...)
+	for _, check := range checks {
+		check(&wrong)
+	}
 	cfg.locate(wrong)
 	invocation.Config = cfg
 	return invocation, wrong.err()

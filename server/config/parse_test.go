@@ -97,14 +97,14 @@ func TestFlagSyntaxMatchesEtcd(t *testing.T) {
 		require.True(t, cfg.Explicit("name"))
 		require.False(t, cfg.Explicit("data-dir"))
 	}
-	require.Equal(t, "-x", parse(t, "--name", "-x").Name, "a value may begin with a dash")
+	require.Equal(t, "-x", parse(t, "--name", "-x", "--data-dir=d").Name, "a value may begin with a dash")
 }
 
 func TestFlagsSetConfigFields(t *testing.T) {
 	cfg := parse(t,
 		"--name=m1", "--data-dir=/d", "--wal-dir=/w", "--snapshot-count=0x10", "--snapshot-catchup-entries=7",
 		"--heartbeat-interval=20", "--election-timeout=200", "--initial-election-tick-advance=false",
-		"--listen-peer-urls=http://127.0.0.1:1,http://127.0.0.1:2", "--listen-client-urls=https://127.0.0.1:3,unix:///s",
+		"--listen-peer-urls=http://127.0.0.1:1,https://127.0.0.1:2", "--listen-client-urls=https://127.0.0.1:3,unix:///s",
 		"--initial-advertise-peer-urls=http://a:1", "--advertise-client-urls=https://a:3",
 		"--initial-cluster=m1=http://a:1,m2=http://b:1", "--initial-cluster-state=existing", "--initial-cluster-token=t",
 		"--max-txn-ops=9", "--max-request-bytes=1000", "--max-concurrent-streams=5",
@@ -125,7 +125,7 @@ func TestFlagsSetConfigFields(t *testing.T) {
 	require.Equal(t, 200*time.Millisecond, cfg.ElectionTimeout)
 	require.Equal(t, 5400*time.Millisecond, cfg.RequestTimeout())
 	require.False(t, cfg.InitialElectionTickAdvance)
-	require.Equal(t, []string{"http://127.0.0.1:1", "http://127.0.0.1:2"}, cfg.ListenPeerURLs.StringSlice())
+	require.Equal(t, []string{"http://127.0.0.1:1", "https://127.0.0.1:2"}, cfg.ListenPeerURLs.StringSlice())
 	require.Equal(t, []string{"https://127.0.0.1:3", "unix:///s"}, cfg.ListenClientURLs.StringSlice())
 	require.Equal(t, "http://a:1", cfg.AdvertisePeerURLs.String())
 	require.Equal(t, "https://a:3", cfg.AdvertiseClientURLs.String())
@@ -160,7 +160,6 @@ func TestFlagsSetConfigFields(t *testing.T) {
 	require.Equal(t, "debug console stderr,/f", strings.Join([]string{cfg.LogLevel, cfg.LogFormat, strings.Join(cfg.LogOutputs, ",")}, " "))
 	require.Equal(t, []Warning{
 		{"listen-peer-urls", "the scheme of http://127.0.0.1:1 is not secure, so the configured certificates are ignored"},
-		{"listen-peer-urls", "the scheme of http://127.0.0.1:2 is not secure, so the configured certificates are ignored"},
 		{"listen-client-urls", "the scheme of unix:///s is not secure, so the configured certificates are ignored"},
 	}, cfg.Warnings)
 }
@@ -253,7 +252,7 @@ func TestAllEnvironmentErrorsAreReported(t *testing.T) {
 }
 
 func TestQuotesInEnvironmentValuesAreKeptWithWarning(t *testing.T) {
-	invocation, err := Parse(nil, []string{`ETCD_NAME="m1"`, "ETCD_DATA_DIR='"})
+	invocation, err := Parse(nil, []string{`ETCD_NAME="m1"`, "ETCD_DATA_DIR=d", "ETCD_ZONE='"})
 	require.NoError(t, err)
 	require.Equal(t, `"m1"`, invocation.Config.Name, "as for etcd")
 	require.Len(t, invocation.Config.Warnings, 1)
@@ -267,7 +266,7 @@ func TestMisspelledSecurityVariableIsRejected(t *testing.T) {
 		_, err := Parse(nil, []string{name + "=true"})
 		require.ErrorContains(t, err, "unrecognized environment variable "+name+": did you mean "+meant+"?")
 	}
-	invocation, err := Parse(nil, []string{"ETCD_PORT=tcp://10.0.0.1:2379", "ETCD_SERVICE_PORT=2379", "ETCD_DATADIR=/x"})
+	invocation, err := Parse(nil, []string{"ETCD_PORT=tcp://10.0.0.1:2379", "ETCD_SERVICE_PORT=2379", "ETCD_DATADIR=/x", "ETCD_DATA_DIR=d"})
 	require.NoError(t, err, "Kubernetes sets such variables by itself")
 	require.Equal(t, []Warning{
 		{"ETCD_DATADIR", "unrecognized environment variable: did you mean ETCD_DATA_DIR?"},
@@ -285,7 +284,7 @@ func TestMisspelledSecurityVariableIsRejected(t *testing.T) {
 }
 
 func TestIgnoredSettingsWarnOnce(t *testing.T) {
-	cfg := parse(t, "--max-wals=3", "--max-wals=4", "--auth-token=jwt", "--quota-backend-bytes=1", "--vv", "--discovery-proxy=x",
+	cfg := parse(t, "--max-wals=3", "--max-wals=4", "--auth-token=jwt", "--quota-backend-bytes=1B", "--vv", "--discovery-proxy=x",
 		"--metrics=extensive")
 	flags := make(map[string]string)
 	for _, warning := range cfg.Warnings {

@@ -104,14 +104,23 @@ func TestListenErrorNamesThePortThatIsInUse(t *testing.T) {
 	require.ErrorContains(t, err, "address already in use")
 }
 
+// parseSecure is like parse, with an https URL for the port whose TLS flags have the given prefix.
+func parseSecure(t *testing.T, prefix string, args ...string) *Config {
+	t.Helper()
+	if prefix == "peer-" {
+		return parse(t, append(args, "--listen-peer-urls=https://127.0.0.1:0")...)
+	}
+	return parse(t, append(args, "--listen-client-urls=https://127.0.0.1:0", "--advertise-client-urls=https://127.0.0.1:1")...)
+}
+
 func TestInvalidCertificatesFailStartup(t *testing.T) {
 	dir := t.TempDir()
 	garbage := filepath.Join(dir, "garbage.pem")
 	require.NoError(t, os.WriteFile(garbage, []byte("not a certificate"), 0o600))
 	for _, file := range []string{garbage, filepath.Join(dir, "missing.pem")} {
-		cfg := parse(t, "--cert-file="+file, "--key-file="+file)
+		cfg := parseSecure(t, "", "--cert-file="+file, "--key-file="+file)
 		require.ErrorContains(t, cfg.SetupTLS(zap.NewNop()), "certificates of the client port: ")
-		cfg = parse(t, "--peer-cert-file="+file, "--peer-key-file="+file)
+		cfg = parseSecure(t, "peer-", "--peer-cert-file="+file, "--peer-key-file="+file)
 		require.ErrorContains(t, cfg.SetupTLS(zap.NewNop()), "certificates of the peer port: ")
 	}
 }
@@ -130,7 +139,7 @@ func TestCAFileMustContainACertificate(t *testing.T) {
 		{filepath.Join(dir, "missing.pem"), "no such file"},
 	} {
 		for _, prefix := range []string{"", "peer-"} {
-			err := parse(t, "--"+prefix+"cert-file="+cert, "--"+prefix+"key-file="+key, "--"+prefix+"trusted-ca-file="+row.ca).SetupTLS(zap.NewNop())
+			err := parseSecure(t, prefix, "--"+prefix+"cert-file="+cert, "--"+prefix+"key-file="+key, "--"+prefix+"trusted-ca-file="+row.ca).SetupTLS(zap.NewNop())
 			if row.want == "" {
 				require.NoError(t, err)
 				continue
@@ -138,7 +147,7 @@ func TestCAFileMustContainACertificate(t *testing.T) {
 			require.ErrorContains(t, err, row.want)
 		}
 	}
-	require.ErrorContains(t, parse(t, "--peer-trusted-ca-file="+empty).SetupTLS(zap.NewNop()), "it is empty",
+	require.ErrorContains(t, parse(t, "--peer-trusted-ca-file="+empty, "--join=https://127.0.0.1:1").SetupTLS(zap.NewNop()), "it is empty",
 		"it also verifies the members that this one calls")
 }
 
@@ -172,7 +181,7 @@ func TestCertificateFilesWithBOMOrUTF16AreRejected(t *testing.T) {
 	cert, key := filepath.Join(dir, "fixtures", "client", "cert.pem"), filepath.Join(dir, "fixtures", "client", "key.pem")
 	for how, want := range map[string]string{"CRLF": "", "byte-order mark": "begins with a byte-order mark", "UTF-16": "is saved as UTF-16"} {
 		for _, files := range [][3]string{{saved(t, cert, how), key, cert}, {cert, saved(t, key, how), cert}, {cert, key, saved(t, cert, how)}} {
-			err := parse(t, "--cert-file="+files[0], "--key-file="+files[1], "--trusted-ca-file="+files[2]).SetupTLS(zap.NewNop())
+			err := parseSecure(t, "", "--cert-file="+files[0], "--key-file="+files[1], "--trusted-ca-file="+files[2]).SetupTLS(zap.NewNop())
 			if want == "" {
 				require.NoError(t, err)
 				continue

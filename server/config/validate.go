@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/url"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -47,7 +48,9 @@ func (c *Config) problems() problems {
 	c.checkCluster(&wrong)
 	c.checkTimes(&wrong)
 	c.checkLimits(&wrong)
+	c.checkQuota(&wrong)
 	c.checkSecurity(&wrong)
+	c.checkTLSTakesEffect(&wrong)
 	c.checkAuthBootstrap(&wrong)
 	c.checkLogging(&wrong)
 	c.checkTracing(&wrong)
@@ -232,6 +235,19 @@ func (c *Config) checkLimits(wrong *problems) {
 	}
 	if c.Features.Enabled(leaseCheckpointPersist) && !c.Features.Enabled(leaseCheckpoint) {
 		wrong.about(featureGatesFlag).addf("enabling feature gate LeaseCheckpointPersist requires enabling feature gate LeaseCheckpoint")
+	}
+}
+
+// checkQuota rejects a tiny quota without a unit, which was probably meant as MiB or GiB.
+func (c *Config) checkQuota(wrong *problems) {
+	source, smallest := c.source("quota-backend-bytes"), int64(32<<10)
+	if source.Origin == FromFlag {
+		smallest = 4 << 10 // test suites, such as etcd's, pass flags with quotas of a few KiB
+	}
+	_, err := strconv.ParseFloat(source.text, 64)
+	if quota := c.QuotaBackendBytes; err == nil && quota > 0 && quota < smallest {
+		wrong.about("quota-backend-bytes").addf("--quota-backend-bytes %s is only %d bytes, so the member would soon reject all writes: "+
+			"add a unit, such as %[1]sGiB or %[1]sMiB, or write %[2]dB if you mean bytes", source.text, quota)
 	}
 }
 

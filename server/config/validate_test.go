@@ -121,8 +121,6 @@ func TestUnusualValuesThatEtcdAcceptsAreAccepted(t *testing.T) {
 		"--max-learners=-1":                    func(c *Config) bool { return c.MaxLearners == 0 },
 		"--grpc-keepalive-timeout=-1s":         func(c *Config) bool { return c.GRPCKeepAliveTimeout == 0 },
 		"--watch-progress-notify-interval=-1s": func(c *Config) bool { return c.WatchProgressNotifyInterval == defaultProgressInterval },
-		"--cert-file=c":                        func(c *Config) bool { return c.ClientTLS.Empty() },
-		"--peer-client-key-file=k":             func(c *Config) bool { return c.PeerTLS.ClientKeyFile == "" },
 		"--backend-bbolt-freelist-type=list":   func(*Config) bool { return true },
 	} {
 		cfg := parse(t, arg)

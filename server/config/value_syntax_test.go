@@ -95,6 +95,6 @@ func TestInvalidYAMLErrorNamesTheCause(t *testing.T) {
 		_, err := fromText(t, text)
 		require.ErrorContains(t, err, want, text)
 	}
-	_, err := fromText(t, "tls: &tls {auto-tls: true}\nclient-transport-security: *tls\n")
+	_, err := fromText(t, "tls: &tls {auto-tls: true}\nclient-transport-security: *tls\nlisten-client-urls: https://127.0.0.1:1\n")
 	require.NoError(t, err, "a key that holds what others refer to")
 }

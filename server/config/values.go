@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math"
 	"net/url"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -22,6 +23,8 @@ type value struct {
 	show func() string
 	// kind names the value's type in help texts.
 	kind string
+	// written is the text that was last set.
+	written string
 }
 
 // Value kinds that need special parsing in the configuration file.
@@ -36,7 +39,16 @@ const (
 	kindJSON    = "json"
 )
 
-func (v *value) Set(s string) error { return v.set(s) }
+// leadingZero matches the numbers that have different values in octal and in decimal.
+var leadingZero = regexp.MustCompile(`^[+-]?0[0_]*[1-9][0-9_]+$`)
+
+func (v *value) Set(s string) error {
+	if (v.kind == kindNumber || v.kind == kindSize || v.kind == kindCounted) && leadingZero.MatchString(s) {
+		return errors.New("a leading zero would make the number octal: remove the zero")
+	}
+	v.written = s
+	return v.set(s)
+}
 
 func (v *value) String() string {
 	if v == nil || v.show == nil {

@@ -1,0 +1,96 @@
+package config
+
+import (
+	"fmt"
+	"os"
+	"regexp"
+	"strings"
+
+	"github.com/kvd-io/kvd/backup/datadir"
+)
+
+// A member that looks for its data in the wrong directory starts with an empty store. The checks in
+// this file refuse that start. They never stop a member whose directory already holds data.
+
+// pathMistakes lists the signs that a path is not what the operator meant.
+var pathMistakes = []struct {
+	pattern *regexp.Regexp
+	cause   string
+}{
+	{regexp.MustCompile(`^~`), "kvd does not expand ~"},
+	{regexp.MustCompile("\\$[A-Za-z_{(]|\\{\\{|`|%[A-Za-z_]+%|(^|/)%[A-Za-z]"), "kvd does not expand variables"},
+	{regexp.MustCompile(`^["'\p{Pi}\p{Pf}„‚]|["'\p{Pi}\p{Pf}]$`), "the quotes are part of the name"},
+	{regexp.MustCompile(`^[\s\pZ\pC]|[\s\pZ\pC]$`), "the name begins or ends with a space or an invisible character"},
+	{regexp.MustCompile(`\s#`), "the comment is part of the name"},
+	{regexp.MustCompile(`^[-=]`), "the name looks like a part of a flag"},
+}
+
+// checkDirectories rejects a data or WAL directory that is empty and probably not the intended one.
+func (c *Config) checkDirectories(wrong *problems) {
+	for _, dir := range []struct {
+		flag, path string
+		used       func(string) bool
+	}{{"data-dir", c.DataDir, holdsMember}, {"wal-dir", c.WALDir, holdsFiles}} {
+		for _, mistake := range pathMistakes {
+			if mistake.pattern.MatchString(dir.path) && !dir.used(dir.path) {
+				wrong.about(dir.flag, "name").addf("--%s %q would be a new, empty directory, because %s: write the directory's full path",
+					dir.flag, dir.path, mistake.cause)
+				break
+			}
+		}
+	}
+	for _, suspect := range c.suspects {
+		if c.source(suspect.Settings[0]).text == "" && !holdsMember(c.DataDir) {
+			suspect.Err = fmt.Errorf("%w (the member would start with an empty store in %q)", suspect.Err, c.DataDir)
+			wrong.add(suspect)
+		}
+	}
+}
+
+// suspect records a probable failed attempt to set flag, which is data-dir or wal-dir.
+func (c *Config) suspect(flag string, source Source, format string, args ...any) {
+	c.suspects = append(c.suspects, &Problem{Settings: []string{flag}, Source: source, Err: fmt.Errorf(format, args...)})
+}
+
+// holdsMember reports whether a directory has the data of a kvd or etcd member. It also returns
+// true if the directory is unusable, so that the start reports the reason.
+func holdsMember(path string) bool {
+	stamp, err := datadir.Look(path)
+	return stamp != nil || err != nil
+}
+
+func holdsFiles(path string) bool {
+	entries, _ := os.ReadDir(path) // a missing directory has no entries
+	return len(entries) > 0
+}
+
+const (
+	dataWords = `(data|db|database|storage|store)`
+	pathWords = `(dir|directory|path|folder|location|root|home)s?`
+)
+
+var (
+	dataDirSynonym = regexp.MustCompile(`^` + dataWords + pathWords + `$`)
+	walDirSynonym  = regexp.MustCompile(`^wal` + pathWords + `$`)
+	// vagueDataDir matches names that mean data-dir only as keys of the file. Other programs have
+	// variables such as ETCD_DIR.
+	vagueDataDir = regexp.MustCompile(`^(` + dataWords + `|` + pathWords + `)$`)
+	// decoration matches the parts of a name that directoryMeant does not compare.
+	decoration = regexp.MustCompile(`^(etcd|kvd)|[^a-z]`)
+)
+
+// directoryMeant returns "data-dir" or "wal-dir" if an unknown name resembles it, and otherwise "".
+func directoryMeant(name string) string {
+	word := decoration.ReplaceAllString(strings.ToLower(name), "")
+	resembles := func(flag string) bool {
+		typos := distance(word, plain(flag))
+		return typos <= 1 || typos == 2 && word[0] == flag[0]
+	}
+	switch {
+	case resembles("data-dir") || dataDirSynonym.MatchString(word):
+		return "data-dir"
+	case resembles("wal-dir") || walDirSynonym.MatchString(word):
+		return "wal-dir"
+	}
+	return ""
+}
