@@ -1,6 +1,8 @@
 package e2e
 
 import (
+	"net/http"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -25,7 +27,7 @@ func TestProxyDoesNotLendItsCertificateToClients(t *testing.T) {
 			require.NoError(t, err)
 			c := start(ctx, t, cluster.Options{Binary: binary, Members: 1, ClientTLS: certs})
 			url := "http://" + loopback.Address(t)
-			// With --to, the proxy also sends its own requests, for which it does use the certificate.
+			// With --to, the proxy also sends its own requests, which do use the certificate.
 			runProxy(t, url, "--from", c.Endpoints()[0], "--from-cacert", certs.CA, "--from-cert", cert, "--from-key", key,
 				"--to", "http://"+loopback.Address(t))
 			anonymous := connect(t, url)
@@ -39,6 +41,12 @@ func TestProxyDoesNotLendItsCertificateToClients(t *testing.T) {
 			require.ErrorIs(t, err, rpctypes.ErrUserEmpty)
 			watched := <-anonymous.Watch(ctx, "key", clientv3.WithRev(1))
 			require.Empty(t, watched.Events)
+			change, err := http.NewRequestWithContext(ctx, http.MethodPut, url+"/config/local/log", strings.NewReader(`{"level":"fatal"}`))
+			require.NoError(t, err)
+			resp, err := http.DefaultClient.Do(change)
+			require.NoError(t, err)
+			require.NoError(t, resp.Body.Close())
+			require.NotEqual(t, http.StatusOK, resp.StatusCode, "only root may change the log level")
 
 			root, err := clientv3.New(clientv3.Config{Endpoints: []string{url}, Username: "root", Password: "secret", Logger: zap.NewNop()})
 			require.NoError(t, err)

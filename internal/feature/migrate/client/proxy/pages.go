@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httputil"
+	"path"
 	"strconv"
 	"strings"
 	"text/tabwriter"
@@ -74,6 +75,7 @@ func (p *Proxy) page(w http.ResponseWriter, r *http.Request) {
 		Rewrite: func(request *httputil.ProxyRequest) {
 			request.SetURL(to)
 			request.SetXForwarded()
+			hideCertificateUser(request.Out)
 		},
 		Transport: now.side.web, FlushInterval: -1, ErrorLog: zap.NewStdLog(p.log),
 		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, err error) {
@@ -81,6 +83,15 @@ func (p *Proxy) page(w http.ResponseWriter, r *http.Request) {
 			http.Error(w, "kvd proxy: "+err.Error(), http.StatusBadGateway)
 		},
 	}).ServeHTTP(w, r)
+}
+
+// hideCertificateUser keeps a request without a token from acting as the user of the proxy's
+// certificate. The JSON gateway never uses that user. Other endpoints, such as /config/local/log,
+// do unless the request has a token, so it gets an invalid one.
+func hideCertificateUser(r *http.Request) {
+	if r.Header.Get("Authorization") == "" && !strings.HasPrefix(path.Clean(r.URL.Path), "/v3") {
+		r.Header.Set("Authorization", "anonymous")
+	}
 }
 
 // OwnPages serves /proxy, as text or JSON, and /proxy/metrics.
