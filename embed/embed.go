@@ -112,17 +112,17 @@ func (c *Config) settings() (*config.Config, error) {
 	if c.DataDir == "" {
 		return nil, errors.New("embed.Config.DataDir is empty: set it to a directory for the data")
 	}
-	invocation, err := config.Parse(append([]string{"--data-dir=" + c.DataDir}, c.Flags...), nil)
+	invocation, err := config.Inspect(append([]string{"--data-dir=" + c.DataDir}, c.Flags...), nil)
+	if invocation != nil && invocation.Config != nil && invocation.Config.File != "" {
+		return nil, errors.New("embed.Config.Flags must not specify a configuration file, " +
+			"because it would override the data directory: pass its settings as flags")
+	}
 	if err != nil {
 		return nil, err
 	}
 	cfg := invocation.Config
 	if cfg == nil {
 		return nil, errors.New("embed.Config.Flags must not request the help or the version")
-	}
-	if cfg.File != "" {
-		return nil, errors.New("embed.Config.Flags must not specify a configuration file, " +
-			"because it would override the data directory: pass its settings as flags")
 	}
 	cfg.DataDir = c.DataDir
 	cfg.Logger = cmp.Or(c.Logger, zap.NewNop())

@@ -68,7 +68,8 @@ func TestCheckReportsWhereEachSettingComesFrom(t *testing.T) {
 	_, out, _ := checked(t, append(ports, "--dry-run", "--all")...)
 	require.Regexp(t, `snapshot-count +10000 +default`, out)
 
-	require.NoError(t, os.WriteFile("kvd.yaml", []byte("name: m1\n\nclient-transport-security:\n  auto-tls: yes\nlisten-client-urls: https://127.0.0.1:0\n"), 0o600))
+	const file = "name: m1\n\nclient-transport-security:\n  auto-tls: yes\nlisten-client-urls: https://127.0.0.1:0\n"
+	require.NoError(t, os.WriteFile("kvd.yaml", []byte(file), 0o600))
 	report := checkedJSON(t, exitStopped, "--config-file=kvd.yaml", "--max-wals=3")
 	require.Contains(t, report.Settings, checkSetting{Name: "auto-tls", Value: "true", From: "file", Source: "kvd.yaml:4"})
 	require.Contains(t, report.Settings, checkSetting{Name: "max-txn-ops", Value: "128", From: "default"})

@@ -1,12 +1,14 @@
 package config
 
 import (
+	"errors"
 	"fmt"
+	"io/fs"
 	"os"
+	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
-
-	"github.com/kvd-io/kvd/backup/datadir"
 )
 
 // A member that looks for its data in the wrong directory starts with an empty store. The checks in
@@ -52,11 +54,14 @@ func (c *Config) suspect(flag string, source Source, format string, args ...any)
 	c.suspects = append(c.suspects, &Problem{Settings: []string{flag}, Source: source, Err: fmt.Errorf(format, args...)})
 }
 
-// holdsMember reports whether a directory has the data of a kvd or etcd member. It also returns
-// true if the directory is unusable, so that the start reports the reason.
+// holdsMember reports whether a directory has the identity file of a kvd member, or the data of an
+// etcd member before or during its conversion. It also returns true if the directory is unreadable,
+// so that the start reports the reason.
 func holdsMember(path string) bool {
-	stamp, err := datadir.Look(path)
-	return stamp != nil || err != nil
+	return slices.ContainsFunc([]string{"kvd.json", "member", "etcd-member"}, func(name string) bool {
+		_, err := os.Lstat(filepath.Join(path, name))
+		return !errors.Is(err, fs.ErrNotExist)
+	})
 }
 
 func holdsFiles(path string) bool {

@@ -67,7 +67,7 @@ func FromFile(path string) (*Config, error) {
 	return cfg, nil
 }
 
-// readFile parses a configuration file as far as it can. The Config is nil if the file is unreadable.
+// readFile parses a configuration file as far as it can. The Config is nil if it is unreadable.
 func readFile(path string) (*Config, problems) {
 	content, err := readBounded(path)
 	if err != nil {

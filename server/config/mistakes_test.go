@@ -67,7 +67,10 @@ func TestIgnoredDirectoryIsRejectedUnlessTheMemberHasData(t *testing.T) {
 	for _, settings := range mistakes {
 		require.ErrorContains(t, start(t, settings...), `would start with an empty store in "default.etcd"`, settings)
 	}
-	fillWithData(t, "default.etcd")
+	require.NoError(t, os.Mkdir("default.etcd", 0o700))
+	require.NoError(t, os.WriteFile("default.etcd/LOCK", nil, 0o600))
+	require.Error(t, start(t, "dta-dir: d"), "a directory without an identity file holds no data")
+	require.NoError(t, os.WriteFile("default.etcd/kvd.json", nil, 0o600))
 	for _, settings := range mistakes {
 		require.NoError(t, start(t, settings...), settings)
 	}

@@ -139,7 +139,8 @@ func TestCAFileMustContainACertificate(t *testing.T) {
 		{filepath.Join(dir, "missing.pem"), "no such file"},
 	} {
 		for _, prefix := range []string{"", "peer-"} {
-			err := parseSecure(t, prefix, "--"+prefix+"cert-file="+cert, "--"+prefix+"key-file="+key, "--"+prefix+"trusted-ca-file="+row.ca).SetupTLS(zap.NewNop())
+			err := parseSecure(t, prefix, "--"+prefix+"cert-file="+cert, "--"+prefix+"key-file="+key,
+				"--"+prefix+"trusted-ca-file="+row.ca).SetupTLS(zap.NewNop())
 			if row.want == "" {
 				require.NoError(t, err)
 				continue
