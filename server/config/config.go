@@ -95,6 +95,9 @@ type Config struct {
 	InitialClusterState string
 	// Join lists peer URLs of a running cluster that this member asks to join; see JoinsByItself.
 	Join types.URLs
+	// AllowUnauthenticatedJoin admits members without a peer certificate although authentication is
+	// enabled.
+	AllowUnauthenticatedJoin bool
 	// InitialClusterToken distinguishes clusters with the same initial names and URLs.
 	InitialClusterToken string
 	// InitialSplitKeys are the user keys at which a new cluster's key space is split into shards,
@@ -227,9 +230,8 @@ type Config struct {
 	// derivedFrom maps each setting that Complete has derived to the settings that it was derived
 	// from.
 	derivedFrom map[string]string
-	// doubts holds the warnings about unknown keys that look like security settings. They do not
-	// prevent startup, but make `kvd check` fail; see Config.Doubt.
-	doubts map[Warning]*Problem
+	// suspects holds the unknown or ignored settings that were probably meant to name a directory.
+	suspects []*Problem
 	// former maps flag names to the values that kvd's first release parsed from the configuration
 	// file, where they differ from the values parsed now.
 	former map[string]string
@@ -333,17 +335,3 @@ func (c *Config) fixtures(kind string) string { return filepath.Join(c.DataDir, 
 func (c *Config) warn(flag, reason string) {
 	c.Warnings = append(c.Warnings, Warning{Flag: flag, Reason: reason})
 }
-
-// addDoubt attaches a problem to the most recent warning, so that Doubt returns it.
-func (c *Config) addDoubt(problem *Problem) {
-	if c.doubts == nil {
-		c.doubts = make(map[Warning]*Problem)
-	}
-	c.doubts[c.Warnings[len(c.Warnings)-1]] = problem
-}
-
-// Doubt returns the error that `kvd check` reports for a warning, or nil if the warning does not
-// fail that check. A warning fails the check if it is about an ignored key that looks like a
-// security setting. Such a key does not keep the member from starting, because earlier releases
-// ignored it.
-func (c *Config) Doubt(warning Warning) *Problem { return c.doubts[warning] }

@@ -253,9 +253,9 @@ func migrationGuides(t *testing.T, programs string) {
 			" --to-cacert prod/users/app/ca.crt --to-cert prod/users/app/client.crt --to-key prod/users/app/client.key")
 		sh.retry(t, "kvctl --endpoints "+proxy+" get /app/hello | grep back")
 		g.run("ACTIVATE")
-		sh.retry(t, "kvctl --endpoints "+proxy+" get /copy/hello | grep back") // only the new cluster has it
-		_, err := sh.try(t, "kvctl --endpoints "+proxy+" get /other")
-		require.ErrorContains(t, err, "permission denied", "clients act as the user of the proxy's certificate")
+		sh.retry(t, "kvctl --endpoints "+proxy+" --user proxy:secret get /copy/hello | grep back") // only the new cluster has it
+		_, err := sh.try(t, "kvctl --endpoints "+proxy+" get /copy/hello")
+		require.ErrorContains(t, err, "user name is empty", "clients do not act as the user of the proxy's certificate")
 	})
 	p.requireSecured(t)
 }
