@@ -22,13 +22,13 @@ var _ historyRouter = (*router.Router)(nil)
 
 // start creates a watch that has passed its permission check. If the client asks for it (see
 // reqctx.RequestRetained), the watch may start below the compaction revision, in the history that
-// replicas still retain. Any user may read that history for the keys that the user may read now.
+// replicas still retain. That needs the root role.
 func (s *watchServer) start(ctx context.Context, stream *watch.Stream, req *pb.WatchCreateRequest) error {
 	history, ok := s.router.(historyRouter)
 	if !ok || req.StartRevision <= 0 || !reqctx.RetainedRequested(ctx) {
 		return stream.Create(ctx, req)
 	}
-	oldest, _, err := history.Oldest(ctx)
+	oldest, _, err := history.Oldest(s.admission.ForHistory(ctx))
 	if err != nil {
 		return err
 	}

@@ -33,7 +33,7 @@ func dating(t *testing.T, run func(t *testing.T, c *cluster, ctx context.Context
 
 func requireRevisionAt(t *testing.T, n *Node, at time.Time, want int64) {
 	t.Helper()
-	found := n.View().Times().At(at.UnixMilli())
+	found := n.View().At(at.UnixMilli(), time.Now().UnixMilli())
 	require.Len(t, found, 1)
 	require.Equal(t, want, found[0].Revision, "at %s", at)
 }

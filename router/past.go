@@ -7,7 +7,10 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
+	"github.com/kvd-io/kvd/internal/request/reqctx"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/shard/eval"
 	"github.com/kvd-io/kvd/shard/ownership"
@@ -86,12 +89,15 @@ func streamable(req *pb.RangeRequest) bool {
 	return !req.CountOnly && req.SortTarget == pb.RangeRequest_KEY && req.SortOrder != pb.RangeRequest_DESCEND && !eval.HasRevisionFilters(req)
 }
 
-// Oldest returns the oldest revision that ReadPast can read. It also returns the sequencer's
-// response, which holds the current revision.
+// Oldest returns the oldest revision that ReadPast can read with ctx. It also returns the
+// sequencer's response, which holds the current revision.
 func (r *Router) Oldest(ctx context.Context) (int64, ownership.Grant, error) {
 	g, err := r.shardClient.current(ctx)
 	if err != nil {
 		return 0, g, clientError(err)
+	}
+	if reqctx.HidesCompacted(ctx) {
+		return max(g.Stamp.CompactRevision, emptyRevision), g, nil
 	}
 	return max(r.reads.oldest(g), emptyRevision), g, nil
 }
@@ -104,7 +110,7 @@ func (r *reader) oldest(g ownership.Grant) int64 {
 }
 
 // pastAt validates the revision of a read, like [shardClient.readAt]. It also accepts compacted
-// revisions, as long as the replicas still keep them.
+// revisions, as long as the replicas still keep them and ctx does not hide them.
 func (r *reader) pastAt(ctx context.Context, revision int64) (readPoint, ownership.Grant, error) {
 	g, err := r.shardClient.current(ctx)
 	p := readPoint{at: revision, stamp: g.Stamp}
@@ -116,6 +122,9 @@ func (r *reader) pastAt(ctx context.Context, revision int64) (readPoint, ownersh
 		err = rpctypes.ErrGRPCFutureRev
 	case revision < r.oldest(g):
 		err = rpctypes.ErrGRPCCompacted
+	case revision < g.Stamp.CompactRevision && reqctx.HidesCompacted(ctx):
+		err = status.Errorf(codes.PermissionDenied,
+			"kvd: revision %d is compacted, and reading revisions before %d needs the root role", revision, g.Stamp.CompactRevision)
 	}
 	return p, g, err
 }

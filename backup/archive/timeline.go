@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -102,32 +103,37 @@ func findRevision(moments []Moment, at time.Time, whole func(after, to int64) bo
 			moments[i].Time = before
 		}
 	}
-	first, newest := moments[0], moments[len(moments)-1]
+	readings := make([]int64, len(moments))
+	for i, m := range moments {
+		readings[i] = m.Time.UnixMilli()
+	}
 	unclear := &UnclearError{At: at}
 	var found []int64
-	for i := 1; i < len(moments); i++ {
-		a, b := moments[i-1], moments[i]
-		if at.Before(a.Time) || !at.Before(b.Time) {
+	var outside error
+	uncertain := false
+	for _, in := range timeutil.IntervalsAt(readings, at.UnixMilli(), time.Now().UnixMilli()) {
+		a, b := moments[max(in.From, 0)], moments[min(in.To, len(moments)-1)]
+		switch {
+		case in.From < 0 && in.To < len(moments):
+			outside = fmt.Errorf("the backup begins at %s, with revision %d", b.Time.In(at.Location()).Format(timeFormat), b.Revision)
+			continue
+		case in.From == len(moments)-1 && at.After(a.Time):
+			outside = fmt.Errorf("the backup ends at %s, with revision %d; leave out the time to restore that state",
+				a.Time.In(at.Location()).Format(timeFormat), a.Revision)
 			continue
 		}
 		unclear.Between = append(unclear.Between, a, b)
-		if len(found) == 0 || found[len(found)-1] != a.Revision {
-			found = append(found, a.Revision)
-		}
-		if at.After(a.Time) && !whole(a.Revision, b.Revision) { // the revisions in between are missing
-			return 0, unclear
-		}
+		found = append(found, a.Revision)
+		wrongClock := in.To > in.From+1 && (in.From < 0 || a.Revision != b.Revision)
+		missing := at.After(a.Time) && !whole(a.Revision, b.Revision)
+		uncertain = uncertain || wrongClock || missing
 	}
+	found = slices.Compact(found)
 	switch {
-	case len(found) == 1:
-		return found[0], nil
-	case len(found) > 1:
+	case uncertain || len(found) > 1:
 		return 0, unclear
-	case at.Equal(newest.Time):
-		return newest.Revision, nil
-	case at.Before(first.Time):
-		return 0, fmt.Errorf("the backup begins at %s, with revision %d", first.Time.In(at.Location()).Format(timeFormat), first.Revision)
+	case len(found) == 0:
+		return 0, outside
 	}
-	return 0, fmt.Errorf("the backup ends at %s, with revision %d; leave out the time to restore that state",
-		newest.Time.In(at.Location()).Format(timeFormat), newest.Revision)
+	return found[0], nil
 }

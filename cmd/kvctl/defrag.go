@@ -23,9 +23,11 @@ import (
 )
 
 // newDefragCommand reimplements etcdctl's defrag with the same output. It also warns if a member
-// could not erase discarded history.
+// could not erase compacted values from its Raft log.
 func newDefragCommand(global *command.GlobalFlags) *cobra.Command {
 	defrag := command.NewDefragCommand()
+	defrag.Long = `Erases compacted values from the files of the members with the given endpoints. It discards the history before the last
+compaction, so you can no longer undo to an earlier time. kvd frees disk space without it.`
 	defrag.Run = nil
 	defrag.RunE = func(cmd *cobra.Command, _ []string) error {
 		config, err := eachEndpoint(cmd, global)

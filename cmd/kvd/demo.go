@@ -258,7 +258,7 @@ Delete the key and undo that. If the history shows another revision for the put,
 
   kvctl del hello
   kvctl history hello
-  kvctl undo hello --exact --to-rev 2 --yes
+  kvctl undo hello --to-rev 2 --yes
   kvctl get hello
 
 Split the key space into two shards at the key m, and check the cluster's health:

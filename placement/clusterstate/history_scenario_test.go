@@ -72,7 +72,8 @@ func (p *historyScenario) run(d *datadriven.TestData) string {
 		require.NoError(p.t, err)
 		y, m, day := p.clock.Date()
 		var out strings.Builder
-		for _, m := range p.s.View(nil, 1).Times().At(time.Date(y, m, day, tod.Hour(), tod.Minute(), tod.Second(), 0, time.UTC).UnixMilli()) {
+		at := time.Date(y, m, day, tod.Hour(), tod.Minute(), tod.Second(), 0, time.UTC)
+		for _, m := range p.s.View(nil, 1).At(at.UnixMilli(), p.clock.UnixMilli()) {
 			fmt.Fprintf(&out, "revision %d\n", m.Revision)
 		}
 		return out.String()

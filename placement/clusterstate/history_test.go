@@ -76,7 +76,7 @@ func note(t *testing.T, s *State, revision, second int64) {
 func TestTimestampsCanBeLookedUpByRevisionAndByTime(t *testing.T) {
 	s := historyState(t)
 	times := func() Times { return s.View(nil, 1).Times() }
-	require.Empty(t, times().At(5000))
+	require.Empty(t, s.View(nil, 1).At(5000, 5000))
 	for _, m := range []struct{ revision, second int64 }{
 		{20, 100}, {30, 101}, {30, 102}, {40, 110},
 		{50, 109}, // a step back of less than two seconds is smoothed over
@@ -86,7 +86,7 @@ func TestTimestampsCanBeLookedUpByRevisionAndByTime(t *testing.T) {
 		note(t, s, m.revision, m.second)
 	}
 	at := func(second int64) (revisions []int64) {
-		for _, m := range times().At(second * 1000) {
+		for _, m := range s.View(nil, 1).At(second*1000, 1_000_000) {
 			revisions = append(revisions, m.Revision)
 		}
 		return revisions
@@ -143,7 +143,7 @@ func TestRevisionTimestampsStayCorrectAfterTrimmingAndReloading(t *testing.T) {
 	}
 	for range 200 {
 		i := 1500 + r.IntN(1499)
-		got := s.View(nil, 1).Times().At(list[i].UnixMillis + r.Int64N(list[i+1].UnixMillis-list[i].UnixMillis))
+		got := s.View(nil, 1).At(list[i].UnixMillis+r.Int64N(list[i+1].UnixMillis-list[i].UnixMillis), millis)
 		require.Equal(t, list[i:i+1], got)
 		m, ok := s.View(nil, 1).Times().Of(list[i].Revision + 1)
 		require.True(t, ok)

@@ -3,9 +3,11 @@ package clusterstate
 import (
 	"encoding/binary"
 	"iter"
+	"math"
 	"slices"
 	"sort"
 
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -79,21 +81,63 @@ func (t Times) Of(revision int64) (first Moment, ok bool) {
 	return first, false
 }
 
-// At finds the revision that was the newest at the given time, and returns its timestamp. It may
-// return several timestamps if the clock was set back, so that the same time occurred more than
-// once. It returns none if the time precedes the first timestamp.
-func (t Times) At(unixMillis int64) (at []Moment) {
-	var before Moment
-	for m := range t.All() {
-		if before.Revision > 0 && before.UnixMillis <= unixMillis && unixMillis < m.UnixMillis {
-			at = append(at, before)
+// lastCopied returns the last revision that came from a migration's source or from a backup, and
+// the time at which the cluster began to serve it. The cluster does not know when the copied
+// revisions were written, so any timestamps that it has for them are meaningless.
+func (v *View) lastCopied() Moment {
+	if v.standby != nil {
+		return Moment{Revision: math.MaxInt64}
+	}
+	return Moment{v.origin.GetRevision() + v.origin.GetBump(), v.origin.GetAtMs()}
+}
+
+// Copied reports whether a revision came from a migration's source or from a backup, so that the
+// time of its write is unknown.
+func (v *View) Copied(revision int64) bool { return revision <= v.lastCopied().Revision }
+
+// Moments yields the timestamps that show when revisions were current in this cluster, oldest
+// first. After a migration or a restore, they begin at the cutover. A standby has none.
+func (v *View) Moments() iter.Seq[Moment] {
+	return func(yield func(Moment) bool) {
+		cutover, replaced := v.lastCopied(), false
+		for m := range v.times.All() {
+			if m.Revision <= cutover.Revision {
+				if replaced || cutover.UnixMillis == 0 {
+					continue
+				}
+				m, replaced = cutover, true
+			}
+			if !yield(m) {
+				return
+			}
 		}
-		before = m
 	}
-	if before.Revision > 0 && before.UnixMillis <= unixMillis {
-		at = append(at, before)
+}
+
+// At finds the revision that was the newest at the time at, and returns its timestamp. If a clock
+// was wrong or set back, so that the time could mean several revisions, At returns several. It
+// returns none if the time precedes all reliable timestamps. at and now are Unix milliseconds.
+func (v *View) At(at, now int64) (found []Moment) {
+	all := slices.Collect(v.Moments())
+	readings := make([]int64, len(all))
+	for i, m := range all {
+		readings[i] = m.UnixMillis
 	}
-	return at
+	for _, in := range timeutil.IntervalsAt(readings, at, now) {
+		var matches []Moment
+		for i := max(in.From, 0); i < in.To; i++ {
+			if readings[i] <= at && (i+1 == in.To || at < readings[i+1]) {
+				matches = append(matches, all[i])
+			}
+		}
+		switch {
+		case len(matches) > 1 || in.To == in.From+1:
+			found = append(found, matches...)
+		case in.From >= 0: // an unreliable timestamp may belong on either side of the time
+			found = append(found, all[in.From], all[in.To-1])
+		}
+	}
+	return found
 }
 
 // with returns a copy of t with m appended, and the block that was created or modified.

@@ -433,8 +433,8 @@ func (*HistoryResolveRequest_UnixMillis) isHistoryResolveRequest_Moment() {}
 type HistoryResolveResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// moments normally has one element: the requested revision, or the revision that was current at
-	// the requested time. If that time occurred more than once because a clock was set back, it has
-	// several, in revision order.
+	// the requested time. If a clock was wrong or set back, so that the time could mean more than one
+	// revision, it has several, in revision order.
 	Moments       []*HistoryMoment `protobuf:"bytes,1,rep,name=moments,proto3" json:"moments,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

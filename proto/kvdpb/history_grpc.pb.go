@@ -31,15 +31,16 @@ const (
 //
 // History reads earlier states of the store, including retained history below the compaction
 // revision. It is served on the client port. A user can read the history of any key that the user
-// can read now.
+// can read now, back to the compaction revision. Older revisions need the root role, and fail with
+// PermissionDenied without it.
 //
 // A discarded revision fails with etcd's "required revision has been compacted", and a future one
 // with "required revision is a future revision".
 type HistoryClient interface {
-	// Reach returns the range of retained history.
+	// Reach returns the range of history that the caller may read.
 	Reach(ctx context.Context, in *HistoryReachRequest, opts ...grpc.CallOption) (*HistoryReachResponse, error)
 	// Resolve converts a time to the revision that was current then, or a revision to its time. It
-	// fails with OutOfRange if the time precedes all history or is in the future.
+	// fails with OutOfRange if the time is in the future, or precedes the revisions with known times.
 	Resolve(ctx context.Context, in *HistoryResolveRequest, opts ...grpc.CallOption) (*HistoryResolveResponse, error)
 	// Range returns the result of etcd's Range at a revision. A request in key order without revision
 	// filters is streamed in parts of about 512 KiB.
@@ -111,15 +112,16 @@ func (c *historyClient) Versions(ctx context.Context, in *HistoryVersionsRequest
 //
 // History reads earlier states of the store, including retained history below the compaction
 // revision. It is served on the client port. A user can read the history of any key that the user
-// can read now.
+// can read now, back to the compaction revision. Older revisions need the root role, and fail with
+// PermissionDenied without it.
 //
 // A discarded revision fails with etcd's "required revision has been compacted", and a future one
 // with "required revision is a future revision".
 type HistoryServer interface {
-	// Reach returns the range of retained history.
+	// Reach returns the range of history that the caller may read.
 	Reach(context.Context, *HistoryReachRequest) (*HistoryReachResponse, error)
 	// Resolve converts a time to the revision that was current then, or a revision to its time. It
-	// fails with OutOfRange if the time precedes all history or is in the future.
+	// fails with OutOfRange if the time is in the future, or precedes the revisions with known times.
 	Resolve(context.Context, *HistoryResolveRequest) (*HistoryResolveResponse, error)
 	// Range returns the result of etcd's Range at a revision. A request in key order without revision
 	// filters is streamed in parts of about 512 KiB.

@@ -372,7 +372,15 @@ type UndoRequest struct {
 	WrittenByUndo bool `protobuf:"varint,7,opt,name=written_by_undo,json=writtenByUndo,proto3" json:"written_by_undo,omitempty"`
 	// key, if set, selects exactly this key, and prefix is ignored. Older releases ignore key, so
 	// also set prefix to a value that matches no key.
-	Key           []byte `protobuf:"bytes,8,opt,name=key,proto3" json:"key,omitempty"`
+	Key []byte `protobuf:"bytes,8,opt,name=key,proto3" json:"key,omitempty"`
+	// with_leased also reverts and deletes keys that are attached to a live lease. By default they are
+	// skipped, because such a key can be a lock that a client holds. Older releases never skip them.
+	WithLeased bool `protobuf:"varint,9,opt,name=with_leased,json=withLeased,proto3" json:"with_leased,omitempty"`
+	// range_start and range_end, if set, select the keys as key and range_end do in etcd's
+	// DeleteRange, and prefix and key are ignored. Older releases ignore both, so also set prefix to a
+	// value that matches no key.
+	RangeStart    []byte `protobuf:"bytes,10,opt,name=range_start,json=rangeStart,proto3" json:"range_start,omitempty"`
+	RangeEnd      []byte `protobuf:"bytes,11,opt,name=range_end,json=rangeEnd,proto3" json:"range_end,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -463,6 +471,27 @@ func (x *UndoRequest) GetKey() []byte {
 	return nil
 }
 
+func (x *UndoRequest) GetWithLeased() bool {
+	if x != nil {
+		return x.WithLeased
+	}
+	return false
+}
+
+func (x *UndoRequest) GetRangeStart() []byte {
+	if x != nil {
+		return x.RangeStart
+	}
+	return nil
+}
+
+func (x *UndoRequest) GetRangeEnd() []byte {
+	if x != nil {
+		return x.RangeEnd
+	}
+	return nil
+}
+
 // UndoPlan is what an undo would change.
 type UndoPlan struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -486,10 +515,12 @@ type UndoPlan struct {
 	// written_by_undo echoes the request's option. Older releases ignore the option and leave this
 	// unset.
 	WrittenByUndo bool `protobuf:"varint,10,opt,name=written_by_undo,json=writtenByUndo,proto3" json:"written_by_undo,omitempty"`
-	// no_keys is set if no key with the prefix existed at to or at until.
+	// no_keys is set if no selected key existed at to or at until.
 	NoKeys bool `protobuf:"varint,11,opt,name=no_keys,json=noKeys,proto3" json:"no_keys,omitempty"`
 	// one_key is set if the request has a key. Older releases leave this unset.
-	OneKey        bool `protobuf:"varint,12,opt,name=one_key,json=oneKey,proto3" json:"one_key,omitempty"`
+	OneKey bool `protobuf:"varint,12,opt,name=one_key,json=oneKey,proto3" json:"one_key,omitempty"`
+	// has_range is set if the request has a range_start. Older releases leave this unset.
+	HasRange      bool `protobuf:"varint,13,opt,name=has_range,json=hasRange,proto3" json:"has_range,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -604,6 +635,13 @@ func (x *UndoPlan) GetNoKeys() bool {
 func (x *UndoPlan) GetOneKey() bool {
 	if x != nil {
 		return x.OneKey
+	}
+	return false
+}
+
+func (x *UndoPlan) GetHasRange() bool {
+	if x != nil {
+		return x.HasRange
 	}
 	return false
 }
@@ -1019,7 +1057,7 @@ const file_kvdpb_undo_proto_rawDesc = "" +
 	"\bprogress\x18\x04 \x01(\v2\x13.kvdpb.UndoProgressH\x00R\bprogressB\b\n" +
 	"\x06answer\"&\n" +
 	"\x0eUndoPageWanted\x12\x14\n" +
-	"\x05first\x18\x01 \x01(\bR\x05first\"\xeb\x01\n" +
+	"\x05first\x18\x01 \x01(\bR\x05first\"\xca\x02\n" +
 	"\vUndoRequest\x12\x16\n" +
 	"\x06prefix\x18\x01 \x01(\fR\x06prefix\x12\x0e\n" +
 	"\x02to\x18\x02 \x01(\x03R\x02to\x12\x14\n" +
@@ -1028,7 +1066,13 @@ const file_kvdpb_undo_proto_rawDesc = "" +
 	"\rwithout_lease\x18\x05 \x01(\bR\fwithoutLease\x12\x1c\n" +
 	"\tnamespace\x18\x06 \x01(\tR\tnamespace\x12&\n" +
 	"\x0fwritten_by_undo\x18\a \x01(\bR\rwrittenByUndo\x12\x10\n" +
-	"\x03key\x18\b \x01(\fR\x03key\"\x9f\x03\n" +
+	"\x03key\x18\b \x01(\fR\x03key\x12\x1f\n" +
+	"\vwith_leased\x18\t \x01(\bR\n" +
+	"withLeased\x12\x1f\n" +
+	"\vrange_start\x18\n" +
+	" \x01(\fR\n" +
+	"rangeStart\x12\x1b\n" +
+	"\trange_end\x18\v \x01(\fR\brangeEnd\"\xbc\x03\n" +
 	"\bUndoPlan\x12\x0e\n" +
 	"\x02to\x18\x01 \x01(\x03R\x02to\x12\x14\n" +
 	"\x05until\x18\x02 \x01(\x03R\x05until\x12&\n" +
@@ -1042,7 +1086,8 @@ const file_kvdpb_undo_proto_rawDesc = "" +
 	"\x0fwritten_by_undo\x18\n" +
 	" \x01(\bR\rwrittenByUndo\x12\x17\n" +
 	"\ano_keys\x18\v \x01(\bR\x06noKeys\x12\x17\n" +
-	"\aone_key\x18\f \x01(\bR\x06oneKey\"\x8b\x01\n" +
+	"\aone_key\x18\f \x01(\bR\x06oneKey\x12\x1b\n" +
+	"\thas_range\x18\r \x01(\bR\bhasRange\"\x8b\x01\n" +
 	"\tUndoCount\x12\x1c\n" +
 	"\tdirectory\x18\x01 \x01(\fR\tdirectory\x12\x12\n" +
 	"\x04back\x18\x02 \x01(\x03R\x04back\x12\x18\n" +

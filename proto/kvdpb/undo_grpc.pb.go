@@ -30,7 +30,7 @@ const (
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
 // Undo restores keys to their state at an earlier revision. It requires read and write permission
-// for all keys with the prefix.
+// for all selected keys, and the root role if that revision is compacted.
 //
 // An undo compares two fixed revisions. A client that passes a plan's until to Write therefore gets
 // at most the changes in that plan. Write skips keys that have changed or lost their lease since.
@@ -122,7 +122,7 @@ type Undo_FromBackupClient = grpc.BidiStreamingClient[UndoFromBackupRequest, Und
 // for forward compatibility.
 //
 // Undo restores keys to their state at an earlier revision. It requires read and write permission
-// for all keys with the prefix.
+// for all selected keys, and the root role if that revision is compacted.
 //
 // An undo compares two fixed revisions. A client that passes a plan's until to Write therefore gets
 // at most the changes in that plan. Write skips keys that have changed or lost their lease since.

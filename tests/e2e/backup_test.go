@@ -150,7 +150,7 @@ func TestContinuousBackupRestoresAnyRevisionAfterMemberKill(t *testing.T) {
 	must(t, "get", err)
 	_, err = kvctl(testcluster.Context(t), "compaction", "--physical", fmt.Sprint(writeSome(1)))
 	must(t, "compact", err)
-	undo := []string{"undo", "a", "--to-rev", fmt.Sprint(to), "--yes", "--without-lease"}
+	undo := []string{"undo", "a", "--prefix", "--to-rev", fmt.Sprint(to), "--yes", "--without-lease", "--with-leased"}
 	if said, err := kvctl(testcluster.Context(t), undo...); err == nil {
 		t.Errorf("the past is still there: %s", said)
 	}

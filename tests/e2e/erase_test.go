@@ -41,7 +41,7 @@ func TestDefragmentErasesCompactedSecretsFromAllFiles(t *testing.T) {
 	var revision int64
 	for _, e := range []*env{tenant, host} {
 		revision = e.del(t, "secret/", clientv3.WithPrefix()).Header.Revision
-		_, err := e.cli.Compact(testcluster.Context(t), revision, clientv3.WithCompactPhysical())
+		_, err := e.cli.Compact(testcluster.Context(t), revision)
 		require.NoError(t, err)
 		for _, url := range e.endpoints() {
 			_, err := e.cli.Defragment(testcluster.Context(t), url)
@@ -49,6 +49,12 @@ func TestDefragmentErasesCompactedSecretsFromAllFiles(t *testing.T) {
 		}
 	}
 	require.NoError(t, searchFiles(c, secrets...), "defragmentation returned before the secrets were erased")
+
+	etcdFiles := filepath.Join(c.Members[0].DataDir, "etcd-member")
+	require.NoError(t, os.Mkdir(etcdFiles, 0o700))
+	_, err = host.cli.Defragment(testcluster.Context(t), c.Members[0].ClientURL)
+	require.ErrorContains(t, err, "kvctl adopt finish", "a converted member still has etcd's files")
+	require.NoError(t, os.Remove(etcdFiles))
 
 	host.cli = killAndFailOver(t, c, c.Members[2])
 	revision = host.put(t, "kept", "")

@@ -71,7 +71,7 @@ func TestKvctlUndoRestoresDeletedPrefixAcrossShards(t *testing.T) {
 		require.NoError(t, err, "undo %v:\n%s", args, out)
 		return out
 	}
-	out := undo("app/", "--to-rev", fmt.Sprint(to), "--yes")
+	out := undo("app/", "--prefix", "--to-rev", fmt.Sprint(to), "--yes")
 	if got := state(); got != before {
 		t.Fatalf("the undo did not bring back what was: %d bytes, were %d\n%s", len(got), len(before), out)
 	}
@@ -87,7 +87,7 @@ func TestKvctlUndoRestoresDeletedPrefixAcrossShards(t *testing.T) {
 	}
 
 	// Undo restores 1,000 keys across two shards in one revision.
-	undo("app/1", "--to-rev", fmt.Sprint(to), "--yes")
+	undo("app/1", "--prefix", "--to-rev", fmt.Sprint(to), "--yes")
 	back := e.get(t, "app/1", clientv3.WithPrefix()).Kvs
 	if len(back) != 1000 || back[0].ModRevision != back[999].ModRevision {
 		t.Errorf("%d keys came back, not 1000 in one revision", len(back))
@@ -99,27 +99,32 @@ func TestKvctlUndoRestoresDeletedPrefixAcrossShards(t *testing.T) {
 	}
 
 	for name, args := range map[string][]string{
-		"without anybody to ask": {"app/", "--to-rev", "2"},
-		"to the future":          {"app/", "--to-rev", "99999999", "--yes"},
-		"without a revision":     {"app/", "--yes"},
+		"without anybody to ask": {"app/", "--prefix", "--to-rev", "2"},
+		"to the future":          {"app/", "--prefix", "--to-rev", "99999999", "--yes"},
+		"without --prefix":       {"app/", "--to-rev", fmt.Sprint(to), "--yes"},
+		"without a revision":     {"app/", "--prefix", "--yes"},
 	} {
 		if out, err := e.kvctl(t, append([]string{"undo"}, args...)...); err == nil || strings.Contains(out, "goroutine ") {
 			t.Errorf("an undo %s: %v\n%s", name, err, out)
 		}
 	}
-	testUndoPermissions(t, e, fmt.Sprint(to))
+	testUndoPermissions(t, e, fmt.Sprint(mistake), fmt.Sprint(to))
 }
 
-// testUndoPermissions checks that an undo requires read and write permission for its whole prefix.
-func testUndoPermissions(t *testing.T, e *env, to string) {
+// testUndoPermissions checks that an undo requires read and write permission for its whole prefix,
+// and the root role for a compacted revision.
+func testUndoPermissions(t *testing.T, e *env, to, compacted string) {
 	testcluster.EnableAuth(t, e.cli, "r", testcluster.User{
 		Name: "alice", Password: "a", Role: "app1", ReadWrite: [2]string{"app/1", "app/2"}, Read: [2]string{"app/2", "app/3"},
 	})
 	for _, test := range []struct {
-		user, prefix string
-		may          bool
-	}{{"alice:a", "app/1", true}, {"alice:a", "app/2", false}, {"alice:a", "app/", false}, {"", "app/1", false}, {"root:r", "", true}} {
-		out, err := e.kvctl(t, "--user", test.user, "undo", test.prefix, "--to-rev", to, "--dry-run")
+		user, prefix, to string
+		may              bool
+	}{
+		{"alice:a", "app/1", to, true}, {"alice:a", "app/2", to, false}, {"alice:a", "app/", to, false}, {"", "app/1", to, false},
+		{"alice:a", "app/1", compacted, false}, {"root:r", "", compacted, true},
+	} {
+		out, err := e.kvctl(t, "--user", test.user, "undo", test.prefix, "--prefix", "--to-rev", test.to, "--dry-run")
 		if (err == nil) != test.may || !test.may && strings.Contains(out, "back") {
 			t.Errorf("%q may undo %q: %v\n%s", test.user, test.prefix, err, out)
 		}

@@ -74,7 +74,7 @@ func TestInformersSeeObjectsRestoredByUndoWithoutRelisting(t *testing.T) {
 	}
 	told.await(ctx, t, "deletions", 2*objects+objects+10)
 
-	out, err := exec.CommandContext(ctx, kvctl, "--endpoints", store.Endpoints()[0], "undo", "/registry/",
+	out, err := exec.CommandContext(ctx, kvctl, "--endpoints", store.Endpoints()[0], "undo", "/registry/", "--prefix",
 		"--to-rev", strconv.FormatInt(last, 10), "--deleted-only", "--namespace", "shop", "--yes").CombinedOutput()
 	require.NoError(t, err, "%s", out)
 

@@ -24,7 +24,7 @@ export async function recentChanges(prefix: Bytes, seconds: number, signal: Abor
   const covered = earliest !== undefined && earliest < wanted
   const to = covered ? await revisionAt(wanted) : (timed ?? oldest)?.revision ?? '1'
   const timeout = AbortSignal.timeout(1000 * timeoutSeconds)
-  const compareWith = (revision: string) => planUndo({ prefix: toBase64(prefix), to: revision, without_lease: true }, AbortSignal.any([signal, timeout]))
+  const compareWith = (revision: string) => planUndo({ prefix: toBase64(prefix), to: revision, without_lease: true, with_leased: true }, AbortSignal.any([signal, timeout]))
   const plan = await compareWith(to).catch((error: unknown) => {
     throw timeout.aborted ? new Error(`Comparing the keys took more than ${timeoutSeconds} seconds. Choose a longer prefix.`) : error
   })

@@ -48,11 +48,11 @@ export function reach(signal: AbortSignal): Promise<Reach> {
 export async function revisionAt(time: Date): Promise<string> {
   const { moments = [] } = await call<{ moments?: Moment[] }>('history/resolve', { unix_millis: String(time.getTime()) })
   const revisions = moments.map(one => one.revision ?? '0')
-  if (revisions.length !== 1) throw new Error(`This time is ambiguous because a clock was set back. Choose a revision: ${revisions.join(', ')}.`)
+  if (revisions.length !== 1) throw new Error(`This time is ambiguous because a clock was wrong or set back. Choose a revision: ${revisions.join(', ')}.`)
   return revisions[0] as string
 }
 
-export interface UndoRequest { prefix: string, to: string, until?: string, deleted_only?: boolean, without_lease?: boolean, namespace?: string, written_by_undo?: boolean }
+export interface UndoRequest { prefix: string, to: string, until?: string, deleted_only?: boolean, without_lease?: boolean, with_leased?: boolean, namespace?: string, written_by_undo?: boolean }
 export interface UndoCount { directory?: string, back?: string, changed?: string, deleted?: string, further?: string }
 export interface UndoNote { text?: string, keys?: string, examples?: string[] }
 export interface UndoDifference {

@@ -18,3 +18,14 @@ func RequestRetained(ctx context.Context) context.Context {
 func RetainedRequested(ctx context.Context) bool {
 	return len(metadata.ValueFromIncomingContext(ctx, retainedHeader)) > 0
 }
+
+type hideCompactedKey struct{}
+
+// HideCompacted returns a context in which history begins at the compaction revision, even if the
+// replicas retain more.
+func HideCompacted(ctx context.Context) context.Context {
+	return context.WithValue(ctx, hideCompactedKey{}, true)
+}
+
+// HidesCompacted reports whether a context comes from HideCompacted.
+func HidesCompacted(ctx context.Context) bool { return ctx.Value(hideCompactedKey{}) != nil }

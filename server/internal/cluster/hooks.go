@@ -61,8 +61,8 @@ func (h *hooks) LeasesChanged() {
 	}
 }
 
-// forget implements router.Config.Forget.
-func (c *Cluster) forget(ctx context.Context, revision int64) error {
+// Forget discards the history below a compacted revision. It implements router.Config.Forget.
+func (c *Cluster) Forget(ctx context.Context, revision int64) error {
 	for _, f := range c.hooks.beforeForget {
 		if err := f(ctx, revision); err != nil {
 			return err

@@ -38,7 +38,7 @@ func (c *Cluster) openShards() (err error) {
 		Members: func() []*kvdpb.Member { return state.View().Members }, CPUShare: pressure.RecentCPUShare,
 		AuthOff: c.Auth.Off, NoRoom: capacity.localRefusal, Standby: state.standby, Level: c.Level,
 		Compacted: state.compactRevision, CompactedBefore: state.compactedBefore, Oldest: state.Compacted,
-		Forget: c.forget, Reclaim: c.Reclaim, Bulk: c.Admission.Owner(),
+		Forget: c.Forget, Reclaim: c.Reclaim, Bulk: c.Admission.Owner(),
 		OwnerLearned: func(id uint64) { c.Hub.OwnerChanged(id) }, Superseded: c.replicas.superseded,
 		RequestTimeout: c.Config.RequestTimeout(), Election: c.Config.ElectionTimeout, Logger: c.Log.Named("router"),
 	})

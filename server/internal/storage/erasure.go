@@ -39,6 +39,9 @@ type erasure struct {
 	// replicas whose stores have been erased up to floor.
 	floor  int64
 	stores map[replicaKey]*erasedStore
+	// storesFloor is floor if the last attempt has erased all stores, and otherwise 0. The Raft logs
+	// may still hold older values.
+	storesFloor atomic.Int64
 }
 
 // replicaKey identifies one version of a replica. It changes when the replica is rebuilt, split or
@@ -83,12 +86,7 @@ func (e *erasure) updateFloor(ctx context.Context) error {
 	if e.floorKnown.Swap(true) {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, e.c.Config.RequestTimeout())
-	defer cancel()
-	err := fmt.Errorf("the leader is %w", errUnavailable)
-	if e.c.Placement.SequencerMember() != 0 {
-		err = e.c.Placement.Barrier(ctx)
-	}
+	err := e.catchUp(ctx)
 	if err != nil {
 		e.floorKnown.Store(false)
 	}
@@ -96,6 +94,16 @@ func (e *erasure) updateFloor(ctx context.Context) error {
 		e.floor, e.stores = floor, map[replicaKey]*erasedStore{}
 	}
 	return err
+}
+
+// catchUp waits until this member has the newest cluster state.
+func (e *erasure) catchUp(ctx context.Context) error {
+	if e.c.Placement.SequencerMember() == 0 {
+		return fmt.Errorf("the leader is %w", errUnavailable)
+	}
+	ctx, cancel := context.WithTimeout(ctx, e.c.Config.RequestTimeout())
+	defer cancel()
+	return e.c.Placement.Barrier(ctx)
 }
 
 func (e *erasure) eraseReplicas(ctx context.Context) (first error) {
@@ -114,6 +122,12 @@ func (e *erasure) eraseReplicas(ctx context.Context) (first error) {
 				return nil
 			})
 		}
+	}
+	first = cmp.Or(first, e.checkComplete())
+	if first == nil {
+		e.storesFloor.Store(e.floor)
+	} else {
+		e.storesFloor.Store(0)
 	}
 	return cmp.Or(first, logs.Wait(), e.checkComplete())
 }

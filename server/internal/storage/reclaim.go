@@ -1,13 +1,18 @@
 package storage
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"strings"
 	"time"
 
 	"go.uber.org/zap"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"github.com/kvd-io/kvd/internal/base/timeutil"
+	"github.com/kvd-io/kvd/internal/feature/adopt/files"
 	"github.com/kvd-io/kvd/internal/request/reqctx"
 	"github.com/kvd-io/kvd/mvcc"
 )
@@ -24,20 +29,49 @@ const (
 )
 
 // Defragment serves etcd's Defragment, the only call after which the reported database size
-// decreases. It returns when discarded history is erased. If erasing cannot finish before the
-// client's deadline, it succeeds as etcd would, and reports the reason in a trailer.
+// decreases. As in etcd, it succeeds only if this member's data files no longer hold compacted
+// values. It also erases them from the Raft log, which etcd does not. If only that part is
+// unfinished, Defragment succeeds and reports the reason in a trailer.
 func (s *Storage) Defragment(ctx context.Context) error {
 	defer s.shown.Store(0)
+	compacted, notDiscarded := s.discardCompacted(ctx)
 	if err := s.freeCompacted(ctx); err != nil {
 		return err
 	}
 	s.erasure.floorKnown.Store(false)
 	obstacle := s.eraser.start(ctx)
-	if obstacle != nil && ctx.Err() == nil {
-		reqctx.SetErasureTrailer(ctx, obstacle)
-		return nil
+	if notDiscarded != nil {
+		compacted = s.c.Placement.View().CompactRevision // the member may have caught up since
 	}
-	return obstacle
+	switch {
+	case obstacle != nil && ctx.Err() != nil:
+		return obstacle
+	case s.erasure.storesFloor.Load() < compacted:
+		return status.Errorf(codes.FailedPrecondition, "kvd: compacted values are not erased yet: %s",
+			strings.TrimPrefix(status.Convert(cmp.Or(notDiscarded, obstacle)).Message(), "kvd: "))
+	case s.c.Tenant == nil && files.Kept(s.c.Config.DataDir):
+		return status.Error(codes.FailedPrecondition, "kvd: disk space was freed, but etcd's files from before the conversion "+
+			"still hold old values: run kvctl adopt finish with this member's data directory, and repeat defrag")
+	case obstacle != nil:
+		reqctx.SetErasureTrailer(ctx, obstacle)
+	}
+	return nil
+}
+
+// discardCompacted makes the cluster discard the history that it retains below the compaction
+// revision, and returns that revision.
+func (s *Storage) discardCompacted(ctx context.Context) (int64, error) {
+	// Leave time for the rest, which also works without a quorum.
+	wait, cancel := context.WithTimeout(ctx, floorTimeout)
+	defer cancel()
+	if err := s.erasure.catchUp(wait); err != nil {
+		return 0, err
+	}
+	v := s.c.Placement.View()
+	if v.HistoryFloor() >= v.CompactRevision {
+		return v.CompactRevision, nil
+	}
+	return v.CompactRevision, s.c.Forget(ctx, v.CompactRevision)
 }
 
 // freeCompacted frees the disk space of everything that was compacted. If the store is close to its

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvd-io/kvd/internal/request/reqctx"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/tests/cluster"
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
@@ -82,26 +83,35 @@ func TestCompactedKeysRemainReadableThroughHistoryService(t *testing.T) {
 		o.run(t, "history", "--prefix", "/apps/", "--before", deletion))
 
 	o.restrict(t, "/apps/a")
-	history = kvdpb.NewHistoryClient(o.connectAs(t, "reader").ActiveConnection())
-	read := func(key string) error {
-		stream, err := history.Range(ctx, &kvdpb.HistoryRangeRequest{Key: []byte(key), Revision: good})
+	reader, root := o.connectAs(t, "reader"), o.connectAs(t, "root")
+	read := func(cli *clientv3.Client, key string, revision int64) error {
+		stream, err := kvdpb.NewHistoryClient(cli.ActiveConnection()).Range(ctx, &kvdpb.HistoryRangeRequest{Key: []byte(key), Revision: revision})
 		for err == nil {
 			_, err = stream.Recv()
 		}
 		if errors.Is(err, io.EOF) {
-			_, err = history.Versions(ctx, &kvdpb.HistoryVersionsRequest{Key: []byte(key)})
+			return nil
 		}
 		return err
 	}
-	require.NoError(t, read("/apps/a"))
-	require.Equal(t, codes.PermissionDenied, status.Code(read("/apps/z")))
+	require.NoError(t, read(reader, "/apps/a", revisions[0]))
+	require.Equal(t, codes.PermissionDenied, status.Code(read(reader, "/apps/z", revisions[0])))
 
-	root := o.connectAs(t, "root")
+	// Compacted versions need the root role.
+	require.NoError(t, read(root, "/apps/a", good))
+	require.ErrorContains(t, read(reader, "/apps/a", good), "needs the root role")
+	require.Regexp(t, `(?s)changed +2 `, o.run(t, "--user", "root:root", "history", "/apps/a"))
+	require.NotContains(t, o.run(t, "--user", "reader:reader", "history", "/apps/a"), "changed")
+	retained := reqctx.RequestRetained(ctx)
+	require.NotEmpty(t, (<-root.Watch(retained, "/apps/a", clientv3.WithRev(2))).Events)
+	refused := <-reader.Watch(retained, "/apps/a", clientv3.WithRev(2))
+	require.ErrorIs(t, refused.Err(), rpctypes.ErrCompacted)
+
 	last, err := root.Put(ctx, "/apps/a", "4")
 	require.NoError(t, err)
 	_, err = root.Compact(ctx, last.Header.Revision, clientv3.WithCompactPhysical())
 	require.NoError(t, err)
-	require.Equal(t, codes.OutOfRange, status.Code(read("/apps/a")), "that data is gone")
+	require.Equal(t, codes.OutOfRange, status.Code(read(root, "/apps/a", good)), "that data is gone")
 }
 
 // restrict enables authentication with root, and reader who may read one key. Each password is the

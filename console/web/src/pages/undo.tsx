@@ -1,6 +1,6 @@
 // The undo dialog restores the keys under a prefix: choose a point in time, review the plan, then write.
 import { useEffect, useState } from 'preact/hooks'
-import { explain } from '../api.ts'
+import { explain, forbidden } from '../api.ts'
 import { fromBase64, printable, show, toBase64, type Bytes } from '../bytes.ts'
 import { Difference } from '../diff.tsx'
 import { count, localInput, many, moment } from '../format.ts'
@@ -11,7 +11,7 @@ import { planUndo, reach, revisionAt, timeOf, writeUndo, type Reach, type UndoDi
 import { compacted } from '../store.ts'
 import { plain } from '../values.ts'
 
-interface Choice { time: string, revision: string, deletedOnly: boolean, withoutLease: boolean, namespace: string }
+interface Choice { time: string, revision: string, deletedOnly: boolean, withoutLease: boolean, withLeased: boolean, namespace: string }
 
 /** Planned is an undo plan and a request that is limited to the changes in that plan. */
 interface Planned { request: UndoRequest, plan: UndoPlan }
@@ -31,7 +31,7 @@ function suggestedTime({ timed }: Reach): string {
 
 /** Undo asks for a point in time. If `only` is set, it starts with the plan that undoes that one revision. */
 export function Undo({ prefix, revision, only, close }: { prefix: Bytes, revision: string, only: string | undefined, close: () => void }) {
-  const [choice, setChoice] = useState<Choice>({ time: '', revision: revision === '0' ? '' : revision, deletedOnly: false, withoutLease: false, namespace: '' })
+  const [choice, setChoice] = useState<Choice>({ time: '', revision: revision === '0' ? '' : revision, deletedOnly: false, withoutLease: false, withLeased: false, namespace: '' })
   const [planned, setPlanned] = useState<Planned>()
   const [progress, setProgress] = useState<UndoProgress>()
   const [busy, setBusy] = useState(false)
@@ -50,7 +50,7 @@ export function Undo({ prefix, revision, only, close }: { prefix: Bytes, revisio
     setPlanned({ request: { ...request, until: plan.until ?? '0' }, plan })
     setProgress(undefined)
   }
-  const keys = { prefix: toBase64(prefix), namespace: choice.namespace }
+  const keys = { prefix: toBase64(prefix), namespace: choice.namespace, with_leased: choice.withLeased }
   const choose = async () => look({
     ...keys, deleted_only: choice.deletedOnly, without_lease: choice.withoutLease,
     ...only ? { to: String(BigInt(only) - 1n), until: only } : { to: choice.revision || await revisionAt(new Date(choice.time)) },
@@ -74,7 +74,7 @@ export function Undo({ prefix, revision, only, close }: { prefix: Bytes, revisio
       <form onSubmit={attempt(planned ? () => write(planned) : choose)}>
         <div class="body undo">
           <p>{prefix.length ? <>Keys that begin with <Key text={show(prefix)} /></> : <b>All keys</b>}{planned && `, as of revision ${count(planned.request.to)}`}</p>
-          {error !== undefined && <Notice tone="bad" title={compacted(error) ? 'That point in time is outside the retention window.' : explain(error)} />}
+          {error !== undefined && <Notice tone="bad" title={failure(error)} />}
           {progress ? <Written progress={progress} /> : planned ? <Plan plan={planned.plan} /> : form}
           {planned && !progress?.done && <Command text={command(prefix, planned.request)} />}
         </div>
@@ -93,10 +93,15 @@ export function Undo({ prefix, revision, only, close }: { prefix: Bytes, revisio
   )
 }
 
+function failure(error: unknown): string {
+  if (!compacted(error)) return explain(error)
+  return forbidden(error) ? 'That point in time is before the last compaction, so the undo needs the root role.' : 'That point in time is outside the retention window.'
+}
+
 function command(prefix: Bytes, request: UndoRequest): string {
   return [
-    `kvctl undo --to-rev ${request.to} --until-rev ${request.until}`, request.deleted_only && '--deleted-only', request.without_lease && '--without-lease',
-    request.written_by_undo && '--written-by-undo', request.namespace && `--namespace ${word(request.namespace)}`, '--', prefix.length ? word(show(prefix)) : "''",
+    `kvctl undo --prefix --to-rev ${request.to} --until-rev ${request.until}`, request.deleted_only && '--deleted-only', request.without_lease && '--without-lease',
+    request.with_leased && '--with-leased', request.written_by_undo && '--written-by-undo', request.namespace && `--namespace ${word(request.namespace)}`, '--', prefix.length ? word(show(prefix)) : "''",
   ].filter(Boolean).join(' ')
 }
 
@@ -121,6 +126,7 @@ function Options({ choice, change }: Form) {
     <>
       <label class="check"><input type="checkbox" checked={choice.deletedOnly} onChange={event => change({ deletedOnly: event.currentTarget.checked })} /> Only restore deleted keys; do not change or delete existing keys</label>
       <label class="check"><input type="checkbox" checked={choice.withoutLease} onChange={event => change({ withoutLease: event.currentTarget.checked })} /> Also restore keys whose lease has expired, without a lease</label>
+      <label class="check"><input type="checkbox" checked={choice.withLeased} onChange={event => change({ withLeased: event.currentTarget.checked })} /> Also change and delete keys that have a live lease; this can free a held lock</label>
       <details>
         <summary>Kubernetes options{choice.namespace && `: namespace ${choice.namespace}`}</summary>
         <Field label="Namespace" hint="Limits the undo to one Kubernetes namespace and its objects. Leave empty for all keys.">

@@ -251,7 +251,7 @@ func historyFrom(v *clusterstate.View) *kvdpb.HistoryMoment {
 		return nil
 	}
 	from := &kvdpb.HistoryMoment{Revision: max(v.HistoryFloor(), clusterstate.FirstRevision)}
-	if m, ok := v.Times().Of(from.Revision); ok {
+	if m, ok := v.Times().Of(from.Revision); ok && !v.Copied(from.Revision) {
 		from.UnixMillis = m.UnixMillis
 	}
 	return from

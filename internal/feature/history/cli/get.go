@@ -37,8 +37,8 @@ func NewGetCommand(global *command.GlobalFlags) *cobra.Command {
 	get := command.NewGetCommand()
 	var at string
 	get.Flags().StringVar(&at, "at", "", "read the state at this time, such as 14:05 or 10m")
-	get.Long = `Gets a key or a range of keys. With --at or --rev, it reads an earlier state, even a compacted one, as far back as history
-reaches (see kvctl status). The time and revision that were read are printed to standard error.
+	get.Long = `Gets a key or a range of keys. With --at or --rev, it reads an earlier state, as far back as history reaches (see kvctl
+status). A compacted state needs the root role. The time and revision that were read are printed to standard error.
 
 ` + parse.TimeHelp
 	get.Example = `  kvctl get --prefix /registry/apps/ --at 14:05

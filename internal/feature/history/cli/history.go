@@ -40,6 +40,7 @@ func NewHistoryCommand(global *command.GlobalFlags) *cobra.Command {
 		Short: "Shows when and by whom a key or prefix was written and deleted, newest first",
 		Long: `Shows each version of a key that is still in history: its time, revision and size, and the user and address that wrote it.
 To see a value, run "kvctl get <key> --rev <revision>". Times are in this machine's zone and accurate to one second.
+Versions from before the last compaction need the root role.
 
 A key that begins with a double quote is parsed as a Go string, as in "kvctl shard". With -w json, the output is a
 HistoryVersionsResponse message of kvd's API.

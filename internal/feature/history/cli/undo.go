@@ -17,9 +17,10 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-const undoHelp = `Restores all keys with a prefix to their state at an earlier time: it restores deleted keys, reverts changed keys, and
-deletes keys that were created since. Use '' for all keys. The prefix /users/1 also matches /users/10: for one key, add
---exact.
+const undoHelp = `Restores keys to their state at an earlier time: it restores deleted keys, reverts changed keys, and deletes keys that
+were created since. As for del, the argument is one key. For several keys, add --prefix, --from-key or a range end.
+
+Keys that are attached to a live lease are skipped and listed, because such a key can be a lock that a client holds.
 
 It shows a plan first and asks for confirmation. Keys that another client changes in the meantime are skipped and listed.
 Afterwards it prints the command that reverses the undo.
@@ -34,8 +35,8 @@ An argument that begins with a double quote is a Go string literal, such as "/ap
 
 ` + parse.TimeHelp + `
 
-You need permission to read and write all keys with the prefix. With -w json, the output is an UndoPlan message of kvd's
-API, followed by UndoProgress messages.`
+You need permission to read and write all selected keys, and the root role if the time is before the last compaction.
+With -w json, the output is an UndoPlan message of kvd's API, followed by UndoProgress messages.`
 
 // NewUndoCommand returns `kvctl undo`.
 func NewUndoCommand(global *command.GlobalFlags) *cobra.Command {
@@ -54,19 +55,19 @@ func NewUndoCommand(global *command.GlobalFlags) *cobra.Command {
 func undoCommand(connect func(*cobra.Command) (grpc.ClientConnInterface, io.Closer, error), format func() string) (*undoRun, *cobra.Command) {
 	u := &undoRun{req: &kvdpb.UndoRequest{}, now: time.Now}
 	cmd := &cobra.Command{
-		Use:   "undo <prefix>",
+		Use:   "undo <key> [range_end]",
 		Short: "Restores keys to their state at an earlier time, after showing a plan",
 		Long:  undoHelp,
-		Example: `  kvctl undo /users/1 --exact --to 14:05
-  kvctl undo /app/ --to 14:05 --dry-run
-  kvctl undo /app/ --to 14:05
-  kvctl undo /registry/ --to 14:05 --deleted-only --namespace shop
-  kvctl undo /app/ --to "2026-12-01 14:05" --from s3://bucket/store`,
-		Args:    cobra.ExactArgs(1),
+		Example: `  kvctl undo /users/1 --to 14:05
+  kvctl undo /app/ --prefix --to 14:05 --dry-run
+  kvctl undo /app/ --prefix --to 14:05
+  kvctl undo /registry/ --prefix --to 14:05 --deleted-only --namespace shop
+  kvctl undo /app/ --prefix --to "2026-12-01 14:05" --from s3://bucket/store`,
+		Args:    cobra.RangeArgs(1, 2),
 		GroupID: cli.RecoveryGroupID,
-		RunE: func(cmd *cobra.Command, args []string) (err error) {
-			if u.req.Prefix, err = parse.Prefix(args); err != nil {
-				return err
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if err := u.selectKeys(args); err != nil {
+				return exitcode.Wrap(cobrautl.ExitBadArgs, err)
 			}
 			u.out, u.messages, u.in = cmd.OutOrStdout(), cmd.ErrOrStderr(), cmd.InOrStdin()
 			if err := u.check(); err != nil {
@@ -95,7 +96,10 @@ func undoCommand(connect func(*cobra.Command) (grpc.ClientConnInterface, io.Clos
 		},
 	}
 	flags := cmd.Flags()
-	flags.BoolVar(&u.exact, "exact", false, "restore only the key that equals the argument, not all keys that start with it")
+	flags.BoolVar(&u.prefix, "prefix", false, "restore all keys that start with the argument; '' selects all keys")
+	flags.BoolVar(&u.fromKey, "from-key", false, "restore all keys that are greater than or equal to the argument")
+	flags.BoolVar(&u.exact, "exact", false, "restore only the key that equals the argument, even if only longer keys exist")
+	cmd.MarkFlagsMutuallyExclusive("prefix", "from-key", "exact")
 	flags.StringVar(&u.to, "to", "", "the time to restore the keys to")
 	flags.Int64Var(&u.req.To, "to-rev", 0, "the revision to restore the keys to")
 	flags.StringVar(&u.until, "until", "", "keep changes that were made after this time")
@@ -104,12 +108,36 @@ func undoCommand(connect func(*cobra.Command) (grpc.ClientConnInterface, io.Clos
 	u.backup.Add(flags)
 	flags.BoolVar(&u.req.DeletedOnly, "deleted-only", false, "only restore keys that were deleted; do not revert or delete existing keys")
 	flags.BoolVar(&u.req.WithoutLease, "without-lease", false, "restore keys whose lease has expired, without a lease, instead of skipping them")
+	flags.BoolVar(&u.req.WithLeased, "with-leased", false, "also revert and delete keys that are attached to a live lease; this can free a held lock")
 	flags.StringVar(&u.req.Namespace, "namespace", "", "only restore this Kubernetes namespace and its objects")
 	flags.BoolVar(&u.req.WrittenByUndo, "written-by-undo", false, "only touch keys that an undo changed last; used to reverse an undo")
 	flags.StringVar(&u.all, "all", "", "write the complete plan to this file, one key per line")
 	flags.BoolVar(&u.dryRun, "dry-run", false, "show the plan, and change nothing")
 	flags.BoolVar(&u.yes, "yes", false, "do not ask for confirmation")
 	return u, cmd
+}
+
+// selectKeys stores the keys that the arguments select in u.req.
+func (u *undoRun) selectKeys(args []string) error {
+	key, err := parse.Prefix(args)
+	switch {
+	case err != nil:
+		return err
+	case len(args) > 1 && (u.prefix || u.fromKey || u.exact):
+		return errors.New("a range end cannot be combined with --prefix, --from-key or --exact")
+	case u.prefix, u.fromKey && len(key) == 0:
+		u.req.Prefix = key
+	case len(key) == 0:
+		return errors.New("the key is empty: to undo all keys, add --prefix")
+	case u.fromKey:
+		u.req.RangeStart, u.req.RangeEnd = key, []byte{0}
+	case len(args) > 1:
+		u.req.RangeStart = key
+		u.req.RangeEnd, err = parse.Key(args[1], false)
+	default:
+		u.req.Key = key
+	}
+	return err
 }
 
 // check validates the flags before connecting.
@@ -123,8 +151,6 @@ func (u *undoRun) check() error {
 		}
 	}
 	switch {
-	case u.exact && len(u.req.Prefix) == 0:
-		return errors.New("--exact needs a key, and the argument is empty")
 	case u.to == "" && u.req.To == 0:
 		return errors.New("--to is missing: give the time to restore the keys to, such as 14:05")
 	case u.to != "" && u.req.To != 0 || u.until != "" && u.req.Until != 0:

@@ -31,7 +31,7 @@ func (u *undoRun) runFromBackup(ctx context.Context, conn grpc.ClientConnInterfa
 	}
 	// The command that resumes an interrupted undo must read the same timeline.
 	u.from, u.backup.Line = b.Where.String(), wanted.Catalog.Line.String()
-	u.req.To, wanted.Prefix = wanted.Revision, u.req.Prefix
+	u.req.To, wanted.Prefix = wanted.Revision, commonPrefix(u.req)
 	until, err := u.untilInBackup(ctx, wanted)
 	if err != nil {
 		return err
@@ -54,7 +54,7 @@ func (u *undoRun) runFromBackup(ctx context.Context, conn grpc.ClientConnInterfa
 		return err
 	}
 	defer func() { err = errors.Join(err, later.Close()) }()
-	present := &presentPages{ctx: ctx, kv: etcdserverpb.NewKVClient(conn), prefix: u.req.Prefix, revision: u.req.Until}
+	present := &presentPages{ctx: ctx, kv: etcdserverpb.NewKVClient(conn), prefix: wanted.Prefix, revision: u.req.Until}
 	calls.past = &keptSince{states: [3]cursor{{pager: past}, {pager: later}, {pager: present}}}
 	return u.run(ctx)
 }

@@ -9,10 +9,12 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"strings"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/pkg/v3/cobrautl"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -52,10 +54,11 @@ type undoRun struct {
 	understood string
 	now        func() time.Time
 	// all is the value of --all: a file that receives the complete list of keys.
-	all                        string
-	exact, dryRun, yes, asJSON bool
-	in                         io.Reader
-	out, messages              io.Writer
+	all                    string
+	prefix, fromKey, exact bool
+	dryRun, yes, asJSON    bool
+	in                     io.Reader
+	out, messages          io.Writer
 	// person makes the command ask for confirmation even if its input is not a terminal. Tests set
 	// this field.
 	person bool
@@ -84,20 +87,9 @@ func (u *undoRun) run(ctx context.Context) error {
 	if err := u.findMoments(ctx); err != nil {
 		return err
 	}
-	if u.exact {
-		u.req.Key = u.req.Prefix
-	}
-	plan, err := u.client.Plan(ctx, u.sent())
-	// An older release rejects the backup's key, because it lacks the prefix from u.sent.
-	rejected := u.exact && strings.Contains(status.Convert(err).Message(), "or has another prefix")
-	if err != nil && !rejected {
-		return u.explain(err)
-	}
-	if u.exact && !plan.GetOneKey() {
-		return exitcode.Wrap(cobrautl.ExitBadFeature, errors.New("the endpoint runs an older release, which does not support --exact"))
-	}
-	if u.req.WrittenByUndo && !plan.WrittenByUndo {
-		return exitcode.Wrap(cobrautl.ExitBadFeature, errors.New("the endpoint runs an older release, which does not support --written-by-undo"))
+	plan, err := u.plan(ctx)
+	if err != nil {
+		return err
 	}
 	// Use the same end revision as the plan, so that the undo writes exactly what the plan shows.
 	u.req.Until = plan.Until
@@ -124,14 +116,87 @@ func (u *undoRun) run(ctx context.Context) error {
 	return u.write(ctx)
 }
 
+// plan requests the undo's plan, and checks that the member has understood the request.
+func (u *undoRun) plan(ctx context.Context) (*kvdpb.UndoPlan, error) {
+	req := u.sent()
+	plan, err := u.client.Plan(ctx, req)
+	// An older release rejects the backup's keys, because they lack the prefix from u.sent.
+	if err != nil && !strings.Contains(status.Convert(err).Message(), "or has another prefix") {
+		return nil, u.explain(err)
+	}
+	older := func(lack string) error {
+		return exitcode.Wrap(cobrautl.ExitBadFeature, errors.New("the endpoint runs an older release, which "+lack))
+	}
+	switch {
+	case len(u.req.RangeStart) > 0 && !plan.GetHasRange():
+		return nil, older("does not support ranges: use an upgraded member")
+	case len(req.RangeStart) > 0 && !plan.GetHasRange():
+		return nil, older("can free held locks: use an upgraded member, or add --with-leased")
+	case len(req.Key) > 0 && !plan.GetOneKey():
+		return nil, older("cannot undo a single key")
+	case err != nil:
+		return nil, u.explain(err)
+	case req.WrittenByUndo && !plan.WrittenByUndo:
+		return nil, older("does not support --written-by-undo")
+	case plan.NoKeys && len(u.req.Key) > 0 && !u.exact:
+		return plan, u.checkNoLongerKeys(ctx)
+	}
+	return plan, nil
+}
+
+// checkNoLongerKeys fails if the argument, which is not a key, is the prefix of other keys.
+func (u *undoRun) checkNoLongerKeys(ctx context.Context) error {
+	longer, err := u.client.Plan(ctx, &kvdpb.UndoRequest{Prefix: u.req.Key, To: u.req.To, Until: u.req.Until, DeletedOnly: true})
+	switch {
+	case status.Code(err) == codes.PermissionDenied: // the user could not undo the prefix either
+		return nil
+	case err != nil:
+		return u.explain(err)
+	case longer.NoKeys:
+		return nil
+	}
+	return exitcode.Wrap(cobrautl.ExitBadArgs,
+		fmt.Errorf("%s is not a key, but other keys start with it: to undo those, add --prefix", output.Key(u.req.Key)))
+}
+
 // sent returns the request to send. During a rolling upgrade, the plan and the write may go to
-// different releases. An older release ignores the field key, so it gets a prefix without keys.
+// different releases. An older release must change no key that a newer one would skip. So the keys
+// are selected with fields that such a release ignores, and it sees a prefix without keys.
 func (u *undoRun) sent() *kvdpb.UndoRequest {
 	req := proto.CloneOf(u.req)
-	if u.exact {
-		req.Prefix = append(req.Prefix, "\x00"+rand.Text()...)
+	if !req.WithLeased {
+		req.RangeStart, req.RangeEnd = selectedRange(req)
+		req.Key = nil
+	}
+	if len(req.Key) > 0 || len(req.RangeStart) > 0 {
+		req.Prefix = append(commonPrefix(u.req), "\x00"+rand.Text()...)
 	}
 	return req
+}
+
+// selectedRange returns the keys that req selects, in the form of etcd's requests.
+func selectedRange(req *kvdpb.UndoRequest) (key, end []byte) {
+	switch {
+	case len(req.RangeStart) > 0:
+		return req.RangeStart, req.RangeEnd
+	case len(req.Key) > 0:
+		return req.Key, nil
+	}
+	op := clientv3.OpGet(string(req.Prefix), clientv3.WithPrefix())
+	return op.KeyBytes(), op.RangeBytes()
+}
+
+// commonPrefix returns a new slice with a prefix of all keys that req selects.
+func commonPrefix(req *kvdpb.UndoRequest) []byte {
+	start, end := req.RangeStart, req.RangeEnd
+	if len(start) == 0 {
+		return slices.Concat(req.Key, req.Prefix) // only one is set
+	}
+	n := 0
+	for n < min(len(start), len(end)) && start[n] == end[n] && string(end) != "\x00" {
+		n++
+	}
+	return slices.Clone(start[:n])
 }
 
 // findMoments resolves the times in --to and --until to revisions.
@@ -267,8 +332,8 @@ func (u *undoRun) write(ctx context.Context) error {
 		}
 		return err
 	}
-	if u.exact && last.First == 0 && left == 0 {
-		return errors.New("nothing was written: another client has restored the key, or the request reached an older release. " +
+	if last.First == 0 && left == 0 {
+		return errors.New("nothing was written: another client has restored the keys, or the request reached an older release. " +
 			"Repeat the command to check")
 	}
 	if u.asJSON {

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"text/tabwriter"
 	"unicode/utf8"
@@ -48,7 +49,7 @@ func showPlan(w io.Writer, req *kvdpb.UndoRequest, plan *kvdpb.UndoPlan, when st
 	case len(plan.Left) > 0:
 		fmt.Fprintf(&out, "No keys can be written to restore %s to %s.\n", whichKeys(req), moment)
 	case plan.NoKeys:
-		fmt.Fprintf(&out, "There is nothing to undo: no key matches %s, now or at %s. Check the prefix.\n", whichKeys(req), moment)
+		fmt.Fprintf(&out, "There is nothing to undo: no key matches %s, now or at %s. Check the argument.\n", whichKeys(req), moment)
 	default:
 		fmt.Fprintf(&out, "There is nothing to undo: %s is as it was at %s.\n", whichKeys(req), moment)
 	}
@@ -67,6 +68,10 @@ func whichKeys(req *kvdpb.UndoRequest) string {
 	switch {
 	case len(req.Key) > 0:
 		which = output.Key(req.Key)
+	case string(req.RangeEnd) == "\x00":
+		which = "all keys from " + output.Key(req.RangeStart)
+	case len(req.RangeStart) > 0:
+		which = fmt.Sprintf("the keys from %s up to %s", output.Key(req.RangeStart), output.Key(req.RangeEnd))
 	case len(req.Prefix) > 0:
 		which = output.Key(req.Prefix) + "…"
 	}
@@ -248,7 +253,8 @@ func showWritten(w io.Writer, cluster suggest.Cluster, req *kvdpb.UndoRequest, p
 // revertCommand returns the command that reverts exactly the writes of this undo.
 func revertCommand(cluster suggest.Cluster, req *kvdpb.UndoRequest, p *kvdpb.UndoProgress) string {
 	return undoLine(cluster, &kvdpb.UndoRequest{
-		Prefix: req.Prefix, Key: req.Key, To: p.First - 1, Until: p.Last, Namespace: req.Namespace,
+		Prefix: req.Prefix, Key: req.Key, RangeStart: req.RangeStart, RangeEnd: req.RangeEnd,
+		To: p.First - 1, Until: p.Last, Namespace: req.Namespace, WithLeased: req.WithLeased,
 		WrittenByUndo: p.First != p.Last, // other clients may have written between the undo's revisions
 	}, "")
 }
@@ -257,8 +263,18 @@ func revertCommand(cluster suggest.Cluster, req *kvdpb.UndoRequest, p *kvdpb.Und
 // additional flags for that command line.
 func undoLine(cluster suggest.Cluster, req *kvdpb.UndoRequest, further string) string {
 	flags := fmt.Sprintf("--to-rev %d --until-rev %d", req.To, req.Until) + further
-	if len(req.Key) > 0 {
-		flags += " --exact"
+	word := func(key []byte) string { return output.ShellWord(output.Key(key)) }
+	keys := []string{"''"}
+	switch {
+	case len(req.Key) > 0:
+		keys[0] = word(req.Key)
+	case len(req.RangeStart) > 0:
+		keys = []string{word(req.RangeStart), word(req.RangeEnd)}
+	case len(req.Prefix) > 0:
+		keys[0] = word(req.Prefix)
+		fallthrough
+	default:
+		flags = "--prefix " + flags
 	}
 	if req.DeletedOnly {
 		flags += " --deleted-only"
@@ -269,15 +285,14 @@ func undoLine(cluster suggest.Cluster, req *kvdpb.UndoRequest, further string) s
 	if req.WithoutLease {
 		flags += " --without-lease"
 	}
+	if req.WithLeased {
+		flags += " --with-leased"
+	}
 	if req.Namespace != "" {
 		flags += " --namespace " + output.ShellWord(req.Namespace)
 	}
-	prefix := "''"
-	if len(req.Prefix) > 0 {
-		prefix = output.ShellWord(output.Key(req.Prefix))
+	if slices.ContainsFunc(keys, func(key string) bool { return strings.HasPrefix(key, "-") }) {
+		return cluster.Command("undo %s -- %s", flags, strings.Join(keys, " "))
 	}
-	if strings.HasPrefix(prefix, "-") {
-		return cluster.Command("undo %s -- %s", flags, prefix)
-	}
-	return cluster.Command("undo %s %s", prefix, flags)
+	return cluster.Command("undo %s %s", strings.Join(keys, " "), flags)
 }

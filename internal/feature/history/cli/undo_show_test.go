@@ -18,5 +18,5 @@ func TestUndoIncludesTenantFlagInSuggestedRevertCommand(t *testing.T) {
 	var out strings.Builder
 	written := &kvdpb.UndoProgress{First: 5, Last: 5, Written: 1}
 	require.NoError(t, showWritten(&out, cli.SelectedCluster(undo), &kvdpb.UndoRequest{Prefix: []byte("/app/")}, written, 0))
-	require.Contains(t, out.String(), "kvctl --tenant a undo /app/ --to-rev 4 --until-rev 5")
+	require.Contains(t, out.String(), "kvctl --tenant a undo /app/ --prefix --to-rev 4 --until-rev 5")
 }

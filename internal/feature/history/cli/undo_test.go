@@ -32,13 +32,13 @@ import (
 type undoServer struct {
 	kvdpb.UnimplementedUndoServer
 	store *undotest.Store
-	// older holds the methods that ignore the request's key, as older releases do.
+	// older holds the methods that ignore range_start and with_leased, as older releases do.
 	older map[string]bool
 }
 
 func (s *undoServer) request(method string, r *kvdpb.UndoRequest) historynode.Request {
 	if s.older[method] {
-		r.Key = nil
+		r.RangeStart, r.RangeEnd, r.WithLeased = nil, nil, true
 	}
 	return historynode.RequestOf(r)
 }
@@ -189,7 +189,7 @@ func (rejectingUndo) Plan(context.Context, *kvdpb.UndoRequest, ...grpc.CallOptio
 	return nil, status.Error(codes.InvalidArgument, `kvd: the key "/a" of the backup comes after "", or has another prefix`)
 }
 
-func TestExactUndoFromABackupNamesAnOlderRelease(t *testing.T) {
-	u := &undoRun{client: rejectingUndo{}, req: &kvdpb.UndoRequest{Prefix: []byte("/a"), To: 2}, exact: true}
-	require.ErrorContains(t, u.run(t.Context()), "older release, which does not support --exact")
+func TestUndoFromABackupNamesAnOlderRelease(t *testing.T) {
+	u := &undoRun{client: rejectingUndo{}, req: &kvdpb.UndoRequest{Key: []byte("/a"), To: 2}}
+	require.ErrorContains(t, u.run(t.Context()), "older release, which can free held locks")
 }

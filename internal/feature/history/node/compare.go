@@ -7,6 +7,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
+	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -22,9 +23,8 @@ type comparison struct {
 	leases map[int64]struct{}
 	// existing, if not nil, is called for every Kubernetes object that will exist after the undo.
 	existing func(*object)
-	// anyKey is set once the comparison has seen any key with the request's prefix.
-	anyKey    bool
-	neighbors neighbors
+	// anyKey is set once the comparison has seen any of the selected keys.
+	anyKey bool
 }
 
 // differences iterates over the keys that the undo affects, in key order.
@@ -32,8 +32,10 @@ func (c *comparison) differences(ctx context.Context) iter.Seq2[*Difference, err
 	return func(yield func(*Difference, error) bool) {
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
+		key, end := c.req.Range()
+		span := keyspace.UserSpan(key, end)
 		read := func(revision int64) iter.Seq2[*mvccpb.KeyValue, error] {
-			return c.store.Read(ctx, c.req.Prefix, revision)
+			return c.store.Read(ctx, key, end, revision)
 		}
 		states := []iter.Seq2[*mvccpb.KeyValue, error]{nil, read(c.req.Until)}
 		if c.req.Past != nil {
@@ -45,8 +47,8 @@ func (c *comparison) differences(ctx context.Context) iter.Seq2[*Difference, err
 			states = append(states, read(c.newest))
 		}
 		for found, err := range merged(states...) {
-			if err == nil && c.req.Exact && !bytes.Equal(found.key, c.req.Prefix) {
-				return // the exact key sorts before all other keys with the prefix
+			if err == nil && c.req.Past != nil && !span.Contains(keyspace.User(found.key)) {
+				continue
 			}
 			var d *Difference
 			if err == nil {
@@ -68,7 +70,6 @@ func (c *comparison) judge(ctx context.Context, found row) (*Difference, error) 
 	then, now := found.values[0], found.values[1]
 	present := now
 	c.anyKey = true
-	c.neighbors.see(c.req.Prefix, found.key)
 	if len(found.values) > 2 {
 		present = found.values[2]
 	}
@@ -82,6 +83,10 @@ func (c *comparison) judge(ctx context.Context, found row) (*Difference, error) 
 		if inScope && d.Left == "" && !d.unchangedSinceUntil(present) {
 			inScope = !d.isRestored(present)
 			d.Left = leftSince
+		}
+		if d.Left == "" && now.GetLease() != 0 && !c.req.WithLeased {
+			// The key is only written if it is unchanged, and then its lease is still alive.
+			d.Left = leftLeased
 		}
 		if inScope {
 			if d.Left == "" {

@@ -30,6 +30,7 @@ type Difference struct {
 // Reasons for skipping a key. They are printed after "1 key, " or "2 keys, ".
 const (
 	leftLease      = "attached to an expired or revoked lease (--without-lease restores it)"
+	leftLeased     = "attached to a live lease, as a held lock is (--with-leased changes it)"
 	leftEphemeral  = "Kubernetes Events and Leases, which would be out of date"
 	leftManagedPod = "Kubernetes Pods that their controllers manage"
 	leftSince      = "changed by another client in the meantime"

@@ -9,7 +9,8 @@
 // [Write]. Both states are read in key order and merged (merge.go), so their size does not matter.
 //
 // Write touches no key that is not in the plan. It skips, and reports, keys that another client has
-// changed since Until and keys whose lease has expired.
+// changed since Until and keys whose lease has expired. The plan leaves out keys that are attached
+// to a live lease, because deleting one can give a lock to a second client.
 //
 // # Revisions
 //

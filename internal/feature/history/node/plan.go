@@ -105,7 +105,6 @@ func (s *survey) add(d *Difference) {
 		return
 	}
 	change := d.change()
-	s.neighbors.change(s.req.Prefix, d.Key)
 	s.directories.add(d.Key, change)
 	s.values += int64(len(d.Then.GetValue()))
 	if kept := s.examples[change]; len(kept) < exampleCount {
@@ -133,13 +132,9 @@ func (s *survey) note(text, key string) {
 		n = &kvdpb.UndoNote{Text: text}
 		s.notes[text] = n
 	}
-	addToNote(n, []byte(key))
-}
-
-func addToNote(n *kvdpb.UndoNote, key []byte) {
 	n.Keys++
 	if len(n.Examples) < noteKeys {
-		n.Examples = append(n.Examples, slices.Clone(key))
+		n.Examples = append(n.Examples, []byte(key))
 	}
 }
 
@@ -181,16 +176,13 @@ func (s *survey) plan() *kvdpb.UndoPlan {
 	p := &kvdpb.UndoPlan{
 		To: s.req.To, Until: s.req.Until, Total: &kvdpb.UndoCount{}, Directories: s.directories.lines(),
 		Bytes: s.values, Revisions: s.revisions(), Examples: s.chosen(),
-		WrittenByUndo: s.req.WrittenByUndo, NoKeys: !s.anyKey, OneKey: s.req.Exact,
+		WrittenByUndo: s.req.WrittenByUndo, NoKeys: !s.anyKey, OneKey: s.req.oneKey, HasRange: s.req.hasRange,
 	}
 	for _, c := range p.Directories {
 		sum(p.Total, c)
 	}
 	for _, key := range s.ownerGraph.orphans() {
 		s.note(warnOrphan, key)
-	}
-	if n := s.neighbors.warning(s.req.Prefix); n != nil {
-		p.Warnings = append(p.Warnings, n)
 	}
 	if s.req.Namespace != "" && s.objects > 0 && !s.hasNamespace {
 		p.Warnings = append(p.Warnings, &kvdpb.UndoNote{Text: warnNamespace})
@@ -200,7 +192,7 @@ func (s *survey) plan() *kvdpb.UndoPlan {
 			p.Warnings = append(p.Warnings, n)
 		}
 	}
-	for _, text := range []string{leftSince, leftLease, leftManagedPod, leftEphemeral, leftUnknown} {
+	for _, text := range []string{leftSince, leftLeased, leftLease, leftManagedPod, leftEphemeral, leftUnknown} {
 		if n := s.notes[text]; n != nil {
 			p.Left = append(p.Left, n)
 		}

@@ -142,7 +142,7 @@ func TestUndoRestoresStateFromBackup(t *testing.T) {
 		m.Put("b", "stays", 0)
 		at := 1 + r.Int64N(past.Newest())
 		req := Request{Prefix: []byte("a/"), To: 1 << 40, Past: func(ctx context.Context) iter.Seq2[*mvccpb.KeyValue, error] {
-			return past.Read(ctx, []byte("a/"), at)
+			return past.Read(ctx, []byte("a/"), []byte("a0"), at)
 		}}
 		plan, done := planAndWrite(t, m, req)
 		require.Equal(t, plan.Total.Back+plan.Total.Changed+plan.Total.Deleted, done.Written)

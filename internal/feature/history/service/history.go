@@ -52,7 +52,7 @@ func New(store Store, admit *admission.Control) feature.Feature {
 
 // Reach implements kvdpb.HistoryServer.
 func (s *server) Reach(ctx context.Context, _ *kvdpb.HistoryReachRequest) (*kvdpb.HistoryReachResponse, error) {
-	return s.store.Reach(ctx)
+	return s.store.Reach(s.admit.ForHistory(ctx))
 }
 
 // Resolve implements kvdpb.HistoryServer.
@@ -77,7 +77,10 @@ func (s *server) Range(req *kvdpb.HistoryRangeRequest, stream grpc.ServerStreami
 	if read.Revision < 0 || read.Limit < 0 {
 		return status.Error(codes.InvalidArgument, "kvd: revision and limit must not be negative")
 	}
-	return s.admit.StreamKV(stream.Context(), read, s.store.PastRange, func(m *pb.RangeResponse) error {
+	pastRange := func(ctx context.Context, req *pb.RangeRequest, send func(*pb.RangeResponse) error) error {
+		return s.store.PastRange(s.admit.ForHistory(ctx), req, send)
+	}
+	return s.admit.StreamKV(stream.Context(), read, pastRange, func(m *pb.RangeResponse) error {
 		return stream.Send(&kvdpb.HistoryRangeResponse{
 			Revision: m.GetHeader().GetRevision(), Kvs: historyKeys(m.Kvs), More: m.More, Count: m.Count,
 		})
@@ -113,7 +116,7 @@ func (s *server) Versions(ctx context.Context, req *kvdpb.HistoryVersionsRequest
 		if err != nil {
 			return err
 		}
-		if resp, err = s.store.Versions(ctx, req); err == nil {
+		if resp, err = s.store.Versions(s.admit.ForHistory(ctx), req); err == nil {
 			admission.ChargeResponse(bill, resp)
 		}
 		return err

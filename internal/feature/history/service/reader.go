@@ -25,7 +25,11 @@ type Reader struct {
 // revision that is newer than all recorded times was created within the last second, so it gets the
 // current time.
 func (p Reader) moment(revision int64) *kvdpb.HistoryMoment {
-	times := p.View().Times()
+	v := p.View()
+	if v.Copied(revision) {
+		return &kvdpb.HistoryMoment{Revision: revision}
+	}
+	times := v.Times()
 	if m, ok := times.Of(revision); ok {
 		return &kvdpb.HistoryMoment{Revision: revision, UnixMillis: m.UnixMillis}
 	}
@@ -42,7 +46,7 @@ func (p Reader) Reach(ctx context.Context) (*kvdpb.HistoryReachResponse, error) 
 		return nil, err
 	}
 	resp := &kvdpb.HistoryReachResponse{Oldest: p.moment(oldest), Newest: p.moment(g.First), CompactRevision: g.Stamp.CompactRevision}
-	for m := range p.View().Times().All() {
+	for m := range p.View().Moments() {
 		if m.Revision >= oldest {
 			resp.Timed = &kvdpb.HistoryMoment{Revision: m.Revision, UnixMillis: m.UnixMillis}
 			break
@@ -123,21 +127,28 @@ func (p Reader) resolveTime(at time.Time, oldest, newest int64) (*kvdpb.HistoryR
 	case ago <= 0:
 		return &kvdpb.HistoryResolveResponse{Moments: []*kvdpb.HistoryMoment{{Revision: newest, UnixMillis: at.UnixMilli()}}}, nil
 	}
-	resp := &kvdpb.HistoryResolveResponse{}
-	for _, m := range p.View().Times().At(at.UnixMilli()) {
+	v, resp := p.View(), &kvdpb.HistoryResolveResponse{}
+	found := v.At(at.UnixMilli(), time.Now().UnixMilli())
+	for _, m := range found {
 		if m.Revision >= oldest {
 			resp.Moments = append(resp.Moments, &kvdpb.HistoryMoment{Revision: m.Revision, UnixMillis: m.UnixMillis})
 		}
 	}
-	if len(resp.Moments) > 0 {
+	// If the time is ambiguous, the only candidate that is still retained may be the wrong one.
+	if len(resp.Moments) > 1 || len(resp.Moments) == 1 && len(found) == 1 {
 		return resp, nil
 	}
-	for m := range p.View().Times().All() {
-		if m.Revision >= oldest {
-			return nil, status.Errorf(codes.OutOfRange, "kvd: history reaches back to %s, revision %d",
-				time.UnixMilli(m.UnixMillis).UTC().Format(time.RFC3339), m.Revision)
+	for m := range v.Moments() {
+		if m.Revision < oldest || m.UnixMillis <= at.UnixMilli() {
+			continue
 		}
+		since := time.UnixMilli(m.UnixMillis).UTC().Format(time.RFC3339)
+		if v.Copied(m.Revision) && m.Revision > oldest {
+			return nil, status.Errorf(codes.OutOfRange, "kvd: revisions up to %d were copied in a migration or restore, "+
+				"so times before %s are unknown; give a revision instead", m.Revision, since)
+		}
+		return nil, status.Errorf(codes.OutOfRange, "kvd: history reaches back to %s, revision %d", since, m.Revision)
 	}
 	return nil, status.Errorf(codes.OutOfRange,
-		"kvd: no revision timestamps have been recorded yet; the oldest readable revision is %d", oldest)
+		"kvd: no reliable revision timestamp covers that time; give a revision instead, of which the oldest is %d", oldest)
 }

@@ -3,10 +3,10 @@ package service
 import (
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -56,11 +56,17 @@ var undoPolicies = feature.Policies{
 	},
 }
 
-// describe fills in the audit log entry for an undo from a backup. Only the step that writes keys
-// is logged; the read-only steps are omitted.
+// describe fills in the audit log entry for an undo. Of an undo from a backup, only the step that
+// writes keys is logged; the read-only steps are omitted.
 func describe(req any, line *feature.AuditLine) {
+	undo, _ := req.(*kvdpb.UndoRequest)
 	if r, ok := req.(*kvdpb.UndoFromBackupRequest); ok {
-		line.Target, line.Omit = string(historynode.RequestOf(r.Request).Prefix), r.Step != kvdpb.UndoFromBackupRequest_WRITE
+		undo, line.Omit = r.Request, r.Step != kvdpb.UndoFromBackupRequest_WRITE
+	}
+	if request := historynode.RequestOf(undo); len(request.Key) > 0 {
+		line.Target = fmt.Sprintf("%.100q %.100q", request.Key, request.RangeEnd)
+	} else {
+		line.Target = string(request.Prefix)
 	}
 }
 
@@ -113,6 +119,9 @@ func (s *undoServer) Write(req *kvdpb.UndoRequest, stream grpc.ServerStreamingSe
 // serve waits until fewer than maxCalls undo calls are running. It then calls do with a store that
 // has the permissions of the caller.
 func (s *undoServer) serve(ctx context.Context, req *kvdpb.UndoRequest, do func(historynode.Store, historynode.Request) error) error {
+	if len(req.RangeEnd) > 0 && len(req.RangeStart) == 0 {
+		return status.Error(codes.InvalidArgument, "kvd: range_end needs range_start")
+	}
 	select {
 	case s.slots <- struct{}{}:
 		defer func() { <-s.slots }()
@@ -120,10 +129,7 @@ func (s *undoServer) serve(ctx context.Context, req *kvdpb.UndoRequest, do func(
 		return status.FromContextError(ctx.Err()).Err()
 	}
 	request := historynode.RequestOf(req)
-	key, end := prefixRange(request.Prefix)
-	if request.Exact {
-		end = nil
-	}
+	key, end := request.Range()
 	err := do(&callerStore{undoServer: s, key: key, end: end}, request)
 	switch {
 	case errors.Is(err, historynode.ErrRevisions):
@@ -132,12 +138,4 @@ func (s *undoServer) serve(ctx context.Context, req *kvdpb.UndoRequest, do func(
 		return status.Errorf(codes.ResourceExhausted, "kvd: %v", err)
 	}
 	return err
-}
-
-// prefixRange returns the range of the keys that start with a prefix.
-func prefixRange(prefix []byte) (key, end []byte) {
-	if len(prefix) == 0 {
-		return []byte{0}, []byte{0}
-	}
-	return prefix, []byte(clientv3.GetPrefixRangeEnd(string(prefix)))
 }

@@ -31,7 +31,6 @@ func (s *undoServer) FromBackup(stream grpc.BidiStreamingServer[kvdpb.UndoFromBa
 	if request.Request == nil {
 		return status.Error(codes.InvalidArgument, "kvd: the first message has no request")
 	}
-	c.prefix = historynode.RequestOf(request.Request).Prefix
 	return s.serve(stream.Context(), request.Request, func(store historynode.Store, req historynode.Request) error {
 		req.Past = c.keys
 		switch request.Step {
@@ -58,7 +57,6 @@ func (s *undoServer) FromBackup(stream grpc.BidiStreamingServer[kvdpb.UndoFromBa
 // client, page by page, and the client reads the pages from a backup.
 type backupCall struct {
 	stream grpc.BidiStreamingServer[kvdpb.UndoFromBackupRequest, kvdpb.UndoFromBackupResponse]
-	prefix []byte
 	// sending serializes calls of stream.Send, because requests for pages of keys and progress
 	// reports can be sent concurrently.
 	sending sync.Mutex
@@ -82,9 +80,8 @@ func (c *backupCall) keys(context.Context) iter.Seq2[*mvccpb.KeyValue, error] {
 				return
 			}
 			for _, k := range page {
-				if bytes.Compare(k.Key, last) <= 0 || !bytes.HasPrefix(k.Key, c.prefix) {
-					yield(nil, status.Errorf(codes.InvalidArgument,
-						"kvd: the key %q of the backup comes after %q, or has another prefix", k.Key, last))
+				if bytes.Compare(k.Key, last) <= 0 {
+					yield(nil, status.Errorf(codes.InvalidArgument, "kvd: the key %q of the backup comes after %q", k.Key, last))
 					return
 				}
 				last = k.Key

@@ -39,7 +39,7 @@ func (p *pages) Recv() (*kvdpb.UndoFromBackupRequest, error) {
 }
 
 // The backup's keys are read page by page, and can be read repeatedly. Keys that are out of order
-// or outside the prefix are rejected.
+// are rejected.
 func TestUndoReadsBackupKeysInPagesAndRejectsInvalidPages(t *testing.T) {
 	for name, test := range map[string]struct {
 		all  [][]string
@@ -51,10 +51,9 @@ func TestUndoReadsBackupKeysInPagesAndRejectsInvalidPages(t *testing.T) {
 		"without an end": {[][]string{{"a/1"}}, 1, true},
 		"out of order":   {[][]string{{"a/2"}, {"a/1"}, {}}, 1, true},
 		"twice":          {[][]string{{"a/2", "a/2"}, {}}, 1, true},
-		"another prefix": {[][]string{{"a/2", "b/1"}, {}}, 1, true},
 		"no key":         {[][]string{{""}, {}}, 0, true},
 	} {
-		c := &backupCall{stream: &pages{all: test.all}, prefix: []byte("a/")}
+		c := &backupCall{stream: &pages{all: test.all}}
 		for range 2 {
 			got := 0
 			var failed error

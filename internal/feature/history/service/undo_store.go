@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"iter"
-	"slices"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
@@ -42,20 +41,17 @@ func (s *callerStore) permitted(ctx context.Context, more auth.Check, do func(co
 }
 
 // Read implements historynode.Store.
-func (s *callerStore) Read(ctx context.Context, prefix []byte, revision int64) iter.Seq2[*mvccpb.KeyValue, error] {
+func (s *callerStore) Read(ctx context.Context, start, end []byte, revision int64) iter.Seq2[*mvccpb.KeyValue, error] {
 	return func(yield func(*mvccpb.KeyValue, error) bool) {
-		key, end := prefixRange(prefix)
-		if s.end == nil { // the caller may not be allowed to read the longer keys
-			end = append(slices.Clip(key), 0)
-		}
-		for key != nil {
+		for key := start; key != nil; {
 			var page *router.PastPage
 			err := s.permitted(ctx, nil, func(ctx context.Context) (err error) {
 				bill, err := s.admit.Limit(ctx, &pb.RangeRequest{Key: key}, 0, rateLimitTimeout)
 				if err != nil {
 					return err
 				}
-				if page, err = s.router.ReadPast(ctx, router.PastQuery{Key: key, RangeEnd: end, Revision: revision}); err != nil {
+				query := router.PastQuery{Key: key, RangeEnd: end, Revision: revision}
+				if page, err = s.router.ReadPast(s.admit.ForHistory(ctx), query); err != nil {
 					return err
 				}
 				for _, kv := range page.Kvs {
@@ -100,7 +96,7 @@ func (s *callerStore) LastVersion(ctx context.Context, key []byte, revision int6
 		req.Before = revision + 1
 	}
 	err = s.permitted(ctx, nil, func(ctx context.Context) error {
-		resp, err := reader.Versions(ctx, req)
+		resp, err := reader.Versions(s.admit.ForHistory(ctx), req)
 		if len(resp.GetVersions()) > 0 {
 			last = resp.Versions[0]
 		}

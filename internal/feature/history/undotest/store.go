@@ -14,6 +14,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
+	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -93,13 +94,13 @@ func (m *Store) Leases(context.Context) (map[int64]struct{}, error) {
 }
 
 // Read implements historynode.Store.
-func (m *Store) Read(ctx context.Context, prefix []byte, revision int64) iter.Seq2[*mvccpb.KeyValue, error] {
+func (m *Store) Read(ctx context.Context, start, end []byte, revision int64) iter.Seq2[*mvccpb.KeyValue, error] {
 	return func(yield func(*mvccpb.KeyValue, error) bool) {
 		m.mu.Lock()
 		at := m.States[revision]
 		m.mu.Unlock()
 		for _, key := range slices.Sorted(maps.Keys(at)) {
-			if strings.HasPrefix(key, string(prefix)) && !yield(at[key], ctx.Err()) {
+			if keyspace.UserSpan(start, end).Contains(keyspace.User([]byte(key))) && !yield(at[key], ctx.Err()) {
 				return
 			}
 		}

@@ -104,7 +104,7 @@ func describeCluster(b *strings.Builder, p *kvdpb.RecoveryPlan, c *kvdpb.Recover
 		b.WriteString("\nTo refill the empty ranges afterwards, use a TIME just before the loss, and review the plan of:\n")
 	}
 	for _, prefix := range prefixes {
-		fmt.Fprintf(b, "  %s undo %s --to TIME --deleted-only --from %s\n", kvctl, output.ShellWord(prefix), backupOf(c))
+		fmt.Fprintf(b, "  %s undo %s --prefix --to TIME --deleted-only --from %s\n", kvctl, output.ShellWord(prefix), backupOf(c))
 	}
 }
 
@@ -151,7 +151,7 @@ func describePartial(b *strings.Builder, c *kvdpb.RecoveredCluster, kvctl string
 			c.UndoRevision+1, c.UncheckedRevision)
 	}
 	fmt.Fprintf(b, "If your application cannot tolerate partial commits, review this plan after the recovery. It reverts all later\n"+
-		"writes too, so stop the clients first:\n  %s undo '' --to-rev %d --dry-run\n", kvctl, c.UndoRevision)
+		"writes too, so stop the clients first:\n  %s undo '' --prefix --to-rev %d --dry-run\n", kvctl, c.UndoRevision)
 }
 
 // bound formats an encoded key that bounds a range. open names the start or end of the key space.

@@ -31,8 +31,8 @@ func TestPlanNamesEachLossAndItsRemedy(t *testing.T) {
 		`"/app/x\n"  -           no replica left`,
 		"(end)       -           intact, but an undecided commit from revision 11",
 		"revisions 8 to 9: missing in the range from (start)\n  and 2 more\n",
-		"kvctl undo '' --to-rev 7 --dry-run\n",
-		"kvctl undo /app/ --to TIME --deleted-only --from s3://bucket/store\n",
+		"kvctl undo '' --prefix --to-rev 7 --dry-run\n",
+		"kvctl undo /app/ --prefix --to TIME --deleted-only --from s3://bucket/store\n",
 		"kvctl backup rebuild s3://bucket/store --only gone\n",
 		"Tenants that have lost a member, but no data: 1\n",
 	} {

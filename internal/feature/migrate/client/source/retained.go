@@ -31,7 +31,8 @@ func (s *Source) retainedPage(ctx context.Context, req *kvdpb.HistoryRangeReques
 			})
 		}
 	}
-	if retry.CodeOf(err) == codes.Unimplemented {
+	// A user without the root role cannot read compacted revisions.
+	if code := retry.CodeOf(err); code == codes.Unimplemented || code == codes.PermissionDenied {
 		return nil, rpctypes.ErrGRPCCompacted
 	}
 	return nil, err
