@@ -178,7 +178,7 @@ func TestVerifyDetectsChangeMissingFromLogFile(t *testing.T) {
 func TestFindRevisionByTime(t *testing.T) {
 	second := func(n int) time.Time { return time.Date(2026, 12, 1, 14, 0, n, 0, time.UTC) }
 	moments := func() []Moment {
-		return []Moment{{10, second(0)}, {20, second(51)}, {30, second(52)}, {40, second(300)}, {50, second(301)}, {60, second(290)}, {70, second(302)}}
+		return []Moment{{10, second(0)}, {20, second(51)}, {30, second(52)}, {40, second(300)}, {50, second(301)}, {60, second(295)}, {70, second(302)}}
 	}
 	for _, c := range []struct {
 		at    int
