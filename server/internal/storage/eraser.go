@@ -60,8 +60,8 @@ func newEraser(attempt func(context.Context) error, log *zap.Logger) *eraser {
 // attempt fails for a temporary reason such as a shard split, start retries briefly and then
 // returns the error.
 //
-// Shortly before the client's deadline, start stops waiting and returns errStillErasing, so that the
-// client still gets a response. In all cases, erasing continues in the background.
+// Shortly before the client's deadline, start stops waiting and returns errStillErasing, so that
+// the client still gets a response. In all cases, erasing continues in the background.
 func (e *eraser) start(ctx context.Context) error {
 	retryFor := obstacleTimeout
 	if deadline, ok := ctx.Deadline(); ok {

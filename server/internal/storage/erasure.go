@@ -39,8 +39,8 @@ type erasure struct {
 	// replicas whose stores have been erased up to floor.
 	floor  int64
 	stores map[replicaKey]*erasedStore
-	// storesFloor is floor if the last attempt has erased all stores, and otherwise 0. The Raft logs
-	// may still hold older values.
+	// storesFloor is floor if the last attempt has erased all stores, and otherwise 0. The Raft
+	// logs may still hold older values.
 	storesFloor atomic.Int64
 }
 
