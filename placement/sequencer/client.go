@@ -75,10 +75,6 @@ type Client struct {
 	// [MainLane]. While the count is above zero, new callers must queue too, even if the sequencer
 	// runs on this member. Otherwise they would overtake the waiting callers.
 	Waiting atomic.Int64
-	// Quorum is set if the sequencer confirms reads with a quorum instead of relying on its lease.
-	// The client then sends one request for the current revision at a time, instead of pipelining
-	// them.
-	Quorum bool
 	// MayOverlap reports whether all members understand overlapping requests for revisions. It is
 	// called with the client's lock held. If it is nil, requests do not overlap.
 	MayOverlap func() bool
@@ -202,7 +198,7 @@ func (c *Client) wait(ctx context.Context, l Lane, w *waiter) (ownership.Grant, 
 func (c *Client) admit(l Lane, n int64, auth uint64, sent *atomic.Bool) (*waiter, error) {
 	if l == ProbeLane {
 		defer c.stopReadings()
-	} else if n == 0 && !c.Quorum {
+	} else if n == 0 {
 		if w := c.enqueueReading(sent); w != nil {
 			return w, nil
 		}

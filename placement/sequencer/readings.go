@@ -26,8 +26,7 @@ import (
 //  3. Readings go only to the sequencer that answered the last message of the main lane without a
 //     retry.
 //  4. Readings stop while the probe lane is busy. A sequencer of an older release queues only a
-//     member's latest probe, so the messages would replace each other. For the same reason, there
-//     are no readings in quorum read mode, in which the sequencer queues every request.
+//     member's latest probe, so the messages would replace each other.
 //
 // Client.mu guards all fields.
 type readings struct {

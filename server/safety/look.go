@@ -342,7 +342,7 @@ func (s *Safety) ask(ctx context.Context, member uint64, q *kvdpb.ReachedRequest
 	if q.CheckSync {
 		timeout = syncTimeout
 	}
-	ctx, cancel := context.WithTimeout(ctx, catchUpTimeout+timeutil.ScaleTimeout(timeout, s.cfg.Election))
+	ctx, cancel := context.WithTimeout(ctx, timeutil.ScaleTimeout(catchUpTimeout+timeout, s.cfg.Election))
 	defer cancel()
 	if member == s.cfg.Member {
 		r, err := s.Reached(ctx, q)

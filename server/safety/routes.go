@@ -68,7 +68,7 @@ func (s *Safety) try(ctx context.Context, shards []uint64) []*kvdpb.FailedRoute 
 	if s.cfg.TryRoutes == nil || len(shards) == 0 {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, catchUpTimeout+timeutil.ScaleTimeout(responseTimeout/2, s.cfg.Election))
+	ctx, cancel := context.WithTimeout(ctx, timeutil.ScaleTimeout(catchUpTimeout+responseTimeout/2, s.cfg.Election))
 	defer cancel()
 	return s.cfg.TryRoutes(ctx, shards[:min(len(shards), maxTried)])
 }

@@ -34,6 +34,9 @@ type scenario struct {
 	smallDisks bool
 	// anyLevel makes odd seeds use the previous compatibility level instead of the newest one.
 	anyLevel bool
+	// leaseReads selects --read-mode=lease, for a scenario whose latency limits have no room for
+	// the sequencer's quorum round.
+	leaseReads bool
 	// manual excludes the scenario from CI, so that it runs only when it is selected by name.
 	manual bool
 	story  func(*spread)
@@ -53,17 +56,17 @@ var scenarios = []scenario{
 	{name: "saturated-disks", members: 4, shards: 4, story: saturateDisks},
 	{name: "background-sync", members: 3, shards: 1, together: true, story: powerOffAfterBackgroundSync},
 	{name: "sole-voter-sync", members: 1, shards: 1, together: true, story: powerOffSoleVoter},
-	{name: "concurrent-puts", members: 3, shards: 4, together: true, story: countConcurrentPuts},
-	{name: "concurrent-reservations", members: 3, shards: 2, together: true, story: putBetweenReservations},
-	{name: "concurrent-leases", members: 3, shards: 2, together: true, story: countConcurrentRevocations},
-	{name: "remote-owner", members: 3, shards: 6, story: countAtRemoteOwner},
+	{name: "concurrent-puts", members: 3, shards: 4, together: true, leaseReads: true, story: countConcurrentPuts},
+	{name: "concurrent-reservations", members: 3, shards: 2, together: true, leaseReads: true, story: putBetweenReservations},
+	{name: "concurrent-leases", members: 3, shards: 2, together: true, leaseReads: true, story: countConcurrentRevocations},
+	{name: "remote-owner", members: 3, shards: 6, leaseReads: true, story: countAtRemoteOwner},
 	{name: "lease-races", members: 3, shards: 2, together: true, story: raceWithRevocations},
 	{name: "write-chains", members: 3, shards: 1, together: true, story: checkChains},
-	{name: "cross-shard-chains", members: 3, shards: 2, together: true, story: checkCrossShardChains},
+	{name: "cross-shard-chains", members: 3, shards: 2, together: true, leaseReads: true, story: checkCrossShardChains},
 	{name: "early-events", members: 3, shards: 2, together: true, story: checkEarlyEvents},
 	{name: "remote-watch", members: 5, shards: 2, together: true, story: watchWithoutReplicas},
 	{name: "outdated-gateway", members: 3, shards: 1, together: true, story: bypassAuthAtOutdatedGateway},
-	{name: "follower-gets", members: 3, shards: 2, together: true, story: checkFollowerGets},
+	{name: "follower-gets", members: 3, shards: 2, together: true, leaseReads: true, story: checkFollowerGets},
 	{name: "full-member-removed", members: 4, shards: 4, story: removeFullMember},
 	{name: "restored-volumes-3", members: 3, shards: 4, peerTLS: true, story: restoreVolumes},
 	{name: "restored-volumes-5", members: 5, shards: 3, together: true, story: restoreFiveVolumes},
@@ -88,8 +91,9 @@ var scenarios = []scenario{
 	{name: "shard-lost-quorum", members: 5, shards: 4, together: true, story: loseShardQuorum},
 	{name: "lease-owner-killed", members: 3, shards: 1, together: true, story: killLeaseOwner},
 	{name: "revoke-under-faults", members: 3, shards: 1, together: true, story: revokeUnderFaults},
-	{name: "round-trips", members: 3, shards: 2, together: true, story: countRoundTrips},
-	{name: "light-load", members: 3, shards: 2, together: true, story: countUnderLightLoad},
+	{name: "round-trips", members: 3, shards: 2, together: true, leaseReads: true, story: countRoundTrips},
+	{name: "quorum-round-trips", members: 3, shards: 2, together: true, story: countRoundTrips},
+	{name: "light-load", members: 3, shards: 2, together: true, leaseReads: true, story: countUnderLightLoad},
 	{name: "merge-owner-killed", members: 3, shards: 1, together: true, story: killDuringMerge},
 	{name: "blackout-after-move", members: 4, shards: 1, together: true, story: blackoutAfterMove},
 	{name: "move-to-full-disk", members: 4, shards: 4, story: moveToFullDisk},
@@ -99,7 +103,7 @@ var scenarios = []scenario{
 	{name: "dense-revisions", members: 4, shards: 2, together: true, story: operateWithoutFaults},
 	{name: "dense-revisions-spread", members: 4, shards: 4, story: operateWithoutFaults},
 	{name: "dense-revisions-far", members: 4, shards: 4, story: operateOnLongLinks},
-	{name: "overlapping-revisions", members: 3, shards: 3, story: overlapRevisionRequests},
+	{name: "overlapping-revisions", members: 3, shards: 3, leaseReads: true, story: overlapRevisionRequests},
 	groupScenario("late-revisions", delayRevisions),
 	groupScenario("group-late-part", delayPart),
 	groupScenario("group-lost-part", losePart),
@@ -135,7 +139,7 @@ func (c scenario) play(w *whole.World, seed uint64) {
 	for i := range c.shards {
 		s.keys = append(s.keys, fmt.Sprintf("k%02d", i))
 	}
-	p := &plan{seed: seed, founders: c.members, splitKeys: s.keys[1:]}
+	p := &plan{seed: seed, founders: c.members, splitKeys: s.keys[1:], leaseReads: c.leaseReads}
 	s.round = &round{plan: p, World: w, rng: rand.New(rand.NewPCG(seed, 2)), traffic: traffic.New(), stop: make(chan struct{})}
 	s.OnExit = s.exited
 	if c.smallDisks {

@@ -26,6 +26,9 @@ type timedOperation struct {
 	// atOwner is the expected number of round trips if the client is connected to the member that
 	// owns all shards. Through any other member, the request takes one more.
 	atOwner int
+	// confirmations is the number of further round trips in which a quorum confirms the sequencer.
+	// They are not needed with --read-mode=lease.
+	confirmations int
 	// prepare does the untimed setup, and returns the function whose latency is measured.
 	prepare func(ctx context.Context, cli *clientv3.Client) (timed func() error, _ error)
 }
@@ -34,19 +37,19 @@ type timedOperation struct {
 const firstShardKey, secondShardKey = "k00/timed", "k01/timed"
 
 var timedOperations = []timedOperation{
-	{"get", 0, timedOp(clientv3.OpGet(firstShardKey))},
-	{"put", 1, timedOp(clientv3.OpPut(firstShardKey, "v"))},
-	{"cross-shard transaction", 1, timedOp(putInBothShards)},
-	{"event of a put", 1, timedEvent(clientv3.OpPut(firstShardKey, "v"))},
-	{"event of a cross-shard transaction", 1, timedEvent(putInBothShards)},
-	{"cross-shard event in a cross-shard watch", 1, timedEvent(putInBothShards, clientv3.WithFromKey())},
-	{"lease grant", 1, func(ctx context.Context, cli *clientv3.Client) (func() error, error) {
+	{"get", 0, 1, timedOp(clientv3.OpGet(firstShardKey))},
+	{"put", 1, 1, timedOp(clientv3.OpPut(firstShardKey, "v"))},
+	{"cross-shard transaction", 1, 1, timedOp(putInBothShards)},
+	{"event of a put", 1, 1, timedEvent(clientv3.OpPut(firstShardKey, "v"))},
+	{"event of a cross-shard transaction", 1, 1, timedEvent(putInBothShards)},
+	{"cross-shard event in a cross-shard watch", 1, 1, timedEvent(putInBothShards, clientv3.WithFromKey())},
+	{"lease grant", 1, 1, func(ctx context.Context, cli *clientv3.Client) (func() error, error) {
 		return func() error { _, err := cli.Grant(ctx, 3600); return err }, nil
 	}},
-	{"first put with a lease", 1, timedFirstPut(secondShardKey)},
-	{"first put with a lease in another shard", 2, timedFirstPut(firstShardKey)},
-	{"revocation", 1, timedRevocation(secondShardKey)},
-	{"revocation in another shard", 2, timedRevocation(firstShardKey)},
+	{"first put with a lease", 1, 2, timedFirstPut(secondShardKey)},
+	{"first put with a lease in another shard", 2, 2, timedFirstPut(firstShardKey)},
+	{"revocation", 1, 3, timedRevocation(secondShardKey)},
+	{"revocation in another shard", 2, 6, timedRevocation(firstShardKey)},
 }
 
 var putInBothShards = clientv3.OpTxn(nil, []clientv3.Op{clientv3.OpPut(firstShardKey, "v"), clientv3.OpPut(secondShardKey, "v")}, nil)
@@ -133,13 +136,23 @@ func (s *spread) do(via *member, op clientv3.Op) (resp clientv3.OpResponse) {
 
 // countRoundTrips delays all links, and checks how many round trips each operation takes.
 func countRoundTrips(s *spread) {
-	owner := s.delayLinks()
-	defer s.stopWorking()
+	s.awaitService(s.members)
+	owner := s.awaitSoleOwner()
+	if s.leaseReads {
+		s.delayLinks()
+		defer s.stopWorking()
+	} else {
+		s.setRoundTrip(roundTrip)
+	}
 	for _, o := range timedOperations {
 		for hops, via := range []*member{owner, s.others(owner)[0]} {
 			fastest := s.timeFastest(o, via)
 			s.Note("%s through %s: %v", o.name, via.Name, fastest)
-			if got, want := int(fastest/roundTrip), o.atOwner+hops; got != want {
+			want := o.atOwner + hops
+			if !s.leaseReads {
+				want += o.confirmations
+			}
+			if got := int(fastest / roundTrip); got != want {
 				s.Fail("%s through %s takes %d round trips instead of %d (%v; the owner is %s)", o.name, via.Name, got, want, fastest, owner.Name)
 			}
 		}
