@@ -36,11 +36,12 @@ type RestoreConfig struct {
 	InitialClusterToken string
 	PeerURLs            []string
 	SkipHashCheck       bool
-	// BumpRevision and MarkCompacted must be set together. They raise the new cluster's revision by
-	// BumpRevision and compact all earlier revisions, so that clients which had seen revisions
-	// newer than the snapshot notice the restore.
-	BumpRevision  uint64
-	MarkCompacted bool
+	// BumpRevision, unless 0, raises the new cluster's revision and compacts all earlier revisions,
+	// so that clients which had seen revisions newer than the snapshot notice the restore.
+	BumpRevision uint64
+	// MinRevision raises and compacts the revision further, if it is still lower. Unlike
+	// BumpRevision, it may differ between the members.
+	MinRevision int64
 	// ShardBytes is the approximate initial size of a shard. 0 means DefaultShardBytes.
 	ShardBytes int64
 	Logger     *zap.Logger
@@ -159,17 +160,14 @@ func (c *RestoreConfig) survey(ctx context.Context, r *etcdfile.Reader) (*survey
 
 func (s *survey) restored(c *clusterstate.Cluster, member uint64) *Restored {
 	return &Restored{
-		ClusterID: c.ID, MemberID: member, Revision: s.revision, Compacted: s.CompactRevision, Shards: len(c.Init.Shards), Bytes: s.bytes,
-		Leases: s.leases,
+		ClusterID: c.ID, MemberID: member, Revision: c.Init.Revision, Compacted: c.Init.CompactRevision,
+		Shards: len(c.Init.Shards), Bytes: s.bytes, Leases: s.leases,
 	}
 }
 
 // check validates the flags and reports all problems in one error.
 func (c *RestoreConfig) check() error {
 	var errs []error
-	if c.MarkCompacted != (c.BumpRevision > 0) {
-		errs = append(errs, errors.New("--mark-compacted required if --bump-revision > 0, and not allowed otherwise"))
-	}
 	if c.ShardBytes < 1<<10 {
 		errs = append(errs, fmt.Errorf("--shard-bytes %d is too small", c.ShardBytes))
 	}
@@ -198,8 +196,8 @@ func (c *RestoreConfig) check() error {
 }
 
 // cluster returns the new cluster's bootstrap state. The state depends only on the file and the
-// flags, so it is the same on all members. The exception is the random secret that signs simple
-// tokens: the cluster uses the first member's secret.
+// flags, so it is the same on all members. The exceptions are MinRevision and the random secret
+// that signs simple tokens: the cluster uses the first member's values.
 func (c *RestoreConfig) cluster(ctx context.Context, r *etcdfile.Reader, s *survey) (*clusterstate.Cluster, error) {
 	sum, err := r.Sum(ctx)
 	if err != nil {
@@ -227,6 +225,10 @@ func (c *RestoreConfig) initFromSnapshot(cluster *clusterstate.Cluster, s *surve
 		d.Restored = true
 	}
 	init.Revision, init.CompactRevision = s.revision, s.CompactRevision
+	if c.MinRevision > s.revision {
+		// The stores stay at s.revision, because they must be identical on all members.
+		init.Revision, init.CompactRevision = c.MinRevision, c.MinRevision
+	}
 	if init.Auth, err = authOf(&s.Auth); err != nil {
 		return fmt.Errorf("%s: users and roles: %w", c.File, err)
 	}

@@ -145,7 +145,7 @@ func TestRestoreIsTheSameOnAllMembers(t *testing.T) {
 
 func TestRestoreBumpsTheRevision(t *testing.T) {
 	cfg := restoreConfig(t, snapshotFile(t, 10, &etcdfile.Contents{CompactRevision: 3}, nil), "m1")
-	cfg.BumpRevision, cfg.MarkCompacted = 1000, true
+	cfg.BumpRevision = 1000
 	done, err := Restore(t.Context(), cfg)
 	require.NoError(t, err)
 	require.EqualValues(t, 1+10+4+3+1000, done.Revision, "10 puts, 4 second ones, 3 deletions")
@@ -154,6 +154,21 @@ func TestRestoreBumpsTheRevision(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, done.Revision, birth.Cluster.Init.Revision)
 	require.Equal(t, done.Revision, birth.Cluster.Init.CompactRevision)
+}
+
+// Each member reads its own clock, but all must restore the same cluster.
+func TestMinRevisionMayDifferBetweenMembers(t *testing.T) {
+	file := snapshotFile(t, 10, &etcdfile.Contents{}, nil)
+	clusters := map[uint64]bool{}
+	for least, want := range map[int64]int64{5: 1018, 5000: 5000} {
+		cfg := restoreConfig(t, file, "m1")
+		cfg.BumpRevision, cfg.MinRevision = 1000, least
+		done, err := Restore(t.Context(), cfg)
+		require.NoError(t, err)
+		require.Equal(t, []int64{want, want}, []int64{done.Revision, done.Compacted})
+		clusters[done.ClusterID] = true
+	}
+	require.Len(t, clusters, 1)
 }
 
 func TestRestoreRejectsInvalidInput(t *testing.T) {
@@ -176,8 +191,6 @@ func TestRestoreRejectsInvalidInput(t *testing.T) {
 		"no checksum":       {func(c *RestoreConfig) { c.File = write(whole[:len(whole)-sha256.Size]) }, "--skip-hash-check"},
 		"v2":                {func(c *RestoreConfig) { c.File = write([]byte(`{"action":"get"}`)) }, "v2"},
 		"missing":           {func(c *RestoreConfig) { c.File = "/nowhere" }, "no such file"},
-		"bump alone":        {func(c *RestoreConfig) { c.BumpRevision = 5 }, "--mark-compacted required"},
-		"mark alone":        {func(c *RestoreConfig) { c.MarkCompacted = true }, "--mark-compacted required"},
 		"not in cluster":    {func(c *RestoreConfig) { c.Name = "m9" }, "couldn't find local name"},
 		"other URL":         {func(c *RestoreConfig) { c.PeerURLs = []string{"http://127.0.0.1:9"} }, "--initial-advertise-peer-urls"},
 		"bad cluster":       {func(c *RestoreConfig) { c.InitialCluster = "m1=::" }, "--initial-cluster"},

@@ -235,12 +235,12 @@ func (l *Logs) scan(shard, replica, after uint64, fn func(*raftpb.Entry) error) 
 // Survivor names a replica that [Logs.Survive] turns into the only replica of its group.
 type Survivor struct {
 	Shard, Replica uint64
-	// Command, if set, is a state machine command that is appended as the log's last entry.
-	Command []byte
+	// Commands are state machine commands that are appended as the log's last entries.
+	Commands [][]byte
 }
 
-// survivorClient and survivorKey are the client ID and proposal key in the log entry of
-// Survivor.Command. Dragonboat requires nonzero values.
+// survivorClient and survivorKey are the client ID and proposal key in the log entries of
+// Survivor.Commands. Dragonboat requires nonzero values.
 const survivorClient, survivorKey = 1, 1
 
 // Survive turns each of the given replicas into the only replica of its group. It commits their
@@ -265,10 +265,10 @@ func (l *Logs) Survive(survivors []Survivor) error {
 			}
 			x.Entries = append(x.Entries, raftpb.Entry{Type: raftpb.ConfigChangeEntry, Cmd: cmd})
 		}
-		if len(s.Command) > 0 {
+		for _, cmd := range s.Commands {
 			x.Entries = append(x.Entries, raftpb.Entry{
 				Type: raftpb.EncodedEntry, Key: survivorKey, ClientID: survivorClient, SeriesID: client.NoOPSeriesID,
-				Cmd: append([]byte{plainPayload}, s.Command...),
+				Cmd: append([]byte{plainPayload}, cmd...),
 			})
 		}
 		all = append(all, x)

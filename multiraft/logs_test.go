@@ -66,7 +66,7 @@ func TestOfflineLogRecoveryMakesReplicaTheSoleVoter(t *testing.T) {
 	log, err := logs.Log(1, 3)
 	require.NoError(t, err)
 	require.True(t, log.Others)
-	require.NoError(t, logs.Survive([]Survivor{{Shard: 1, Replica: 3, Command: []byte("last word")}, {Shard: 2, Replica: 3}}))
+	require.NoError(t, logs.Survive([]Survivor{{Shard: 1, Replica: 3, Commands: [][]byte{[]byte("last word")}}, {Shard: 2, Replica: 3}}))
 	log, err = logs.Log(2, 3)
 	require.NoError(t, err)
 	require.True(t, log.Member && !log.Others)

@@ -49,7 +49,15 @@ func (f *Foreseen) State() *kvdpb.PlacementState { return f.state.Proto() }
 func (f *Foreseen) ForceNewCluster(c *kvdpb.ForceNewCluster) ([]byte, error) {
 	c = proto.CloneOf(c)
 	c.Incarnation = newIncarnation(f.state.Level)
-	cmd := &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_ForceNewCluster{ForceNewCluster: c}}
+	return f.apply(&kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_ForceNewCluster{ForceNewCluster: c}})
+}
+
+// Compact is like ForceNewCluster, for a compaction at the given revision.
+func (f *Foreseen) Compact(revision int64) ([]byte, error) {
+	return f.apply(clusterstate.Command(&kvdpb.CompactHistory{Revision: revision}))
+}
+
+func (f *Foreseen) apply(cmd *kvdpb.PlacementCommand) ([]byte, error) {
 	if res := f.state.Apply(cmd); res.GetRejection() != kvdpb.PlacementResult_NONE {
 		return nil, &RejectedError{res.GetRejection(), res.GetReason()}
 	}

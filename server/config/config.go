@@ -108,6 +108,8 @@ type Config struct {
 	MaxLearners int
 	// ForceNewCluster starts a single-member cluster from the data directory.
 	ForceNewCluster bool
+	// BumpRevision is the least amount by which ForceNewCluster raises and compacts the revision.
+	BumpRevision uint64
 	// AdoptEtcd converts the data directory if it belongs to an etcd member.
 	AdoptEtcd bool
 
@@ -268,6 +270,7 @@ func Default() *Config {
 		Name:                        defaultName,
 		SnapshotCount:               defaultSnapshotCount,
 		SnapshotCatchUpEntries:      defaultCatchUpEntries,
+		BumpRevision:                1_000_000_000,
 		HeartbeatInterval:           100 * time.Millisecond,
 		ElectionTimeout:             time.Second,
 		InitialElectionTickAdvance:  true,

@@ -104,7 +104,7 @@ func TestRestoreIntoRunningCluster(t *testing.T) {
 			})
 		}
 	}
-	interrupt(c)
+	interrupt(c, "--bump-revision=0")
 	_, err = to.Put(ctx, "k0", "early")
 	require.ErrorContains(t, err, "a backup is being restored")
 	_, err = to.Get(ctx, "k0", clientv3.WithSerializable())

@@ -37,7 +37,7 @@ func TestMembersJoiningRestoredClusterReceiveAllData(t *testing.T) {
 	all := strings.Split(testcluster.InitialCluster(c.Members...), ",")
 	m1 := c.Members[0]
 	run(t, kvctl, "snapshot", "restore", file, "--name", m1.Name, "--data-dir", m1.DataDir, "--initial-cluster", all[0],
-		"--initial-advertise-peer-urls", m1.PeerURL, "--shard-bytes", "20000")
+		"--initial-advertise-peer-urls", m1.PeerURL, "--shard-bytes", "20000", "--bump-revision=0")
 	m1.SetArgs("--initial-cluster=" + all[0])
 	require.NoError(t, m1.Start())
 	require.NoError(t, m1.WaitReady(ctx))

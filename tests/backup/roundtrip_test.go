@@ -232,7 +232,7 @@ func TestSnapshotRoundTripThroughEtcdKeepsKeysLeasesAndUsers(t *testing.T) {
 	for _, m := range third.Members {
 		run(t, kvctl, "snapshot", "restore", file2, "--name", m.Name, "--data-dir", m.DataDir,
 			"--initial-cluster", testcluster.InitialCluster(third.Members...),
-			"--initial-advertise-peer-urls", m.PeerURL, "--shard-bytes", strconv.Itoa(n*100))
+			"--initial-advertise-peer-urls", m.PeerURL, "--shard-bytes", strconv.Itoa(n*100), "--bump-revision=0")
 	}
 	require.NoError(t, third.StartAll(ctx))
 	c3 := testcluster.As(t, third, root, rootPassword)

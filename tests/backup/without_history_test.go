@@ -48,7 +48,7 @@ func TestRestoreLeavesOutHistoryThatDoesNotFit(t *testing.T) {
 
 	c = testcluster.Start(t, cluster.Options{Members: 1, Args: []string{"--quota-backend-bytes=1000000"}})
 	restore := []string{"backup", "restore", target, "--into-cluster"}
-	require.Contains(t, must(restore...), "without earlier revisions")
+	require.Contains(t, must(append(restore, "--bump-revision=0")...), "without earlier revisions")
 	require.Contains(t, must(restore...), "An earlier run")
 	require.Equal(t, want, must("get", "--prefix", "", "--hex"))
 }

@@ -86,6 +86,8 @@ func TestForceNewClusterKeepsAllDataOfSurvivingMember(t *testing.T) {
 	startRefused(t, last, "another member of the cluster is running", "nothing was changed")
 	must(t, "kill", c.Members[0].Kill())
 
+	// Keep the history at first. The later starts raise and compact the revision.
+	last.SetArgs("--force-new-cluster", "--bump-revision=0")
 	must(t, "start", last.Start())
 	must(t, "start alone", last.WaitReady(testcluster.Context(t)))
 	alone := testcluster.Client(t, c, last)
@@ -178,6 +180,10 @@ func TestForceNewClusterKeepsAllDataOfSurvivingMember(t *testing.T) {
 	must(t, "start alone", joined.WaitReady(testcluster.Context(t)))
 	alone = testcluster.Client(t, c, joined)
 	check()
+	_, err = alone.Get(testcluster.Context(t), "a/000", clientv3.WithRev(before.Header.Revision+1_000_000))
+	if err == nil || !strings.Contains(err.Error(), "compacted") {
+		t.Errorf("a revision that the lost members may have reached: %v", err)
+	}
 	_, err = alone.Revoke(testcluster.Context(t), lease.ID)
 	must(t, "revoke", err)
 	for _, p := range prefixes {

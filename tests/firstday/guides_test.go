@@ -150,10 +150,11 @@ func topologyGuides(t *testing.T, programs string) {
 	sh, m4 := p.sh, p.reserve(t, "m4")
 	sh.run(t, "kvctl put hello world")
 	follow(t, "snapshots", sh, nil, func(t *testing.T, g *guide) {
+		g.replacements = []string{"save store.db", "save --tenants=false store.db"} // the cluster has a tenant
 		g.run("snapshot save store.db")
 		g.run("--keep")
 		g.commands("m$i.etcd") // see openClusterGuides
-		sh.run(t, "kvctl del hello; kvctl --tenant neighbor snapshot save neighbor.db")
+		sh.run(t, "kvctl del hello")
 		p.killAll()
 		sh.run(t, "rm -r prod/members/*/data")
 		for _, name := range members {
@@ -169,7 +170,7 @@ func topologyGuides(t *testing.T, programs string) {
 		p.serve(t, "", members...)
 		require.Equal(t, "world\n", sh.run(t, "kvctl get hello --print-value-only"))
 		p.awaitNewestLevel(t)
-		sh.run(t, "kvctl tenant create neighbor --from neighbor.db")
+		sh.run(t, "kvctl tenant create neighbor --from backups/*-neighbor.db")
 	})
 	values := []string{
 		" 7", fmt.Sprint(" ", listShards(t, sh)[0].ID),
@@ -214,7 +215,7 @@ func topologyGuides(t *testing.T, programs string) {
 		p.running["m2"].kill()
 		p.running["m3"].kill()
 		g.retry("snapshot save")
-		sh.run(t, "kvctl snapshot status m1.db")
+		sh.run(t, "kvctl snapshot status survivors/*-neighbor.db")
 	})
 }
 

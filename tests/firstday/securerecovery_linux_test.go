@@ -110,7 +110,7 @@ func (p *prepared) salvage(t *testing.T, before time.Time) {
   setting() { sed -n "s/^$1: //p" prod/members/$m/kvd.yaml; }
   rm -r prod/members/$m/data
   kvctl snapshot restore salvaged.db --name $m --data-dir prod/members/$m/data --initial-cluster "$(setting initial-cluster)" \
-    --initial-advertise-peer-urls "$(setting initial-advertise-peer-urls)" --bump-revision 1000000000 --mark-compacted
+    --initial-advertise-peer-urls "$(setting initial-advertise-peer-urls)"
 done`)
 	p.serve(t, "", preparedMembers...)
 	p.check(t, "prod", "/app/early")

@@ -201,7 +201,7 @@ func (r *capacityRun) storeBase(ctx context.Context, c *diskCluster) error {
 
 func (r *capacityRun) restore(ctx context.Context, c *diskCluster) error {
 	began := time.Now()
-	if _, err := c.kvctl(ctx, "backup", "restore", "file://"+r.backupDir, "--into-cluster"); err != nil {
+	if _, err := c.kvctl(ctx, "backup", "restore", "file://"+r.backupDir, "--into-cluster", "--bump-revision=0"); err != nil {
 		return err
 	}
 	logf("restored the backup in %v: %s", since(began), c.diskUse())

@@ -283,7 +283,7 @@ func (g *game) restore(*rand.Rand) error {
 	loaded := g.cargo.Loaded()
 	file := filepath.Join(g.desk.dir, "store.db")
 	defer os.Remove(file)
-	if err := g.insist("rm -f store.db && kvctl snapshot save store.db"); err != nil {
+	if err := g.insist("rm -f store.db && kvctl snapshot save --tenants=false store.db"); err != nil {
 		return err
 	}
 	c, err := cluster.New(cluster.Options{Binary: g.kvd, Dir: g.t.TempDir(), Token: "restored"})
@@ -292,7 +292,7 @@ func (g *game) restore(*rand.Rand) error {
 	}
 	defer c.Close()
 	m := c.Members[0]
-	if err := g.desk.try(g.ctx, fmt.Sprintf("kvctl snapshot restore store.db --name %s --data-dir %s "+
+	if err := g.desk.try(g.ctx, fmt.Sprintf("kvctl snapshot restore store.db --bump-revision 0 --name %s --data-dir %s "+
 		"--initial-cluster %s=%s --initial-cluster-token restored --initial-advertise-peer-urls %s",
 		m.Name, m.DataDir, m.Name, m.PeerURL, m.PeerURL)); err != nil {
 		return err

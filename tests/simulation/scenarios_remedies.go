@@ -98,7 +98,7 @@ func salvageVolumes(s *spread) {
 		err := os.WriteFile(root+"/snapshot.db", s.snapshots[0].content, 0o600)
 		if err == nil {
 			_, err = backup.Restore(context.Background(), backup.RestoreConfig{
-				File: root + "/snapshot.db", Name: m.Name, DataDir: root + "/data", BumpRevision: 1e9, MarkCompacted: true,
+				File: root + "/snapshot.db", Name: m.Name, DataDir: root + "/data", BumpRevision: 1e9,
 				InitialCluster: m.Name + "=" + m.PeerURL(), InitialClusterToken: "salvaged", PeerURLs: []string{m.PeerURL()},
 			})
 		}

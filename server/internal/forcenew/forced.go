@@ -5,12 +5,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"path/filepath"
 	"slices"
 	"strings"
 
 	"go.uber.org/zap"
 
+	"github.com/kvd-io/kvd/backup"
 	"github.com/kvd-io/kvd/backup/datadir"
 	tenantnode "github.com/kvd-io/kvd/internal/feature/tenant/node"
 	"github.com/kvd-io/kvd/multiraft"
@@ -123,7 +125,7 @@ type plan struct {
 	state     *kvdpb.PlacementState
 	survivors []multiraft.Survivor
 	// revision and compacted are the highest revision and the highest compaction revision found in
-	// the local shards.
+	// the local shards. prepare raises revision to the one at which the cluster continues.
 	revision, compacted int64
 	// emptyShard is set if this member has no data of the host cluster's only shard, and the
 	// recovery replaces that shard with an empty one.
@@ -361,25 +363,49 @@ func (f *plan) reportPartialTxns() {
 			"which can be long before the first partial revision: review its plan",
 			zap.Int("transactions", p.count), zap.Int64("first-partial-revision", p.first),
 			zap.String("remedy", fmt.Sprintf("kvctl undo '' --to-rev %d", p.lastComplete)))
+		log.Warn("--force-new-cluster: the history was not compacted, so that the undo remains possible; "+
+			"after the undo, run this remedy, so that clients with watches list their keys again",
+			zap.String("remedy", fmt.Sprintf("kvctl compaction %d", f.revision)))
 	}
 }
 
 // prepare collects the Raft log entries that make this member the only member of the cluster. If
-// it already is, the cluster still gets a new incarnation ID, because the directory may be a copy.
+// it already is, the cluster still gets a new incarnation ID and a raised revision, because the
+// directory may be an old copy.
 func (f *plan) prepare() error {
-	if !f.alreadyAlone() {
+	bump := int64(min(f.cfg.Flags.BumpRevision, math.MaxInt64/4))
+	if f.state.Standby != nil {
+		bump = 0 // its revisions are those of its source
+	}
+	unchanged := f.alreadyAlone() && bump == 0
+	if !unchanged {
 		if err := f.surveyShards(); err != nil {
 			return err
 		}
 	} else if version.Level(f.state.Level) < version.Level7 {
 		return nil
 	}
+	if bump > 0 {
+		f.revision = max(max(f.revision, f.state.WindowEnd)+bump, backup.ClockRevision())
+	}
 	cmd, err := f.replayed.ForceNewCluster(&kvdpb.ForceNewCluster{
 		Member: f.member, Revision: f.revision, CompactRevision: f.compacted, EmptyShard: f.emptyShard,
-		AlreadyAlone: f.alreadyAlone(),
+		AlreadyAlone: unchanged,
 	})
+	if err != nil {
+		return err
+	}
+	commands := [][]byte{cmd}
+	// A compaction could discard the history that the undo of partial transactions needs.
+	if bump > 0 && (f.auditErr != nil || f.audit.result().count == 0) {
+		cmd, err := f.replayed.Compact(f.revision)
+		if err != nil {
+			return err
+		}
+		commands = append(commands, cmd)
+	}
 	f.survivors = append(f.survivors, multiraft.Survivor{
-		Shard: groups.ID(f.cluster, placement.Shard), Replica: f.replica, Command: cmd,
+		Shard: groups.ID(f.cluster, placement.Shard), Replica: f.replica, Commands: commands,
 	})
-	return err
+	return nil
 }

@@ -188,7 +188,7 @@ func (s *secured) loseQuorum(t *testing.T) {
 		require.Equal(t, 1, code, screen)
 		require.Contains(t, screen, "quorum")
 		require.Contains(t, s.must(t, user, "get", privateKeyName, "--consistency=s"), privateValue)
-		require.Contains(t, s.must(t, user, "snapshot", "save", filepath.Join(t.TempDir(), "host.db")), "+one-member-without-majority")
+		require.Contains(t, s.must(t, user, "snapshot", "save", "--allow-partial", t.TempDir()), "+one-member-without-majority")
 	}
 	for _, line := range []string{"member list --consistency=s", "endpoint status", "shard list", "heat", "slow", "events", "tenant list"} {
 		s.must(t, strings.Fields(line)...)

@@ -93,7 +93,7 @@ func TestTenantKeepsDataThroughRenameUndeleteAndRestore(t *testing.T) {
 	h.fails("tenant undelete a", "with --as")
 	h.run("tenant undelete a --as before")
 	require.Equal(t, "today", h.value(h.client("before", nil), "k"))
-	h.run("tenant create copy --from " + file)
+	h.run("tenant create copy --bump-revision 0 --from " + file)
 	require.EqualValues(t, 3, h.put(h.client("copy", nil), "k", ""))
 
 	// A host that is down during a purge removes the tenant's files after it restarts.

@@ -5,6 +5,8 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"os"
+	"strconv"
 	"strings"
 
 	"github.com/dustin/go-humanize"
@@ -104,24 +106,34 @@ func newSnapshotRestoreCommand() *cobra.Command {
      --initial-cluster-token, --bump-revision and --shard-bytes.
   2. Start each member with --data-dir and its URLs.
 
-The new cluster has the snapshot's keys, revisions, leases, users and roles, and new cluster and
-member IDs. Leases restart with their full TTL.
+The new cluster has the snapshot's keys, leases, users and roles, and new cluster and member IDs.
+Leases restart with their full TTL.
+
+The revision is raised by at least one billion, and all earlier revisions are compacted. This forces
+clients with watches to list their keys again. --bump-revision 0 keeps the revision and the history,
+which is safe only if no client has seen a later revision than the snapshot's.
 
 The whole file is verified before anything is written. If a restore is interrupted, kvd refuses to
 start on the incomplete directory; run the restore again.
 
-If the path is a directory that "snapshot save" has saved to, the newest snapshot in it is restored.`,
+If the path is a directory that "snapshot save" has saved to, the host cluster's snapshot with the
+highest revision is restored. If the choice is ambiguous, the command fails and lists the files.`,
 		Args: exactlyOneFile,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			cfg.File, cfg.PeerURLs = args[0], strings.Split(peers, ",")
-			if cfg.MarkCompacted != (cfg.BumpRevision > 0) {
-				return exitcode.Wrap(cobrautl.ExitBadArgs, errors.New("--mark-compacted required if --bump-revision > 0"))
+			if !cmd.Flags().Changed("bump-revision") {
+				cfg.BumpRevision, cfg.MinRevision = backup.DefaultBump, backup.ClockRevision()
+			}
+			if err := checkMarkCompacted(cmd, cfg.BumpRevision > 0); err != nil {
+				return exitcode.Wrap(cobrautl.ExitBadArgs, err)
 			}
 			cfg.DataDir = cmp.Or(cfg.DataDir, cfg.Name+".etcd")
 			cmd.SilenceUsage = true
-			var err error
-			if cfg.File, err = newestIn(cfg.File, cmd.ErrOrStderr()); err != nil {
-				return err
+			if info, err := os.Stat(cfg.File); err == nil && info.IsDir() {
+				cfg.File, err = newestIn(cmd.Context(), cfg.File)
+				if err != nil {
+					return err
+				}
 			}
 			if output.IsTerminal(cmd.ErrOrStderr()) {
 				return restoreOnTerminal(cmd, cfg)
@@ -152,9 +164,8 @@ If the path is a directory that "snapshot save" has saved to, the newest snapsho
 	f.StringVar(&peers, "initial-advertise-peer-urls", url, "List of this member's peer URLs to advertise to the rest of the cluster")
 	f.StringVar(&cfg.Name, "name", name, "Human-readable name for this member")
 	f.BoolVar(&cfg.SkipHashCheck, "skip-hash-check", false, "Ignore snapshot integrity hash value (required if copied from data directory)")
-	f.Uint64Var(&cfg.BumpRevision, "bump-revision", 0, "How much to increase the latest revision after restore")
-	f.BoolVar(&cfg.MarkCompacted, "mark-compacted", false,
-		"Mark the latest revision after restore as compacted (required if --bump-revision > 0, disallowed otherwise)")
+	f.Uint64Var(&cfg.BumpRevision, "bump-revision", 0, bumpUsage)
+	f.Bool("mark-compacted", false, markCompactedUsage)
 	f.Int64Var(&cfg.ShardBytes, "shard-bytes", backup.DefaultShardBytes,
 		"Approximate initial size of each shard in bytes; must be the same for all members")
 	f.BoolVar(&cfg.Replace, "replace", false,
@@ -168,8 +179,22 @@ If the path is a directory that "snapshot save" has saved to, the newest snapsho
 	return restore
 }
 
+const (
+	bumpUsage          = "Raise the revision by exactly this much instead of at least one billion; 0 keeps the revision and the history"
+	markCompactedUsage = "Accepted as in etcdutl; a raised revision is always marked as compacted"
+)
+
+// checkMarkCompacted rejects a value of etcdutl's --mark-compacted that contradicts the bump.
+func checkMarkCompacted(cmd *cobra.Command, bumps bool) error {
+	flag := cmd.Flag("mark-compacted")
+	if flag.Changed && flag.Value.String() != strconv.FormatBool(bumps) {
+		return errors.New("--mark-compacted must be true exactly if the revision is raised. To keep the revision and the history, pass only --bump-revision 0")
+	}
+	return nil
+}
+
 const noSettingsNote = "a snapshot holds no settings or tenants, so the restored cluster has no continuous backup; " +
-	"if it had one, start the members and run `kvctl backup rebuild URL`"
+	"if it had one, start the members and run `kvctl backup rebuild URL`; otherwise restore each tenant with `kvctl tenant create NAME --from FILE`"
 
 // restoreOnTerminal restores a snapshot, and prints sentences instead of etcdutl's JSON log.
 func restoreOnTerminal(cmd *cobra.Command, cfg backup.RestoreConfig) error {

@@ -1,12 +1,16 @@
 package cli
 
 import (
+	"cmp"
+	"context"
 	"crypto/sha256"
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"io"
 	"os"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -14,66 +18,193 @@ import (
 	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
 	"go.etcd.io/etcd/pkg/v3/cobrautl"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	"github.com/kvd-io/kvd/internal/base/activity"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/internal/cli"
 	"github.com/kvd-io/kvd/internal/cli/exitcode"
 	"github.com/kvd-io/kvd/internal/cli/output"
 	"github.com/kvd-io/kvd/internal/disk/durable"
 	"github.com/kvd-io/kvd/internal/disk/scratch"
-	backupclient "github.com/kvd-io/kvd/internal/feature/backup/client"
 	migratecli "github.com/kvd-io/kvd/internal/feature/migrate/cli"
+	tenantclient "github.com/kvd-io/kvd/internal/feature/tenant/client"
 	"github.com/kvd-io/kvd/internal/store/crossshard"
+	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// save reimplements etcdctl's `snapshot save` with a progress line, endpoint selection, and
-// rotation of the snapshots in a directory. Its standard output is the same as etcdctl's.
-func save(cmd *cobra.Command, global *command.GlobalFlags) {
-	keep := 0
-	cmd.Use = "save <filename or directory>"
-	cmd.Long = `Saves a snapshot of the whole store to a file. A snapshot of the host cluster holds no tenants, and the command warns if there are any. With several endpoints, the command prefers a healthy, up-to-date follower and prints its choice.
+const saveHelp = `Saves a snapshot of the whole store. With several endpoints, the command prefers a healthy, up-to-date follower and prints its choice.
 
-If the path is a directory, the file is named after the current time. With --keep N, the command then deletes all but the newest N snapshots that it has saved there. It never deletes other files. With --tenant, the name includes the tenant, and only that tenant's snapshots count. Otherwise, give each cluster its own directory.`
-	cmd.Flags().IntVar(&keep, "keep", 0, "number of snapshots to keep in the directory; 0 keeps all")
+If the path is a directory, the command saves the host cluster and each tenant to a file of its own. The names contain the time, the cluster ID, the incarnation ID and the tenant. With --keep N, the command then deletes all but the N snapshots with the highest revisions, for each cluster and tenant that it has saved. It never deletes other files, such as those of another cluster or from before a restore.
+
+If the result is incomplete, the command keeps the files, deletes nothing and exits with 1. That includes saving a cluster with tenants to a single file.`
+
+// save reimplements etcdctl's `snapshot save` with a progress line, endpoint selection, tenants,
+// and rotation of the snapshots in a directory. Its standard output is the same as etcdctl's.
+func save(cmd *cobra.Command, global *command.GlobalFlags) {
+	s, keep := &saver{cmd: cmd}, 0
+	cmd.Use, cmd.Long = "save <filename or directory>", saveHelp
+	f := cmd.Flags()
+	f.IntVar(&keep, "keep", 0, "number of snapshots to keep in the directory for each cluster and tenant; 0 keeps all")
+	f.BoolVar(&s.tenants, "tenants", true, "also save every tenant, which requires a directory")
+	f.BoolVar(&s.allowPartial, "allow-partial", false, "succeed although a snapshot is incomplete or a tenant cannot be saved")
 	cmd.Run = nil
 	cmd.Args = exactlyOneFile
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
 		cmd.SilenceUsage = true
-		target, err := newSaveTarget(args[0], keep, cmd.Flags().Changed("keep"))
+		s.target, err = newSaveTarget(args[0], keep, f.Changed("keep"))
 		if err != nil {
 			return exitcode.Wrap(cobrautl.ExitBadArgs, err)
 		}
-		target.tenant = string(cli.SelectedCluster(cmd))
 		client, err := connectToBest(cmd, global)
 		if err != nil {
 			return err
 		}
 		defer client.Close()
-		incomplete := migratecli.IncompleteCopyNote(cmd.Context(), client)
-		stream, err := etcdserverpb.NewMaintenanceClient(client.ActiveConnection()).Snapshot(cmd.Context(), &etcdserverpb.SnapshotRequest{})
-		if err != nil {
-			return explainSave(err)
-		}
-		path, version, err := receive(stream, target, activity.From(cmd.Context()))
-		if err != nil {
-			return explainSave(err)
-		}
-		if incomplete != "" {
-			output.Note(cmd.ErrOrStderr(), incomplete)
-		}
-		_, err = fmt.Fprintf(cmd.OutOrStdout(), "Snapshot saved at %s\n", path)
-		if err == nil && version != "" {
-			_, err = fmt.Fprintf(cmd.OutOrStdout(), "Server version %s\n", version)
-		}
-		if warning := snapshotWarning(version); warning != "" {
-			fmt.Fprint(cmd.ErrOrStderr(), "Warning: ", warning, "\n", describeGaps(crossshard.ParseGaps(stream.Trailer())))
-		}
-		backupclient.WarnSnapshotOmitsTenants(cmd.Context(), client.ActiveConnection(), output.LinePrinter(cmd.ErrOrStderr()))
-		if err == nil && target.keep > 0 {
-			err = removeOlder(path, target.keep, cmd.ErrOrStderr())
-		}
+		s.fleet = tenantclient.New(client.ActiveConnection(), max(global.CommandTimeOut, minQueryTimeout))
+		return s.run(cmd.Context())
+	}
+}
+
+const (
+	// minQueryTimeout is the least time that a save allows for listing the tenants, and for
+	// identifying a cluster. Both wait for members that are down.
+	minQueryTimeout = 30 * time.Second
+	// incarnationWait is how long a save waits for a new cluster to choose its incarnation ID.
+	incarnationWait = 5 * time.Second
+)
+
+// saver is one run of `snapshot save`.
+type saver struct {
+	cmd                   *cobra.Command
+	fleet                 tenantclient.Fleet
+	target                saveTarget
+	tenants, allowPartial bool
+	// superseding holds the new files that may replace older ones.
+	superseding []savedFile
+	// problems says why the result is incomplete.
+	problems []string
+}
+
+func (s *saver) run(ctx context.Context) error {
+	if err := s.saveCluster(ctx, s.fleet.Host, string(cli.SelectedCluster(s.cmd))); err != nil {
+		return explainSave(err)
+	}
+	var failure error
+	if s.tenants {
+		failure = s.saveTenants(ctx)
+	}
+	if len(s.problems) > 0 && !s.allowPartial {
+		failure = errors.Join(failure, fmt.Errorf("the saved data is incomplete:\n  %s\n"+
+			"The files were kept, and no older snapshot was removed. To accept this result, add --allow-partial", strings.Join(s.problems, "\n  ")))
+	}
+	if failure != nil {
+		return exitcode.Wrap(cobrautl.ExitError, failure)
+	}
+	for _, problem := range s.problems {
+		output.Warnf(s.cmd, "%s", problem)
+	}
+	if s.target.keep == 0 {
+		return nil
+	}
+	files, err := savedIn(s.target.path)
+	if err != nil {
 		return err
+	}
+	for _, latest := range s.superseding {
+		err = errors.Join(err, rotate(ctx, files, latest, s.target.keep, s.cmd.ErrOrStderr()))
+	}
+	return err
+}
+
+// saveTenants saves the tenants one at a time. A tenant that fails does not stop the others.
+func (s *saver) saveTenants(ctx context.Context) error {
+	tenants, _, err := s.fleet.List(ctx)
+	if err != nil && status.Code(err) != codes.Unimplemented { // etcd and tenants have no such list
+		s.problems = append(s.problems, fmt.Sprintf("cannot list the tenants: %v", err))
+	}
+	if len(tenants) > 0 && !s.target.directory {
+		return fmt.Errorf("%s holds only the host cluster, which also has %s. Save to a directory to include the tenants, or add --tenants=false",
+			s.target.path, output.Count(len(tenants), "tenant"))
+	}
+	for _, t := range tenants {
+		name := t.Tenant.Name
+		err := s.fleet.Enter(ctx, name, func(conn tenantclient.Conn) error { return s.saveCluster(ctx, conn, name) })
+		if err != nil {
+			s.problems = append(s.problems, fmt.Sprintf("cannot save tenant %s: %v", name, explainSave(err)))
+		}
+	}
+	return ctx.Err()
+}
+
+// saveCluster saves one snapshot. It returns an error only if it has written no file.
+func (s *saver) saveCluster(ctx context.Context, conn tenantclient.Conn, tenant string) error {
+	var flaws []string
+	file := savedFile{origin: origin{tenant: tenant}, path: s.target.path}
+	if s.target.directory {
+		if err := file.identify(ctx, conn, s.fleet.Timeout); err != nil {
+			flaws = append(flaws, fmt.Sprintf("cannot identify the cluster: %v", tenantclient.Plain(err)))
+		}
+	}
+	if note := migratecli.IncompleteCopyNote(ctx, conn); note != "" {
+		flaws = append(flaws, note)
+	}
+	stream, err := etcdserverpb.NewMaintenanceClient(conn).Snapshot(ctx, &etcdserverpb.SnapshotRequest{})
+	if err != nil {
+		return err
+	}
+	version, err := receive(stream, s.target, activity.From(ctx), func(version string, checksum []byte) string {
+		if defect := describeDefect(version); defect != "" {
+			flaws = append(flaws, defect)
+		}
+		if s.target.directory {
+			file.saved, file.mark = time.Now(), hex.EncodeToString(checksum[:markBytes])
+			file.partial = len(flaws) > 0 && !s.allowPartial
+			file.path = filepath.Join(s.target.path, file.name())
+		}
+		return file.path
+	})
+	if err != nil {
+		return err
+	}
+	for _, flaw := range flaws {
+		s.problems = append(s.problems, file.path+": "+flaw)
+	}
+	fmt.Fprintf(s.cmd.OutOrStdout(), "Snapshot saved at %s\n", file.path)
+	if version != "" {
+		fmt.Fprintf(s.cmd.OutOrStdout(), "Server version %s\n", version)
+	}
+	withoutQuorum := strings.HasSuffix(version, noQuorumSuffix)
+	if withoutQuorum {
+		fmt.Fprint(s.cmd.ErrOrStderr(), noQuorumWarning, describeGaps(crossshard.ParseGaps(stream.Trailer())))
+	}
+	// A snapshot without quorum may lack writes that older snapshots have.
+	if file.cluster != 0 && (!withoutQuorum || s.allowPartial) {
+		s.superseding = append(s.superseding, file)
+	}
+	return nil
+}
+
+// identify asks a cluster for its IDs. It also learns a tenant's name if kvctl has connected to the
+// tenant's own URL.
+func (o *origin) identify(ctx context.Context, conn tenantclient.Conn, timeout time.Duration) error {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	for began := time.Now(); ; timeutil.Sleep(ctx, time.Second/4) {
+		now, err := kvdpb.NewShardAdminClient(conn).Status(ctx, &kvdpb.StatusRequest{})
+		if status.Code(err) == codes.Unimplemented { // etcd
+			member, err := etcdserverpb.NewMaintenanceClient(conn).Status(ctx, &etcdserverpb.StatusRequest{})
+			o.cluster = member.GetHeader().GetClusterId()
+			return err
+		}
+		if err != nil {
+			return err
+		}
+		*o = origin{cluster: now.ClusterId, incarnation: now.Incarnation, tenant: cmp.Or(now.Tenant, o.tenant)}
+		if o.incarnation != 0 || time.Since(began) > incarnationWait {
+			return nil
+		}
 	}
 }
 
@@ -89,14 +220,17 @@ func explainSave(err error) error {
 }
 
 // receive downloads a snapshot to a temporary file next to the target. It renames the file once it
-// is complete, verified and synced.
-func receive(stream grpc.ServerStreamingClient[etcdserverpb.SnapshotResponse], target saveTarget, tracker *activity.Tracker) (path, version string, err error) {
+// is complete, verified and synced, to the path that name returns.
+func receive(
+	stream grpc.ServerStreamingClient[etcdserverpb.SnapshotResponse], target saveTarget, tracker *activity.Tracker,
+	name func(version string, checksum []byte) string,
+) (version string, err error) {
 	f, err := target.create()
 	if err != nil {
-		return "", "", fmt.Errorf("could not open %s: %w", target.path, err)
+		return "", fmt.Errorf("could not open %s: %w", target.path, err)
 	}
 	part := f.Name()
-	tracker.SetOutcome("The download has stopped, and no snapshot was saved. If " + part + " remains, delete it.")
+	tracker.SetOutcome("The download has stopped, and this snapshot was not saved. If " + part + " remains, delete it.")
 	defer func() {
 		if err != nil {
 			err = errors.Join(err, os.Remove(part))
@@ -108,14 +242,14 @@ func receive(stream grpc.ServerStreamingClient[etcdserverpb.SnapshotResponse], t
 		err = f.Sync()
 	}
 	if err = errors.Join(err, f.Close()); err != nil {
-		return "", "", err
+		return "", err
 	}
-	path = target.name(time.Now(), sum)
+	path := name(version, sum)
 	tracker.SetOutcome("The snapshot was downloaded, but may not have been saved as " + path + ". Run the command again.")
 	if err := os.Rename(part, path); err != nil {
-		return "", "", fmt.Errorf("could not rename %s to %s: %w", part, path, err)
+		return "", fmt.Errorf("could not rename %s to %s: %w", part, path, err)
 	}
-	return path, version, durable.SyncDir(filepath.Dir(path))
+	return version, durable.SyncDir(filepath.Dir(path))
 }
 
 // download copies the stream, verifies it against its trailing checksum, and returns the checksum.

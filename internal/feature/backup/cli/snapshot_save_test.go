@@ -1,22 +1,23 @@
 package cli
 
 import (
-	"bytes"
 	"context"
 	"crypto/sha256"
-	"io"
+	"errors"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/pkg/v3/cobrautl"
+	"google.golang.org/grpc"
 
 	"github.com/kvd-io/kvd/internal/cli/clitest"
+	"github.com/kvd-io/kvd/internal/store/crossshard"
+	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
 func TestSnapshotSavePrefersReachableFollower(t *testing.T) {
@@ -56,7 +57,7 @@ func TestChooseEndpointPrefersHealthyFollower(t *testing.T) {
 
 func TestSnapshotRotationDeletesOnlyOldFilesThatKvctlSaved(t *testing.T) {
 	directory := filepath.Join(t.TempDir(), "made", "backups")
-	member := &clitest.Member{}
+	member := &clitest.Member{Response: etcdStatus, Content: string(database(t, 1, 1))}
 	endpoint := "--endpoints=" + member.Serve(t)
 	out, errs, code := kvctl(endpoint, "snapshot", "save", directory+"/")
 	require.Zero(t, code, errs)
@@ -76,13 +77,11 @@ func TestSnapshotRotationDeletesOnlyOldFilesThatKvctlSaved(t *testing.T) {
 		require.NoError(t, os.WriteFile(filepath.Join(directory, name), []byte(strings.Repeat("x", 99)), 0o600))
 	}
 	var saved []string
-	for _, content := range []string{"one", "two", "three", "four"} {
-		member.Content = content
+	for revision := range uint64(4) {
+		member.Content = string(database(t, revision+1, 1))
 		out, errs, code := kvctl(endpoint, "snapshot", "save", "--keep=2", directory)
 		require.Zero(t, code, errs)
-		path, _, _ := strings.Cut(strings.TrimPrefix(out, "Snapshot saved at "), "\n")
-		require.True(t, isSavedSnapshot(path), path)
-		saved = append(saved, filepath.Base(path))
+		saved = append(saved, filepath.Base(savedPath(out)))
 		if len(saved) > 2 {
 			require.Equal(t, "Removed the older snapshot "+filepath.Join(directory, saved[len(saved)-3])+"\n", errs)
 		}
@@ -96,11 +95,9 @@ func TestSnapshotRotationDeletesOnlyOldFilesThatKvctlSaved(t *testing.T) {
 		return names
 	}
 	require.ElementsMatch(t, append(foreign, saved[2:]...), names())
-	newest, err := newestIn(directory, io.Discard)
+	newest, err := newestIn(t.Context(), directory)
 	require.NoError(t, err)
 	require.Equal(t, saved[3], filepath.Base(newest))
-	_, err = newestIn(t.TempDir(), io.Discard)
-	require.ErrorContains(t, err, "no saved snapshot found in")
 
 	member.Damaged = true
 	_, errs, code = kvctl(endpoint, "snapshot", "save", "--keep=1", directory)
@@ -118,46 +115,54 @@ func TestSnapshotRotationDeletesOnlyOldFilesThatKvctlSaved(t *testing.T) {
 	}
 }
 
-func TestTenantsAndTheHostClusterCanShareADirectoryOfSnapshots(t *testing.T) {
-	directory, now := t.TempDir(), time.Now()
-	save := func(tenant string) string {
-		now = now.Add(time.Second)
-		sum := sha256.Sum256([]byte(tenant))
-		path := saveTarget{path: directory, directory: true, tenant: tenant}.name(now, sum[:])
-		require.NoError(t, os.WriteFile(path, sum[:], 0o600))
-		require.NoError(t, removeOlder(path, 1, io.Discard))
-		return path
-	}
-	requireNewest := func(want, warning string) {
-		var warnings strings.Builder
-		got, err := newestIn(directory, &warnings)
-		require.NoError(t, err)
-		require.Equal(t, want, got)
-		require.Regexp(t, warning, warnings.String())
-	}
-	requireNewest(save("a"), "^$")
-	host := save("")
-	requireNewest(host, "^$")
-	b, a := save("a-b"), save("a")
-	requireNewest(a, `is of the tenant "a"`)
-	kept, err := savedIn(directory)
-	require.NoError(t, err)
-	require.Equal(t, []string{a, b, host}, kept)
+// flawedMember serves snapshots with the given version, and lists tenants that are unreachable.
+type flawedMember struct {
+	*clitest.Member
+	kvdpb.UnimplementedTenantAdminServer
+	version string
+	tenants []*kvdpb.TenantStatus
 }
 
-// Rotation never removes the snapshot that was just saved, even if the clock was set back.
-func TestSnapshotRotationKeepsNewFileAfterClockIsSetBack(t *testing.T) {
-	directory := t.TempDir()
-	save := func(content string, at time.Time) string {
-		sum := sha256.Sum256([]byte(content))
-		path := saveTarget{path: directory, directory: true}.name(at, sum[:])
-		require.NoError(t, os.WriteFile(path, append([]byte(content), sum[:]...), 0o600))
-		return path
+func (m *flawedMember) Snapshot(_ *etcdserverpb.SnapshotRequest, stream etcdserverpb.Maintenance_SnapshotServer) error {
+	sum := sha256.Sum256([]byte(m.Content))
+	return errors.Join(stream.Send(&etcdserverpb.SnapshotResponse{Blob: []byte(m.Content)}),
+		stream.Send(&etcdserverpb.SnapshotResponse{Blob: sum[:], Version: m.version}))
+}
+
+func (m *flawedMember) List(context.Context, *kvdpb.TenantListRequest) (*kvdpb.TenantListResponse, error) {
+	return &kvdpb.TenantListResponse{Tenants: m.tenants}, nil
+}
+
+func TestIncompleteSnapshotIsKeptButFails(t *testing.T) {
+	for want, m := range map[string]*flawedMember{
+		"only a part of a transaction": {version: "3.7.0" + crossshard.PartialTxn.Label(8) + noQuorumSuffix},
+		"cannot save tenant a":         {tenants: []*kvdpb.TenantStatus{{Tenant: &kvdpb.Tenant{Name: "a", State: kvdpb.Tenant_SERVING}}}},
+	} {
+		m.Member = &clitest.Member{Response: etcdStatus, Content: string(database(t, 9, 1))}
+		endpoint := clitest.ServeAlso(t, nil, func(s *grpc.Server) {
+			etcdserverpb.RegisterMaintenanceServer(s, m)
+			kvdpb.RegisterTenantAdminServer(s, m)
+		})
+		directory := t.TempDir()
+		older := fixture{origin: origin{cluster: 1}, revision: 5, hoursAgo: 1}.write(t, directory)
+		save := []string{"--endpoints", endpoint, "snapshot", "save", "--keep=1", directory}
+		out, errs, code := kvctl(save...)
+		require.Equal(t, 1, code)
+		require.Contains(t, errs, want)
+		require.Contains(t, errs, "--allow-partial")
+		require.FileExists(t, savedPath(out))
+		require.FileExists(t, older.path)
+
+		_, errs, code = kvctl(append(save, "--allow-partial")...)
+		require.Zero(t, code, errs)
+		require.NoFileExists(t, older.path)
 	}
-	now := time.Now()
-	later, newest := save("later", now.Add(time.Hour)), save("newest", now)
-	var report bytes.Buffer
-	require.NoError(t, removeOlder(newest, 1, &report))
-	require.NoFileExists(t, later)
-	require.FileExists(t, newest)
+}
+
+var etcdStatus = &etcdserverpb.StatusResponse{Header: &etcdserverpb.ResponseHeader{ClusterId: 1}}
+
+// savedPath returns the first path in the output of `snapshot save`.
+func savedPath(out string) string {
+	path, _, _ := strings.Cut(strings.TrimPrefix(out, "Snapshot saved at "), "\n")
+	return path
 }

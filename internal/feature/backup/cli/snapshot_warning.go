@@ -10,22 +10,24 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// snapshotWarning returns a warning if the server's version string marks a snapshot as saved
-// without quorum. Otherwise it is empty.
-func snapshotWarning(version string) string {
-	if !strings.HasSuffix(version, "+one-member-without-majority") {
-		return ""
-	}
-	detail := "may lack the latest writes"
+const (
+	// noQuorumSuffix ends the server's version string if a snapshot is saved without quorum.
+	noQuorumSuffix  = "+one-member-without-majority"
+	noQuorumWarning = "Warning: quorum is lost, and this snapshot may lack the latest writes. " +
+		"Keep the data directories of all members. See docs/recovery.md.\n"
+)
+
+// describeDefect explains the defect that the server's version string reports, if any.
+func describeDefect(version string) string {
 	switch defect, revision := crossshard.ParseSnapshotDefect(version); defect {
 	case crossshard.OmittedWrites:
-		detail = fmt.Sprintf("omits all writes after revision %d, because only a part of a later transaction has survived", revision)
+		return fmt.Sprintf("it omits all writes after revision %d, because only a part of a later transaction has survived", revision)
 	case crossshard.PartialTxn:
-		detail = fmt.Sprintf("contains only a part of a transaction after revision %d", revision)
+		return fmt.Sprintf("it contains only a part of a transaction after revision %d", revision)
 	case crossshard.UncheckedTxns:
-		detail = fmt.Sprintf("may contain only a part of a transaction after revision %d, because the members cannot check older transactions", revision)
+		return fmt.Sprintf("it may contain only a part of a transaction after revision %d, because the members cannot check older transactions", revision)
 	}
-	return "quorum is lost, and this snapshot " + detail + ". Keep the data directories of all members. See docs/recovery.md."
+	return ""
 }
 
 // describeGaps lists the key ranges in which a snapshot may lack writes. gaps is nil if the server

@@ -171,7 +171,7 @@ func TestNoRemovalIsAdvisedWithoutQuorum(t *testing.T) {
 	found := findProblems(s, k, name)
 	require.Len(t, found, 3)
 	require.Equal(t, kvdpb.Problem_NO_MAJORITY, found[0].Kind)
-	require.Equal(t, "kvctl snapshot save kvd.db", found[0].Command)
+	require.Equal(t, "kvctl snapshot save snapshots/", found[0].Command)
 	for _, p := range found[1:] {
 		require.Equal(t, kvdpb.Problem_MEMBER_DOWN, p.Kind)
 		require.Empty(t, p.Command)

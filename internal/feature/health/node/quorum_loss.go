@@ -87,7 +87,7 @@ func (l quorumLoss) planCommand() string {
 	return suggest.Host.Command("recover --lost %s --dry-run", strings.Join(l.down, ","))
 }
 
-const saveSnapshot = "snapshot save kvd.db"
+const saveSnapshot = "snapshot save snapshots/"
 
 // adviseOnLostCluster sets the advice for the loss of the placement group's quorum.
 func (j *problemFinder) adviseOnLostCluster(p *kvdpb.Problem) {

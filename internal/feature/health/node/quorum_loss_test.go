@@ -40,7 +40,7 @@ func TestLostQuorumLeadsToRecoveryAndNeverToARemovedMember(t *testing.T) {
 
 		s.VotersUp = 1
 		p = findProblems(s, k, name)[0]
-		require.Equal(t, "kvctl snapshot save kvd.db", p.Command)
+		require.Equal(t, "kvctl snapshot save snapshots/", p.Command)
 		require.Contains(t, p.Advice, advice)
 		require.Contains(t, p.Advice, plan)
 

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc"
 
 	"github.com/kvd-io/kvd/internal/base/suggest"
 	"github.com/kvd-io/kvd/internal/cli/output"
@@ -17,13 +17,13 @@ import (
 // standby. Without it, a cluster that has lost quorum would delay the snapshot.
 const standbyCheckTimeout = time.Second
 
-// IncompleteCopyNote returns a warning if the cluster is a standby that has not finished its
+// IncompleteCopyNote returns an explanation if the cluster is a standby that has not finished its
 // initial copy, and otherwise "". A snapshot of such a standby matches an earlier revision of the
 // source cluster, so it may lack the source's later writes.
-func IncompleteCopyNote(ctx context.Context, client *clientv3.Client) string {
+func IncompleteCopyNote(ctx context.Context, conn grpc.ClientConnInterface) string {
 	ctx, cancel := context.WithTimeout(ctx, standbyCheckTimeout)
 	defer cancel()
-	now, err := kvdpb.NewStandbyAdminClient(client.ActiveConnection()).Status(ctx, &kvdpb.StandbyStatusRequest{})
+	now, err := kvdpb.NewStandbyAdminClient(conn).Status(ctx, &kvdpb.StandbyStatusRequest{})
 	if err != nil {
 		return ""
 	}

@@ -7,6 +7,7 @@ import (
 	"github.com/spf13/cobra"
 	"go.etcd.io/etcd/pkg/v3/cobrautl"
 
+	"github.com/kvd-io/kvd/backup"
 	"github.com/kvd-io/kvd/backup/etcdfile"
 	"github.com/kvd-io/kvd/internal/base/activity"
 	"github.com/kvd-io/kvd/internal/cli"
@@ -20,11 +21,12 @@ type snapshotFlags struct {
 	path          string
 	bump          uint64
 	skipHashCheck bool
+	cmd           *cobra.Command
 }
 
 // bumpAbove returns the number to add to the snapshot's revision during a restore. It takes the
 // higher of the snapshot's revision and the tenant's current revision. The restored revision will
-// exceed that by tenantclient.RestoreBump.
+// exceed that by tenantclient.RestoreBump. current is 0 if it is unknown.
 func (f *snapshotFlags) bumpAbove(ctx context.Context, current int64) (uint64, error) {
 	snapshot, err := etcdfile.Open(f.path)
 	if err != nil {
@@ -42,10 +44,14 @@ func (f *snapshotFlags) bumpAbove(ctx context.Context, current int64) (uint64, e
 	}); err != nil {
 		return 0, fmt.Errorf("nothing was restored: %s: %w", f.path, err)
 	}
+	if current == 0 {
+		return uint64(backup.BumpFor(saved)), nil
+	}
 	return uint64(max(current-saved, 0)) + tenantclient.RestoreBump, nil
 }
 
 func (f *snapshotFlags) add(cmd *cobra.Command, bumpUsage string) {
+	f.cmd = cmd
 	cmd.Flags().Uint64Var(&f.bump, "bump-revision", 0, bumpUsage)
 	cmd.Flags().BoolVar(&f.skipHashCheck, "skip-hash-check", false,
 		"accept a snapshot without an integrity hash, such as the db file from an etcd data directory")
@@ -59,6 +65,13 @@ func (f *snapshotFlags) send(ctx context.Context, admin kvdpb.TenantAdminClient,
 		return nil, exitcode.Wrap(cobrautl.ExitBadArgs, err)
 	}
 	_ = snapshot.Close() // the file was only read
+	if f.bump == 0 && !f.cmd.Flags().Changed("bump-revision") {
+		// Clients may still be watching the tenant that the snapshot was saved from.
+		f.bump, err = f.bumpAbove(ctx, 0)
+		if err != nil {
+			return nil, err
+		}
+	}
 	m.BumpRevision, m.SkipHashCheck = f.bump, f.skipHashCheck
 	outcome := "The cluster discards the restore, unless it was already complete. Check with: kvctl tenant list --deleted"
 	if m.Replace {

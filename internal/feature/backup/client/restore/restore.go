@@ -31,9 +31,11 @@ type Config struct {
 	// Newest means that the operator has chosen no point in time. An unfinished restore then keeps
 	// its point in time, even if the backup has grown since.
 	Newest bool
-	// Bump, unless 0, is added to the revision, and all earlier revisions are compacted. If it is
-	// 0, an unfinished restore keeps its bump.
+	// Bump, unless 0, is added to the revision, and all earlier revisions are compacted.
 	Bump int64
+	// DefaultBump means that the operator has chosen no Bump. An unfinished restore then keeps its
+	// bump, and a new one uses backup.BumpFor.
+	DefaultBump bool
 	// DiscardHistory restores only the state at the restored revision, as a bump does. Otherwise
 	// the history is restored if it fits.
 	DiscardHistory bool
@@ -145,6 +147,9 @@ func (j *job) resume(w *archive.Wanted) {
 // optionsFor returns the options that the flags select.
 func (c *Config) optionsFor(w *archive.Wanted) *kvdpb.RestoreOptions {
 	o := &kvdpb.RestoreOptions{Bump: c.Bump, Newest: c.Newest}
+	if c.DefaultBump {
+		o.Bump = backup.BumpFor(w.Revision)
+	}
 	if !c.Newest && !w.At.IsZero() {
 		o.AtMicros = w.At.UnixMicro()
 	}
@@ -157,11 +162,10 @@ func (j *job) inherit(w *archive.Wanted, earlier *kvdpb.RestoreOptions) {
 		return
 	}
 	switch {
-	case earlier.Bump == 0 || earlier.Bump == j.Bump:
-	case j.Bump == 0:
+	case j.DefaultBump:
 		j.options.Bump = earlier.Bump
-		j.Say("Keeping --bump-revision %d --mark-compacted from the interrupted run.", earlier.Bump)
-	default:
+		j.Say("Keeping --bump-revision %d from the interrupted run.", earlier.Bump)
+	case earlier.Bump != j.Bump:
 		j.Say("Warning: --bump-revision %d replaces the interrupted run's value, %d.", j.Bump, earlier.Bump)
 	}
 	if j.Newest && !earlier.Newest {
@@ -227,11 +231,11 @@ func (j *job) restore(ctx context.Context, w *archive.Wanted, from *archive.Repl
 	return j.finish(ctx, id, users)
 }
 
-// finished reports whether the cluster has completed this restore. A run without a bump accepts
-// any bump, because it may repeat a run that inherited one.
+// finished reports whether the cluster has completed this restore. A run with the default bump
+// accepts any bump, because the default depends on the time and may have been inherited.
 func (j *job) finished(now *kvdpb.StandbyStatus, id *kvdpb.StandbyRestore) bool {
 	return now.GetStandby() == nil && proto.Equal(now.GetRestored().GetRestore(), id) &&
-		(j.options.Bump == 0 || now.Restored.Bump == j.options.Bump)
+		(j.DefaultBump || now.Restored.Bump == j.options.Bump)
 }
 
 var errUnconfirmed = errors.New("the data is verified, but the cluster has not confirmed that it is open")

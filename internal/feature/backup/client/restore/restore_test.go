@@ -103,9 +103,11 @@ func TestResumeKeepsTheOptionsThatTheFlagsOmit(t *testing.T) {
 		unfinished.Restore, unfinished.RestoreOptions = &kvdpb.StandbyRestore{Timeline: w.Catalog.Line.String(), Revision: 20}, j.options
 		return []any{int(j.options.Bump), w.At}
 	}
-	bare, chosen, end := Config{Newest: true}, time.Unix(100, 0), time.Unix(900, 0)
-	run(bare, end)
-	require.Equal(t, []any{0, end}, run(bare, end))
+	bare, chosen, end := Config{Newest: true, DefaultBump: true}, time.Unix(100, 0), time.Unix(900, 0)
+	first := run(bare, end)
+	require.GreaterOrEqual(t, first[0], 1_000_000_000)
+	require.Equal(t, first, run(bare, end))
+	require.Equal(t, []any{0, end}, run(Config{Newest: true}, end), "--bump-revision 0")
 	for i, at := range []time.Time{chosen, {}} { // --at, then --rev
 		want := []any{1000 + i, at}
 		require.Equal(t, want, run(Config{Bump: int64(1000 + i)}, at), "flags take precedence")

@@ -139,8 +139,8 @@ func TestStandbyReportsIncompleteInitialCopy(t *testing.T) {
 	awaitStandbys(ctx, t, to)
 	admin := kvdpb.NewStandbyAdminClient(to.ActiveConnection())
 	session := must(admin.Follow(ctx, &kvdpb.StandbyFollow{Source: 7, Name: "old"})).Standby.Session
-	save := exec.CommandContext(ctx, binaries.kvctl, "--endpoints", fresh.Endpoints()[0], "snapshot", "save", filepath.Join(t.TempDir(), "early.db"))
-	require.Contains(t, string(must(save.CombinedOutput())), "copy is incomplete", "a readable copy is saved with a warning")
+	save := exec.CommandContext(ctx, binaries.kvctl, "--endpoints", fresh.Endpoints()[0], "snapshot", "save", "--allow-partial", t.TempDir())
+	require.Contains(t, string(must(save.CombinedOutput())), "copy is incomplete", "a readable copy is saved on request")
 	must(admin.Copy(ctx, &kvdpb.StandbyCopyRequest{Session: session, Exact: 100}))
 
 	_, err := fresh.Kvctl(ctx, binaries.kvctl, "snapshot", "save", filepath.Join(t.TempDir(), "half.db"))

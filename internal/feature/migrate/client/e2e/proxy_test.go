@@ -370,6 +370,6 @@ func restore(ctx context.Context, t *testing.T, from *clientv3.Client, to *clust
 	require.NoError(t, src.Save(ctx, file, nil))
 	m := to.Members[0]
 	out, err := exec.CommandContext(ctx, binaries.kvctl, "snapshot", "restore", file, "--name", m.Name, "--data-dir", m.DataDir,
-		"--initial-cluster", m.Name+"="+m.PeerURL, "--initial-advertise-peer-urls", m.PeerURL).CombinedOutput()
+		"--initial-cluster", m.Name+"="+m.PeerURL, "--initial-advertise-peer-urls", m.PeerURL, "--bump-revision=0").CombinedOutput()
 	require.NoError(t, err, "%s", out)
 }
