@@ -2,6 +2,8 @@ package placement
 
 import (
 	"fmt"
+	"math"
+	"math/rand/v2"
 
 	"google.golang.org/protobuf/proto"
 
@@ -52,9 +54,28 @@ func (f *Foreseen) ForceNewCluster(c *kvdpb.ForceNewCluster) ([]byte, error) {
 	return f.apply(&kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_ForceNewCluster{ForceNewCluster: c}})
 }
 
-// Compact is like ForceNewCluster, for a compaction at the given revision.
-func (f *Foreseen) Compact(revision int64) ([]byte, error) {
-	return f.apply(clusterstate.Command(&kvdpb.CompactHistory{Revision: revision}))
+// ContinueAt is like ForceNewCluster, but returns the commands that raise the cluster's revision,
+// and optionally compact there. Only a serving sequencer may do that, so the commands first give
+// the replica a new epoch. The member then starts as after a crash in that epoch.
+func (f *Foreseen) ContinueAt(member, replica uint64, revision int64, compact bool) (encoded [][]byte, _ error) {
+	epoch := f.state.Own.Epoch + 1
+	steps := []*kvdpb.PlacementCommand{
+		clusterstate.Command(&kvdpb.Claim{PreviousEpoch: epoch - 1, Member: member, Replica: replica, Incarnation: 1 + rand.Uint64N(math.MaxUint64)}),
+		clusterstate.Command(&kvdpb.PlacementServing{Epoch: epoch, WindowEnd: revision + 1}),
+	}
+	if compact {
+		compaction := clusterstate.Command(&kvdpb.CompactHistory{Revision: revision})
+		compaction.Epoch = epoch
+		steps = append(steps, compaction)
+	}
+	for _, step := range steps {
+		cmd, err := f.apply(step)
+		if err != nil {
+			return nil, err
+		}
+		encoded = append(encoded, cmd)
+	}
+	return encoded, nil
 }
 
 func (f *Foreseen) apply(cmd *kvdpb.PlacementCommand) ([]byte, error) {

@@ -40,13 +40,13 @@
 //  2. It checks that every shard has a local replica with data, and that no other member responds.
 //     Otherwise it fails, and nothing has changed.
 //  3. It appends to the Raft logs of these replicas in one synced write: the removal of all other
-//     replicas and, in the placement group, the command that leaves only this member and raises
-//     the revision. A compaction at that revision follows, so that watches which resume fail. The
-//     write includes the tenants whose data is complete on this host. After a crash, either the
-//     whole write or none of it is on disk.
+//     replicas and, in the placement group, the command that leaves only this member. Further
+//     commands raise the revision and compact there, so that watches which resume fail. The write
+//     includes the tenants whose data is complete on this host. After a crash, either the whole
+//     write or none of it is on disk.
 //
 // A normal crash recovery follows. The logs are replayed, including the entries that now count as
-// committed. New owners wait until their predecessors' read leases have expired. Each pending
+// committed. New shard owners wait until their predecessors' read leases have expired. Each pending
 // cross-shard transaction is resolved from the record in its anchor, the shard that stores its
 // outcome. If that will leave a transaction partly applied, Run omits the compaction and logs the
 // revision to roll back to.

@@ -134,6 +134,8 @@ type plan struct {
 	// incomplete; the recovery continues anyway.
 	audit    txnAudit
 	auditErr error
+	// compactLater is set if the operator must compact at revision, after an undo.
+	compactLater bool
 }
 
 // replayPlacement computes the placement state at the end of the log.
@@ -363,6 +365,8 @@ func (f *plan) reportPartialTxns() {
 			"which can be long before the first partial revision: review its plan",
 			zap.Int("transactions", p.count), zap.Int64("first-partial-revision", p.first),
 			zap.String("remedy", fmt.Sprintf("kvctl undo '' --to-rev %d", p.lastComplete)))
+	}
+	if f.compactLater {
 		log.Warn("--force-new-cluster: the history was not compacted, so that the undo remains possible; "+
 			"after the undo, run this remedy, so that clients with watches list their keys again",
 			zap.String("remedy", fmt.Sprintf("kvctl compaction %d", f.revision)))
@@ -373,36 +377,32 @@ func (f *plan) reportPartialTxns() {
 // it already is, the cluster still gets a new incarnation ID and a raised revision, because the
 // directory may be an old copy.
 func (f *plan) prepare() error {
-	bump := int64(min(f.cfg.Flags.BumpRevision, math.MaxInt64/4))
-	if f.state.Standby != nil {
-		bump = 0 // its revisions are those of its source
-	}
-	unchanged := f.alreadyAlone() && bump == 0
-	if !unchanged {
+	var commands [][]byte
+	if !f.alreadyAlone() {
 		if err := f.surveyShards(); err != nil {
 			return err
 		}
-	} else if version.Level(f.state.Level) < version.Level7 {
-		return nil
 	}
-	if bump > 0 {
-		f.revision = max(max(f.revision, f.state.WindowEnd)+bump, backup.ClockRevision())
-	}
-	cmd, err := f.replayed.ForceNewCluster(&kvdpb.ForceNewCluster{
-		Member: f.member, Revision: f.revision, CompactRevision: f.compacted, EmptyShard: f.emptyShard,
-		AlreadyAlone: unchanged,
-	})
-	if err != nil {
-		return err
-	}
-	commands := [][]byte{cmd}
-	// A compaction could discard the history that the undo of partial transactions needs.
-	if bump > 0 && (f.auditErr != nil || f.audit.result().count == 0) {
-		cmd, err := f.replayed.Compact(f.revision)
+	if !f.alreadyAlone() || version.Level(f.state.Level) >= version.Level7 {
+		cmd, err := f.replayed.ForceNewCluster(&kvdpb.ForceNewCluster{
+			Member: f.member, Revision: f.revision, CompactRevision: f.compacted, EmptyShard: f.emptyShard,
+			AlreadyAlone: f.alreadyAlone(),
+		})
 		if err != nil {
 			return err
 		}
 		commands = append(commands, cmd)
+	}
+	// A standby's revisions are those of its source.
+	if bump := int64(min(f.cfg.Flags.BumpRevision, math.MaxInt64/8)); bump > 0 && f.state.Standby == nil {
+		f.revision = max(f.replayed.State().WindowEnd+bump, backup.ClockRevision())
+		// A compaction could discard the history that the undo of partial transactions needs.
+		f.compactLater = f.auditErr == nil && f.audit.result().count > 0
+		more, err := f.replayed.ContinueAt(f.member, f.replica, f.revision, !f.compactLater)
+		if err != nil {
+			return err
+		}
+		commands = append(commands, more...)
 	}
 	f.survivors = append(f.survivors, multiraft.Survivor{
 		Shard: groups.ID(f.cluster, placement.Shard), Replica: f.replica, Commands: commands,
