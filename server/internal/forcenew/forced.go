@@ -5,12 +5,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"path/filepath"
 	"slices"
 	"strings"
 
 	"go.uber.org/zap"
 
+	"github.com/kvd-io/kvd/backup"
 	"github.com/kvd-io/kvd/backup/datadir"
 	tenantnode "github.com/kvd-io/kvd/internal/feature/tenant/node"
 	"github.com/kvd-io/kvd/multiraft"
@@ -123,7 +125,7 @@ type plan struct {
 	state     *kvdpb.PlacementState
 	survivors []multiraft.Survivor
 	// revision and compacted are the highest revision and the highest compaction revision found in
-	// the local shards.
+	// the local shards. prepare raises revision to the one at which the cluster continues.
 	revision, compacted int64
 	// emptyShard is set if this member has no data of the host cluster's only shard, and the
 	// recovery replaces that shard with an empty one.
@@ -132,6 +134,8 @@ type plan struct {
 	// incomplete; the recovery continues anyway.
 	audit    txnAudit
 	auditErr error
+	// compactLater is set if the operator must compact at revision, after an undo.
+	compactLater bool
 }
 
 // replayPlacement computes the placement state at the end of the log.
@@ -362,24 +366,46 @@ func (f *plan) reportPartialTxns() {
 			zap.Int("transactions", p.count), zap.Int64("first-partial-revision", p.first),
 			zap.String("remedy", fmt.Sprintf("kvctl undo '' --to-rev %d", p.lastComplete)))
 	}
+	if f.compactLater {
+		log.Warn("--force-new-cluster: the history was not compacted, so that the undo remains possible; "+
+			"after the undo, run this remedy, so that clients with watches list their keys again",
+			zap.String("remedy", fmt.Sprintf("kvctl compaction %d", f.revision)))
+	}
 }
 
 // prepare collects the Raft log entries that make this member the only member of the cluster. If
-// it already is, the cluster still gets a new incarnation ID, because the directory may be a copy.
+// it already is, the cluster still gets a new incarnation ID and a raised revision, because the
+// directory may be an old copy.
 func (f *plan) prepare() error {
+	var commands [][]byte
 	if !f.alreadyAlone() {
 		if err := f.surveyShards(); err != nil {
 			return err
 		}
-	} else if version.Level(f.state.Level) < version.Level7 {
-		return nil
 	}
-	cmd, err := f.replayed.ForceNewCluster(&kvdpb.ForceNewCluster{
-		Member: f.member, Revision: f.revision, CompactRevision: f.compacted, EmptyShard: f.emptyShard,
-		AlreadyAlone: f.alreadyAlone(),
-	})
+	if !f.alreadyAlone() || version.Level(f.state.Level) >= version.Level7 {
+		cmd, err := f.replayed.ForceNewCluster(&kvdpb.ForceNewCluster{
+			Member: f.member, Revision: f.revision, CompactRevision: f.compacted, EmptyShard: f.emptyShard,
+			AlreadyAlone: f.alreadyAlone(),
+		})
+		if err != nil {
+			return err
+		}
+		commands = append(commands, cmd)
+	}
+	// A standby's revisions are those of its source.
+	if bump := int64(min(f.cfg.Flags.BumpRevision, math.MaxInt64/8)); bump > 0 && f.state.Standby == nil {
+		f.revision = max(f.replayed.State().WindowEnd+bump, backup.ClockRevision())
+		// A compaction could discard the history that the undo of partial transactions needs.
+		f.compactLater = f.auditErr == nil && f.audit.result().count > 0
+		more, err := f.replayed.ContinueAt(f.member, f.replica, f.revision, !f.compactLater)
+		if err != nil {
+			return err
+		}
+		commands = append(commands, more...)
+	}
 	f.survivors = append(f.survivors, multiraft.Survivor{
-		Shard: groups.ID(f.cluster, placement.Shard), Replica: f.replica, Command: cmd,
+		Shard: groups.ID(f.cluster, placement.Shard), Replica: f.replica, Commands: commands,
 	})
-	return err
+	return nil
 }
