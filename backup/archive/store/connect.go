@@ -11,11 +11,13 @@ import (
 	"net/url"
 	"os"
 	"strings"
+	"sync"
 
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/credentials"
 	"github.com/minio/minio-go/v7/pkg/encrypt"
 	"github.com/minio/minio-go/v7/pkg/s3utils"
+	"golang.org/x/crypto/x509roots/fallback/bundle"
 
 	"github.com/kvd-io/kvd/backup/archive/target"
 )
@@ -27,9 +29,6 @@ const (
 	// anyRegion is the region that is sent to non-AWS servers if none is configured.
 	anyRegion = "us-east-1"
 )
-
-var errNoCredentials = errors.New("there are no credentials for the bucket here: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY " +
-	"or AWS_SHARED_CREDENTIALS_FILE, or add credentials=web-identity to the URL")
 
 // connection holds the settings for reaching a bucket. Options in the backup URL take precedence
 // over environment variables.
@@ -66,31 +65,51 @@ func connectionOf(t target.Target) (connection, error) {
 // certificates in that file instead of the system's.
 func newTransport() (*http.Transport, error) {
 	transport, err := minio.DefaultTransport(true)
+	if err != nil {
+		return nil, err
+	}
 	path := os.Getenv("AWS_CA_BUNDLE")
-	if err != nil || path == "" {
+	if path == "" {
+		system, err := x509.SystemCertPool()
+		if err != nil || system.Equal(x509.NewCertPool()) {
+			transport.TLSClientConfig.RootCAs, err = builtInRoots()
+		}
 		return transport, err
 	}
-	bundle, err := os.ReadFile(path)
+	pem, err := os.ReadFile(path)
 	if err != nil {
 		return nil, fmt.Errorf("AWS_CA_BUNDLE: %w", err)
 	}
 	transport.TLSClientConfig.RootCAs = x509.NewCertPool()
-	if !transport.TLSClientConfig.RootCAs.AppendCertsFromPEM(bytes.TrimPrefix(bundle, []byte("\uFEFF"))) {
+	if !transport.TLSClientConfig.RootCAs.AppendCertsFromPEM(bytes.TrimPrefix(pem, []byte("\uFEFF"))) {
 		return nil, fmt.Errorf("AWS_CA_BUNDLE: %s has no certificate in PEM format", path)
 	}
 	return transport, nil
 }
+
+// builtInRoots returns Mozilla's root certificates, for systems that have none, such as kvd's
+// images. Importing package fallback instead would make the client and peer ports trust them too
+// if no CA is configured.
+var builtInRoots = sync.OnceValues(func() (*x509.CertPool, error) {
+	pool := x509.NewCertPool()
+	for root := range bundle.Roots() {
+		cert, err := x509.ParseCertificate(root.Certificate)
+		if err != nil {
+			return nil, fmt.Errorf("parse a built-in root certificate: %w", err)
+		}
+		pool.AddCertWithConstraint(cert, root.Constraint)
+	}
+	return pool, nil
+})
 
 // credentialsFor returns the S3 credentials from the environment or the AWS credentials file. It
 // contacts AWS STS only if the backup URL asks for web identity, and never contacts a metadata
 // service.
 func credentialsFor(ctx context.Context, t target.Target, transport http.RoundTripper, timing timing) (*credentials.Credentials, error) {
 	if t.Credentials != target.WebIdentity {
-		creds := credentials.NewChainCredentials([]credentials.Provider{&credentials.EnvAWS{}, &credentials.FileAWSCredentials{}})
-		if found, err := creds.GetWithContext(&credentials.CredContext{}); err != nil || found.AccessKeyID == "" {
-			return nil, errNoCredentials
-		}
-		return creds, nil
+		creds := credentials.New(accessKeys{})
+		_, err := creds.GetWithContext(&credentials.CredContext{})
+		return creds, err
 	}
 	role, tokenFile := os.Getenv("AWS_ROLE_ARN"), os.Getenv("AWS_WEB_IDENTITY_TOKEN_FILE")
 	if role == "" || tokenFile == "" {
