@@ -4,20 +4,46 @@ import (
 	"bytes"
 	"context"
 	"math"
+	"slices"
 
 	"github.com/kvd-io/kvd/backup/etcdfile"
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
+	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// WithoutHistory returns a Replay of only the versions that are current at the restored revision,
-// as after a compaction there. It reads the log files once to find them, and keeps an entry in
-// memory for each key of the base snapshot or the result that the log files change.
-func (r *Replay) WithoutHistory(ctx context.Context) (*Replay, error) {
-	if r.Compacted >= r.wanted.Revision || r.wanted.Revision <= 1 {
+// SourceCompaction returns the newest compaction revision that the source has recorded, but at most
+// w.Revision. If that is unknown, because an older release wrote the end of the backup or the end
+// cannot be read, it returns w.Revision and false.
+func (w *Wanted) SourceCompaction(ctx context.Context) (revision int64, known bool) {
+	for _, l := range slices.Backward(w.Catalog.inOrder()) {
+		read := false
+		err := readLog(ctx, w.From, w.Catalog.Line, l, func(f *kvdpb.ArchiveFrame) error {
+			read, revision = true, max(revision, f.GetEnd().GetCompactRevision())
+			return nil
+		})
+		if err != nil {
+			return w.Revision, false
+		}
+		if read { // otherwise it is a heartbeat that has been replaced
+			break
+		}
+	}
+	if revision == 0 {
+		return w.Revision, false
+	}
+	return min(revision, w.Revision), true
+}
+
+// CompactedAt returns a Replay without the versions that a compaction at the given revision
+// discards. It reads the log files once to find them, and keeps an entry in memory for each key of
+// the base snapshot or the result that the log files change.
+func (r *Replay) CompactedAt(ctx context.Context, revision int64) (*Replay, error) {
+	revision = min(revision, r.wanted.Revision)
+	if r.Compacted >= revision || revision <= 1 {
 		return r, nil
 	}
-	c := &current{changes: etcdfile.NewKeyMap[change](), keyOrder: r.KeyOrder}
+	c := &current{at: revision, partial: revision < r.wanted.Revision, changes: etcdfile.NewKeyMap[change](), keyOrder: r.KeyOrder}
 	if !r.KeyOrder {
 		if err := r.ReadBase(ctx, c.record); err != nil {
 			return nil, err
@@ -29,15 +55,19 @@ func (r *Replay) WithoutHistory(ctx context.Context) (*Replay, error) {
 	}
 	c.hashAt = state.SourceHash.GetRevision()
 	compacted := *r
-	compacted.Compacted, compacted.current = r.wanted.Revision, c
+	compacted.Compacted, compacted.current = revision, c
 	return &compacted, nil
 }
 
-// current selects the rows that are current at the restored revision. A nil *current selects all.
+// current selects the rows that are current at the compaction revision, and all later ones. A nil
+// *current selects all.
 //
 // The source's hash is usually of an earlier revision, which the restored cluster cannot compute
 // without history. So current computes it from the rows that pass by.
 type current struct {
+	// at is the compaction revision. partial is set if it precedes the restored revision.
+	at      int64
+	partial bool
 	// changes describes the rows that come in revision order. Those are the rows of the log files,
 	// and also those of the base snapshot unless keyOrder is set.
 	changes  *etcdfile.KeyMap[change]
@@ -61,6 +91,9 @@ type change struct {
 const notInBase = math.MaxInt64
 
 func (c *current) record(rev etcdfile.Revision, kv *etcdfile.KeyValue) error {
+	if rev.Main > c.at {
+		return nil
+	}
 	ch, known := c.changes.Get(kv.Key)
 	if !known {
 		if ch.first = rev.Main; !c.keyOrder || !rev.Tombstone && kv.Version == 1 {
@@ -94,6 +127,12 @@ func (c *current) filter(keyOrder bool, row rowFunc) rowFunc {
 	var key []byte
 	hashed := false
 	return func(rev etcdfile.Revision, kv *etcdfile.KeyValue) error {
+		size := int64(len(kv.Key) + len(kv.Value))
+		c.read += size
+		if rev.Main > c.at {
+			c.selected += size
+			return row(rev, kv)
+		}
 		ch, changed := c.changes.Get(kv.Key)
 		newest := ch.last == rev.Main
 		if keyOrder {
@@ -107,8 +146,9 @@ func (c *current) filter(keyOrder bool, row rowFunc) rowFunc {
 		} else if rev.Main <= c.hashAt {
 			c.replaceSum(kv.Key, stateSum(rev, kv))
 		}
-		size := int64(len(kv.Key) + len(kv.Value))
-		if c.read += size; !newest || rev.Tombstone {
+		// A watch may start at the compaction revision, and needs the deletions of that revision.
+		watchable := rev.Tombstone && rev.Main == c.at && c.partial
+		if !watchable && (!newest || rev.Tombstone) {
 			return nil
 		}
 		c.selected += size

@@ -11,6 +11,42 @@ import (
 	"github.com/kvd-io/kvd/backup/etcdfile"
 )
 
+func TestRestoreHasExactlyTheVersionsThatACompactionKeeps(t *testing.T) {
+	rng, ctx := rand.New(rand.NewPCG(1, 2)), t.Context()
+	m, line := newModel(), Line{Cluster: cluster}
+	for range 60 {
+		m.write(rng)
+	}
+	const base = 30
+	for _, compressed := range []bool{false, true} {
+		s := &storetest.Memory{}
+		if compressed {
+			m.compressedBase(t, s, line, 10, base)
+		} else {
+			m.base(t, s, line, 10, base)
+		}
+		m.log(t, s, line, base+1, m.revision(), 1)
+		w := Wanted{From: Place{Store: s}, Catalog: only(t, s), Revision: m.revision()}
+		at, known := w.SourceCompaction(ctx)
+		require.False(t, known, "older releases record no compaction")
+		require.Equal(t, w.Revision, at)
+
+		for w.CompactAt = 15; w.CompactAt < w.Revision; w.CompactAt += 5 {
+			out := filepath.Join(t.TempDir(), "out.db")
+			done, err := Restore(ctx, Restoring{Wanted: w, Output: out})
+			require.NoError(t, err)
+			requireState(t, m, w.Revision, "", out)
+			var kept int64
+			for _, c := range m.changes {
+				if c.Revision >= w.CompactAt || m.states[w.CompactAt][string(c.Key)] == c {
+					kept++
+				}
+			}
+			require.Equal(t, []int64{w.CompactAt, kept}, []int64{done.Compacted, done.Versions})
+		}
+	}
+}
+
 func TestRestoreWithoutHistoryHasExactlyTheCurrentVersions(t *testing.T) {
 	for seed := range uint64(8) {
 		rng, ctx := rand.New(rand.NewPCG(seed, 2)), t.Context()
@@ -28,7 +64,8 @@ func TestRestoreWithoutHistoryHasExactlyTheCurrentVersions(t *testing.T) {
 		w := Wanted{From: Place{Store: s}, Catalog: only(t, s), Revision: compacted + 1 + rng.Int64N(m.revision()-compacted)}
 
 		out := filepath.Join(t.TempDir(), "out.db")
-		done, err := Restore(ctx, Restoring{Wanted: w, Output: out, DiscardHistory: true})
+		w.CompactAt = w.Revision
+		done, err := Restore(ctx, Restoring{Wanted: w, Output: out})
 		require.NoError(t, err)
 		require.Equal(t, w.Revision, done.Compacted)
 		require.EqualValues(t, len(m.states[w.Revision]), done.Versions, "seed %d", seed)
@@ -41,7 +78,7 @@ func TestRestoreWithoutHistoryHasExactlyTheCurrentVersions(t *testing.T) {
 		// The hash of every discarded revision can still be checked.
 		ignore := func(etcdfile.Revision, *etcdfile.KeyValue) error { return nil }
 		_, err = w.Replay(ctx, t.TempDir(), func(r *Replay) error {
-			r, err := r.WithoutHistory(ctx)
+			r, err := r.CompactedAt(ctx, w.Revision)
 			require.NoError(t, err)
 			for at := int64(compacted); at <= w.Revision; at++ {
 				r.current.hashAt = at

@@ -22,8 +22,8 @@
 //
 // A log file with FROM above TO has no revisions. It is either a heartbeat, which shows that
 // nothing changed until TIME and is replaced by the next file, or a state file, which holds changes
-// to users, roles, leases or the configuration and is kept. File names cannot show that a state
-// file is missing, so the next log file refers to the state file in its content.
+// to users, roles, leases, the configuration or the compaction revision, and is kept. File names
+// cannot show that a state file is missing, so the next log file refers to it in its content.
 //
 // # Log files
 //
@@ -60,8 +60,8 @@
 // # Guarantees
 //
 //   - [Restore] writes the keys, leases, users and roles of the requested point, with the history
-//     since the base. If a needed file is corrupt or missing, it uses other files that hold the
-//     same changes. If there are none, it fails and names the file or the gap.
+//     since the base or a later compaction. If a needed file is corrupt or missing, it uses other
+//     files that hold the same changes. If there are none, it fails and names the file or the gap.
 //   - No file makes a reader panic or hold more than one frame in memory.
 //   - Later releases read every version of the format.
 //

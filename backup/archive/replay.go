@@ -15,6 +15,8 @@ import (
 type Replay struct {
 	// BaseRevision is the revision of the base snapshot, and Compacted its compaction revision.
 	BaseRevision, Compacted int64
+	// CompactAt is [Wanted.CompactAt]. It takes effect through [Replay.CompactedAt].
+	CompactAt int64
 	// KeyOrder is set if ReadBase delivers the rows in key order, with each key's newest version
 	// first. All other rows come in revision order.
 	KeyOrder bool
@@ -23,7 +25,7 @@ type Replay struct {
 	plan   plan
 	base   *baseReader
 	leases *leases
-	// current is nil unless the history is left out.
+	// current is nil unless history is left out.
 	current *current
 }
 
@@ -32,8 +34,8 @@ type Replayed struct {
 	Auth   etcdfile.Auth
 	Leases []etcdfile.Lease
 	// SourceHash is the newest hash that the source recorded within the history that was read, or
-	// nil. After [Replay.WithoutHistory], DiscardedSum is the hash of the backup's keys at that
-	// revision.
+	// nil. If [Replay.CompactedAt] has discarded that revision, DiscardedSum is the hash of the
+	// backup's keys at that revision.
 	SourceHash   *kvdpb.ArchiveHash
 	DiscardedSum uint32
 	// CompressedBytes is the size of the compressed files whose rows are all restored. Without
@@ -52,7 +54,7 @@ func (w *Wanted) Replay(ctx context.Context, dir string, use func(*Replay) error
 func (w *Wanted) newReplay(p plan, base *baseReader) *Replay {
 	return &Replay{
 		BaseRevision: p.base.Revision, Compacted: max(base.contents.CompactRevision, 0), KeyOrder: base.inKeyOrder(),
-		wanted: w, plan: p, base: base, leases: newLeases(),
+		CompactAt: w.CompactAt, wanted: w, plan: p, base: base, leases: newLeases(),
 	}
 }
 

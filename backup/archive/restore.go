@@ -20,9 +20,6 @@ type Restoring struct {
 	Wanted
 	// Output is the file to write. An existing file is replaced.
 	Output string
-	// DiscardHistory writes only the versions that are current at the revision, and marks all
-	// earlier revisions as compacted.
-	DiscardHistory bool
 }
 
 // Restored describes the snapshot file that Restore wrote.
@@ -38,8 +35,7 @@ type Restored struct {
 }
 
 // Restore atomically writes a snapshot file that kvd or etcd can restore. The file has the state at
-// the requested revision, and the history since the backup's base snapshot. The output directory
-// needs free space for up to twice the file's size.
+// the requested revision. The output directory needs free space for up to twice the file's size.
 func Restore(ctx context.Context, r Restoring) (_ Restored, err error) {
 	dir, err := os.MkdirTemp(filepath.Dir(r.Output), ".restore-")
 	if err != nil {
@@ -49,7 +45,7 @@ func Restore(ctx context.Context, r Restoring) (_ Restored, err error) {
 	var done Restored
 	skipped, err := r.read(ctx, dir, func(p plan, base *baseReader) (err error) {
 		space := scratch.Dir(filepath.Dir(r.Output))
-		if len(r.Prefix) == 0 && p.base.Revision <= r.Revision && !r.DiscardHistory {
+		if len(r.Prefix) == 0 && p.base.Revision <= r.Revision && r.CompactAt <= max(base.contents.CompactRevision, 1) {
 			if err := space.Allow(base.size()); err != nil {
 				return err
 			}
@@ -100,14 +96,13 @@ type restoredFile struct {
 	unchecked int
 }
 
-func (f *restoredFile) fill(ctx context.Context, p plan, reader *baseReader) (err error) {
-	contents, replay := *reader.contents, f.newReplay(p, reader)
-	if f.DiscardHistory {
-		if replay, err = replay.WithoutHistory(ctx); err != nil {
-			return err
-		}
-		contents.CompactRevision = replay.Compacted
+func (f *restoredFile) fill(ctx context.Context, p plan, reader *baseReader) error {
+	replay, err := f.newReplay(p, reader).CompactedAt(ctx, f.CompactAt)
+	if err != nil {
+		return err
 	}
+	contents := *reader.contents
+	contents.CompactRevision = replay.Compacted
 	if err := reader.byRevision(ctx, replay.ReadBase, f.add); err != nil {
 		return err
 	}

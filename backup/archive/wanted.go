@@ -21,6 +21,9 @@ type Wanted struct {
 	At time.Time
 	// Prefix, if not empty, selects only the keys with this prefix.
 	Prefix []byte
+	// CompactAt is the revision at which the restored history begins. With 0, it begins at the base
+	// snapshot, and includes what the source has compacted since. See [Wanted.SourceCompaction].
+	CompactAt int64
 }
 
 // read chooses the files that are needed to restore w, opens the base snapshot, and passes both to

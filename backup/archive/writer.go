@@ -62,6 +62,7 @@ type Writer struct {
 	changes uint64
 
 	stateMs, previousStateMs int64
+	compacted                int64
 }
 
 // queuedBlock is a full block that is compressed in the background.
@@ -204,6 +205,9 @@ func (w *Writer) Link(stateMs, previousStateMs int64) {
 	w.stateMs, w.previousStateMs = stateMs, previousStateMs
 }
 
+// Compacted records the cluster's compaction revision.
+func (w *Writer) Compacted(revision int64) { w.compacted = revision }
+
 func (w *Writer) more(bytes int) error {
 	if w.pending += bytes; w.pending < blockBytes {
 		return nil
@@ -242,7 +246,7 @@ func (w *Writer) Finish(to int64) ([]byte, error) {
 	if err := w.flush(); err != nil {
 		return nil, err
 	}
-	end := &kvdpb.ArchiveEnd{To: to, Changes: w.changes, StateMs: w.stateMs, PreviousStateMs: w.previousStateMs}
+	end := &kvdpb.ArchiveEnd{To: to, Changes: w.changes, StateMs: w.stateMs, PreviousStateMs: w.previousStateMs, CompactRevision: w.compacted}
 	if err := w.frame(&kvdpb.ArchiveFrame{Frame: &kvdpb.ArchiveFrame_End{End: end}}); err != nil {
 		return nil, err
 	}

@@ -180,7 +180,7 @@ var settings = []setting{
 		func(c *kvdpb.ClusterSettings) **uint32 { return &c.BackupKeepDays }, plain).from(version.Level3),
 	text("backup-encrypt-to", "comma-separated public keys to encrypt the continuous backup to; empty disables encryption", checkKeys,
 		func(c *kvdpb.ClusterSettings) **string { return &c.BackupEncryptTo }).from(version.Level3),
-	toggle("backup-tenants", "include all present and future tenants in the continuous backup", false,
+	toggle("backup-tenants", "include all present and future tenants in the continuous backup", true,
 		func(c *kvdpb.ClusterSettings) **bool { return &c.BackupTenants }).from(version.Level5),
 	text("backup-format",
 		"format of the continuous backup's daily snapshots: etcd, compressed, or prefer-etcd (etcd while it fits on a member); "+
@@ -396,6 +396,9 @@ func BackupTarget(s *kvdpb.ClusterSettings) string { return OrDefault(s.BackupTa
 
 // BackupKeys returns the public keys that the continuous backup is encrypted to, if any.
 func BackupKeys(s *kvdpb.ClusterSettings) string { return OrDefault(s.BackupEncryptTo, "") }
+
+// BackupTenants reports whether the continuous backup, if there is one, includes the tenants.
+func BackupTenants(s *kvdpb.ClusterSettings) bool { return OrDefault(s.BackupTenants, true) }
 
 // BackupKeep returns the retention window of the continuous backup.
 func BackupKeep(s *kvdpb.ClusterSettings) time.Duration {

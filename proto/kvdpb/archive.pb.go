@@ -314,9 +314,12 @@ type ArchiveConfig struct {
 	Uncertain bool `protobuf:"varint,7,opt,name=uncertain,proto3" json:"uncertain,omitempty"`
 	// record is set in a tenant's backup. It repeats the host cluster's record of the tenant, for the
 	// times that the host cluster's backup does not cover.
-	Record        *ArchiveTenant `protobuf:"bytes,8,opt,name=record,proto3" json:"record,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Record *ArchiveTenant `protobuf:"bytes,8,opt,name=record,proto3" json:"record,omitempty"`
+	// includes_tenants is set if the backup includes the tenants. Older releases did that only if
+	// settings has backup-tenants on.
+	IncludesTenants bool `protobuf:"varint,9,opt,name=includes_tenants,json=includesTenants,proto3" json:"includes_tenants,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *ArchiveConfig) Reset() {
@@ -403,6 +406,13 @@ func (x *ArchiveConfig) GetRecord() *ArchiveTenant {
 		return x.Record
 	}
 	return nil
+}
+
+func (x *ArchiveConfig) GetIncludesTenants() bool {
+	if x != nil {
+		return x.IncludesTenants
+	}
+	return false
 }
 
 type ArchiveTenant struct {
@@ -959,6 +969,9 @@ type ArchiveEnd struct {
 	// that was a state file.
 	StateMs         int64 `protobuf:"varint,3,opt,name=state_ms,json=stateMs,proto3" json:"state_ms,omitempty"`
 	PreviousStateMs int64 `protobuf:"varint,4,opt,name=previous_state_ms,json=previousStateMs,proto3" json:"previous_state_ms,omitempty"`
+	// compact_revision is the cluster's compaction revision when the file was written, and at least
+	// 1. Older releases do not record it.
+	CompactRevision int64 `protobuf:"varint,5,opt,name=compact_revision,json=compactRevision,proto3" json:"compact_revision,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -1017,6 +1030,13 @@ func (x *ArchiveEnd) GetStateMs() int64 {
 func (x *ArchiveEnd) GetPreviousStateMs() int64 {
 	if x != nil {
 		return x.PreviousStateMs
+	}
+	return 0
+}
+
+func (x *ArchiveEnd) GetCompactRevision() int64 {
+	if x != nil {
+		return x.CompactRevision
 	}
 	return 0
 }
@@ -1625,7 +1645,7 @@ const file_kvdpb_archive_proto_rawDesc = "" +
 	"\x04auth\x18\x04 \x01(\v2\x12.kvdpb.ArchiveAuthR\x04auth\x12*\n" +
 	"\x06hashes\x18\x05 \x03(\v2\x12.kvdpb.ArchiveHashR\x06hashes\x122\n" +
 	"\bobserved\x18\x06 \x01(\v2\x16.kvdpb.ArchiveObservedR\bobserved\x12,\n" +
-	"\x06config\x18\a \x01(\v2\x14.kvdpb.ArchiveConfigR\x06config\"\xfe\x02\n" +
+	"\x06config\x18\a \x01(\v2\x14.kvdpb.ArchiveConfigR\x06config\"\xa9\x03\n" +
 	"\rArchiveConfig\x12\x13\n" +
 	"\x05at_ms\x18\x01 \x01(\x03R\x04atMs\x12>\n" +
 	"\bsettings\x18\x02 \x03(\v2\".kvdpb.ArchiveConfig.SettingsEntryR\bsettings\x12$\n" +
@@ -1634,7 +1654,8 @@ const file_kvdpb_archive_proto_rawDesc = "" +
 	"\rretired_ports\x18\x05 \x03(\rR\fretiredPorts\x12\x14\n" +
 	"\x05first\x18\x06 \x01(\bR\x05first\x12\x1c\n" +
 	"\tuncertain\x18\a \x01(\bR\tuncertain\x12,\n" +
-	"\x06record\x18\b \x01(\v2\x14.kvdpb.ArchiveTenantR\x06record\x1a;\n" +
+	"\x06record\x18\b \x01(\v2\x14.kvdpb.ArchiveTenantR\x06record\x12)\n" +
+	"\x10includes_tenants\x18\t \x01(\bR\x0fincludesTenants\x1a;\n" +
 	"\rSettingsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xc5\x01\n" +
@@ -1676,13 +1697,14 @@ const file_kvdpb_archive_proto_rawDesc = "" +
 	"\x05roles\x18\x04 \x03(\fR\x05roles\";\n" +
 	"\vArchiveHash\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x03R\brevision\x12\x10\n" +
-	"\x03sum\x18\x02 \x01(\rR\x03sum\"}\n" +
+	"\x03sum\x18\x02 \x01(\rR\x03sum\"\xa8\x01\n" +
 	"\n" +
 	"ArchiveEnd\x12\x0e\n" +
 	"\x02to\x18\x01 \x01(\x03R\x02to\x12\x18\n" +
 	"\achanges\x18\x02 \x01(\x04R\achanges\x12\x19\n" +
 	"\bstate_ms\x18\x03 \x01(\x03R\astateMs\x12*\n" +
-	"\x11previous_state_ms\x18\x04 \x01(\x03R\x0fpreviousStateMs\"\xdf\x01\n" +
+	"\x11previous_state_ms\x18\x04 \x01(\x03R\x0fpreviousStateMs\x12)\n" +
+	"\x10compact_revision\x18\x05 \x01(\x03R\x0fcompactRevision\"\xdf\x01\n" +
 	"\fArchiveIndex\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x03R\brevision\x12)\n" +
 	"\x10compact_revision\x18\x02 \x01(\x03R\x0fcompactRevision\x12&\n" +

@@ -27,8 +27,6 @@ test('the page shows the restorable window of each cluster', async () => {
   await dialog.getByRole('button', { name: 'Start', exact: true }).click()
   await dialog.getByText('The backup is starting.').waitFor()
   await dialog.getByRole('button', { name: 'Close', exact: true }).last().click()
-  await page.getByText('1 healthy, 1 without a backup').waitFor()
-  await post('shardadmin/changesetting', { name: 'backup-tenants', value: 'on' })
   await page.getByText('2 healthy').waitFor()
   const rows = await page.locator('.rows tbody tr').allInnerTexts()
   assert.match(rows[0] ?? '', /This cluster.*healthy.*\d:\d\d:\d\d.*\d:\d\d:\d\d/s)

@@ -81,15 +81,15 @@ export function Backups({ query }: { query: URLSearchParams }) {
 function Start({ close }: { close: () => void }) {
   const [target, setTarget] = useState('')
   const [key, setKey] = useState('')
-  const [tenants, setTenants] = useState(false)
+  const [tenants, setTenants] = useState(true)
   return (
     <Doing close={close} ready={target !== ''} deed={{
       title: 'Start a continuous backup', button: 'Start',
-      command: `kvctl backup start ${target ? word(target) : 'URL'}${key && ` --encrypt-to ${word(key)}`}${tenants ? ' --tenants' : ''}`,
+      command: `kvctl backup start ${target ? word(target) : 'URL'}${key && ` --encrypt-to ${word(key)}`}${tenants ? ' --tenants' : ' --tenants=false'}`,
       what: <p>The backup contains all keys and password hashes. If no member can write to the target, nothing changes.</p>,
       act: async () => {
-        // As in kvctl, an option that is not given keeps its setting.
-        const { warnings = [] } = await call<{ warnings?: string[] }>('backupadmin/change', { target, ...key && { encrypt_to: key }, ...tenants && { tenants } })
+        // As in kvctl, a key that is not given keeps its setting.
+        const { warnings = [] } = await call<{ warnings?: string[] }>('backupadmin/change', { target, ...key && { encrypt_to: key }, tenants })
         return ['The backup is starting.', ...warnings.map(one => `Warning: ${printable(one)}.`)].join(' ')
       },
     }}>

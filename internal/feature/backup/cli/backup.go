@@ -40,6 +40,8 @@ func NewCommand(global *command.GlobalFlags) *cobra.Command {
 		newBackupStartCommand(global),
 		&cobra.Command{
 			Use: "status", Short: "Shows the backup's target, progress, restorable window and problems", Args: cobra.NoArgs,
+			Long: "Shows the backup's target, progress, restorable window and problems. It exits with 1 if the backup of a tenant\n" +
+				"is missing or failing, unless the setting backup-tenants is off.",
 			RunE: func(cmd *cobra.Command, _ []string) error { return showBackup(cmd, global) },
 		},
 		&cobra.Command{
@@ -84,6 +86,8 @@ type backupStatus struct {
 	// own is true if the cluster has its own backup. It is false for a tenant that is only included
 	// in the host cluster's backup.
 	own bool
+	// unlisted is the error of listing the tenants.
+	unlisted error
 }
 
 type backupMember struct {
@@ -136,35 +140,36 @@ func askBackup(cmd *cobra.Command, global *command.GlobalFlags) (*backupStatus, 
 		if err != nil {
 			return err
 		}
-		b.Target, b.KeepDays, b.Tenants, b.own = s.Target, s.Days, s.Tenants, s.Target != ""
+		b.Target, b.KeepDays, b.own = s.Target, s.Days, s.Target != ""
 		b.Paused = s.Standby
 		for _, m := range s.Members {
 			for r := m.Report.GetArchiver(); r != nil; r = r.AlsoIncluded {
 				b.add(cmp.Or(m.Name, output.MemberName("", m.MemberId)), r) // JSON needs the name unescaped
 			}
 		}
-		if !b.own {
-			return nil
-		}
-		if !b.Tenants {
-			if b.OmittedTenants, err = backupclient.TenantNames(cmd.Context(), client.ActiveConnection()); err != nil {
-				output.Note(cmd.ErrOrStderr(), "the backup includes no tenants, and kvctl cannot check whether the cluster has any: "+
-					output.OneLine(err.Error()))
-			}
-			return nil
-		}
-		b.TenantProblems = map[string]string{}
-		tenants, _, err := tenantclient.New(client.ActiveConnection(), global.CommandTimeOut).List(cmd.Context())
-		if err != nil {
-			output.Note(cmd.ErrOrStderr(), "cannot check the backups of the tenants: "+output.OneLine(err.Error()))
-		}
-		for _, t := range tenants {
-			if problem := backupclient.TenantProblem(t); problem != "" {
-				b.TenantProblems[t.Tenant.Name] = problem
-			}
+		if b.own && !s.IsTenant {
+			b.Tenants = s.Tenants
+			b.unlisted = b.addTenants(cmd.Context(), tenantclient.New(client.ActiveConnection(), global.CommandTimeOut))
 		}
 		return nil
 	})
+}
+
+// addTenants adds the tenants that the backup omits, or whose backups have a problem.
+func (b *backupStatus) addTenants(ctx context.Context, f tenantclient.Fleet) error {
+	if !b.Tenants {
+		tenants, err := backupclient.ServingTenants(ctx, f)
+		b.OmittedTenants = backupclient.TenantNames(tenants)
+		return err
+	}
+	tenants, err := backupclient.ExpectedTenants(ctx, f)
+	b.TenantProblems = map[string]string{}
+	for _, t := range tenants {
+		if problem := backupclient.TenantProblem(t); problem != "" {
+			b.TenantProblems[t.Tenant.Name] = problem
+		}
+	}
+	return err
 }
 
 // add adds one member's backup report to the status.
@@ -195,7 +200,18 @@ func showBackup(cmd *cobra.Command, global *command.GlobalFlags) error {
 	if err != nil {
 		return err
 	}
-	switch global.OutputFormat {
+	if err := b.print(cmd, global.OutputFormat); err != nil {
+		return err
+	}
+	if len(b.TenantProblems) > 0 {
+		return fmt.Errorf("the backup of %s is missing or failing. Fix the cause, or leave all tenants out with: kvctl backup start URL --tenants=false",
+			output.OneLine(backupclient.DescribeTenants(slices.Sorted(maps.Keys(b.TenantProblems)))))
+	}
+	return b.unlisted
+}
+
+func (b *backupStatus) print(cmd *cobra.Command, format string) error {
+	switch format {
 	case "json":
 		return json.NewEncoder(cmd.OutOrStdout()).Encode(b)
 	case "simple", "table":

@@ -17,11 +17,11 @@ func newBackupPreferCommand() *cobra.Command {
 	var from ReadFlags
 	cmd := &cobra.Command{
 		Use:   "prefer <url> --timeline <timeline>",
-		Short: "Records which timeline to restore after a copy of the cluster has written to its backup",
-		Long: `A cluster that was started from a copy of a member's disk writes its own timeline to the original's backup. Restores then
-need --timeline, and "backup status" and "backup verify" report a problem. To end that:
+		Short: "Records which timeline to restore after --force-new-cluster, a recovery, or a copy of the cluster",
+		Long: `After --force-new-cluster or a recovery, a cluster writes a new timeline. kvd cannot tell that cluster from a copy that was
+started from a member's disk, so restores need --timeline, and "backup verify" fails. To end that:
 
-1. Stop the copy, or run "kvctl backup stop" against it.
+1. If there is a copy, stop it, or run "kvctl backup stop" against it.
 2. Run this command with the timeline that "kvctl backup status" shows for the real cluster.
 
 The choice includes the tenants, and lasts until another cluster writes to the backup again. Nothing is removed, so you can

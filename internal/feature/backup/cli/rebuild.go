@@ -24,8 +24,8 @@ const rebuildHelp = `Completes a cluster that was restored with "backup restore"
 applies the difference: the cluster settings and rate limits, and every tenant with its name, port, client CA, limits, settings,
 users and keys. It then restarts the continuous backup with its newest target and keys.
 
-Run it again after any failure. An existing tenant is replaced only if it was never used, or with --replace. Tenants are
-restored only if the backup was started with --tenants.
+Run it again after any failure. An existing tenant is replaced only if it was never used, or with --replace. If the backup
+lacks a tenant, leave that tenant out with --except.
 
 A cluster that has a continuous backup is changed only with --only, which restores single tenants, including purged ones.
 

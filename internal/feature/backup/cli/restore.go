@@ -33,8 +33,9 @@ With --into-cluster, it loads the backup into the running, empty cluster or tena
 larger than any member, and than this machine. The cluster rejects clients until the data is complete and verified. After an
 interruption, run the command again to resume.
 
-The result includes the history since the backup's base snapshot, which can be much larger than the source cluster was.
---discard-history leaves it out. --into-cluster also leaves it out with --mark-compacted, or if it does not fit.
+The result omits the history that the source has compacted, even if it did so after the restored point in time.
+--keep-history restores all history since the backup's base snapshot, including deleted values, and --discard-history none.
+--into-cluster restores history only with --bump-revision 0, and only if it fits.
 
 kvctl reads the backup directly. For S3 it needs credentials that can read the bucket.
 With --tenant and the URL of the host cluster's backup, it restores the tenant that had the name at that time.
@@ -46,6 +47,7 @@ type restoreFlags struct {
 	from                       ReadFlags
 	url, at, prefix, output    string
 	point                      archive.Point
+	keepHistory                bool
 	intoCluster, markCompacted bool
 	cluster                    restore.Config
 }
@@ -77,6 +79,7 @@ func newBackupRestoreCommand(global *command.GlobalFlags) *cobra.Command {
 	set.Int64Var(&f.cluster.Bump, "bump-revision", 0, "with --into-cluster, raise the revision by this much, as Kubernetes needs")
 	set.BoolVar(&f.markCompacted, "mark-compacted", false, "compact at the raised revision; required with --bump-revision")
 	set.BoolVar(&f.cluster.DiscardHistory, "discard-history", false, "restore only the keys as they were at that point, without earlier revisions")
+	set.BoolVar(&f.keepHistory, "keep-history", false, "also restore the history that the source has compacted, including deleted values")
 	set.Int64Var(&f.cluster.ShardBytes, "shard-bytes", 0, "with --into-cluster, the initial size of a shard before compression (default: automatic)")
 	set.BoolVar(&f.cluster.SkipSpaceCheck, "skip-space-check", false, "with --into-cluster, begin even if the destination seems too small")
 	f.from.Add(set)
@@ -95,6 +98,10 @@ func (f *restoreFlags) check(cmd *cobra.Command) (err error) {
 		return errors.New("name the file to write with -o, or use --into-cluster")
 	case f.output != "" && f.intoCluster:
 		return errors.New("-o and --into-cluster cannot be combined: give one")
+	case f.keepHistory && f.cluster.DiscardHistory:
+		return errors.New("--keep-history and --discard-history cannot be combined: give one")
+	case f.keepHistory && f.raisesRevision():
+		return errors.New("--keep-history needs --bump-revision 0, because raising the revision discards all history")
 	case f.at != "" && cmd.Flags().Changed("rev"):
 		return errors.New("--at and --rev cannot be combined: give one")
 	case cmd.Flags().Changed("rev") && f.point.Revision < 1:
@@ -115,14 +122,31 @@ func (f *restoreFlags) resolve(ctx context.Context, cmd *cobra.Command) (*backup
 	if err != nil {
 		return nil, wanted, err
 	}
-	if note := b.SuccessorNote(wanted.Catalog); note != "" {
-		output.LinePrinter(cmd.ErrOrStderr())("%s", note)
-	}
 	if !f.point.Time.IsZero() {
 		fmt.Fprintf(cmd.ErrOrStderr(), "At %s revision %d was current.\n", output.Time(f.point.Time), wanted.Revision)
 	}
 	wanted.Prefix = []byte(f.prefix)
+	wanted.CompactAt = f.compaction(ctx, cmd, wanted)
 	return b, wanted, nil
+}
+
+// raisesRevision reports whether the restore raises the revision, which discards all history.
+func (f *restoreFlags) raisesRevision() bool { return f.intoCluster && f.cluster.Bump != 0 }
+
+// compaction returns the revision at which the restored history begins, or 0 for all history.
+func (f *restoreFlags) compaction(ctx context.Context, cmd *cobra.Command, wanted archive.Wanted) int64 {
+	switch {
+	case f.keepHistory:
+		return 0
+	case f.cluster.DiscardHistory || f.raisesRevision():
+		return wanted.Revision
+	}
+	revision, known := wanted.SourceCompaction(ctx)
+	if !known && ctx.Err() == nil {
+		fmt.Fprintf(cmd.ErrOrStderr(), "Leaving out the history before revision %d, because the source's compaction revision "+
+			"cannot be read from the backup. To restore that history, add --keep-history.\n", revision)
+	}
+	return revision
 }
 
 func (f *restoreFlags) toFile(cmd *cobra.Command) error {
@@ -133,7 +157,7 @@ func (f *restoreFlags) toFile(cmd *cobra.Command) error {
 		return err
 	}
 	activity.From(ctx).SetOutcome("The restore has stopped. Run the command again to start over.")
-	done, err := archive.Restore(ctx, archive.Restoring{Wanted: wanted, Output: f.output, DiscardHistory: f.cluster.DiscardHistory})
+	done, err := archive.Restore(ctx, archive.Restoring{Wanted: wanted, Output: f.output})
 	if scratch.IsFull(err) {
 		return fmt.Errorf("%w. Write the file to a larger disk, leave out earlier revisions with --discard-history, "+
 			"or use --into-cluster instead of -o to restore into an empty cluster", err)
@@ -152,7 +176,6 @@ func (f *restoreFlags) toFile(cmd *cobra.Command) error {
 		if b.HasTenants(ctx) {
 			fmt.Fprintln(cmd.ErrOrStderr(), "The file holds the host cluster's own data. For a tenant's data, add --tenant NAME.")
 		}
-		b.WarnOmitsTenants(ctx, f.point.Time, output.LinePrinter(cmd.ErrOrStderr()))
 		fmt.Fprintln(cmd.ErrOrStderr(), "A cluster created from this file has no settings, tenants or backup until you run: kvctl backup rebuild")
 	}
 	_, err = fmt.Fprintf(cmd.OutOrStdout(), "Wrote the state at revision %d to %s (%s)\n",

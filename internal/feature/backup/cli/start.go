@@ -34,7 +34,7 @@ func newBackupStartCommand(global *command.GlobalFlags) *cobra.Command {
 
 One member writes the backup, and another takes over if it fails, so every member must be able to reach the target.
 A directory must already exist and be mounted on all members. The members check a new target first. If none can write
-to it, nothing changes. Tenants are included only with --tenants.
+to it, nothing changes. All present and future tenants are included, unless you give --tenants=false.
 
 With --encrypt-to, members write files that they cannot read. Restore, verify and undo then need the private key, so keep
 it outside the cluster. "age-keygen -o key.txt" creates a private key and prints its public key.`,
@@ -63,18 +63,14 @@ it outside the cluster. "age-keygen -o key.txt" creates a private key and prints
 				req.Tenants = &tenants
 			}
 			return withCluster(cmd, global, func(f tenantclient.Fleet) error {
-				err := backupclient.Start(cmd.Context(), f, cli.SelectedCluster(cmd), req, output.LinePrinter(cmd.OutOrStdout()))
-				if err == nil {
-					backupclient.WarnBackupOmitsTenants(cmd.Context(), f, output.LinePrinter(cmd.ErrOrStderr()))
-				}
-				return err
+				return backupclient.Start(cmd.Context(), f, cli.SelectedCluster(cmd), req, output.LinePrinter(cmd.OutOrStdout()))
 			})
 		},
 	}
 	start.Flags().StringVar(&keep, "keep", "", "the retention period, such as 30d (default: the current setting, initially 30d)")
 	start.Flags().StringArrayVar(&keys, "encrypt-to", nil,
 		"an age or SSH public key to encrypt to, or a file of such keys; repeatable; 'none' turns encryption off (default: the current keys)")
-	start.Flags().BoolVar(&tenants, "tenants", false, "also back up every present and future tenant (default: the current setting, initially off)")
+	start.Flags().BoolVar(&tenants, "tenants", false, "back up every present and future tenant (default: the current setting, initially on)")
 	return start
 }
 
@@ -99,7 +95,6 @@ func snapshotBackup(cmd *cobra.Command, global *command.GlobalFlags) error {
 		resp, err := kvdpb.NewBackupAdminClient(f.Host).Snapshot(cmd.Context(), &kvdpb.BackupSnapshotRequest{})
 		if err == nil {
 			_, err = fmt.Fprintf(cmd.OutOrStdout(), "Stored a base snapshot of revision %d.\n", resp.Revision)
-			backupclient.WarnBackupOmitsTenants(cmd.Context(), f, output.LinePrinter(cmd.ErrOrStderr()))
 		}
 		return err
 	})

@@ -17,13 +17,14 @@ import (
 
 func newBackupVerifyCommand(global *command.GlobalFlags) *cobra.Command {
 	var from ReadFlags
+	var tenants bool
 	verify := &cobra.Command{
 		Use:   "verify [url]",
 		Short: "Reads the whole backup and checks that every point in time can be restored",
 		Long: `Reads the whole backup and replays it. It fails if a file is corrupt or missing, if a change does not follow from the
 previous one, or if the replayed state differs from a daily snapshot. It includes all present and former tenants
-in the backup, and warns about tenants that the backup omits.
-It also fails if a copy of the cluster has written to the backup; see "backup prefer".
+in the backup, and fails if a tenant is missing, unless the setting backup-tenants is off.
+It also fails if a copy of the cluster may have written to the backup; see "backup prefer".
 
 Without a URL, it checks the cluster's own backup, and also compares the end of the backup with the live cluster.`,
 		Args: cobra.MaximumNArgs(1),
@@ -33,6 +34,7 @@ Without a URL, it checks the cluster's own backup, and also compares the end of 
 			defer stop()
 			out := cmd.OutOrStdout()
 			v := backupclient.Verifier{TempDir: cli.TempDir(), Say: output.LinePrinter(out), Verified: func(v *archive.Verified) { _ = showVerified(out, v) }}
+			v.SkipTenants = !tenants
 			if len(args) == 0 {
 				return withCluster(cmd, global, func(f tenantclient.Fleet) error {
 					return v.Live(ctx, f, func(url string, id uint64) (*backupclient.Backup, error) {
@@ -48,6 +50,7 @@ Without a URL, it checks the cluster's own backup, and also compares the end of 
 		},
 	}
 	from.Add(verify.Flags())
+	verify.Flags().BoolVar(&tenants, "tenants", true, "also verify the tenants, and fail if one is missing")
 	return verify
 }
 

@@ -42,8 +42,10 @@ type Backup struct {
 	// unlisted is set, only the chosen timeline could be listed.
 	tree     *timelines.Tree
 	unlisted error
-	// conflict lists the timelines that ran at the same time, if the operator has yet to choose.
+	// conflict lists the timelines between which the operator has yet to choose. They ran at the
+	// same time, unless branched is set.
 	conflict []*archive.Catalog
+	branched bool
 	// twinned is set for a tenant whose newest timeline may be that of a copy of its host cluster,
 	// although no incarnation ID says so.
 	twinned bool
@@ -156,12 +158,18 @@ func (v view) LostState(err error) error {
 }
 
 func openStore(ctx context.Context, where target.Target, note Printer) (store.Store, error) {
+	var outage error
 	for began := time.Now(); ; {
 		files, err := store.Open(ctx, where)
+		if ctx.Err() != nil && outage != nil {
+			return nil, outage // an interruption must not hide why the command was waiting
+		}
 		if !store.IsOutage(err) || time.Since(began) > openTimeout {
 			return files, err
 		}
-		if note("The storage is unavailable; retrying: %v", err); !timeutil.Sleep(ctx, time.Second) {
+		outage = err
+		note("The storage is unavailable; retrying: %v", err)
+		if !timeutil.Sleep(ctx, time.Second) {
 			return nil, err
 		}
 	}
@@ -211,8 +219,8 @@ func (b *Backup) Windows() (all []archive.Window) {
 // End returns the last time that the newest timeline covers.
 func (b *Backup) End() time.Time { return b.Lines[0].Latest() }
 
-// Resolve finds the timeline and the revision for the restore point p. If timelines ran at the
-// same time, it accepts only a time or revision that cannot be a copy's.
+// Resolve finds the timeline and the revision for the restore point p. While the operator has yet
+// to choose a timeline, it accepts only a time or revision that cannot be a copy's.
 func (b *Backup) Resolve(ctx context.Context, p archive.Point) (archive.Wanted, error) {
 	if err := b.unambiguous(); err != nil && p.Time.IsZero() && p.Revision == 0 {
 		return archive.Wanted{}, err
@@ -231,7 +239,7 @@ func (b *Backup) bridgeRestarts(p archive.Point) ([]*archive.Catalog, archive.Po
 	lines := slices.Clone(b.Lines)
 	for i, c := range b.Lines[:len(b.Lines)-1] {
 		switch parent := b.Lines[i+1]; {
-		case len(b.conflict) > 0 || b.tree.Resumed(c) != parent:
+		case len(b.conflict) > 0 && !b.branched || b.tree.Resumed(c) != parent:
 		case p.Time.After(parent.Latest()) && p.Time.Before(c.Bases[0].Time):
 			return []*archive.Catalog{parent}, archive.Point{}
 		case p.Revision == parent.Last() && p.Revision == parent.Newest():

@@ -112,8 +112,8 @@ func backupOf(config *kvdpb.ArchiveConfig) *kvdpb.BackupChangeRequest {
 	if days, err := strconv.ParseUint(s[keepSetting], 10, 32); err == nil {
 		req.KeepDays = new(uint32(days))
 	}
-	if s[tenantsSetting] == "on" {
-		req.Tenants = new(true)
+	if value, set := s[tenantsSetting]; set {
+		req.Tenants = new(value == "on")
 	}
 	return req
 }

@@ -6,15 +6,21 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/kvd-io/kvd/backup/archive"
 	"github.com/kvd-io/kvd/backup/archive/store"
 	"github.com/kvd-io/kvd/internal/feature/backup/timelines"
+	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
 // ErrConflict means that a cluster and its copy have both written to a backup, so the operator must
 // choose a timeline.
 var ErrConflict = errors.New("several timelines ran at the same time")
+
+// ErrBranched means that a backup continues in a timeline that a copy of the cluster may have
+// written, so the operator must choose a timeline.
+var ErrBranched = errors.New("the backup has branched")
 
 // newestFirst returns the timelines that hold data, in reverse order.
 func newestFirst(lines []*archive.Catalog) []*archive.Catalog {
@@ -30,6 +36,10 @@ func (b *Backup) selectLines(all []*archive.Catalog, name string) {
 		b.Lines = slices.DeleteFunc(newestFirst(all), func(c *archive.Catalog) bool { return c.Line.String() != name })
 	} else {
 		b.Lines, b.conflict = newestFirst(b.tree.Default()), b.tree.Conflict()
+		if len(b.conflict) == 0 {
+			b.conflict = b.tree.Unconfirmed()
+			b.branched = len(b.conflict) > 0
+		}
 	}
 }
 
@@ -73,8 +83,8 @@ func (b *Backup) inheritTwins(host *timelines.Tree) {
 
 // requireChoice puts all timelines in conflict, unless the operator has chosen one.
 func (b *Backup) requireChoice() {
-	if len(b.Lines) > 1 && len(b.conflict) == 0 && b.tree.Preferred() == nil {
-		b.conflict = b.tree.All()
+	if len(b.Lines) > 1 && (len(b.conflict) == 0 || b.branched) && b.tree.Preferred() == nil {
+		b.conflict, b.branched = b.tree.All(), false
 	}
 }
 
@@ -84,7 +94,8 @@ func (t *Tenant) mayBeOfTwin() bool {
 	return t.End().Add(-idleGrace).UnixMilli() <= timelines.EndMs(t.host.tree.Twins(t.host.Lines[0]))
 }
 
-// unambiguous returns ErrConflict, with the choices, if the operator has to choose a timeline.
+// unambiguous returns ErrConflict or ErrBranched, with the choices, if the operator has to choose a
+// timeline.
 func (b *Backup) unambiguous() error {
 	if len(b.conflict) == 0 {
 		return nil
@@ -99,6 +110,11 @@ func (b *Backup) unambiguous() error {
 		if w.Parent != 0 {
 			fmt.Fprintf(&choices, ", branched from %04d", w.Parent-1)
 		}
+	}
+	if b.branched {
+		return fmt.Errorf("%w in %s after --force-new-cluster, a recovery or a start from an older disk, "+
+			"so a copy of the cluster may have written its end. Choose the real cluster's timeline:%s\n"+
+			"To record the choice, run `kvctl backup prefer` with that URL and --timeline", ErrBranched, b.Where, choices.String())
 	}
 	if slices.ContainsFunc(b.conflict, func(c *archive.Catalog) bool { return b.twinned || len(b.tree.Twins(c)) > 0 }) {
 		choices.WriteString("\nThe copy may have taken over the older timeline. If in doubt, restore both and compare the data.")
@@ -128,15 +144,21 @@ func (b *Backup) checkBranches(c *archive.Catalog, p archive.Point) error {
 	return nil
 }
 
-// SuccessorNote returns a note if c follows another timeline and the operator has not chosen it.
-// A copy that started after the original's backup had ended looks like such a successor.
-func (b *Backup) SuccessorNote(c *archive.Catalog) string {
-	earlier := b.Lines[slices.Index(b.Lines, c)+1:]
-	if len(earlier) == 0 || b.tree.Preferred() == c {
-		return ""
+// checkInherited rejects newest, the last configuration in lines, if a copy of the cluster may have
+// changed the backup's target or keys in it after the chosen timeline.
+func (b *Backup) checkInherited(ctx context.Context, lines []*archive.Catalog, newest *kvdpb.ArchiveConfig) error {
+	if !b.chosen || lines[0] == b.Lines[0] || !slices.Contains(b.tree.Unconfirmed(), lines[0]) {
+		return nil
 	}
-	return fmt.Sprintf("Reading timeline %s. If a copy of the cluster wrote it, for example for staging, use %s with --timeline %s instead; "+
-		"that timeline ends at %s.", c.Line, b.Where, earlier[0].Line, earlier[0].Latest().Local().Format(timeFormat))
+	own, err := b.configAt(ctx, time.Time{})
+	if err != nil {
+		return err
+	}
+	target := newest.Settings[targetSetting]
+	if newest.Settings[keysSetting] != own.Settings[keysSetting] || target != "" && target != own.Settings[targetSetting] {
+		return fmt.Errorf("%w, and timeline %s has another target or other keys; see `kvctl backup prefer --help`", ErrBranched, lines[0].Line)
+	}
+	return nil
 }
 
 // withSuccessors returns the selected timelines and the later ones of the same cluster, newest
@@ -159,20 +181,21 @@ func (b *Backup) withSuccessors() ([]*archive.Catalog, error) {
 // Prefer records in the storage that the timeline that b was opened with is the cluster's own, and
 // does the same for the tenants. It removes nothing, and can be repeated with another timeline.
 func (b *Backup) Prefer(ctx context.Context, say Printer) error {
-	if _, err := b.withSuccessors(); err != nil {
-		return fmt.Errorf("nothing was changed: %w", err)
+	if b.unlisted != nil {
+		return fmt.Errorf("nothing was changed: %w", b.unlisted)
 	}
 	host, _, isTenant := b.AsTenant()
 	overlap := len(b.tree.Overlapping(b.tree.All())) > 0
-	switch later := newestFirst(b.tree.Succession(b.Lines[0])[1:]); {
+	succession := slices.DeleteFunc(b.tree.Succession(b.Lines[0]), timelines.Empty)
+	switch {
 	case b.twinned: // an idle tenant's timelines need not overlap
-	case !overlap && isTenant:
-		return fmt.Errorf("nothing was changed: the tenant's own timelines do not overlap. Choose the host cluster's timeline in %s", host)
-	case len(later) > 0:
-		return fmt.Errorf("nothing was changed: timeline %s has ended, and was continued in %s. Name the cluster's last timeline. "+
-			"If a copy continued it, add --timeline to each restore instead", b.Lines[0].Line, timelines.Names(later))
-	case !overlap && slices.Index(newestFirst(b.tree.Default()), b.Lines[0]) == 0:
-		say("No timelines ran at the same time in %s, so nothing was changed.", b.Where)
+	case isTenant && !overlap && b.tree.Preferred() == nil && len(b.tree.Unconfirmed()) == 0:
+		return fmt.Errorf("nothing was changed: the tenant's own timelines need no choice. Choose the host cluster's timeline in %s", host)
+	case len(succession) > 1 && !timelines.Branches(succession[0], succession[1]):
+		return fmt.Errorf("nothing was changed: timeline %s has ended, and the same cluster has continued it in %s. Name the cluster's last timeline",
+			b.Lines[0].Line, timelines.Names(succession[1:]))
+	case len(b.tree.All()) == 1:
+		say("There is only one timeline in %s, so nothing was changed.", b.Where)
 		return nil
 	}
 	tenants, err := b.Tenants(ctx, "")

@@ -78,6 +78,8 @@ func TestReadersAskWhichConcurrentTimelineIsMeant(t *testing.T) {
 		rebuilds(owner)
 	}
 	f.branch(2, 0, 210, 220, "forced production")
+	require.ErrorIs(t, newWorld(t).rebuild(f, Rebuild{}), ErrBranched)
+	require.NoError(t, f.prefer(2))
 	rebuilds("forced production")
 	f.branch(3, 1, 230, 240, "restarted staging")
 	require.ErrorIs(t, newWorld(t).rebuild(f, Rebuild{}), ErrConflict)
@@ -139,7 +141,7 @@ func TestIdleTenantInheritsItsHostsConflict(t *testing.T) {
 		f.branch(1, 0, 50, 60, "staging")
 	}
 	b := tenant.backup()
-	require.NoError(t, b.unambiguous())
+	require.ErrorIs(t, b.unambiguous(), ErrBranched)
 	b.inheritConflict(t.Context(), host)
 	require.ErrorIs(t, b.unambiguous(), ErrConflict)
 
@@ -222,10 +224,24 @@ func TestCopyThatStartedAfterTheOriginalEnded(t *testing.T) {
 	f := &files{t: t}
 	f.branch(0, -1, 0, 100, "production")
 	f.branch(1, 0, 150, 200, "forced")
-	b := f.backup()
-	require.Contains(t, b.SuccessorNote(b.Lines[0]), "--timeline "+line.String())
-	require.Empty(t, b.SuccessorNote(b.Lines[1]))
-	require.ErrorContains(t, f.prefer(0), "nothing was changed")
+	b, ctx := f.backup(), t.Context()
+	for when, want := range map[time.Time]error{{}: ErrBranched, at(170): ErrBranched, at(20): nil} {
+		_, err := b.Resolve(ctx, archive.Point{Time: when})
+		require.ErrorIs(t, err, want, when)
+	}
+	_, err := b.Named(ctx, "shop", time.Time{})
+	require.ErrorIs(t, err, ErrBranched)
+	require.ErrorIs(t, newWorld(t).rebuild(f, Rebuild{}), ErrBranched)
+	f.chosen = line.String()
+	require.ErrorIs(t, newWorld(t).rebuild(f, Rebuild{}), ErrBranched, "the copy's keys must not become the cluster's")
+
+	for number, owner := range []string{"production", "forced"} {
+		require.NoError(t, f.prefer(number))
+		w := newWorld(t)
+		require.NoError(t, w.rebuild(f, Rebuild{}))
+		require.Equal(t, []string{owner}, w.clusters["shop"].values)
+		require.Equal(t, owner, w.clusters[""].settings[keysSetting])
+	}
 
 	f.branch(2, 0, 250, 300, "staging")
 	require.NoError(t, f.prefer(1))
@@ -233,6 +249,19 @@ func TestCopyThatStartedAfterTheOriginalEnded(t *testing.T) {
 	require.NoError(t, w.rebuild(f, Rebuild{}))
 	require.Equal(t, []string{"forced"}, w.clusters["shop"].values)
 	require.Equal(t, "forced", w.clusters[""].settings[keysSetting])
+}
+
+func TestSameIncarnationBranchesOnlyIfItLacksStoredRevisions(t *testing.T) {
+	for inherited, want := range map[int64]error{3: nil, 2: ErrBranched} { // a migration, and an older disk image
+		f := &files{t: t}
+		f.add("", 0, 100, []string{"early", "late"})
+		f.put(line.Prefix()+timelines.Writer{Incarnation: 10}.Name(), nil)
+		f.number = 1
+		f.add("", 150, 200, []string{"next"})
+		f.put(archive.Line{Cluster: line.Cluster, Number: 1}.Prefix()+timelines.Writer{Incarnation: 10, Parent: 1, Inherited: inherited}.Name(), nil)
+		_, err := f.backup().Resolve(t.Context(), archive.Point{})
+		require.ErrorIs(t, err, want)
+	}
 }
 
 func TestDiscardedCopyWithoutMarkersIsNoAncestor(t *testing.T) {

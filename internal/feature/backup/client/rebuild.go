@@ -165,7 +165,7 @@ func (r *Rebuild) plan(ctx context.Context) (*plan, error) {
 		}
 		if !slices.Contains(r.Except, e.Name) {
 			p.tenants = append(p.tenants, &tenantPlan{
-				record: e.ArchiveTenant, unrecorded: e.err, from: findTenant(stored, e.ArchiveTenant), excluded: config.Settings[tenantsSetting] != "on",
+				record: e.ArchiveTenant, unrecorded: e.err, from: findTenant(stored, e.ArchiveTenant), excluded: !includesTenants(config),
 			})
 		}
 	}
@@ -201,6 +201,9 @@ func (r *Rebuild) newestConfig(ctx context.Context, b *Backup, config *kvdpb.Arc
 	if all.Lines, err = b.withSuccessors(); err == nil { // a later timeline may have replaced the keys
 		var newest *kvdpb.ArchiveConfig
 		if newest, err = all.configAt(ctx, time.Time{}); err == nil {
+			err = b.checkInherited(ctx, all.Lines, newest)
+		}
+		if err == nil {
 			return newest, nil
 		}
 	}

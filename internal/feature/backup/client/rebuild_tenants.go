@@ -261,7 +261,9 @@ func (r *Rebuild) withSnapshot(ctx context.Context, p *tenantPlan, use func(file
 	}
 	defer os.RemoveAll(dir)
 	file := filepath.Join(dir, "tenant.db")
-	done, err := archive.Restore(ctx, archive.Restoring{Wanted: p.wanted, Output: file, DiscardHistory: true})
+	wanted := p.wanted
+	wanted.CompactAt = wanted.Revision
+	done, err := archive.Restore(ctx, archive.Restoring{Wanted: wanted, Output: file})
 	if err != nil {
 		return err
 	}

@@ -32,6 +32,9 @@ func Start(ctx context.Context, f tenantclient.Fleet, name suggest.Cluster, req 
 	if err != nil {
 		return err
 	}
+	if req.Tenants == nil && old.offByDefault {
+		req.Tenants = new(true)
+	}
 	if err := changeBackup(ctx, f, "", req, say); err != nil {
 		if old.Target != "" && status.Code(err) == codes.FailedPrecondition {
 			return fmt.Errorf("%w\nThe previous backup to %s continues", err, old.Target)
@@ -39,9 +42,8 @@ func Start(ctx context.Context, f tenantclient.Fleet, name suggest.Cluster, req 
 		return err
 	}
 	switch err = awaitBackup(ctx, f, name, req.Target, say); {
-	case err == nil && req.GetTenants():
-		say("The backups of the tenants are starting.")
-		return nil
+	case err == nil && *cmp.Or(req.Tenants, &old.Tenants):
+		return startTenants(ctx, f, say)
 	case err == nil:
 		return nil
 	case old.Target == "" || old.Target == req.Target || !errors.As(err, &notWorking{}):
@@ -56,6 +58,32 @@ func Start(ctx context.Context, f tenantclient.Fleet, name suggest.Cluster, req 
 		return fmt.Errorf("%w\nThe previous backup to %s may be stopped, and could not be restarted: %w", err, old.Target, failure)
 	}
 	return fmt.Errorf("%w\nThe previous backup to %s continues", err, old.Target)
+}
+
+// startTenants waits for the first snapshots of the tenants. It fails if one cannot be stored.
+func startTenants(ctx context.Context, f tenantclient.Fleet, say Printer) error {
+	tenants, err := awaitTenants(ctx, f)
+	failures := []error{err}
+	var pending []*kvdpb.TenantStatus
+	for _, t := range tenants {
+		switch w := includedWriter(t); {
+		case !lacksSnapshot(t):
+		case w.ArchiverReport == nil || w.Error != "":
+			failures = append(failures, fmt.Errorf("tenant %s is not backed up: %s", t.Tenant.Name, TenantProblem(t)))
+		default:
+			pending = append(pending, t)
+		}
+	}
+	if err := errors.Join(failures...); err != nil {
+		return fmt.Errorf("%w\nThe backup is running, and the cluster keeps retrying. Fix the cause, or leave all tenants out with --tenants=false", err)
+	}
+	if len(tenants) > 0 {
+		say("The backup includes %s.", DescribeTenants(TenantNames(tenants)))
+	}
+	if len(pending) > 0 {
+		say("The first snapshot of %s is not stored yet; check with: kvctl backup status", DescribeTenants(TenantNames(pending)))
+	}
+	return nil
 }
 
 // changeBackup changes the backup settings of a tenant, or of the host cluster if tenant is empty.
@@ -84,8 +112,8 @@ func changeBackup(ctx context.Context, f tenantclient.Fleet, tenant string, req 
 // changesTo converts req to single-setting changes, for a member of an older release that cannot
 // change all backup settings at once. The changes are ordered so that no backup target is ever
 // written with the encryption keys or the retention period of another target.
-func (s Settings) changesTo(req *kvdpb.BackupChangeRequest) (changes []*kvdpb.ChangeSettingRequest) {
-	if req.Tenants != nil && *req.Tenants != s.Tenants {
+func (s *State) changesTo(req *kvdpb.BackupChangeRequest) (changes []*kvdpb.ChangeSettingRequest) {
+	if req.Tenants != nil && (*req.Tenants != s.Tenants || s.offByDefault) {
 		changes = append(changes, &kvdpb.ChangeSettingRequest{Name: tenantsSetting, Value: strconv.FormatBool(*req.Tenants)})
 	}
 	days := cmp.Or(int(req.GetKeepDays()), s.Days)

@@ -6,6 +6,7 @@ import (
 
 	tenantclient "github.com/kvd-io/kvd/internal/feature/tenant/client"
 	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/version"
 )
 
 // The names of the cluster settings that configure the continuous backup.
@@ -20,7 +21,8 @@ const (
 type Settings struct {
 	Target, Keys string
 	Days         int
-	Tenants      bool
+	// Tenants is set unless the operator has excluded the tenants.
+	Tenants bool
 }
 
 // State holds the backup settings and the backup status that a running cluster reports.
@@ -31,6 +33,10 @@ type State struct {
 	Members []*kvdpb.MemberStatus
 	// Standby is set while the cluster is the destination of a migration.
 	Standby bool
+	// IsTenant is set if the cluster is a tenant.
+	IsTenant bool
+	// offByDefault is set if the member runs a release that includes the tenants only if asked.
+	offByDefault bool
 }
 
 // Paused describes the backup of a standby.
@@ -51,13 +57,16 @@ func ReadState(ctx context.Context, conn tenantclient.Conn) (*State, error) {
 		case keysSetting:
 			s.Keys = one.Value
 		case tenantsSetting:
-			s.Tenants = one.Value == "on"
+			s.offByDefault = one.Value == "off" && !one.Set
+			s.Tenants = one.Value == "on" || s.offByDefault
 		case keepSetting:
 			s.Days, _ = strconv.Atoi(one.Value)
 		}
 	}
 	status, err := admin.Status(ctx, &kvdpb.StatusRequest{})
 	s.Members, s.Standby = status.GetMembers(), status.GetStandbyFor() != ""
+	s.IsTenant = status.GetTenant() != ""
+	s.offByDefault = s.offByDefault && !s.IsTenant && version.Level(status.GetLevel()) >= version.Level5
 	return s, err
 }
 

@@ -64,13 +64,11 @@ func Stop(ctx context.Context, f tenantclient.Fleet, say Printer) error {
 func flushAll(ctx context.Context, f tenantclient.Fleet, withTenants bool) (summary string, missing []error, _ error) {
 	var names []string
 	if withTenants {
-		tenants, _, err := f.List(ctx)
-		if err != nil && status.Code(err) != codes.Unimplemented { // Unimplemented means that this cluster is itself a tenant
+		tenants, err := ExpectedTenants(ctx, f)
+		if err != nil {
 			return "", nil, err
 		}
-		for _, t := range tenants {
-			names = append(names, t.Tenant.Name)
-		}
+		names = TenantNames(tenants)
 	}
 	failures := tenantclient.Each(names, func(name string) error {
 		_, err := flush(ctx, f, name)

@@ -10,8 +10,6 @@ import (
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	"github.com/kvd-io/kvd/backup/archive"
 	"github.com/kvd-io/kvd/internal/feature/backup/timelines"
@@ -26,6 +24,8 @@ type Verifier struct {
 	Say     Printer
 	// Verified prints the result for one timeline.
 	Verified func(*archive.Verified)
+	// SkipTenants verifies only the cluster's own data.
+	SkipTenants bool
 }
 
 // live holds the backup status that the running cluster and its tenants reported before the
@@ -36,6 +36,8 @@ type live struct {
 	tenants []*kvdpb.TenantStatus
 	// paused is set if the cluster is a standby, whose data is not that of its backup.
 	paused bool
+	// excluded is set if the operator has excluded the tenants from the backup.
+	excluded bool
 }
 
 // Backup verifies a backup with all its present and former tenants.
@@ -49,14 +51,20 @@ func (v Verifier) Live(ctx context.Context, f tenantclient.Fleet, open func(url 
 	if err != nil {
 		return err
 	}
-	url, now := cmp.Or(s.Target, s.includedTarget()), &live{fleet: f, host: s.writer(s.Target == ""), paused: s.Standby}
+	url := cmp.Or(s.Target, s.includedTarget())
+	now := &live{fleet: f, host: s.writer(s.Target == ""), paused: s.Standby, excluded: !s.Tenants}
 	if url == "" {
 		return errors.New("the cluster has no continuous backup: give the URL of the backup to verify")
 	}
-	if s.Tenants {
-		if now.tenants, _, err = f.List(ctx); err != nil && status.Code(err) != codes.Unimplemented {
-			return err
-		}
+	switch {
+	case v.SkipTenants:
+	case now.excluded:
+		now.tenants, err = ServingTenants(ctx, f)
+	default:
+		now.tenants, err = awaitTenants(ctx, f)
+	}
+	if err != nil {
+		return err
 	}
 	b, err := open(url, IDOf(now.host.GetLine())) // select the backup by ID, because other clusters may share the target
 	if err != nil {
@@ -65,11 +73,7 @@ func (v Verifier) Live(ctx context.Context, f tenantclient.Fleet, open func(url 
 	if line := now.host.GetLine(); b.chosen && line != "" && b.Lines[0].Line.String() != line {
 		now = &live{}
 	}
-	err = v.all(ctx, b, now)
-	if now.fleet.Host != nil && !s.Tenants {
-		WarnBackupOmitsTenants(ctx, f, v.Say)
-	}
-	return err
+	return v.all(ctx, b, now)
 }
 
 func (v Verifier) all(ctx context.Context, b *Backup, now *live) error {
@@ -79,7 +83,7 @@ func (v Verifier) all(ctx context.Context, b *Backup, now *live) error {
 	} else if end != nil && now.fleet.Host != nil {
 		err = errors.Join(err, v.compare(ctx, now.fleet, "", now.host, end))
 	}
-	if len(b.conflict) > 0 {
+	if len(b.conflict) > 0 || v.SkipTenants {
 		return err // which tenants to expect depends on the timeline
 	}
 	tenants, unlisted := b.Tenants(ctx, "")
@@ -98,13 +102,17 @@ func (v Verifier) all(ctx context.Context, b *Backup, now *live) error {
 		if e.err != nil {
 			failures = append(failures, fmt.Errorf("tenant %s cannot be rebuilt: %w", e.Name, e.err))
 		}
-		if now.tenants == nil && config.GetSettings()[tenantsSetting] == "on" {
+		if now.fleet.Host == nil { // a running cluster has a more recent list
 			expected = append(expected, e.ArchiveTenant)
 		}
 	}
+	if now.excluded || now.fleet.Host == nil && config.GetSettings()[tenantsSetting] == "off" {
+		v.sayExcluded(expected)
+		expected = nil
+	}
 	for _, record := range expected {
 		v.Say("Tenant %s:", record.Name)
-		if err := v.present(ctx, b, record, findTenant(tenants, record), now.fleet, writers[tenantID{record.Name, record.ClusterId}]); err != nil {
+		if err := v.present(ctx, b, findTenant(tenants, record), now.fleet, writers[tenantID{record.Name, record.ClusterId}]); err != nil {
 			failures = append(failures, fmt.Errorf("tenant %s: %w", record.Name, err))
 		}
 	}
@@ -116,21 +124,25 @@ func (v Verifier) all(ctx context.Context, b *Backup, now *live) error {
 			}
 		}
 	}
-	if now.fleet.Host == nil { // a running cluster has a more recent list
-		warnUnrecorded(v.Say, config)
-	}
 	return cmp.Or(ctx.Err(), errors.Join(failures...))
+}
+
+func (v Verifier) sayExcluded(tenants []*kvdpb.ArchiveTenant) {
+	var names []string
+	for _, t := range tenants {
+		names = append(names, t.Name)
+	}
+	if len(names) > 0 {
+		slices.Sort(names)
+		v.Say("The backup does not include %s, because %s is set to off.", DescribeTenants(names), tenantsSetting)
+	}
 }
 
 // present verifies the backup of a tenant that still exists. t is nil if the backup has no files
 // for the tenant.
-func (v Verifier) present(ctx context.Context, host *Backup, record *kvdpb.ArchiveTenant, t *Tenant, f tenantclient.Fleet, w writer) error {
-	if (t == nil || len(t.Windows()) == 0) && w.GetBaseRevision() == 0 && host.newlyIncluded(ctx, record) {
-		v.Say("Warning: its backup is just starting, and cannot be restored yet.")
-		return nil
-	}
+func (v Verifier) present(ctx context.Context, host *Backup, t *Tenant, f tenantclient.Fleet, w writer) error {
 	if t == nil {
-		return errNotIncluded
+		return fmt.Errorf("%w. To verify only the host cluster, add --tenants=false", errNotIncluded)
 	}
 	end, err := v.lines(ctx, &t.Backup, w.GetLine())
 	if host.End().Sub(t.End()) > 2*idleGrace {
@@ -141,15 +153,6 @@ func (v Verifier) present(ctx context.Context, host *Backup, record *kvdpb.Archi
 		err = errors.Join(err, v.compare(ctx, f, t.Name, w, end))
 	}
 	return err
-}
-
-// newlyIncluded reports whether the tenant was added to the backup less than a minute before the
-// backup ends.
-func (b *Backup) newlyIncluded(ctx context.Context, t *kvdpb.ArchiveTenant) bool {
-	at := b.End().Add(-time.Minute)
-	before, err := b.configAt(ctx, at)
-	return err != nil || before.AtMs > at.UnixMilli() || before.Settings[tenantsSetting] != "on" ||
-		recordNamed(before, t.Name).GetClusterId() != t.ClusterId
 }
 
 // lines verifies every timeline of b. It returns the result for the timeline named current, or for

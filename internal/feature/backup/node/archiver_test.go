@@ -148,7 +148,7 @@ func (f *fake) config(s store.Store) Config {
 		View: func() *clusterstate.View {
 			f.Lock()
 			defer f.Unlock()
-			return &clusterstate.View{ClusterID: 7, Members: f.members, Auth: &authstate.State{},
+			return &clusterstate.View{ClusterID: 7, CompactRevision: f.compacted, Members: f.members, Auth: &authstate.State{},
 				Settings: &kvdpb.ClusterSettings{BackupTarget: &f.where, BackupKeepDays: &f.days, BackupEncryptTo: &f.keys}}
 		},
 		Conn: func(uint64) (grpc.ClientConnInterface, error) { return nil, errors.New("nobody") },

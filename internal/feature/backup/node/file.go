@@ -33,6 +33,8 @@ type file struct {
 	// the backup's newest base snapshot (full copy of the store) at that time.
 	config     configEntry
 	configBase archive.Base
+	// compacted is the compaction revision that the file records.
+	compacted int64
 }
 
 // open starts a new in-memory log file, unless one is already being filled.
@@ -74,6 +76,11 @@ func (w *writer) finish(ctx context.Context, f *file) (err error) {
 	if err := f.w.State(nil, nil, w.hashes.take()); err != nil {
 		return err
 	}
+	f.compacted = max(w.a.cfg.View().CompactRevision, 1)
+	f.w.Compacted(f.compacted)
+	if f.log.Empty() && w.compactionDue() {
+		f.state = true
+	}
 	stateMs := int64(0)
 	if f.state {
 		stateMs = f.log.Time.UnixMilli()
@@ -108,10 +115,13 @@ func (w *writer) addObserved(f *file) error {
 	return nil
 }
 
-// observed reports whether any changes to users, roles or leases are waiting to be stored.
+// observed reports whether a compaction, or changes to users, roles or leases, wait to be stored.
 func (w *writer) observed() bool {
-	return len(w.a.auth.due(w.auth.number, w.from, w.upto)) > 0 || len(w.job.leases.due(w.upto, nil)) > 0
+	return w.compactionDue() || len(w.a.auth.due(w.auth.number, w.from, w.upto)) > 0 || len(w.job.leases.due(w.upto, nil)) > 0
 }
+
+// compactionDue reports whether the cluster has compacted since the writer's last file.
+func (w *writer) compactionDue() bool { return w.a.cfg.View().CompactRevision > max(w.compacted, 1) }
 
 // datingTimeout limits the wait for a revision's timestamp, which the cluster normally records
 // within about a second. datingPoll is how often the timestamp is looked up meanwhile.

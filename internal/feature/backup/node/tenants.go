@@ -17,8 +17,8 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// The host cluster's backup includes the tenants if the backup-tenants setting is on. That backup
-// then lists the tenants, and each tenant writes its own data under the host cluster's backup
+// The host cluster's backup includes the tenants unless the backup-tenants setting is off. That
+// backup lists the tenants, and each tenant writes its own data under the host cluster's backup
 // target, with the same encryption keys and retention period. This does not affect a backup that a
 // tenant has configured for itself.
 
@@ -57,6 +57,7 @@ func (b *Backups) recordOf(t *kvdpb.Tenant) *kvdpb.ArchiveTenant {
 // configurationOf builds the configuration to store. own is nil unless the cluster is a tenant.
 func (b *Backups) configurationOf(v *clusterstate.View, own *kvdpb.Tenant) *kvdpb.ArchiveConfig {
 	config := &kvdpb.ArchiveConfig{Settings: map[string]string{}, Limits: v.Limits()}
+	config.IncludesTenants = own == nil && clusterstate.BackupTenants(v.Settings)
 	if own != nil && own.State == kvdpb.Tenant_SERVING {
 		config.Record = b.recordOf(own)
 	}
@@ -84,6 +85,9 @@ func (b *Backups) configurationOf(v *clusterstate.View, own *kvdpb.Tenant) *kvdp
 func (b *Backups) includedSettings() *kvdpb.ClusterSettings {
 	host := b.c.HostCluster.View()
 	settings := tenantBackupSettings(host.Settings, b.c.Tenant())
+	if host.Level() < version.Level5 { // the host cluster has no backup ID yet
+		settings.BackupTarget = nil
+	}
 	if host.Level() < version.Level8 { // the tenant must not change the format before its host does
 		settings.BackupFormat = new("etcd")
 	}
@@ -95,7 +99,7 @@ func (b *Backups) includedSettings() *kvdpb.ClusterSettings {
 // because the keys are still needed to store the last pending changes.
 func tenantBackupSettings(host *kvdpb.ClusterSettings, t *kvdpb.Tenant) *kvdpb.ClusterSettings {
 	settings := &kvdpb.ClusterSettings{BackupEncryptTo: host.BackupEncryptTo, BackupKeepDays: host.BackupKeepDays, BackupFormat: host.BackupFormat}
-	if !host.GetBackupTenants() || host.GetBackupTarget() == "" || t.State != kvdpb.Tenant_SERVING {
+	if !clusterstate.BackupTenants(host) || host.GetBackupTarget() == "" || t.State != kvdpb.Tenant_SERVING {
 		return settings
 	}
 	if where, err := target.Parse(host.GetBackupTarget()); err == nil {
@@ -170,6 +174,9 @@ func (b *Backups) Report(report *kvdpb.SeatReport, brief bool) {
 	}
 	for r := first; r != nil && report.BackupProblem == ""; r = r.AlsoIncluded {
 		report.BackupWriting, report.BackupProblem = report.BackupWriting || r.Writing, r.Problem
+		if r.BaseRevision == 0 && r.Error != "" {
+			report.BackupProblem = r.Error
+		}
 		if behind := time.Duration(r.BehindSeconds) * time.Second; behind >= time.Minute {
 			report.BackupProblem = fmt.Sprintf("nothing was stored for %s", behind)
 			if r.Error != "" {

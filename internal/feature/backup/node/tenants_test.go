@@ -11,9 +11,10 @@ import (
 func TestTenantInheritsHostBackupSettings(t *testing.T) {
 	tenant := &kvdpb.Tenant{Name: "a", ClusterId: 0xab}
 	host := &kvdpb.ClusterSettings{BackupTarget: new("s3://bucket/store?region=r"), BackupEncryptTo: new("key")}
+	host.BackupTenants = new(false)
 	require.Empty(t, tenantBackupSettings(host, tenant).GetBackupTarget())
 
-	host.BackupTenants = new(true)
+	host.BackupTenants = nil
 	included := tenantBackupSettings(host, tenant)
 	require.Equal(t, "s3://bucket/store/kvd-tenants/a-00000000000000ab?region=r", included.GetBackupTarget())
 	require.Equal(t, "key", included.GetBackupEncryptTo())

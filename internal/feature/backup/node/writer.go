@@ -76,6 +76,8 @@ type writer struct {
 	configured time.Time
 	// configBase is the newest base snapshot at the time when config was stored.
 	configBase archive.Base
+	// compacted is the last compaction revision that was stored in the backup.
+	compacted int64
 	// last is the most recently stored log file, and stored is when it was stored. heartbeat is set
 	// if that file is empty and only shows that nothing has changed; the next file then replaces
 	// it.
@@ -287,6 +289,7 @@ func (w *writer) flush(ctx context.Context, requested bool) error {
 	if f.config.config != nil {
 		w.config, w.configured, w.configBase = f.config, time.Now(), f.configBase
 	}
+	w.compacted = f.compacted
 	w.job.leases.stored(f.lastLease)
 	w.from, w.file, w.stored = f.log.To+1, nil, time.Now()
 	w.hashes.reach(f.log.To)

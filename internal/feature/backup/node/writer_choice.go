@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/version"
 )
 
 const (
@@ -78,6 +79,10 @@ func (t *turn) writes(ctx context.Context, member uint64) bool {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 	report, err := t.ask(ctx, member, &kvdpb.ArchiverReportRequest{})
+	// Releases below level 11 include tenants only if backup-tenants is set to on.
+	if t.included && report.GetTarget() == "" && t.cfg.View().Level() < version.Level11 {
+		return false
+	}
 	// A member that is catching up after an outage lags far behind, but counts as making progress
 	// if it has stored a file recently.
 	return err == nil && (report.BehindSeconds < stuckSeconds || time.Since(time.UnixMilli(report.StoredMs)).Abs() < stuckSeconds*time.Second)

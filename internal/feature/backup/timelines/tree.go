@@ -167,6 +167,36 @@ func (t *Tree) Conflict() []*archive.Catalog {
 	return t.Overlapping(t.lines)
 }
 
+// Unconfirmed returns the timelines around the branches that the operator has yet to confirm: the
+// last timeline before the first such branch, and all later ones.
+func (t *Tree) Unconfirmed() []*archive.Catalog {
+	lines := t.All()
+	if c := t.Preferred(); c != nil {
+		lines = t.Succession(c)
+	}
+	lines = slices.DeleteFunc(lines, Empty)
+	for i := 1; i < len(lines); i++ {
+		if Branches(lines[i-1], lines[i]) {
+			return lines[i-1:]
+		}
+	}
+	return nil
+}
+
+// Branches reports whether a copy of the cluster that wrote one timeline may have written the
+// next one: the incarnation has changed, or the cluster lacks revisions that it had stored. For a
+// tenant, the incarnation of its host cluster counts.
+func Branches(earlier, next *archive.Catalog) bool {
+	a, b := WriterOf(earlier), WriterOf(next)
+	if b.Parent == earlier.Line.Number+1 && b.Inherited != 0 && b.Inherited < earlier.Last() {
+		return true
+	}
+	if a.Host != 0 || b.Host != 0 {
+		a.Incarnation, b.Incarnation = a.Host, b.Host
+	}
+	return a.Incarnation != 0 && b.Incarnation != 0 && a.Incarnation != b.Incarnation
+}
+
 // Default returns the timelines to read if the operator names none: the preferred timeline with its
 // ancestors and successors, or else all timelines.
 func (t *Tree) Default() []*archive.Catalog {

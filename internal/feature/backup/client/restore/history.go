@@ -4,13 +4,14 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"math"
 
 	"github.com/kvd-io/kvd/backup/archive"
 	"github.com/kvd-io/kvd/backup/etcdfile"
 )
 
-// A backup holds every change since its daily base snapshot, although the source compacts its
-// history. That can be many times the source's size, so a restore may have to leave it out.
+// A backup holds every change since its daily base snapshot. A restore leaves out what the source
+// has compacted, and all history if that does not fit.
 
 const (
 	// History is restored only if everything takes at most maxFillPercent of the destination, or if
@@ -20,6 +21,8 @@ const (
 	// storedPerCompressed is the assumed size on a member's disk of one byte in a backup. Members
 	// use a weaker compression and smaller blocks.
 	storedPerCompressed = 4
+	// noHistory compacts at the restored revision, whichever that is.
+	noHistory = math.MaxInt64
 )
 
 // contents is what a restore imports.
@@ -50,10 +53,10 @@ func (j *job) read(ctx context.Context, from *archive.Replay) (c contents, err e
 	return c, err
 }
 
-// readCurrent is like read, but leaves out the history.
-func (j *job) readCurrent(ctx context.Context, from *archive.Replay) (contents, error) {
+// readCompacted is like read, but leaves out the history before a revision.
+func (j *job) readCompacted(ctx context.Context, from *archive.Replay, revision int64) (contents, error) {
 	j.progress.enter(selecting, 0)
-	from, err := from.WithoutHistory(ctx)
+	from, err := from.CompactedAt(ctx, revision)
 	if err != nil {
 		return contents{}, err
 	}
@@ -72,26 +75,28 @@ func (j *job) readCurrent(ctx context.Context, from *archive.Replay) (contents, 
 	return c, nil
 }
 
-// choose reads the backup, and decides whether its history is imported.
+// choose reads the backup, and decides how much of its history is imported.
 func (j *job) choose(ctx context.Context, from *archive.Replay) (contents, error) {
 	// The destination accepts only the data of an earlier run, so that run's choice stands.
-	earlier := cmp.Or(j.before.Standby.GetRestore(), j.before.Restored.GetRestore())
-	if earlier.GetCompacted() > from.Compacted || earlier == nil && (j.DiscardHistory || j.options.Bump > 0) {
-		return j.readCurrent(ctx, from)
+	if earlier := cmp.Or(j.before.Standby.GetRestore(), j.before.Restored.GetRestore()); earlier != nil {
+		if j.DiscardHistory && j.before.Standby != nil && earlier.Compacted < earlier.Revision {
+			j.Say("Warning: the interrupted run has begun to import the history, so --discard-history has no effect. " +
+				"To restore without history, start over with empty members.")
+		}
+		return j.readCompacted(ctx, from, earlier.Compacted)
 	}
-	if earlier != nil && j.DiscardHistory && j.before.Standby != nil {
-		j.Say("Warning: the interrupted run has begun to import the history, so --discard-history has no effect. " +
-			"To restore without history, start over with empty members.")
+	if j.DiscardHistory || j.options.Bump > 0 {
+		return j.readCompacted(ctx, from, noHistory)
 	}
-	all, err := j.read(ctx, from)
-	if err != nil || earlier != nil || j.SkipSpaceCheck {
+	all, err := j.readCompacted(ctx, from, from.CompactAt)
+	if err != nil || j.SkipSpaceCheck {
 		return all, err
 	}
 	space, err := j.space(ctx)
 	if err != nil || !space.known || all.estimate(space) <= space.free/100*maxFillPercent {
 		return all, err
 	}
-	current, err := j.readCurrent(ctx, from)
+	current, err := j.readCompacted(ctx, from, noHistory)
 	if err != nil {
 		return current, err
 	}
