@@ -97,6 +97,43 @@ func TestFlagsAndEnvironmentOverrideSavedContext(t *testing.T) {
 	require.Equal(t, local, connectionOf(""))
 }
 
+func TestLostTenantChoiceIsRejected(t *testing.T) {
+	ownContexts(t)
+	mustRun(t, "context set host --endpoints h:1")
+	mustRun(t, "context set team --endpoints h:1 --tenant a")
+	mustRun(t, "context use team")
+	_, errs, _ := kvctl("context", "set", "team", "--tenant=")
+	require.Contains(t, errs, "the tenant of context team is empty")
+	require.NoError(t, os.WriteFile("typo.yaml", []byte("{current: c, contexts: {c: {endpoints: h, tenent: a}}}"), 0o600))
+	const accepted, bypassed = "cert=", "turn that context off"
+	for _, c := range []struct{ variable, flags, want string }{
+		{"KVCTL_TENANT=", "--context host", "KVCTL_TENANT is empty"},
+		{"ETCDCTL_TENANT=", "", "ETCDCTL_TENANT is empty"},
+		{"KVCTL_TENANT=", "--tenant a", accepted},
+		{"KVCTL_CONTEXT=", "", "KVCTL_CONTEXT is empty"},
+		{"ETCDCTL_ENDPOINTS=h:1", "", bypassed},
+		{"", "--endpoints http://alias:1", bypassed},
+		{"", "--discovery-srv example", bypassed},
+		{"", "--endpoints h:1 --tenant a", accepted},
+		{"", "--endpoints h:1 --context host", accepted},
+		{"", "--endpoints h:1 --contexts-file typo.yaml", `unknown key "tenent"`},
+		{"KVCTL_TENNANT=a", "--context host", "misspelling of KVCTL_TENANT"},
+		{"etcdctl_tenant=a", "--context host", "misspelling of KVCTL_TENANT"},
+		{"KVD_TENANT=a", "--context host", "misspelling of KVCTL_TENANT"},
+		{"KVCTL_CONTXT=team", "", "misspelling of KVCTL_CONTEXT"},
+		{"KVCTL_TENNANT=a", "--tenant a", accepted},
+		{"KVCTL=/bin/kvctl", "", accepted},
+		{"ETCDCTL_CERT=c", "", accepted},
+	} {
+		t.Run(c.variable+" "+c.flags, func(t *testing.T) {
+			if key, value, set := strings.Cut(c.variable, "="); set {
+				t.Setenv(key, value)
+			}
+			require.Contains(t, connectionOf(c.flags), c.want)
+		})
+	}
+}
+
 func TestEmptyTenantFlagErrorExplainsHowToReachHostCluster(t *testing.T) {
 	ownContexts(t)
 	mustRun(t, "context set host --endpoints "+clitest.UnreachableEndpoint)
@@ -109,7 +146,7 @@ func TestEmptyTenantFlagErrorExplainsHowToReachHostCluster(t *testing.T) {
 	}
 	require.Contains(t, said(""), "omit the flag and use a context without a tenant (context team selects tenant a)\n")
 	require.Contains(t, said("--context host"), "To use the host cluster, omit the flag\n")
-	require.Contains(t, said("--endpoints "+clitest.UnreachableEndpoint), "To use the host cluster, omit the flag\n")
+	require.Contains(t, said("--endpoints "+clitest.UnreachableEndpoint), "omit the flag and run `kvctl context unset`\n")
 	t.Setenv("KVCTL_TENANT", "b")
 	require.Contains(t, said("--context host"), "omit the flag and unset KVCTL_TENANT\n")
 	t.Setenv("ETCDCTL_TENANT", "b")

@@ -53,14 +53,14 @@ func tenantUses() map[string]tenantUse {
 		"backup prefer":         {args: "$BACKUP --line 8edbb0fcdf80fb92-0000", says: "tenant a is selected"},
 		"backup restore":        {args: "$BACKUP -o out.db", says: "kvd-tenants/a-"},
 		"backup verify $BACKUP": {says: "kvd-tenants/a-", omits: "gone"},
-		"cert init":             {args: "new m1=127.0.0.1", says: ignored},
-		"cert add-member":       {args: "missing m2=127.0.0.1", says: ignored},
-		"cert remove-member":    {args: "missing m2", says: ignored},
+		"cert init":             {args: "new m1=127.0.0.1", omits: ignored},
+		"cert add-member":       {args: "missing m2=127.0.0.1", omits: ignored},
+		"cert remove-member":    {args: "missing m2", omits: ignored},
 		"cert add-user":         {args: "missing app", says: ignored},
-		"cert add-tenant":       {args: "missing b", says: ignored},
-		"cert renew":            {args: "missing", says: ignored},
+		"cert add-tenant":       {args: "missing b", omits: ignored},
+		"cert renew":            {args: "missing", omits: ignored},
 		"snapshot restore":      {args: "missing", says: ignored},
-		"recover":               {args: "--lost m2 --dry-run", host: "RecoveryAdmin/Plan", says: ignored},
+		"recover":               {args: "--lost m2 --dry-run", says: ignored},
 		"check datascale":       {says: "cannot run in tenant a"},
 
 		"defrag --cluster":          {tenant: "Defragment"},
@@ -296,20 +296,21 @@ func TestBackupRestoreReadsTheTenantHoweverItIsSelected(t *testing.T) {
 		{"tenant: a", "KVCTL_CONTEXT=c", "", tenant, ""},
 		{"tenant: b", "KVCTL_TENANT=a", "", tenant, ""},
 		{"tenant: b", "ETCDCTL_TENANT=b", "--tenant a", tenant, ""},
-		{"tenant: a", "KVCTL_TENANT=", "", tenant, ""},
+		{"tenant: a", "KVCTL_TENANT=", "", rejected, "KVCTL_TENANT is empty"},
 		{"tenant: a, user: u, password-file: lost", "", "", tenant, ""},
 		{"tenant: a, cert: alone", "", "", tenant, "is invalid"},
 		{"tenant: a", "ETCDCTL_ENDPOINTS=other", "--context c", tenant, "conflicts"},
-		{"tenant: a", "", "--endpoints e", host, "to use tenant a, add --context c"},
+		{"tenant: a", "", "--endpoints e", rejected, "add --context c or --tenant a"},
 		{"tenant: a", "", "--context typo", rejected, "has no context"},
 		{"tenant: a", "", "--tenant=", rejected, "--tenant is empty"},
 		{"tenant: [", "", "", rejected, "own.yaml"},
 		{"tenant: [", "", "--tenant a", tenant, "Warning: own.yaml"},
+		{"tennant: a", "", "", rejected, "unknown key"},
 		{"user: [", "", "", host, "Warning: own.yaml"},
-		{"tenant: ", "", "", host, "Warning: context c has an empty tenant"},
+		{"tenant: ", "", "", rejected, "context c has an empty tenant"},
 		{"tenant: ' '", "", "", rejected, "blank tenant"},
-		{"", "KVCTL_TENANT=", "", host, "Warning: KVCTL_TENANT is empty"},
-		{"", "", "--tenant=", host, "Warning: --tenant is empty"},
+		{"", "KVCTL_TENANT=", "", rejected, "KVCTL_TENANT is empty"},
+		{"", "", "--tenant=", rejected, "--tenant is empty"},
 	} {
 		t.Run(fmt.Sprint(i), func(t *testing.T) {
 			require.NoError(t, os.WriteFile("own.yaml", []byte("{current: c, contexts: {c: {endpoints: e, "+c.context+"}}}"), 0o600))
@@ -323,15 +324,15 @@ func TestBackupRestoreReadsTheTenantHoweverItIsSelected(t *testing.T) {
 	}
 }
 
-func TestEmptyTenantInContextGetsAWarning(t *testing.T) {
+func TestEmptyTenantInContextIsRejected(t *testing.T) {
 	ownContexts(t)
 	address := clitest.Serve(t, &clitest.ShardAdmin{Shards: clitest.TwoShards()})
 	for _, setting := range []string{"", "tenant:", "tenant: null", "tenant: ~", `tenant: ""`, "<<: {tenant: }"} {
-		for _, line := range []string{"shard list --context c", "context list", "context use c", "context set c --user u"} {
+		for _, line := range []string{"shard list --context c", "context use c", "context set c --user u"} {
 			require.NoError(t, os.WriteFile("own.yaml", fmt.Appendf(nil, "contexts:\n c:\n  endpoints: %s\n  %s\n", address, setting), 0o600))
 			_, errs, code := kvctl(strings.Fields("--contexts-file own.yaml " + line)...)
-			require.Zero(t, code, errs)
-			require.Equal(t, setting != "", strings.Contains(errs, "selects no tenant"), "%s with %q: %s", line, setting, errs)
+			require.Equal(t, setting != "", code != 0, errs)
+			require.Equal(t, setting != "", strings.Contains(errs, "specify a tenant"), "%s with %q: %s", line, setting, errs)
 		}
 	}
 }

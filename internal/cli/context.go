@@ -12,7 +12,6 @@ import (
 	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
 
 	"github.com/kvd-io/kvd/internal/cli/contexts"
-	"github.com/kvd-io/kvd/internal/cli/output"
 )
 
 // NewContextCommand returns `kvctl context`.
@@ -30,7 +29,7 @@ a context only if --context names it and it lists those endpoints.`,
 		&cobra.Command{
 			Use: "set <name>", Short: "Creates or updates a context", Args: cobra.ExactArgs(1), RunE: setContext,
 			Long: `Creates or updates a context from --endpoints, --cacert, --cert, --key, --user, --password-file and
---tenant. An empty value removes a setting.`,
+--tenant. An empty value removes a setting, except for --tenant.`,
 		},
 		&cobra.Command{
 			Use: "use <name>", Short: "Makes a context the current one", Args: cobra.ExactArgs(1),
@@ -40,7 +39,7 @@ a context only if --context names it and it lists those endpoints.`,
 				}
 				err := EditContexts(cmd, "The current context is "+args[0]+".", func(e *contexts.Editor) error {
 					if e.HasEmptyTenant(args[0]) {
-						warnAboutEmptyTenant(cmd, args[0])
+						return errEmptyTenant(args[0])
 					}
 					return e.Use(args[0])
 				})
@@ -104,9 +103,6 @@ func listContexts(cmd *cobra.Command, _ []string) error {
 		if name == file.Current {
 			mark = "*"
 		}
-		if file.HasEmptyTenant(name) {
-			warnAboutEmptyTenant(cmd, name)
-		}
 		user, _, _ := strings.Cut(c.User, ":") // never print a password
 		fmt.Fprintf(table, "%s\t%s\t%s\t%s\t%s\t%s\n", mark, name, strings.Join(c.Endpoints, ","), user, c.Cert, c.Tenant)
 	}
@@ -148,7 +144,8 @@ func setContext(cmd *cobra.Command, args []string) error {
 			}
 		}
 		if strings.TrimSpace(c.Tenant) == "" && (typed(TenantFlag) || e.HasEmptyTenant(name)) {
-			output.Warnf(cmd, "the tenant is empty, so context %s selects no tenant", name)
+			return fmt.Errorf("the tenant of context %s is empty: specify a tenant. "+
+				"For the host cluster, omit --tenant, and first delete the context if it has a tenant", name)
 		}
 		return e.Set(name, c)
 	})

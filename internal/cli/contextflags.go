@@ -69,6 +69,8 @@ func selectContext(cmd *cobra.Command) (selectedContext, error) {
 	switch {
 	case named && name == "": // for example, from an unset shell variable
 		return selectedContext{tenantUnknown: true}, errors.New("--context is empty: specify a context, or omit the flag")
+	case !named && emptyVariable(ContextFlag) != "":
+		return selectedContext{tenantUnknown: true}, fmt.Errorf("%s is empty: specify a context, or unset the variable", emptyVariable(ContextFlag))
 	case elsewhere && !named:
 		return selectedContext{}, nil
 	}

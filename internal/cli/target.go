@@ -1,9 +1,6 @@
 package cli
 
 import (
-	"errors"
-	"fmt"
-	"os"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -98,6 +95,8 @@ func resolveTarget(cmd *cobra.Command, global *command.GlobalFlags) error {
 	switch {
 	case s == directoryScope:
 		return checkUnusedTenant(cmd, tenant)
+	case err == nil && CommandName(cmd) == "recover" && tenant.name != "":
+		return errHostOnly(cmd, tenant, "rebuilds the host cluster and all of its tenants")
 	case err != nil && s == backupScope && (tenant.name != "" || !saved.tenantUnknown):
 		// A disaster recovery must not depend on connection settings that it does not need.
 		output.Warnf(cmd, "%v", err)
@@ -138,63 +137,6 @@ func selectTenant(cmd *cobra.Command, saved selectedContext) tenantChoice {
 		return tenantChoice{name: tenant, origin: "the environment"}
 	}
 	return tenantChoice{name: saved.Tenant, origin: "context " + saved.name, implicit: !anyGiven(cmd, ContextFlag)}
-}
-
-// checkTenant looks for signs that the user meant a tenant but selected none, usually because a
-// shell or template variable was unset.
-func checkTenant(cmd *cobra.Command, tenant tenantChoice, saved selectedContext) error {
-	switch {
-	case strings.TrimSpace(tenant.name) != "":
-		if tenant.implicit && scopeOf(cmd) == backupScope {
-			output.Note(cmd.ErrOrStderr(), fmt.Sprintf("the current %s selects tenant %s", tenant.origin, tenant.name))
-		}
-	case tenant.name != "":
-		return fmt.Errorf("%s selects a blank tenant name %q: specify a tenant, or remove the setting", tenant.origin, tenant.name)
-	case cmd.Flag(TenantFlag).Changed:
-		return checkEmptyTenantFlag(cmd, saved)
-	case saved.emptyTenant:
-		warnAboutEmptyTenant(cmd, saved.name)
-	default:
-		warnAboutEmptyVariable(cmd)
-		warnAboutBypassedTenant(cmd)
-	}
-	return nil
-}
-
-// checkEmptyTenantFlag rejects an empty --tenant, and explains how to select the host cluster.
-func checkEmptyTenantFlag(cmd *cobra.Command, saved selectedContext) error {
-	steps := []string{"omit the flag"}
-	for _, variable := range variablesOf(TenantFlag) {
-		if os.Getenv(variable) != "" {
-			steps = append(steps, "unset "+variable)
-		}
-	}
-	if saved.Tenant != "" {
-		steps = append(steps, fmt.Sprintf("use a context without a tenant (context %s selects tenant %s)", saved.name, saved.Tenant))
-	}
-	if len(steps) == 1 && scopeOf(cmd) == backupScope { // released versions accept this
-		output.Warnf(cmd, "--tenant is empty, so no tenant is selected")
-		return nil
-	}
-	return errors.New("--tenant is empty: specify a tenant. To use the host cluster, " + strings.Join(steps, " and "))
-}
-
-// checkUnusedTenant handles a tenant that is selected for a command in directoryScope.
-func checkUnusedTenant(cmd *cobra.Command, tenant tenantChoice) error {
-	if tenant.name == "" {
-		return nil
-	}
-	grantsAccess := cmd.Flags().Changed("read") || cmd.Flags().Changed("readwrite")
-	if grantsAccess && !tenant.implicit {
-		return fmt.Errorf("%s selects tenant %s, but %s would grant access to the host cluster's keys: to grant access in the tenant, use %s",
-			tenant.origin, tenant.name, CommandName(cmd), suggest.Cluster(tenant.name).Command("auth apply"))
-	}
-	effect := "acts on the host cluster that its directory describes"
-	if cmd.Name() == "restore" {
-		effect = "writes the data directory of a whole member. To restore the tenant, use " + suggest.Host.Command("tenant restore")
-	}
-	output.Warnf(cmd, "%s selects tenant %s, but %s %s", tenant.origin, tenant.name, CommandName(cmd), effect)
-	return nil
 }
 
 // TenantCommand is the name of the command `kvctl tenant`. Its subcommands always send their

@@ -15,39 +15,7 @@ import (
 	"github.com/kvd-io/kvd/internal/cli/reach"
 )
 
-// These warnings cover targets that are valid, but may differ from what the user meant.
-
-func warnAboutEmptyTenant(cmd *cobra.Command, context string) {
-	output.Warnf(cmd, "context %s has an empty tenant, so it selects no tenant: name one, or remove the key from the contexts file", context)
-}
-
-// warnAboutEmptyVariable is for commands that have no tenant selected.
-func warnAboutEmptyVariable(cmd *cobra.Command) {
-	for _, variable := range variablesOf(TenantFlag) {
-		if value, set := os.LookupEnv(variable); set && value == "" {
-			output.Warnf(cmd, "%s is empty, so no tenant is selected: name a tenant, or unset the variable", variable)
-		}
-	}
-}
-
-// warnAboutBypassedTenant warns if the current context selects a tenant, but explicit endpoints
-// turn that context off and lead to the tenant's host cluster.
-func warnAboutBypassedTenant(cmd *cobra.Command) {
-	list, given := globalSetting(cmd, "endpoints")
-	if !given || anyGiven(cmd, ContextFlag) {
-		return
-	}
-	file, err := LoadContexts(cmd)
-	if err != nil {
-		return // the command does not depend on the file
-	}
-	c := file.Contexts[file.Current]
-	listed := func(endpoint string) bool { return slices.Contains(c.Endpoints, endpoint) }
-	if c.Tenant != "" && slices.ContainsFunc(contexts.SplitEndpoints(list), listed) {
-		output.Warnf(cmd, "no tenant is selected, because explicit endpoints override the current context: to use tenant %s, add --context %s",
-			c.Tenant, output.ShellWord(file.Current))
-	}
-}
+// These notes cover targets that are valid, but may differ from what the user meant.
 
 // noteHostCommand points out that a command in hostScope reaches beyond the selected tenant.
 func noteHostCommand(cmd *cobra.Command, tenant tenantChoice) {

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -127,8 +128,11 @@ func (f *File) HasEmptyTenant(name string) bool {
 // MentionsTenant reports whether any context might select a tenant. It also works for a file that
 // Load could not parse.
 func (f *File) MentionsTenant() bool {
-	return strings.Contains(strings.ToLower(string(f.text)), "tenant")
+	return tenantKey.Match(f.text)
 }
+
+// tenantKey matches the word "tenant", and a key that is a common misspelling of it.
+var tenantKey = regexp.MustCompile(`(?i)tenant|\bt[aemnt]{4,}s?\s*:`)
 
 func (f *File) errUnknown(name string) error {
 	return fmt.Errorf("%s has no context %q: its contexts are %q", f.path, name, f.Names())
