@@ -45,8 +45,14 @@ func (s *authServer) AuthEnable(ctx context.Context, _ *pb.AuthEnableRequest) (*
 func (s *authServer) AuthDisable(ctx context.Context, _ *pb.AuthDisableRequest) (*pb.AuthDisableResponse, error) {
 	// checkDisable returns an error if authentication must stay enabled. That error names a tenant,
 	// so return it only to a caller who has the permission to disable authentication.
-	if s.checkDisable != nil && s.checkDisable() != nil {
-		if err := s.auth.Look(ctx, (*auth.Caller).ChangeAsRoot, func(*authstate.State) error { return s.checkDisable() }); err != nil {
+	check := func(state *authstate.State) error {
+		if !state.Enabled() {
+			return nil
+		}
+		return s.checkDisable()
+	}
+	if s.checkDisable != nil {
+		if err := s.auth.Look(ctx, (*auth.Caller).Root, check); err != nil {
 			return nil, err
 		}
 	}

@@ -30,9 +30,12 @@ type Tenancy struct {
 	// Divert routes connections that arrive at the host cluster's port. It returns the tenant that
 	// should serve a connection, given the host name that the client requested.
 	Divert func(name string) clientport.Destination
-	// CheckAuthDisable returns an error if the host cluster must keep authentication enabled. It
-	// may be nil.
+	// CheckAuthDisable returns an error if the cluster must keep authentication enabled. It may be
+	// nil.
 	CheckAuthDisable func() error
+	// CheckRequest returns an error if a request is unsafe because the host cluster has no
+	// authentication. It sees all unary requests except those of the KV service, and may be nil.
+	CheckRequest func(ctx context.Context, req any) error
 	// Tenant is true if this server belongs to a tenant. A tenant's server has no ports of its own,
 	// and receives its connections through Server.Take. It exposes no process-wide data, such as Go
 	// runtime metrics.
@@ -114,6 +117,16 @@ func (t Tenancy) tap(ctx context.Context, info *tap.Info) (context.Context, erro
 func (t Tenancy) announce(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
 	if t.Name != nil && info.FullMethod == pb.Cluster_MemberList_FullMethodName {
 		_ = grpc.SetHeader(ctx, metadata.Pairs(suggest.TenantHeader, t.Name())) // fails only if the call has ended
+	}
+	return handler(ctx, req)
+}
+
+// checkRequest is the interceptor that applies CheckRequest.
+func (t Tenancy) checkRequest(ctx context.Context, req any, _ *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
+	if t.CheckRequest != nil {
+		if err := t.CheckRequest(ctx, req); err != nil {
+			return nil, err
+		}
 	}
 	return handler(ctx, req)
 }

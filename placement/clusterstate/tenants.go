@@ -156,6 +156,9 @@ func (s *State) changeTenants(c *kvdpb.ChangeTenants) *kvdpb.PlacementResult {
 		if err := errors.Join(checkTenant(t), checkTenantUpdate(before, t)); err != nil {
 			return Reject(kvdpb.PlacementResult_INVALID, "%v", err)
 		}
+		if t.Open && s.Level < version.Level11 {
+			return Reject(kvdpb.PlacementResult_INVALID, "the cluster is at level %d, and open tenants need level %d", s.Level, version.Level11)
+		}
 		for _, seat := range t.Seats[len(before.GetSeats()):] {
 			if s.Members[seat.Host] == nil {
 				return Reject(kvdpb.PlacementResult_STALE, "member %016x does not exist", seat.Host)

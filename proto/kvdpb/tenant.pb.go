@@ -162,8 +162,11 @@ type Tenant struct {
 	// reserved_ca_keys are the SHA-256 digests of the public keys in client_ca. Other clusters reject
 	// client certificates that chain through these keys. Empty if client_ca was set below level 5.
 	ReservedCaKeys [][]byte `protobuf:"bytes,16,rep,name=reserved_ca_keys,json=reservedCaKeys,proto3" json:"reserved_ca_keys,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// open admits clients although the host cluster has authentication, and the tenant has neither a
+	// client CA nor its own authentication. It is never set together with client_ca. Since level 11.
+	Open          bool `protobuf:"varint,17,opt,name=open,proto3" json:"open,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Tenant) Reset() {
@@ -306,6 +309,13 @@ func (x *Tenant) GetReservedCaKeys() [][]byte {
 		return x.ReservedCaKeys
 	}
 	return nil
+}
+
+func (x *Tenant) GetOpen() bool {
+	if x != nil {
+		return x.Open
+	}
+	return false
 }
 
 // Seat is a member of a tenant.
@@ -538,7 +548,7 @@ var File_kvdpb_tenant_proto protoreflect.FileDescriptor
 
 const file_kvdpb_tenant_proto_rawDesc = "" +
 	"\n" +
-	"\x12kvdpb/tenant.proto\x12\x05kvdpb\"\xa8\x04\n" +
+	"\x12kvdpb/tenant.proto\x12\x05kvdpb\"\xbc\x04\n" +
 	"\x06Tenant\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\rR\x06number\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x1d\n" +
@@ -558,7 +568,8 @@ const file_kvdpb_tenant_proto_rawDesc = "" +
 	"\bfounders\x18\r \x01(\rR\bfounders\x12\x14\n" +
 	"\x05level\x18\x0e \x01(\rR\x05level\x12\x1a\n" +
 	"\brestored\x18\x0f \x01(\bR\brestored\x12(\n" +
-	"\x10reserved_ca_keys\x18\x10 \x03(\fR\x0ereservedCaKeys\"0\n" +
+	"\x10reserved_ca_keys\x18\x10 \x03(\fR\x0ereservedCaKeys\x12\x12\n" +
+	"\x04open\x18\x11 \x01(\bR\x04open\"0\n" +
 	"\x05State\x12\v\n" +
 	"\aSERVING\x10\x00\x12\r\n" +
 	"\tRESTORING\x10\x01\x12\v\n" +

@@ -39,7 +39,9 @@ type TenantSettings struct {
 	// port_number selects a specific port in --tenant-ports of the member that receives the request.
 	PortNumber *uint32 `protobuf:"varint,30,opt,name=port_number,json=portNumber,proto3,oneof" json:"port_number,omitempty"`
 	// port_position selects a port by its position in --tenant-ports, from 1, instead.
-	PortPosition  uint32 `protobuf:"varint,42,opt,name=port_position,json=portPosition,proto3" json:"port_position,omitempty"`
+	PortPosition uint32 `protobuf:"varint,42,opt,name=port_position,json=portPosition,proto3" json:"port_position,omitempty"`
+	// See Tenant.open. Setting a client CA clears it.
+	Open          *bool `protobuf:"varint,43,opt,name=open,proto3,oneof" json:"open,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -149,6 +151,13 @@ func (x *TenantSettings) GetPortPosition() uint32 {
 		return x.PortPosition
 	}
 	return 0
+}
+
+func (x *TenantSettings) GetOpen() bool {
+	if x != nil && x.Open != nil {
+		return *x.Open
+	}
+	return false
 }
 
 type TenantCreateRequest struct {
@@ -791,7 +800,10 @@ type TenantStatus struct {
 	// port_number is the tenant's port on the responding member, or 0 if it has none.
 	PortNumber uint32 `protobuf:"varint,30,opt,name=port_number,json=portNumber,proto3" json:"port_number,omitempty"`
 	// memory_bytes is the largest SeatReport.memory_bytes of its seats.
-	MemoryBytes   int64 `protobuf:"varint,50,opt,name=memory_bytes,json=memoryBytes,proto3" json:"memory_bytes,omitempty"`
+	MemoryBytes int64 `protobuf:"varint,50,opt,name=memory_bytes,json=memoryBytes,proto3" json:"memory_bytes,omitempty"`
+	// closed means that the tenant admits no clients until it has a client CA or its own
+	// authentication, or is marked as open.
+	Closed        bool `protobuf:"varint,51,opt,name=closed,proto3" json:"closed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -908,6 +920,13 @@ func (x *TenantStatus) GetMemoryBytes() int64 {
 		return x.MemoryBytes
 	}
 	return 0
+}
+
+func (x *TenantStatus) GetClosed() bool {
+	if x != nil {
+		return x.Closed
+	}
+	return false
 }
 
 type SeatStatus struct {
@@ -1445,7 +1464,7 @@ var File_kvdpb_tenantadmin_proto protoreflect.FileDescriptor
 
 const file_kvdpb_tenantadmin_proto_rawDesc = "" +
 	"\n" +
-	"\x17kvdpb/tenantadmin.proto\x12\x05kvdpb\x1a\x13kvdpb/archive.proto\x1a\x12kvdpb/tenant.proto\"\xed\x03\n" +
+	"\x17kvdpb/tenantadmin.proto\x12\x05kvdpb\x1a\x13kvdpb/archive.proto\x1a\x12kvdpb/tenant.proto\"\x8f\x04\n" +
 	"\x0eTenantSettings\x12\x17\n" +
 	"\x04port\x18\x01 \x01(\bH\x00R\x04port\x88\x01\x01\x12 \n" +
 	"\tclient_ca\x18\x02 \x01(\fH\x01R\bclientCa\x88\x01\x01\x12\x19\n" +
@@ -1458,7 +1477,9 @@ const file_kvdpb_tenantadmin_proto_rawDesc = "" +
 	"\x06shards\x18\t \x01(\x04H\bR\x06shards\x88\x01\x01\x12$\n" +
 	"\vport_number\x18\x1e \x01(\rH\tR\n" +
 	"portNumber\x88\x01\x01\x12#\n" +
-	"\rport_position\x18* \x01(\rR\fportPositionB\a\n" +
+	"\rport_position\x18* \x01(\rR\fportPosition\x12\x17\n" +
+	"\x04open\x18+ \x01(\bH\n" +
+	"R\x04open\x88\x01\x01B\a\n" +
 	"\x05_portB\f\n" +
 	"\n" +
 	"_client_caB\b\n" +
@@ -1471,7 +1492,8 @@ const file_kvdpb_tenantadmin_proto_rawDesc = "" +
 	"\n" +
 	"\b_watchesB\t\n" +
 	"\a_shardsB\x0e\n" +
-	"\f_port_number\"\\\n" +
+	"\f_port_numberB\a\n" +
+	"\x05_open\"\\\n" +
 	"\x13TenantCreateRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x121\n" +
 	"\bsettings\x18\x02 \x01(\v2\x15.kvdpb.TenantSettingsR\bsettings\"\xf7\x01\n" +
@@ -1509,7 +1531,7 @@ const file_kvdpb_tenantadmin_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\adeleted\x18\x02 \x01(\bR\adeleted\"C\n" +
 	"\x12TenantListResponse\x12-\n" +
-	"\atenants\x18\x01 \x03(\v2\x13.kvdpb.TenantStatusR\atenants\"\x93\x03\n" +
+	"\atenants\x18\x01 \x03(\v2\x13.kvdpb.TenantStatusR\atenants\"\xab\x03\n" +
 	"\fTenantStatus\x12%\n" +
 	"\x06tenant\x18\x01 \x01(\v2\r.kvdpb.TenantR\x06tenant\x12\x1f\n" +
 	"\vclient_urls\x18\x02 \x03(\tR\n" +
@@ -1525,7 +1547,8 @@ const file_kvdpb_tenantadmin_proto_rawDesc = "" +
 	" \x03(\v2\x11.kvdpb.SeatStatusR\x05seats\x12\x1f\n" +
 	"\vport_number\x18\x1e \x01(\rR\n" +
 	"portNumber\x12!\n" +
-	"\fmemory_bytes\x182 \x01(\x03R\vmemoryBytes\"\xae\x01\n" +
+	"\fmemory_bytes\x182 \x01(\x03R\vmemoryBytes\x12\x16\n" +
+	"\x06closed\x183 \x01(\bR\x06closed\"\xae\x01\n" +
 	"\n" +
 	"SeatStatus\x12\x1b\n" +
 	"\tmember_id\x18\x01 \x01(\x04R\bmemberId\x12\x12\n" +

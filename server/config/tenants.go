@@ -26,8 +26,8 @@ type Tenants struct {
 	ClientURLs []string
 	// CertDir holds server certificates for tenants that do not use the client port's certificate.
 	CertDir string
-	// AllowHostAccess permits tenants without their own client CA even if their clients would
-	// thereby get root access to the host cluster.
+	// AllowHostAccess accepts that the clients of a host cluster without authentication are root of
+	// every tenant.
 	AllowHostAccess bool
 	// DiscardHostKeys lets --force-new-cluster recover the tenants without the host cluster's own
 	// keys.
@@ -49,8 +49,8 @@ func (c *Config) tenantOptions() []option {
 		{name: "tenant-cert-dir", group: groupKvd, value: text(&t.CertDir),
 			usage: "Directory with NAME.crt and NAME.key for tenants that use their own server certificate instead of --cert-file."},
 		{name: "tenant-allow-host-access", group: groupUnsafe, value: boolean(&t.AllowHostAccess),
-			usage: "Allow tenants without a client CA in a host cluster that has client certificates but no authentication. " +
-				"The clients of such tenants can read and delete every tenant."},
+			usage: "In a host cluster without authentication, allow tenants with passwords or a client CA although no client certificate is required, " +
+				"and tenants without a client CA although one is. Every client of the host cluster can then read and delete every tenant."},
 		{name: "force-discard-host-keys", group: groupUnsafe, value: boolean(&t.DiscardHostKeys),
 			usage: "With --force-new-cluster, " +
 				"recover the tenants even if this member has no replica of the host cluster's only shard, whose keys are then lost."},

@@ -48,7 +48,7 @@ func tenantBackupGuide(t *testing.T, programs string) {
 			"--initial-cluster m1=https://%s --initial-advertise-peer-urls https://%[1]s", p.peerAddress("m1")))
 		p.serve(t, "", "m1")
 		p.awaitNewestLevel(t)
-		require.Contains(t, sh.run(t, "exec 2>&1\n"+g.commands(`rebuild s3://bucket/store --at`)), openTenantWarning)
+		require.Contains(t, sh.run(t, "exec 2>&1\n"+g.commands(`rebuild s3://bucket/store --at`)), closedTenantNote)
 		requireRestored(t)
 		require.Equal(t, "app\nlast\nroot\n", sh.run(t, "kvctl user list"))
 		// The purged tenant's port is not reused, and neighbor and team-a have one each.

@@ -1,7 +1,6 @@
 package firstday
 
 import (
-	"fmt"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -12,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-const openTenantWarning = "any client with a certificate from the host cluster's CA can read and write"
+const closedTenantNote = "the tenant admits no clients yet"
 
 // tenantGuides runs the commands of the tenant guides. Unlike the guides, it reaches tenants by
 // port instead of by DNS name, and backs them up to a directory instead of S3.
@@ -23,16 +22,14 @@ func tenantGuides(t *testing.T, programs string) {
 	p := securedCluster(t, programs, "m1")
 	sh, port := p.sh, strconv.Itoa(p.firstTenantPort("m1")+1)
 	values := []string{
-		"etcdctl --endpoints https://team-a.kvd.example:2379", "kvctl --endpoints https://127.0.0.1:" + port,
+		"etcdctl --endpoints https://team-b.kvd.example:2379", "kvctl --endpoints https://127.0.0.1:" + strconv.Itoa(p.firstTenantPort("m1")+2),
 		"s3://backups/team-a", target, "https://old-etcd:2379", source.Members[0].ClientURL,
 	}
 	follow(t, "tenants.md", sh, values, func(t *testing.T, g *guide) {
 		require.Contains(t, g.run("tenant create team-a"), "team-b")
-		sh.run(t, fmt.Sprintf("cd prod/tenants/team-b/users/app; kvctl --endpoints https://127.0.0.1:%d "+
-			"--cacert ca.crt --cert client.crt --key client.key put k v", p.firstTenantPort("m1")+2))
 		g.commands("cert renew") // see tenantNameGuide
 
-		require.Contains(t, sh.run(t, "kvctl tenant create team-d 2>&1"), openTenantWarning)
+		require.Contains(t, sh.run(t, "kvctl tenant create team-d 2>&1"), closedTenantNote)
 		snapshots, migration, _ := strings.Cut(g.commands("snapshot save"), "kvctl migrate")
 		sh.run(t, snapshots)
 		for _, tenant := range []string{"team-a", "team-c"} {
@@ -70,15 +67,15 @@ func tenantGuides(t *testing.T, programs string) {
 			"kvctl tenant set team-b --writes 400",
 			"kvctl --tenant team-a snapshot save users.db; kvctl tenant create copy --from users.db",
 		} {
-			require.NotContains(t, sh.run(t, protected+" 2>&1"), "WARNING")
+			require.NotContains(t, sh.run(t, protected+" 2>&1"), closedTenantNote)
 		}
-		for _, open := range []string{
+		for _, closed := range []string{
 			"kvctl tenant restore team-a a.db", // the snapshot has no users
 			"kvctl tenant set team-b --client-ca ''",
 			"kvctl tenant delete team-c; kvctl tenant undelete team-c",
 			"echo 'tenants: [{name: applied, port: false}]' | kvctl tenant apply -f -",
 		} {
-			require.Contains(t, sh.run(t, open+" 2>&1"), openTenantWarning)
+			require.Contains(t, sh.run(t, closed+" 2>&1"), closedTenantNote)
 		}
 	})
 	p.requireSecured(t)

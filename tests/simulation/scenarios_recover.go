@@ -16,6 +16,7 @@ import (
 	"github.com/kvd-io/kvd/server"
 	"github.com/kvd-io/kvd/tests/internal/whole"
 	"github.com/kvd-io/kvd/tests/traffic"
+	"github.com/kvd-io/kvd/version"
 )
 
 // recoverScenario builds its own cluster, because the seed chooses the size.
@@ -76,7 +77,21 @@ func (d *disaster) build() {
 		d.stores = append(d.stores, &witness{tenant: d.createTenant(fmt.Sprint("t", i))})
 	}
 	if d.rng.IntN(2) == 0 {
+		d.openTenants()
 		enableAuth(d.round)
+	}
+}
+
+// openTenants keeps the tenants' clients admitted once the host cluster has authentication.
+func (d *disaster) openTenants() {
+	if d.finalLevel() < version.Level11 {
+		return
+	}
+	for _, w := range d.stores[1:] {
+		open := &kvdpb.TenantChangeRequest{Name: w.tenant.name, Settings: &kvdpb.TenantSettings{Open: new(true)}}
+		d.until(recoveryTimeout, "opening "+open.Name, func(ctx context.Context) error {
+			return errorOf(d.members[0].tenantAdmin().Change(ctx, open))
+		})
 	}
 }
 

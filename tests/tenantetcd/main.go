@@ -134,7 +134,8 @@ func memberOf(args []string) (*member, error) {
 			m.args = append(m.args, args[i])
 		}
 	}
-	m.args = append(m.args, "--tenant-domain="+domain, fmt.Sprintf("--tenant-ports=%d-%[1]d", m.port))
+	// etcd's tests enable authentication in the tenant, and the host cluster has none.
+	m.args = append(m.args, "--tenant-allow-host-access", "--tenant-domain="+domain, fmt.Sprintf("--tenant-ports=%d-%[1]d", m.port))
 	return m, nil
 }
 

@@ -292,6 +292,7 @@ export interface Tenant {
   created_unix?: string
   purge_unix?: string
   client_ca?: string
+  open?: boolean
   limits?: TenantLimits
 }
 
@@ -312,6 +313,7 @@ export interface AdmissionCount {
 
 export interface TenantStatus {
   tenant: Tenant
+  closed?: boolean
   client_urls?: string[]
   bytes?: string
   revision?: string

@@ -21,6 +21,19 @@ const smallSize = 64 << 10
 // fraction matches a number of bytes with a fractional part.
 var fraction = regexp.MustCompile(`\.\d*[1-9]\d* *[bB]?$`)
 
+// bits matches a rate whose unit means bits to a network engineer, such as 10Mb or 10mbit.
+var bits = regexp.MustCompile(`([KMGT]i?b|(?i:bits?)|bps)$`)
+
+// ParseRate is like Parse, for bytes per second. The text may end in "/s". A unit that could mean
+// bits is an error.
+func ParseRate(text string) (uint64, error) {
+	size := strings.TrimSuffix(strings.TrimSpace(text), "/s")
+	if bits.MatchString(size) {
+		return 0, fmt.Errorf("the unit in %q means bits, but the limit is in bytes per second: use a unit such as MB or MiB", text)
+	}
+	return Parse(size)
+}
+
 // Parse returns a size in bytes. A comma that could be a decimal comma is an error, and so is a
 // small size with a fraction of a byte.
 func Parse(text string) (uint64, error) {

@@ -52,6 +52,11 @@ func (d *diff) tenant(old, t *kvdpb.Tenant) {
 	if !slices.Equal(old.ClientCa, t.ClientCa) {
 		add("changed its client CA")
 	}
+	if t.Open && !old.Open {
+		add("was marked as open")
+	} else if old.Open && !t.Open {
+		add("is no longer marked as open")
+	}
 	for i, seat := range t.Seats {
 		switch {
 		case i < len(old.Seats) && old.Seats[i].State == seat.State:

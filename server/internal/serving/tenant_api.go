@@ -12,6 +12,7 @@ import (
 	"github.com/kvd-io/kvd/api"
 	"github.com/kvd-io/kvd/internal/admission/memlimit"
 	"github.com/kvd-io/kvd/internal/feature/shards"
+	tenantnode "github.com/kvd-io/kvd/internal/feature/tenant/node"
 	"github.com/kvd-io/kvd/internal/request/remote"
 	"github.com/kvd-io/kvd/placement"
 	"github.com/kvd-io/kvd/placement/clusterstate"
@@ -35,6 +36,10 @@ func (s *tenant) role() role {
 		tenancy: api.Tenancy{
 			Tenant: true, Name: name, Audit: s.Host.Log.Named("api"), Limit: imposedLimit,
 			AdmitWatch: s.admitWatch, AdmitAuth: s.admitAuth, Room: s.Host.Responses, Memory: s.Memory, Bulk: s.Admission,
+			CheckAuthDisable: func() error { return tenantnode.CheckTenantAuthDisable(s.HostCluster.View(), s.Tenant()) },
+			CheckRequest: func(_ context.Context, req any) error {
+				return tenantnode.CheckTenantRequest(s.Config, s.HostCluster.View(), req)
+			},
 		},
 	}
 	if s.Config.Tenants.Domain != "" {

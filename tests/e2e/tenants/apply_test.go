@@ -14,7 +14,7 @@ import (
 
 func TestKvctlTenantApplyMakesTenantsMatchTheGivenFile(t *testing.T) {
 	t.Parallel()
-	h := start(t, cluster.Options{TenantPorts: 2})
+	h := start(t, cluster.Options{TenantPorts: 2, Args: []string{allowHostAccess}})
 	m := h.Members[0]
 	port := func(position int) string {
 		return m.TenantURL(position)[strings.LastIndexByte(m.TenantURL(position), ':')+1:]

@@ -146,7 +146,7 @@ func TestTokensAreValidInOneTenantOnly(t *testing.T) {
 	require.NoError(t, err)
 	keyFile := filepath.Join(t.TempDir(), "jwt.key")
 	require.NoError(t, os.WriteFile(keyFile, pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der}), 0o600))
-	h := start(t, cluster.Options{Args: []string{"--auth-token=jwt,sign-method=EdDSA,priv-key=" + keyFile}})
+	h := start(t, cluster.Options{Args: []string{"--auth-token=jwt,sign-method=EdDSA,priv-key=" + keyFile, allowHostAccess}})
 	h.run("tenant create a")
 	h.run("tenant create b")
 	first := testcluster.Client(t, h.Cluster)
@@ -213,7 +213,7 @@ func TestCertificatesAreValidInOneTenantOnly(t *testing.T) {
 	h.run("--user root:secret tenant create open")
 	h.fails("auth disable", "user name not found")
 	h.fails("--user root:secret auth disable", "cannot disable authentication")
-	h.restart(h.Members[0], "--tenant-allow-host-access")
+	h.restart(h.Members[0], allowHostAccess)
 	h.until(func(t *assert.CollectT) {
 		_, err := h.Members[0].Kvctl(h.ctx, h.kvctl, append([]string{"--user=root:secret", "auth", "disable"}, h.flags...)...)
 		require.NoError(t, err)

@@ -57,19 +57,38 @@ export function Tenants({ query }: { query: URLSearchParams }) {
 
 function Create({ close }: { close: () => void }) {
   const [name, setName] = useState('')
+  const [open, setOpen] = useState(false)
   return (
     <Doing close={close} ready={name !== ''} deed={{
-      title: 'Create a tenant', button: 'Create', command: `kvctl tenant create ${name ? word(name) : 'NAME'}`,
-      what: <p>The tenant starts empty, with the default limits and without authentication. To set limits or a client CA, use the command’s flags.</p>,
+      title: 'Create a tenant', button: 'Create', command: `kvctl tenant create ${name ? word(name) : 'NAME'}${open ? ' --open' : ''}`,
+      what: <p>The tenant starts empty, with the default limits. If the host cluster has authentication, the tenant admits no clients until it has a client CA or its own authentication, or is open. To set limits or a client CA, use the command’s flags.</p>,
       act: async () => {
-        const { notes = [] } = await call<{ notes?: string[] }>('tenantadmin/create', { name })
+        const { notes = [] } = await call<{ notes?: string[] }>('tenantadmin/create', { name, settings: open ? { open } : undefined })
         return <>{name} was created.{notes.map(note => <Notice key={note} tone="warn" title={printable(note)} />)}</>
       },
     }}>
       <Field label="Name" hint="Up to 63 lowercase letters, digits and hyphens.">
         <input value={name} onInput={event => setName(event.currentTarget.value.trim())} spellcheck={false} autocapitalize="none" autocomplete="off" autofocus />
       </Field>
+      <label class="check"><input type="checkbox" checked={open} onChange={event => setOpen(event.currentTarget.checked)} /> Open: admit clients without credentials</label>
     </Doing>
+  )
+}
+
+/** ChangeOpen sets or removes the mark that lets a tenant admit clients without credentials. */
+function ChangeOpen({ name, open, close }: { name: string, open: boolean, close: () => void }) {
+  return (
+    <Doing close={close} deed={{
+      title: `${open ? 'Open' : 'Close'} ${printable(name)}`, button: open ? 'Open the tenant' : 'Close the tenant',
+      command: `kvctl tenant set ${word(name)} --open${open ? '' : '=false'}`,
+      what: open
+        ? <p>Every client that can connect will be able to read and write all keys of this tenant, until it enables its own authentication.</p>
+        : <p>If the host cluster has authentication and the tenant does not, its clients are disconnected and rejected.</p>,
+      act: async () => {
+        await call('tenantadmin/change', { name, settings: { open } })
+        return <>{printable(name)} is {open ? 'open' : 'no longer open'}.</>
+      },
+    }} />
   )
 }
 
@@ -79,10 +98,11 @@ function summary(all: readonly TenantStatus[]): string {
   return `${many(all.length - deleted, 'tenant')}, ${troubled ? count(troubled) : 'none'} unhealthy${deleted ? `; ${count(deleted)} deleted` : ''}`
 }
 
-function state({ tenant, trouble }: TenantStatus): string {
+function state({ tenant, trouble, closed }: TenantStatus): string {
   if (tenant.state === 'DELETED') return 'deleted'
   if (tenant.state === 'RESTORING') return 'being restored'
-  return trouble ? 'unhealthy' : 'healthy'
+  if (trouble) return 'unhealthy'
+  return closed ? 'closed' : 'healthy'
 }
 
 function State({ status }: { status: TenantStatus }) {
@@ -120,8 +140,10 @@ function About({ status }: { status: TenantStatus }) {
   const name = printable(tenant.name)
   const refused = (status.seats ?? []).reduce((sum, seat) => sum + Number(seat.report?.refused ?? 0), 0)
   const admission = admissionLines(status.seats ?? [])
+  const [opening, setOpening] = useState<boolean>()
   return (
     <Aside title={name} back={href('tenants')}>
+      {opening !== undefined && <ChangeOpen name={tenant.name} open={opening} close={() => setOpening(undefined)} />}
       {status.trouble
         ? <Notice tone="bad" title={printable(status.trouble)}>{status.advice && <Command text={printable(status.advice)} />}</Notice>
         : <p><State status={status} /></p>}
@@ -135,6 +157,12 @@ function About({ status }: { status: TenantStatus }) {
           <>
             {page && <p><a href={page} target="_blank" rel="noreferrer">{page}</a>{tenant.client_ca && ' (requires a client certificate from its CA)'}, or as root:</p>}
             <Command text={`kvctl --tenant ${word(name)} console`} />
+          </>
+        )],
+        ['Access', (tenant.state ?? 'SERVING') === 'SERVING' && (status.closed || tenant.open) && (
+          <>
+            <p>{tenant.open ? 'Open: it needs no credentials unless it has its own authentication.' : 'Closed: it admits no clients until it has a client CA or its own authentication.'}</p>
+            <button type="button" onClick={() => setOpening(!tenant.open)}>{tenant.open ? 'Close the tenant…' : 'Open the tenant…'}</button>
           </>
         )],
         ['Client URLs', status.client_urls?.map(url => <code key={url} class="line">{printable(url)}</code>)],

@@ -125,7 +125,7 @@ func (f *limitFlags) request(name string, given func(flag string) bool) (*kvdpb.
 		req.Writes = &f.writes
 	}
 	if given("bytes") {
-		n, err := bytesize.Parse(f.bytes)
+		n, err := bytesize.ParseRate(f.bytes)
 		if err != nil {
 			return nil, fmt.Errorf("--bytes: %w", err)
 		}

@@ -29,9 +29,6 @@ const (
 	// minTenantTimeout is the minimum timeout per tenant for `kvctl tenant export` and `kvctl
 	// tenant apply`.
 	minTenantTimeout = 30 * time.Second
-	// smallQuota is the size in bytes below which kvctl warns that the user has probably forgotten
-	// the quota's unit, such as GiB.
-	smallQuota = 64 << 10
 )
 
 // NewFleet returns a client for the host cluster's tenants.
@@ -49,7 +46,7 @@ func (t tenantCommands) export() *cobra.Command {
 	return &cobra.Command{
 		Use:   "export",
 		Short: "Prints the definitions of all tenants as YAML",
-		Long: `Prints the name, port, client CA, limits and cluster settings of every tenant, in the format that kvctl tenant apply reads.
+		Long: `Prints the name, port, access settings, limits and cluster settings of every tenant, in the format that kvctl tenant apply reads.
 The output does not include keys, users, backup settings or deleted tenants. If the settings of a tenant cannot be read, export
 leaves them out and exits with code 1.`,
 		Example: "  kvctl tenant export > tenants.yaml",
@@ -79,7 +76,7 @@ func (t tenantCommands) apply() *cobra.Command {
 		Long: `Creates and changes tenants to match a file in the format of kvctl tenant export, and prints the differences. Applying the same
 file again changes nothing. Tenants that are not in the file are deleted only with --prune.
 
-If a tenant omits port, clientCA, limits or settings, that field stays as it is. Inside limits and settings, an omitted key gets its
+If a tenant omits port, clientCA, open, limits or settings, that field stays as it is. Inside limits and settings, an omitted key gets its
 default value. If one tenant fails, apply continues with the others, deletes nothing, and exits with code 1.`,
 		Example: `  kvctl tenant apply -f tenants.yaml --dry-run
   kvctl tenant apply -f tenants.yaml`,
@@ -90,9 +87,6 @@ default value. If one tenant fails, apply continues with the others, deletes not
 			resume()
 			if err != nil {
 				return exitcode.Wrap(cobrautl.ExitBadArgs, err)
-			}
-			for _, one := range wanted {
-				warnIfUnitIsMissing(cmd, " of tenant "+one.Name, one.Limits.GetBytes(), one.Limits.GetTraffic())
 			}
 			return t.withFleet(cmd, func(f tenantclient.Fleet, asJSON bool) error {
 				current, err := f.Read(cmd.Context(), func(name string) bool {
@@ -202,18 +196,5 @@ func showTenantSteps(w io.Writer, steps []*tenantclient.Step, dryRun bool) {
 		fmt.Fprintln(w, "No changes: the tenants match the file.")
 	case dryRun:
 		fmt.Fprintln(w, "Dry run: nothing was changed.")
-	}
-}
-
-// warnIfUnitIsMissing warns about an implausibly small quota or traffic limit. ofTenant follows the
-// limit's name in the warning.
-func warnIfUnitIsMissing(cmd *cobra.Command, ofTenant string, quota, traffic uint64) {
-	const smallTraffic = 1000
-	if quota > 0 && quota < smallQuota {
-		fmt.Fprintf(cmd.ErrOrStderr(), "Warning: the quota%s is only %s. Is a unit such as GiB missing?\n", ofTenant, output.Count(quota, "byte"))
-	}
-	if traffic > 0 && traffic < smallTraffic {
-		fmt.Fprintf(cmd.ErrOrStderr(), "Warning: the traffic limit%s is only %s per second. Is a unit such as MiB missing?\n",
-			ofTenant, output.Count(traffic, "byte"))
 	}
 }

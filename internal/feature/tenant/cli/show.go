@@ -85,6 +85,11 @@ func showEachTenant(w io.Writer, all []*kvdpb.TenantStatus) {
 		fmt.Fprintf(w, "State\t%s\n", stateWords(s))
 		fmt.Fprintf(w, "URLs\t%s\n", cmp.Or(output.OneLine(strings.Join(s.ClientUrls, ",")), "none"))
 		fmt.Fprintf(w, "Client CA\t%s\n", authorityWords(t.GetClientCa()))
+		if s.Closed {
+			fmt.Fprintln(w, "Access\tclosed: it admits no clients until it has a client CA or authentication, or is marked with --open")
+		} else if t.GetOpen() {
+			fmt.Fprintln(w, "Access\topen: it admits clients without credentials unless it has its own authentication")
+		}
 		fmt.Fprintf(w, "Limits\t%s\n", FormatLimits(t.GetLimits()))
 		fmt.Fprintf(w, "Use\t%s at revision %d, %s requests per second, %s, %d watches\n", output.Size(s.Bytes), s.Revision, output.Rate(s.RequestsPerSecond),
 			output.Count(s.Connections, "connection"), s.Watches)
@@ -109,6 +114,9 @@ func stateWords(s *kvdpb.TenantStatus) string {
 	case kvdpb.Tenant_DELETED:
 		return "deleted, kept until " + showUnix(t.PurgeUnix)
 	}
+	if s.Closed && s.Trouble == "" {
+		return "closed"
+	}
 	return cmp.Or(output.OneLine(s.Trouble), "well")
 }
 
@@ -130,7 +138,7 @@ func authorityWords(text []byte) string {
 			names = append(names, fmt.Sprintf("%s, valid until %s", output.OneLine(c.Subject.String()), showUnix(c.NotAfter.Unix())))
 		}
 	}
-	return cmp.Or(strings.Join(names, "; "), "none: the client port's rules apply")
+	return cmp.Or(strings.Join(names, "; "), "none")
 }
 
 // FormatLimits formats a tenant's limits as the flags that set them, or as "none".

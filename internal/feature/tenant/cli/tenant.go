@@ -11,12 +11,12 @@ import (
 	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
 	"go.etcd.io/etcd/pkg/v3/cobrautl"
 
-	"github.com/kvd-io/kvd/internal/base/bytesize"
 	"github.com/kvd-io/kvd/internal/cli"
 	"github.com/kvd-io/kvd/internal/cli/exitcode"
 	"github.com/kvd-io/kvd/internal/cli/output"
 	backupclient "github.com/kvd-io/kvd/internal/feature/backup/client"
 	tenantclient "github.com/kvd-io/kvd/internal/feature/tenant/client"
+	"github.com/kvd-io/kvd/internal/feature/tenant/tenantspec"
 	"github.com/kvd-io/kvd/internal/net/certfile"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
@@ -30,7 +30,8 @@ func NewCommand(global *command.GlobalFlags) *cobra.Command {
 host cluster. Clients connect to it by name (NAME.<tenant domain>) or through its own port.
 
 To run any other command in a tenant as its root user, use kvctl --tenant NAME. If authentication is enabled in the host cluster,
-both kvctl tenant and kvctl --tenant require its root role.`,
+both kvctl tenant and kvctl --tenant require its root role, and a tenant admits no other clients until it has a client CA or its
+own authentication, or is marked with --open.`,
 		GroupID: command.NewClusterMaintenanceGroup().ID,
 	}
 	t := tenantCommands{global}
@@ -48,13 +49,14 @@ func (t tenantCommands) ask(cmd *cobra.Command, work func(ctx context.Context, a
 	})
 }
 
-// change sends one request that changes a tenant, and prints the result.
-func (t tenantCommands) change(cmd *cobra.Command, call func(context.Context,
+// change sends one request that changes a tenant, and prints the result. settings are those in the
+// request, or nil.
+func (t tenantCommands) change(cmd *cobra.Command, settings *kvdpb.TenantSettings, call func(context.Context,
 	kvdpb.TenantAdminClient) (*kvdpb.TenantResponse, error), words func(*kvdpb.TenantResponse) string) error {
 	return t.ask(cmd, func(ctx context.Context, admin kvdpb.TenantAdminClient, asJSON bool) error {
 		resp, err := call(ctx, admin)
-		if flag := cmd.Flags().Lookup("port"); err == nil && flag != nil {
-			err = tenantclient.CheckPort(flag.Value.(*portValue).number, resp.Tenant)
+		if err == nil {
+			err = tenantclient.CheckApplied(settings, resp.Tenant)
 		}
 		switch {
 		case err != nil:
@@ -90,7 +92,7 @@ func (t tenantCommands) create() *cobra.Command {
 			if !cmd.Flags().Changed("from") && (file.bump != 0 || file.skipHashCheck) {
 				return exitcode.Wrap(cobrautl.ExitBadArgs, errors.New("--bump-revision and --skip-hash-check require --from"))
 			}
-			return t.change(cmd, func(ctx context.Context, admin kvdpb.TenantAdminClient) (*kvdpb.TenantResponse, error) {
+			return t.change(cmd, s, func(ctx context.Context, admin kvdpb.TenantAdminClient) (*kvdpb.TenantResponse, error) {
 				if cmd.Flags().Changed("from") {
 					return file.send(cmd.Context(), admin, &kvdpb.TenantRestoreRequest{Name: args[0], Settings: s})
 				}
@@ -110,7 +112,7 @@ func (t tenantCommands) restore() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "restore <name> <file>",
 		Short: "Restores a tenant from a snapshot",
-		Long: `Creates a new tenant from a snapshot and gives it the name, port, client CA, limits, settings and backup of an existing tenant.
+		Long: `Creates a new tenant from a snapshot and gives it the name, port, access settings, limits, settings and backup of an existing tenant.
 The existing tenant serves until the restore is complete. It is then deleted, and can be undeleted for seven days.
 
 The restored tenant continues one billion revisions above the old one, and all earlier revisions are compacted. This forces clients
@@ -121,7 +123,7 @@ with watches to list their keys again.`,
 			if err != nil {
 				return err
 			}
-			return t.change(cmd, func(ctx context.Context, admin kvdpb.TenantAdminClient) (*kvdpb.TenantResponse, error) {
+			return t.change(cmd, s, func(ctx context.Context, admin kvdpb.TenantAdminClient) (*kvdpb.TenantResponse, error) {
 				if file.path = args[1]; !cmd.Flags().Changed("bump-revision") {
 					now, err := admin.List(ctx, &kvdpb.TenantListRequest{Name: args[0]})
 					if err != nil {
@@ -157,7 +159,7 @@ func (t tenantCommands) set() *cobra.Command {
 	var settings tenantFlags
 	cmd := &cobra.Command{
 		Use:   "set <name>",
-		Short: "Changes a tenant's limits, port or client CA",
+		Short: "Changes a tenant's limits, port or access settings",
 		Long:  "Changes only the settings that you specify. Changing the port or the client CA closes the tenant's connections.",
 		Args:  cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -168,7 +170,7 @@ func (t tenantCommands) set() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return t.change(cmd, func(ctx context.Context, admin kvdpb.TenantAdminClient) (*kvdpb.TenantResponse, error) {
+			return t.change(cmd, s, func(ctx context.Context, admin kvdpb.TenantAdminClient) (*kvdpb.TenantResponse, error) {
 				return admin.Change(ctx, &kvdpb.TenantChangeRequest{Name: args[0], Settings: s})
 			}, func(resp *kvdpb.TenantResponse) string {
 				return servesWords(resp) + "\nLimits: " + FormatLimits(resp.Tenant.GetTenant().GetLimits())
@@ -186,7 +188,7 @@ func (t tenantCommands) rename() *cobra.Command {
 			if args[1] == "" {
 				return exitcode.Wrap(cobrautl.ExitBadArgs, errors.New("the new name is empty"))
 			}
-			return t.change(cmd, func(ctx context.Context, admin kvdpb.TenantAdminClient) (*kvdpb.TenantResponse, error) {
+			return t.change(cmd, nil, func(ctx context.Context, admin kvdpb.TenantAdminClient) (*kvdpb.TenantResponse, error) {
 				return admin.Change(ctx, &kvdpb.TenantChangeRequest{Name: args[0], NewName: args[1]})
 			}, servesWords)
 		},
@@ -197,7 +199,7 @@ func (t tenantCommands) delete() *cobra.Command {
 	return &cobra.Command{
 		Use: "delete <name>", Short: "Deletes a tenant; its data is kept for seven days", Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return t.change(cmd, func(ctx context.Context, admin kvdpb.TenantAdminClient) (*kvdpb.TenantResponse, error) {
+			return t.change(cmd, nil, func(ctx context.Context, admin kvdpb.TenantAdminClient) (*kvdpb.TenantResponse, error) {
 				return admin.Delete(ctx, &kvdpb.TenantDeleteRequest{Name: args[0]})
 			}, func(resp *kvdpb.TenantResponse) string {
 				return fmt.Sprintf("Tenant %s is deleted. Its data %s", args[0], keptWords(resp.Tenant.GetTenant(), ""))
@@ -218,7 +220,7 @@ func (t tenantCommands) undelete() *cobra.Command {
 			if req.Settings, err = settings.read(cmd); err != nil {
 				return err
 			}
-			return t.change(cmd, func(ctx context.Context, admin kvdpb.TenantAdminClient) (*kvdpb.TenantResponse, error) {
+			return t.change(cmd, req.Settings, func(ctx context.Context, admin kvdpb.TenantAdminClient) (*kvdpb.TenantResponse, error) {
 				return admin.Undelete(ctx, req)
 			}, servesWords)
 		},
@@ -235,7 +237,7 @@ func (t tenantCommands) purge() *cobra.Command {
 		Use: "purge <name>", Short: "Permanently removes a deleted tenant and its data", Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			req.Name = args[0]
-			return t.change(cmd, func(ctx context.Context, admin kvdpb.TenantAdminClient) (*kvdpb.TenantResponse, error) {
+			return t.change(cmd, nil, func(ctx context.Context, admin kvdpb.TenantAdminClient) (*kvdpb.TenantResponse, error) {
 				return admin.Purge(ctx, req)
 			}, func(*kvdpb.TenantResponse) string {
 				return fmt.Sprintf("Tenant %s is purged. Members remove its files now, or at their next start.", args[0])
@@ -282,9 +284,9 @@ func (p *portValue) apply(s *kvdpb.TenantSettings) {
 
 // tenantFlags holds the flags for a tenant's settings.
 type tenantFlags struct {
-	port                                           portValue
-	clientCA, bytes, traffic                       string
-	requests, writes, connections, watches, shards uint64
+	port     portValue
+	clientCA string
+	open     bool
 }
 
 func (f *tenantFlags) add(cmd *cobra.Command) {
@@ -292,13 +294,14 @@ func (f *tenantFlags) add(cmd *cobra.Command) {
 	flags.VarPF(&f.port, "port", "", "--port assigns a free port from --tenant-ports (the default without --tenant-domain), "+
 		"--port=NUMBER a specific one, and --port=false none").NoOptDefVal = "true"
 	flags.StringVar(&f.clientCA, "client-ca", "", "admit only clients with a certificate from this CA, and use its common name as the user; '' removes the CA")
-	flags.StringVar(&f.bytes, "bytes", "", "storage quota (8GiB for a new tenant); 0 means unlimited, as for all limits")
-	flags.Uint64Var(&f.requests, "requests", 0, "maximum requests per second")
-	flags.Uint64Var(&f.writes, "writes", 0, "maximum writes per second")
-	flags.StringVar(&f.traffic, "traffic", "", "maximum bytes read and written per second, for example 10MiB")
-	flags.Uint64Var(&f.connections, "connections", 0, "maximum connections per member (1000 for a new tenant)")
-	flags.Uint64Var(&f.watches, "watches", 0, "maximum watches per member (100000 for a new tenant)")
-	flags.Uint64Var(&f.shards, "shards", 0, "maximum number of shards that its users can create (64 for a new tenant)")
+	flags.BoolVar(&f.open, "open", false, "admit clients although the tenant has neither a client CA nor its own authentication")
+	flags.String("bytes", "", "storage quota (8GiB for a new tenant); 0 means unlimited, as for all limits")
+	flags.String("requests", "", "maximum requests per second")
+	flags.String("writes", "", "maximum writes per second")
+	flags.String("traffic", "", "maximum bytes read and written per second, for example 10MiB")
+	flags.String("connections", "", "maximum connections per member (1000 for a new tenant)")
+	flags.String("watches", "", "maximum watches per member (100000 for a new tenant)")
+	flags.String("shards", "", "maximum number of shards that its users can create (64 for a new tenant)")
 }
 
 // read returns the settings specified on the command line, or nil if there are none.
@@ -319,31 +322,25 @@ func (f *tenantFlags) read(cmd *cobra.Command) (s *kvdpb.TenantSettings, err err
 			}
 		}
 	}
-	for _, size := range []struct {
-		flag, text string
-		to         **uint64
-	}{{"bytes", f.bytes, &s.Bytes}, {"traffic", f.traffic, &s.Traffic}} {
-		if !given(size.flag) {
+	if given("open") {
+		s.Open = &f.open
+	}
+	l := &kvdpb.TenantLimits{}
+	for _, limit := range []struct {
+		flag  string
+		value *uint64
+		to    **uint64
+	}{
+		{"bytes", &l.Bytes, &s.Bytes}, {"requests", &l.Requests, &s.Requests}, {"writes", &l.Writes, &s.Writes}, {"traffic", &l.Traffic, &s.Traffic},
+		{"connections", &l.Connections, &s.Connections}, {"watches", &l.Watches, &s.Watches}, {"shards", &l.Shards, &s.Shards},
+	} {
+		if !given(limit.flag) {
 			continue
 		}
-		n, err := bytesize.Parse(size.text)
-		if err != nil {
-			return nil, exitcode.Wrap(cobrautl.ExitBadArgs, fmt.Errorf("--%s: %w", size.flag, err))
+		if err := tenantspec.SetLimit(l, limit.flag, cmd.Flag(limit.flag).Value.String()); err != nil {
+			return nil, exitcode.Wrap(cobrautl.ExitBadArgs, fmt.Errorf("--%s: %w", limit.flag, err))
 		}
-		*size.to = &n
-	}
-	warnIfUnitIsMissing(cmd, "", s.GetBytes(), s.GetTraffic())
-	for _, number := range []struct {
-		flag string
-		n    *uint64
-		to   **uint64
-	}{
-		{"requests", &f.requests, &s.Requests}, {"writes", &f.writes, &s.Writes}, {"connections", &f.connections, &s.Connections},
-		{"watches", &f.watches, &s.Watches}, {"shards", &f.shards, &s.Shards},
-	} {
-		if given(number.flag) {
-			*number.to = number.n
-		}
+		*limit.to = limit.value
 	}
 	if !some {
 		return nil, nil

@@ -62,8 +62,8 @@ func Plan(current Current, wanted []*tenantspec.Tenant, prune bool) ([]*Step, er
 	for _, t := range wanted {
 		before, unread, conflict := Find(current.Tenants, t.Name), current.Unread[t.Name], conflicts[t.Name]
 		step := &Step{Action: Change, Name: t.Name}
-		if unread != nil { // the settings are unknown, but the port, CA and limits can still be changed
-			t = &tenantspec.Tenant{Name: t.Name, Port: t.Port, ClientCA: t.ClientCA, Limits: t.Limits}
+		if unread != nil { // the settings are unknown, but the other fields can still be changed
+			t = &tenantspec.Tenant{Name: t.Name, Port: t.Port, ClientCA: t.ClientCA, Open: t.Open, Limits: t.Limits}
 			step.Finish = func(context.Context) error { return unread }
 		}
 		step.Change = tenantspec.Compare(before, t)
@@ -134,7 +134,7 @@ func (f Fleet) take(ctx context.Context, step *Step) (err error) {
 		resp, err = f.Admin().Change(calling, &kvdpb.TenantChangeRequest{Name: step.Name, Settings: record})
 	}
 	if step.Notes = resp.GetNotes(); err == nil {
-		err = CheckPort(step.Change.Record.GetPortNumber(), resp.GetTenant())
+		err = CheckApplied(step.Change.Record, resp.GetTenant())
 	}
 	if err == nil && len(step.Change.Settings) > 0 {
 		err = f.In(ctx, step.Name, func(ctx context.Context, conn Conn) error {
@@ -152,10 +152,13 @@ func (f Fleet) take(ctx context.Context, step *Step) (err error) {
 	return Plain(err)
 }
 
-// CheckPort returns an error if the tenant did not get the requested port number. That happens on a
-// member of an older release, which ignores the number and assigns any free port.
-func CheckPort(number uint32, s *kvdpb.TenantStatus) error {
-	if number != 0 && s.GetPortNumber() != number {
+// CheckApplied returns an error if a member of an older release has ignored a requested setting.
+func CheckApplied(wanted *kvdpb.TenantSettings, s *kvdpb.TenantStatus) error {
+	if wanted.GetOpen() && !s.GetTenant().GetOpen() {
+		return fmt.Errorf("tenant %s was not marked as open because the member is too old: finish the upgrade, then run kvctl tenant set %[1]s --open",
+			s.GetTenant().GetName())
+	}
+	if number := wanted.GetPortNumber(); number != 0 && s.GetPortNumber() != number {
 		return fmt.Errorf("tenant %s may not have port %d because the member is too old to select ports: upgrade it, then run kvctl tenant set --port=%[2]d",
 			s.GetTenant().GetName(), number)
 	}

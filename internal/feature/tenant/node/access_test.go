@@ -42,23 +42,45 @@ func TestTenantWithoutCAIsRejectedIfItsClientsCouldAccessHostCluster(t *testing.
 		&kvdpb.Tenant{Name: "a", ClientCa: ca},
 		&kvdpb.Tenant{Name: "deleted", State: kvdpb.Tenant_DELETED},
 		&kvdpb.Tenant{Name: "restoring", State: kvdpb.Tenant_RESTORING})
-	record := func(number uint32) *kvdpb.Tenant { return &kvdpb.Tenant{Number: number, Name: "x"} }
-	require.NoError(t, c.checkHostAccess(isolated, record(4)), "the host cluster does not rely on certificates")
+	plain := &kvdpb.Tenant{Name: "x"}
+	require.NoError(t, c.checkHostAccess(isolated, plain, nil), "the host cluster does not rely on certificates")
+	require.ErrorContains(t, c.checkHostAccess(isolated, &kvdpb.Tenant{ClientCa: ca}, nil), "--tenant-allow-host-access")
 
 	c.Flags.ClientTLS.ClientCertAuth = true
 	for what, number := range map[string]uint32{"removing a CA": 1, "finishing a restore": 3, "creating a tenant": 4} {
-		require.ErrorContains(t, c.checkHostAccess(isolated, record(number)), "needs a client CA", what)
+		require.ErrorContains(t, c.checkHostAccess(isolated, plain, isolated.Tenant(number)), "needs a client CA", what)
 	}
-	require.NoError(t, c.checkHostAccess(isolated, record(2)), "undeleting a tenant as it was")
-	require.NoError(t, c.checkHostAccess(isolated, &kvdpb.Tenant{Number: 4, ClientCa: ca}))
+	require.NoError(t, c.checkHostAccess(isolated, plain, isolated.Tenant(2)), "undeleting a tenant as it was")
+	require.NoError(t, c.checkHostAccess(isolated, &kvdpb.Tenant{ClientCa: ca}, nil))
 	require.Empty(t, c.hostAccessProblems(isolated))
+	require.False(t, hostIsOpen(c.Flags, isolated))
 
 	existing := viewWith(t, version.Level4, &kvdpb.Tenant{Name: "old"})
-	require.NoError(t, c.checkHostAccess(existing, record(2)), "an existing setup keeps working")
+	require.True(t, hostIsOpen(c.Flags, existing), "the clients of the tenant have certificates for the host cluster")
+	require.ErrorContains(t, c.checkHostAccess(existing, plain, nil), "needs a client CA")
+	require.NoError(t, c.checkHostAccess(existing, &kvdpb.Tenant{ClientCa: ca}, existing.Tenant(1)))
 
 	c.Flags.Tenants.AllowHostAccess = true
-	require.NoError(t, c.checkHostAccess(isolated, record(4)))
+	require.NoError(t, c.checkHostAccess(isolated, plain, nil))
 	require.Len(t, c.hostAccessProblems(existing), 1, "the flag does not silence the status")
+}
+
+func TestOpenMarkNeedsLevel11AndNoClientCA(t *testing.T) {
+	c, tenant := &Config{Flags: &config.Config{}}, &kvdpb.Tenant{Limits: &kvdpb.TenantLimits{}}
+	open, v := &kvdpb.TenantSettings{Open: new(true)}, viewWith(t, version.Level11)
+	require.ErrorContains(t, c.applySettings(viewWith(t, version.Level10), tenant, open), "level 11")
+	require.NoError(t, c.applySettings(v, tenant, open))
+	require.True(t, tenant.Open)
+	require.NoError(t, c.applySettings(v, tenant, &kvdpb.TenantSettings{ClientCa: issue(t, "a", 1, nil, true).pem}))
+	require.False(t, tenant.Open, "removing the CA later must not open the tenant")
+	require.ErrorContains(t, c.applySettings(v, tenant, open), "it has a client CA")
+}
+
+func TestImportCannotEnableAuthenticationInTenantOfOpenHost(t *testing.T) {
+	flags, v, users := &config.Config{}, viewWith(t, version.Level10), &kvdpb.AuthState{Enabled: true}
+	require.Error(t, CheckTenantRequest(flags, v, &kvdpb.StandbyUsersRequest{Users: users}))
+	require.Error(t, CheckTenantRequest(flags, v, &kvdpb.RestoreFinishRequest{Users: users}))
+	require.NoError(t, CheckTenantRequest(flags, v, &kvdpb.RestoreFinishRequest{}))
 }
 
 // The team's CA chains to the members' CA through an intermediate that no bundle contains.

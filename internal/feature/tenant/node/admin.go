@@ -49,6 +49,7 @@ type Admin struct {
 
 // Create implements kvdpb.TenantAdminServer.
 func (a *Admin) Create(ctx context.Context, req *kvdpb.TenantCreateRequest) (*kvdpb.TenantResponse, error) {
+	a.awaitOpenLevel(ctx, req.Settings)
 	t, err := a.create(ctx, req.Name, func(v *clusterstate.View, t *kvdpb.Tenant) error {
 		if err := checkNameFree(v, t.Name); err != nil {
 			return err
@@ -72,7 +73,7 @@ func (a *Admin) create(
 	if err := checkName(name); err != nil {
 		return nil, err
 	}
-	a.awaitLevel(ctx)
+	a.awaitLevel(ctx, version.Level4)
 	done, err := a.creations.wait(ctx)
 	if err != nil {
 		return nil, status.FromContextError(err).Err()
@@ -106,11 +107,19 @@ func (a *Admin) create(
 	return t, err
 }
 
-func (a *Admin) awaitLevel(ctx context.Context) {
+// awaitOpenLevel lets a request that marks a tenant as open wait for the level that it needs.
+func (a *Admin) awaitOpenLevel(ctx context.Context, s *kvdpb.TenantSettings) {
+	if s.GetOpen() {
+		_ = a.cfg.HostCluster.Barrier(ctx) // raise-level may just have changed; an error recurs later
+		a.awaitLevel(ctx, version.Level11)
+	}
+}
+
+func (a *Admin) awaitLevel(ctx context.Context, level version.Level) {
 	ctx, cancel := context.WithTimeout(ctx, levelTimeout)
 	defer cancel()
 	rises := func(v *clusterstate.View) bool {
-		return v.Level() < version.Level4 && clusterstate.RaisesLevel(v.Settings)
+		return v.Level() < level && clusterstate.RaisesLevel(v.Settings)
 	}
 	node := a.cfg.HostCluster
 	for changed := node.Changed(); rises(node.View()) && ctx.Err() == nil; changed = node.Changed() {
@@ -142,17 +151,14 @@ func (a *Admin) respond(ctx context.Context, what string, t *kvdpb.Tenant) (*kvd
 	for {
 		reports := a.survey.ask(ctx, &kvdpb.SeatsReportRequest{Numbers: []uint32{t.Number}, Newest: true, CheckCertificates: true})
 		d := a.cfg.describe(a.cfg.HostCluster.View(), t, reports)
-		some := func(is func(*kvdpb.SeatReport) bool) bool {
-			return slices.ContainsFunc(d.Seats, func(s *kvdpb.SeatStatus) bool { return is(s.Report) })
-		}
-		if t.State != kvdpb.Tenant_SERVING || some((*kvdpb.SeatReport).GetServing) {
-			notes := a.cfg.notes(t, some((*kvdpb.SeatReport).GetAuthEnabled))
+		if t.State != kvdpb.Tenant_SERVING || anyReport(d.Seats, (*kvdpb.SeatReport).GetServing) {
+			notes := a.cfg.notes(t, d.Closed)
 			if gap, ok := reports.uncovered[t.Number]; ok {
 				notes = append(notes, fmt.Sprintf("WARNING: %s: %s", gap, coverageAdvice))
 			}
 			return &kvdpb.TenantResponse{Tenant: d.TenantStatus, Notes: notes}, nil
 		}
-		if time.Until(deadline) < deadlineMargin || some(func(r *kvdpb.SeatReport) bool { return r.GetFailure() != "" }) {
+		if time.Until(deadline) < deadlineMargin || anyReport(d.Seats, func(r *kvdpb.SeatReport) bool { return r.GetFailure() != "" }) {
 			return nil, refused("tenant %s was %s but is not serving yet: %s", t.Name, what, d.Trouble)
 		}
 		if !timeutil.Sleep(ctx, routeRetry) {
@@ -173,6 +179,9 @@ func (a *Admin) update(
 		}
 		if next != nil && next.Number != t.Number {
 			return nil, status.Errorf(codes.Aborted, "kvd: the name %s now belongs to a different tenant; nothing was changed", t.Name)
+		}
+		if err := a.checkChange(ctx, t); err != nil {
+			return nil, err
 		}
 		next = clusterstate.NextVersion(t)
 		if err := edit(v, next); err != nil {
@@ -226,6 +235,7 @@ func inactive(v *clusterstate.View, name string, number uint32) []*kvdpb.Tenant 
 
 // Change implements kvdpb.TenantAdminServer.
 func (a *Admin) Change(ctx context.Context, req *kvdpb.TenantChangeRequest) (*kvdpb.TenantResponse, error) {
+	a.awaitOpenLevel(ctx, req.Settings)
 	t, err := a.update(ctx, serving(req.Name), func(v *clusterstate.View, t *kvdpb.Tenant) error {
 		if req.NewName != "" && req.NewName != t.Name {
 			if err := checkNameFree(v, req.NewName); err != nil {
@@ -313,6 +323,9 @@ func (a *Admin) Purge(ctx context.Context, req *kvdpb.TenantPurgeRequest) (*kvdp
 				"select one with --number (see `kvctl tenant list --deleted`)", len(all), req.Name)
 		case len(all) == 1:
 			t = all[0]
+			if err := a.checkChange(ctx, t); err != nil {
+				return nil, err
+			}
 			return drop(t), nil
 		case v.TenantNamed(req.Name) != nil && req.Number == 0:
 			return nil, refused("tenant %s is in service: delete it before you purge it", req.Name)

@@ -2,6 +2,7 @@ package node
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/x509"
 	"encoding/pem"
@@ -98,7 +99,7 @@ func overlap(own []*x509.Certificate, other trust, identicalOnly bool) string {
 func (c *Config) checkAccess(
 	ctx context.Context, v *clusterstate.View, t *kvdpb.Tenant, replaced uint32, given *kvdpb.TenantSettings,
 ) error {
-	if err := c.checkHostAccess(v, t); err != nil {
+	if err := c.checkHostAccess(v, t, v.Tenant(cmp.Or(replaced, t.Number))); err != nil {
 		return err
 	}
 	return c.checkCA(ctx, v, t, replaced, given)

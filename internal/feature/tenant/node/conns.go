@@ -15,10 +15,31 @@ type clientConns struct {
 	refused     uint64
 }
 
-// clientConn is a connection that is counted while it is open.
+// clientConn is a connection that is counted while it is open. It passes no data while allowed
+// returns false.
 type clientConn struct {
 	net.Conn
-	of *clientConns
+	of      *clientConns
+	allowed func() bool
+}
+
+// Read implements net.Conn.
+func (g *clientConn) Read(b []byte) (int, error) {
+	n, err := g.Conn.Read(b)
+	if !g.allowed() {
+		_ = g.Close()
+		return 0, net.ErrClosed
+	}
+	return n, err
+}
+
+// Write implements net.Conn.
+func (g *clientConn) Write(b []byte) (int, error) {
+	if !g.allowed() {
+		_ = g.Close()
+		return 0, net.ErrClosed
+	}
+	return g.Conn.Write(b)
 }
 
 // Close implements net.Conn.
@@ -43,7 +64,7 @@ const (
 // admit registers a new client connection. It rejects the connection if the tenant's access
 // settings have changed since doorVersion, or if limit connections are already open. A limit of 0
 // means no limit.
-func (g *clientConns) admit(conn net.Conn, doorVersion, limit uint64) (net.Conn, admission) {
+func (g *clientConns) admit(conn net.Conn, doorVersion, limit uint64, allowed func() bool) (net.Conn, admission) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	switch {
@@ -55,7 +76,7 @@ func (g *clientConns) admit(conn net.Conn, doorVersion, limit uint64) (net.Conn,
 	case g.open == nil:
 		g.open = map[*clientConn]struct{}{}
 	}
-	one := &clientConn{conn, g}
+	one := &clientConn{conn, g, allowed}
 	g.open[one] = struct{}{}
 	return one, admitted
 }
@@ -69,6 +90,17 @@ func (g *clientConns) admitUnder(doorVersion uint64) {
 	if g.doorVersion != doorVersion {
 		g.doorVersion = doorVersion
 		g.endLocked()
+	}
+}
+
+// endForbidden closes the connections that are no longer allowed, even if they are idle.
+func (g *clientConns) endForbidden() {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for one := range g.open {
+		if !one.allowed() {
+			go one.Close() // see endLocked
+		}
 	}
 }
 

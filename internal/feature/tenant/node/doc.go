@@ -4,7 +4,8 @@
 //
 //	admin.go, settings.go    the TenantAdmin API
 //	clientca.go, expiry.go   validation and expiry of the tenants' certificates
-//	hostaccess.go            keeping a tenant's clients from becoming root of the host cluster
+//	hostaccess.go            keeping a host cluster without authentication from exposing tenants
+//	closed.go                keeping clients out of tenants that have no access control
 //	reservedca.go            keeping a tenant's CA from being valid in other clusters
 //	restore.go, seed.go      restoring a tenant from a snapshot: the coordinator and each initial member
 //	scheduler.go             on the host cluster's sequencer: seat placement and purging
@@ -26,7 +27,7 @@
 //
 //   - A connection belongs to one tenant, and only that tenant's servers read its requests. It is
 //     closed when the seat sees a change of the tenant's access settings (the record's
-//     door_version).
+//     door_version). It passes no data once the seat sees that the tenant is closed.
 //   - The host cluster never serves a name below the tenant domain of any member that it knows of.
 //   - A certificate identifies a user only if the tenant's own CA has signed it.
 //   - A host stores at most one seat of a tenant. It deletes the data only when the record no

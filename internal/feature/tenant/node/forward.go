@@ -115,11 +115,22 @@ func (d *Door) serveLocally(head *kvdpb.SeatsCarryRequest, conn net.Conn) bool {
 		l.prioritize()
 		return false
 	}
+	rejection := func() *rejecter { return d.rejecterFor(head, l.record.Load(), r) }
+	if rejection() != nil {
+		d.catchUpWith(r)
+	}
+	switch reject := rejection(); {
+	case reject == d.closed && d.supervisor.justClosedByUpgrade(l.record.Load()):
+		return false
+	case reject != nil:
+		reject.take(conn, head.Grpc)
+		return true
+	}
 	limit := l.record.Load().Limits.GetConnections()
 	if head.Administrator {
 		limit = 0
 	}
-	counted, outcome := l.clientConns.admit(conn, head.DoorVersion, limit)
+	counted, outcome := l.clientConns.admit(conn, head.DoorVersion, limit, func() bool { return rejection() == nil })
 	switch outcome {
 	case admitted:
 		r.Take(withClientIdentity(counted, head), head.Grpc)

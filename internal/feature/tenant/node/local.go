@@ -338,6 +338,7 @@ func (l *localSeat) background(task func(context.Context, Seat)) bool {
 func (l *localSeat) tick() {
 	if r := l.serving(); r != nil {
 		r.Tick()
+		l.clientConns.endForbidden()
 		l.reconcileMembers(r)
 	}
 }

@@ -21,6 +21,9 @@ var (
 	errUnknown   = status.New(codes.PermissionDenied, "kvd: there is no tenant of this name that lets this client in")
 	errOverLimit = status.New(codes.ResourceExhausted,
 		"kvd: too many connections: the tenant has reached its limit --connections on this member")
+	errClosed = status.New(codes.PermissionDenied, "kvd: this tenant admits no clients, because it has neither a client CA nor authentication: "+
+		"the host cluster's root user must give it one of them, or run `kvctl tenant set NAME --open`")
+	errOpenHost = status.New(codes.PermissionDenied, "kvd: cannot enter a protected tenant through the host cluster: "+openHostReason)
 )
 
 // rejectedConnAge is how long a rejected connection stays open. The client then reconnects, and may
@@ -30,7 +33,8 @@ const rejectedConnAge = time.Second
 // rejecter responds to every request of its connections with one error. It starts its servers on
 // first use.
 type rejecter struct {
-	why *status.Status
+	why        *status.Status
+	httpStatus int
 
 	mu           sync.Mutex
 	closed       bool
@@ -61,14 +65,10 @@ func (r *rejecter) serve(addr net.Addr) {
 		grpc.ConnectionTimeout(rejectedConnAge),
 		grpc.KeepaliveParams(keepalive.ServerParameters{MaxConnectionAge: rejectedConnAge, MaxConnectionAgeGrace: rejectedConnAge}),
 	)
-	code := http.StatusMisdirectedRequest
-	if r.why.Code() == codes.ResourceExhausted {
-		code = http.StatusTooManyRequests
-	}
 	pages := &http.Server{
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("Connection", "close")
-			http.Error(w, r.why.Message(), code)
+			http.Error(w, r.why.Message(), r.httpStatus)
 		}),
 		ReadTimeout: 10 * rejectedConnAge, IdleTimeout: rejectedConnAge, Protocols: &http.Protocols{},
 		ErrorLog: zap.NewStdLog(zap.NewNop()),

@@ -35,6 +35,7 @@ func (a *Admin) Restore(stream grpc.ClientStreamingServer[kvdpb.TenantRestoreReq
 	if req.FileBytes == 0 || req.FileBytes > maxLimit {
 		return invalid("invalid snapshot size: %d bytes", req.FileBytes)
 	}
+	a.awaitOpenLevel(ctx, req.Settings)
 	var quota uint64
 	t, err := a.create(ctx, req.Name, func(v *clusterstate.View, t *kvdpb.Tenant) error {
 		// Build the tenant's final record now, as a dry run. If that record would be rejected at
@@ -103,8 +104,11 @@ func (a *Admin) servingRecord(
 			err = a.applyNewSettings(v, next, req.Settings)
 		}
 	} else if replaced, err = serving(req.Name)(v); err == nil {
+		if err := a.checkChange(ctx, replaced); err != nil {
+			return nil, nil, err
+		}
 		replaced = clusterstate.NextVersion(replaced)
-		next.ClientCa, next.ReservedCaKeys = replaced.ClientCa, replaced.ReservedCaKeys
+		next.ClientCa, next.ReservedCaKeys, next.Open = replaced.ClientCa, replaced.ReservedCaKeys, replaced.Open
 		next.Limits, next.Port = proto.CloneOf(replaced.Limits), replaced.Port
 		replaced.State, replaced.PurgeUnix, replaced.Port = kvdpb.Tenant_DELETED, purgeUnix, 0
 		replaced.DoorVersion++

@@ -32,7 +32,7 @@ func (a *Admin) RetirePorts(ctx context.Context, req *kvdpb.TenantRetirePortsReq
 	positions := slices.DeleteFunc(slices.Clone(req.Positions), func(p uint32) bool { return known(a.cfg.HostCluster.View(), p) })
 	// Below compatibility level 5, the cluster does not remember released ports, so there is
 	// nothing to do.
-	if a.awaitLevel(ctx); len(positions) == 0 || a.cfg.HostCluster.View().Level() < version.Level5 {
+	if a.awaitLevel(ctx, version.Level4); len(positions) == 0 || a.cfg.HostCluster.View().Level() < version.Level5 {
 		return &kvdpb.TenantRetirePortsResponse{}, nil
 	}
 	placeholder, err := a.create(ctx, placeholderName, func(_ *clusterstate.View, t *kvdpb.Tenant) error {

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/http"
 	"sync"
 	"time"
 
@@ -28,11 +29,9 @@ type Door struct {
 	cfg        *Config
 	supervisor *supervisor
 	ports      *ports
-	// The rejecters unknown and overLimit send an error to rejected clients. unknown is for a
-	// client whose tenant does not exist or does not admit it. overLimit is for a tenant that has
-	// reached its connection limit.
-	unknown, overLimit *rejecter
-	forwarded          forwardedConns
+	// The rejecters send errUnknown, errOverLimit, errClosed and errOpenHost to rejected clients.
+	unknown, overLimit, closed, openHost *rejecter
+	forwarded                            forwardedConns
 
 	// Canceling ctx closes the connections that are forwarded to other hosts.
 	ctx    context.Context
@@ -45,7 +44,13 @@ type Door struct {
 }
 
 func newDoor(cfg *Config, k *supervisor) *Door {
-	d := &Door{cfg: cfg, supervisor: k, unknown: &rejecter{why: errUnknown}, overLimit: &rejecter{why: errOverLimit}}
+	d := &Door{
+		cfg: cfg, supervisor: k,
+		unknown:   &rejecter{why: errUnknown, httpStatus: http.StatusMisdirectedRequest},
+		overLimit: &rejecter{why: errOverLimit, httpStatus: http.StatusTooManyRequests},
+		closed:    &rejecter{why: errClosed, httpStatus: http.StatusForbidden},
+		openHost:  &rejecter{why: errOpenHost, httpStatus: http.StatusForbidden},
+	}
 	d.ctx, d.cancel = context.WithCancel(context.Background())
 	d.ports = &ports{door: d}
 	return d
@@ -97,6 +102,8 @@ func (d *Door) close() {
 	d.cancel()
 	d.unknown.close()
 	d.overLimit.close()
+	d.closed.close()
+	d.openHost.close()
 	d.tasks.Wait()
 }
 

@@ -66,6 +66,9 @@ func (k *supervisor) seed(ctx context.Context, head *kvdpb.SeatsSeedRequest, fil
 	if err := receiveFile(path, l.upload.watch(file), int64(head.FileBytes)); err != nil {
 		return 0, err
 	}
+	if err := k.cfg.checkSnapshotAuth(ctx, path); err != nil {
+		return 0, err
+	}
 	// Wait for a slot in k.seedSlots, which limits concurrent restores, only after the whole file
 	// has arrived. All hosts receive the file at the same pace, so a waiting host would stall the
 	// others. Two restores could then deadlock, each holding a slot that the other needs.

@@ -11,6 +11,7 @@ import (
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/server/config"
+	"github.com/kvd-io/kvd/version"
 )
 
 const (
@@ -65,6 +66,14 @@ func (c *Config) applySettings(v *clusterstate.View, t *kvdpb.Tenant, s *kvdpb.T
 		}
 		t.ReservedCaKeys = keysToReserve(v, t.ClientCa)
 	}
+	switch {
+	case s.GetOpen() && len(t.ClientCa) > 0:
+		return invalid("tenant %s cannot be open, because it has a client CA: remove the CA with --client-ca '', or omit --open", t.Name)
+	case s.GetOpen() && v.Level() < version.Level11:
+		return refused("--open requires cluster compatibility level %d, but the cluster is at level %d, which closes no tenant: "+
+			"finish the upgrade (see `kvctl cluster versions`), and then run the command again", version.Level11, v.Level())
+	}
+	t.Open = clusterstate.OrDefault(s.Open, t.Open) && len(t.ClientCa) == 0
 	switch {
 	case s.PortPosition != 0:
 		t.Port, err = c.chosenPort(v, t, uint32(min(int64(c.Flags.Tenants.FirstPort)+int64(s.PortPosition)-1, math.MaxUint32)))
@@ -134,9 +143,9 @@ func (c *Config) freePort(v *clusterstate.View, number uint32) (uint32, error) {
 		"purge deleted tenants, raise the last port of the range, or use --port=false", n)
 }
 
-// notes returns warnings for the caller who has created or changed a tenant. authEnabled says
-// whether the tenant has enabled its own authentication.
-func (c *Config) notes(t *kvdpb.Tenant, authEnabled bool) (notes []string) {
+// notes returns warnings for the caller who has created or changed a tenant. closed says
+// whether the tenant admits no clients.
+func (c *Config) notes(t *kvdpb.Tenant, closed bool) (notes []string) {
 	if t.State != kvdpb.Tenant_SERVING {
 		return nil
 	}
@@ -157,10 +166,9 @@ func (c *Config) notes(t *kvdpb.Tenant, authEnabled bool) (notes []string) {
 			"make sure that it does not chain to "+risk)
 	}
 	switch {
+	case closed:
+		notes = append(notes, fmt.Sprintf("the tenant admits no clients yet: %s `%s`", closedAdvice(t), openCommand(t)))
 	case c.HostCluster.Auth().Enabled():
-		if len(t.ClientCa) == 0 && !authEnabled {
-			notes = append(notes, c.openTenantWarning(t))
-		}
 	case !c.requiresCertificates():
 		notes = append(notes, "the host cluster has neither authentication nor client certificates: "+
 			"any client that reaches it is root of every tenant")
@@ -170,22 +178,4 @@ func (c *Config) notes(t *kvdpb.Tenant, authEnabled bool) (notes []string) {
 			hostAccessAdvice)
 	}
 	return notes
-}
-
-// openTenantWarning explains that the host cluster's users and roles do not protect a tenant.
-func (c *Config) openTenantWarning(t *kvdpb.Tenant) string {
-	clients, when := "any client", ""
-	if c.requiresCertificates() {
-		clients = "any client with a certificate from the host cluster's CA"
-	}
-	if t.Port == 0 && c.Flags.Tenants.Domain == "" {
-		when = " once the tenant has a port or DNS name"
-	}
-	advice := fmt.Sprintf("give its clients users with passwords (kvctl --tenant %s user add, also for root), "+
-		"and then run kvctl --tenant %[1]s auth enable", t.Name)
-	if c.TLS != nil {
-		advice += fmt.Sprintf(". Or give them certificates from a separate CA, and run kvctl tenant set %s --client-ca FILE", t.Name)
-	}
-	return fmt.Sprintf("WARNING: %s can read and write all keys of tenant %s%s, unless the tenant enables its own authentication. "+
-		"To protect the tenant, %s", clients, t.Name, when, advice)
 }

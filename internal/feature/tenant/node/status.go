@@ -52,6 +52,7 @@ func (c *Config) describe(v *clusterstate.View, t *kvdpb.Tenant, reports answers
 	slices.Sort(d.ClientUrls)
 	d.ClientUrls = slices.Compact(d.ClientUrls)
 	if t.State == kvdpb.Tenant_SERVING {
+		d.Closed = needsOwnAuth(v, t) && anyReport(d.Seats, (*kvdpb.SeatReport).GetServing) && !d.protected()
 		d.severity, d.Trouble, d.Advice = diagnose(t, d.Seats)
 		if warning := cmp.Or(reports.warnings[t.Number], clientCAWarning(t, time.Now())); warning != "" && d.severity < failing {
 			d.severity, d.Advice = failing, showCommand(t)
@@ -153,10 +154,13 @@ func (t *Tenants) Problems(ctx context.Context) (problems, warnings []*kvdpb.Pro
 		}
 	}
 	full, warnings := memoryProblems(all)
+	warnings = slices.Concat(
+		warnings, otherCAWarnings(all, time.Now()), cfg.lostAddressWarnings(all), coverageWarnings(all, reports), closedWarnings(all),
+	)
 	return slices.Concat(
 		firstProblems(unhealthy, "have problems"), firstProblems(stalled, "have stalled operations"),
-		flagProblems(cfg.HostCluster.View(), reports.hosts), full,
-	), slices.Concat(warnings, otherCAWarnings(all, time.Now()), cfg.lostAddressWarnings(all), coverageWarnings(all, reports)), copies
+		flagProblems(cfg.HostCluster.View(), reports.hosts), full, cfg.openHostProblems(all),
+	), warnings, copies
 }
 
 // Warnings reports configurations in which one tenant's credentials also give access to another

@@ -17,6 +17,7 @@ import (
 	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/version"
 )
 
 const (
@@ -65,6 +66,8 @@ type supervisor struct {
 	pending debounce.Set[pendingStep]
 	// hosts holds the tenant flags of the other hosts.
 	hosts hostFlags
+	// belowLevel11 is when this host last saw the host cluster below level 11, or nil.
+	belowLevel11 atomic.Pointer[time.Time]
 
 	mu struct {
 		sync.Mutex
@@ -162,6 +165,9 @@ func (k *supervisor) run() {
 	for {
 		changed, ticks := k.cfg.HostCluster.Changed(), tick.C
 		k.follow(false)
+		if k.cfg.HostCluster.View().Level() < version.Level11 {
+			k.belowLevel11.Store(new(time.Now()))
+		}
 		if len(k.cfg.HostCluster.View().Tenants()) == 0 {
 			ticks = nil
 		}

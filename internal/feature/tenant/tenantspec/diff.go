@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strconv"
 
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
@@ -20,8 +21,8 @@ type Difference struct {
 // Change is the update that makes a tenant match its definition.
 type Change struct {
 	Differences []Difference
-	// Record holds the changes to the tenant's port, client CA and limits. Unchanged fields are
-	// unset, and Record is nil if none of them changes.
+	// Record holds the changes to all fields but the settings. Unchanged fields are unset,
+	// and Record is nil if none of them changes.
 	Record   *kvdpb.TenantSettings
 	Settings []*kvdpb.ChangeSettingRequest
 }
@@ -32,7 +33,7 @@ func Compare(current, wanted *Tenant) Change {
 	var c Change
 	isNew, changed := current == nil, Tenant{}
 	if isNew {
-		current = &Tenant{Port: new(""), ClientCA: new(""), Limits: DefaultLimits()}
+		current = &Tenant{Port: new(""), ClientCA: new(""), Open: new(false), Limits: DefaultLimits()}
 	}
 	note := func(field, from, to string) {
 		if isNew {
@@ -47,6 +48,10 @@ func Compare(current, wanted *Tenant) Change {
 	if ca := wanted.ClientCA; ca != nil && *ca != *current.ClientCA {
 		changed.ClientCA = ca
 		note("clientCA", describeCA(*current.ClientCA), describeCA(*ca))
+	}
+	if open := wanted.Open; open != nil && *open != *current.Open {
+		changed.Open = open
+		note("open", strconv.FormatBool(*current.Open), strconv.FormatBool(*open))
 	}
 	if wanted.Limits != nil {
 		before := limitFields(current.Limits)

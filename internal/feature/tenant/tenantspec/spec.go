@@ -10,7 +10,9 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
+	"github.com/prometheus/common/model"
 	"go.yaml.in/yaml/v3"
 
 	"github.com/kvd-io/kvd/internal/base/bytesize"
@@ -25,6 +27,7 @@ type Tenant struct {
 	// for none.
 	Port     *string
 	ClientCA *string
+	Open     *bool
 	Limits   *kvdpb.TenantLimits
 	// Settings holds the cluster settings that are set explicitly.
 	Settings map[string]string
@@ -36,25 +39,56 @@ func DefaultLimits() *kvdpb.TenantLimits {
 }
 
 type limitField struct {
-	name   string
-	value  *uint64
-	isSize bool
+	name  string
+	value *uint64
+	// minBare is the smallest size that may be written without a unit, or 0 if the limit is a count.
+	minBare uint64
+	isRate  bool
 }
 
 func limitFields(l *kvdpb.TenantLimits) []limitField {
 	return []limitField{
-		{"bytes", &l.Bytes, true}, {"requests", &l.Requests, false}, {"writes", &l.Writes, false}, {"traffic", &l.Traffic, true},
-		{"connections", &l.Connections, false}, {"watches", &l.Watches, false}, {"shards", &l.Shards, false},
+		{name: "bytes", value: &l.Bytes, minBare: 64 << 10},
+		{name: "requests", value: &l.Requests, isRate: true},
+		{name: "writes", value: &l.Writes, isRate: true},
+		{name: "traffic", value: &l.Traffic, minBare: 1000, isRate: true},
+		{name: "connections", value: &l.Connections},
+		{name: "watches", value: &l.Watches},
+		{name: "shards", value: &l.Shards},
 	}
+}
+
+// parse returns the value of the limit that text describes.
+func (f limitField) parse(text string) (uint64, error) {
+	number := text
+	if f.isRate {
+		number = strings.TrimSuffix(text, "/s")
+	}
+	switch {
+	case wholeNumber.MatchString(number):
+		n, err := strconv.ParseUint(number, 10, 64)
+		if n > 0 && n < f.minBare {
+			return 0, fmt.Errorf("%d has no unit, so it means only %[1]d bytes: add a unit, as in %[1]dMiB, or write %[1]dB if you mean bytes", n)
+		}
+		return n, err
+	case f.minBare == 0 || leadingZero.MatchString(text):
+		return 0, fmt.Errorf("%.80q is not a whole number without separators or leading zeros", text)
+	case f.isRate:
+		return bytesize.ParseRate(text)
+	}
+	return bytesize.Parse(text)
 }
 
 // String formats the limit without rounding, so that applying an exported definition changes
 // nothing.
 func (f limitField) String() string {
 	for i, unit := range []string{"TiB", "GiB", "MiB", "KiB"} {
-		if size := uint64(1) << (40 - 10*i); f.isSize && *f.value != 0 && *f.value%size == 0 {
+		if size := uint64(1) << (40 - 10*i); f.minBare != 0 && *f.value != 0 && *f.value%size == 0 {
 			return fmt.Sprint(*f.value/size, unit)
 		}
+	}
+	if *f.value > 0 && *f.value < f.minBare {
+		return fmt.Sprint(*f.value, "B")
 	}
 	return fmt.Sprint(*f.value)
 }
@@ -72,7 +106,7 @@ func FromStatus(s *kvdpb.TenantStatus) *Tenant {
 	if s.PortNumber != 0 {
 		port = fmt.Sprint(s.PortNumber)
 	}
-	t := &Tenant{Name: s.Tenant.Name, Port: &port, ClientCA: new(string(s.Tenant.ClientCa)), Limits: s.Tenant.Limits}
+	t := &Tenant{Name: s.Tenant.Name, Port: &port, ClientCA: new(string(s.Tenant.ClientCa)), Open: new(s.Tenant.Open), Limits: s.Tenant.Limits}
 	if t.Limits == nil {
 		t.Limits = &kvdpb.TenantLimits{}
 	}
@@ -89,10 +123,10 @@ func (t *Tenant) PortNumber() uint32 {
 	return uint32(n)
 }
 
-// Request converts the definition's port, client CA and limits to the form of a TenantAdmin
-// request. It omits nil fields and the cluster settings.
+// Request converts the definition's fields to the form of a TenantAdmin request. It omits nil
+// fields and the cluster settings.
 func (t *Tenant) Request() *kvdpb.TenantSettings {
-	s := &kvdpb.TenantSettings{}
+	s := &kvdpb.TenantSettings{Open: t.Open}
 	if t.Port != nil {
 		s.Port = new(*t.Port != "false")
 	}
@@ -131,7 +165,7 @@ func Write(w io.Writer, all []*Tenant) error {
 			settings.Content = append(settings.Content, plain(name), text(t.Settings[name]))
 		}
 		one := node(yaml.MappingNode, plain("name"), text(t.Name), plain("port"), plain(*t.Port),
-			plain("clientCA"), text(*t.ClientCA), plain("limits"), limits)
+			plain("clientCA"), text(*t.ClientCA), plain("open"), plain(strconv.FormatBool(*t.Open)), plain("limits"), limits)
 		if t.Settings != nil { // omit nil settings, because an empty mapping would reset all settings
 			one.Content = append(one.Content, plain("settings"), settings)
 		}
@@ -152,6 +186,7 @@ type tenant struct {
 	Name     yaml.Node            `yaml:"name"`
 	Port     yaml.Node            `yaml:"port"`
 	ClientCA yaml.Node            `yaml:"clientCA"`
+	Open     yaml.Node            `yaml:"open"`
 	Limits   map[string]yaml.Node `yaml:"limits"`
 	Settings map[string]yaml.Node `yaml:"settings"`
 }
@@ -251,9 +286,11 @@ func (w *tenant) parse(earlier []*Tenant, setting SettingParser) (*Tenant, error
 			return nil
 		}),
 		field("port", w.Port, func(text string) error {
-			if t.Port = new(strings.ToLower(text)); *t.Port == "true" || *t.Port == "false" {
+			if wanted, ok := parseBool(text); ok {
+				t.Port = new(strconv.FormatBool(wanted))
 				return nil
 			}
+			t.Port = &text
 			if n, err := strconv.ParseUint(text, 10, 16); err != nil || n == 0 || !wholeNumber.MatchString(text) {
 				return fmt.Errorf("%.80q is not a port number, true or false", text)
 			}
@@ -267,12 +304,23 @@ func (w *tenant) parse(earlier []*Tenant, setting SettingParser) (*Tenant, error
 			t.ClientCA = new(string(clean))
 			return err
 		}),
+		field("open", w.Open, func(text string) error {
+			open, ok := parseBool(text)
+			if !ok {
+				return fmt.Errorf("%.80q is neither true nor false", text)
+			}
+			if open && t.ClientCA != nil && *t.ClientCA != "" {
+				return errors.New("a tenant with a client CA cannot be open: remove one of the two")
+			}
+			t.Open = &open
+			return nil
+		}),
 	}
 	if w.Limits != nil {
 		t.Limits = DefaultLimits()
 	}
 	for _, key := range slices.Sorted(maps.Keys(w.Limits)) {
-		errs = append(errs, field("limits."+key, w.Limits[key], func(text string) error { return setLimit(t.Limits, key, text) }))
+		errs = append(errs, field("limits."+key, w.Limits[key], func(text string) error { return SetLimit(t.Limits, key, text) }))
 	}
 	if w.Settings != nil {
 		t.Settings = map[string]string{}
@@ -286,19 +334,13 @@ func (w *tenant) parse(earlier []*Tenant, setting SettingParser) (*Tenant, error
 	return t, errors.Join(errs...)
 }
 
-func setLimit(l *kvdpb.TenantLimits, key, text string) (err error) {
+// SetLimit parses text as the value of the limit with the given name, and stores it in l.
+func SetLimit(l *kvdpb.TenantLimits, name, text string) (err error) {
 	for _, f := range limitFields(l) {
-		switch {
-		case f.name != key:
-			continue
-		case f.isSize && !leadingZero.MatchString(text):
-			*f.value, err = bytesize.Parse(text)
-		case wholeNumber.MatchString(text):
-			*f.value, err = strconv.ParseUint(text, 10, 64)
-		default:
-			err = fmt.Errorf("%.80q is not a whole number without separators or leading zeros", text)
+		if f.name == name {
+			*f.value, err = f.parse(text)
+			return err
 		}
-		return err
 	}
 	return errors.New("unknown limit: the limits are bytes, requests, writes, traffic, connections, watches and shards")
 }
@@ -310,5 +352,21 @@ func canonicalSetting(name, text string, parse SettingParser) (string, error) {
 	if leadingZero.MatchString(text) {
 		return "", fmt.Errorf("the leading zero in %.80q is ambiguous", text)
 	}
+	if on, ok := parseBool(text); ok {
+		text = strconv.FormatBool(on)
+	}
+	if d, err := model.ParseDuration(text); err == nil && strings.HasSuffix(name, "-seconds") {
+		text = strconv.FormatFloat(time.Duration(d).Seconds(), 'f', -1, 64)
+	}
 	return parse(name, text)
+}
+
+// parseBool accepts YAML's words for true and false, including yes, no, on and off.
+func parseBool(text string) (value, ok bool) {
+	var parsed *bool
+	node := yaml.Node{Kind: yaml.ScalarNode, Value: strings.ToLower(text)}
+	if node.Decode(&parsed) != nil || parsed == nil {
+		return false, false
+	}
+	return *parsed, true
 }

@@ -12,6 +12,7 @@ const sample = `tenants:
   - name: "007"
     port: 23800
     clientCA: ""
+    open: true
     limits:
       bytes: 1536MiB
       requests: 0
@@ -22,7 +23,7 @@ const sample = `tenants:
       shards: 64
     settings:
       history-seconds: "86400"
-      merge-small: "on"
+      merge-small: "true"
 `
 
 func asWritten(_, text string) (string, error) { return text, nil }
@@ -39,8 +40,8 @@ func TestParseGivesSameTenantRegardlessOfEncodingLineEndingsOrJSON(t *testing.T)
 	utf16 := "\xff\xfe" + strings.Join(strings.Split(sample, ""), "\x00") + "\x00"
 	for _, text := range []string{
 		sample, utf16, "\ufeff" + strings.ReplaceAll(sample, "\n", "  \r\n"), "---\n# tenants\n" + sample + "---\n",
-		`{"tenants": [{"name": "007", "port": 23800, "clientCA": "", "limits": {"bytes": "1.5 GiB", "writes": 500, "traffic": 1000001},
-		"settings": {"merge-small": "on", "history-seconds": 86400}}]}`,
+		`{"tenants": [{"name": "007", "port": 23800, "clientCA": "", "open": "yes", "limits": {"bytes": "1.5 GiB", "writes": "500/s", "traffic": "1000001B/s"},
+		"settings": {"merge-small": "on", "history-seconds": "1d"}}]}`,
 	} {
 		var out bytes.Buffer
 		require.NoError(t, Write(&out, []*Tenant{parseOne(t, text)}))
@@ -62,6 +63,10 @@ func TestParseRejectsInvalidTenantDefinitionFiles(t *testing.T) {
 		"tenants: [{name: a, clientCa: x}]":                  "field clientCa not found in a tenant",
 		"tenants: [{name: a, clientCA: ca.crt}]":             "no certificate",
 		"tenants: [{name: a, clientCA: }]":                   "expected a single value",
+		"tenants: [{name: a, open: maybe}]":                  "neither true nor false",
+		"tenants: [{name: a, limits: {bytes: 8}}]":           "write 8B if you mean bytes",
+		"tenants: [{name: a, limits: {traffic: 10Mb}}]":      "means bits",
+		"tenants: [{name: a, limits: {traffic: 10Mbit/s}}]":  "means bits",
 		"tenants: [{name: a, port: 0}]":                      "not a port number",
 		"tenants: [{name: a, limits: {byte: 1}}]":            "unknown limit",
 		"tenants: [{name: a, limits: {bytes: 010}}]":         "leading zeros",
@@ -74,6 +79,14 @@ func TestParseRejectsInvalidTenantDefinitionFiles(t *testing.T) {
 		_, err := Parse([]byte(text), asWritten)
 		require.ErrorContains(t, err, want, text)
 	}
+}
+
+func TestTinyLimitsWithAUnitSurviveAnExport(t *testing.T) {
+	tiny := parseOne(t, "tenants: [{name: a, port: no, clientCA: '', open: no, limits: {bytes: 8B, traffic: 10B/s}}]")
+	var out bytes.Buffer
+	require.NoError(t, Write(&out, []*Tenant{tiny}))
+	require.Contains(t, out.String(), "port: false")
+	require.Zero(t, Compare(tiny, parseOne(t, out.String())))
 }
 
 func TestCompareListsOnlyChangedTenantFields(t *testing.T) {
