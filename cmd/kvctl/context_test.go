@@ -128,6 +128,7 @@ func TestLostTenantChoiceIsRejected(t *testing.T) {
 		t.Run(c.variable+" "+c.flags, func(t *testing.T) {
 			if key, value, set := strings.Cut(c.variable, "="); set {
 				t.Setenv(key, value)
+				t.Cleanup(func() { _ = os.Unsetenv(strings.Replace(key, "KVCTL_", "ETCDCTL_", 1)) }) // kvctl's copy
 			}
 			require.Contains(t, connectionOf(c.flags), c.want)
 		})

@@ -190,14 +190,12 @@ func TestCertificatesAreValidInOneTenantOnly(t *testing.T) {
 	h := start(t, cluster.Options{Members: 4, ClientTLS: members, Args: []string{"--tenant-cert-dir=" + dir}})
 	h.run("tenant create a --client-ca " + a.CA)
 	h.run("tenant create b --client-ca " + b.CA)
-	status := func(warned bool) {
-		h.until(func(t *assert.CollectT) {
-			out, err := h.try("status -w json")
-			require.NoError(t, err)
-			require.Equal(t, warned, strings.Contains(out, "are root of every tenant"), out)
-		})
-	}
-	status(false)
+	const exposed = "are root of every tenant"
+	h.until(func(t *assert.CollectT) {
+		out, err := h.try("status -w json")
+		require.NoError(t, err)
+		require.NotContains(t, out, exposed)
+	})
 
 	// While the host cluster has authentication disabled, a tenant must have its own client CA.
 	// Otherwise, the tenant's clients would use certificates that also give them full access to the
@@ -213,12 +211,7 @@ func TestCertificatesAreValidInOneTenantOnly(t *testing.T) {
 	h.run("--user root:secret tenant create open")
 	h.fails("auth disable", "user name not found")
 	h.fails("--user root:secret auth disable", "cannot disable authentication")
-	h.restart(h.Members[0], allowHostAccess)
-	h.until(func(t *assert.CollectT) {
-		_, err := h.Members[0].Kvctl(h.ctx, h.kvctl, append([]string{"--user=root:secret", "auth", "disable"}, h.flags...)...)
-		require.NoError(t, err)
-	})
-	status(true)
+	h.flags = append(h.flags, "--user=root:secret")
 
 	// kvctl has no certificate for the tenant, so it reaches each member through the host cluster.
 	h.waitForMembers(3)
@@ -297,6 +290,16 @@ func TestCertificatesAreValidInOneTenantOnly(t *testing.T) {
 	h.run("tenant set a --client-ca " + authority().CA)
 	_, err = before.Get(h.ctx, "k")
 	require.ErrorContains(t, err, noSuchTenantMessage)
+
+	// A member with the override disables authentication, and its status then shows a warning.
+	h.restart(h.Members[0], allowHostAccess)
+	for _, step := range [][2]string{{"auth disable", "Disabled"}, {"status -w json", exposed}} {
+		h.until(func(t *assert.CollectT) {
+			out, err := h.Members[0].Kvctl(h.ctx, h.kvctl, append(strings.Fields(step[0]), h.flags...)...)
+			require.NoError(t, err)
+			require.Contains(t, string(out), step[1])
+		})
+	}
 }
 
 // anyNameCache is a TLS session cache that offers the most recent ticket to every server name.

@@ -68,7 +68,7 @@ func (f limitField) parse(text string) (uint64, error) {
 	case wholeNumber.MatchString(number):
 		n, err := strconv.ParseUint(number, 10, 64)
 		if n > 0 && n < f.minBare {
-			return 0, fmt.Errorf("%d has no unit, so it means only %[1]d bytes: add a unit, as in %[1]dMiB, or write %[1]dB if you mean bytes", n)
+			return 0, fmt.Errorf("%d is too small for a size without a unit: add one, as in %[1]dMiB, or write %[1]dB if you mean bytes", n)
 		}
 		return n, err
 	case f.minBare == 0 || leadingZero.MatchString(text):
