@@ -41,7 +41,7 @@ func DefaultLimits() *kvdpb.TenantLimits {
 type limitField struct {
 	name  string
 	value *uint64
-	// minBare is the smallest size that may be written without a unit, or 0 if the limit is a count.
+	// minBare is the smallest size that may be written without a unit. It is 0 for a count.
 	minBare uint64
 	isRate  bool
 }
