@@ -335,6 +335,7 @@ func (all registrars) RegisterService(desc *grpc.ServiceDesc, server any) {
 func (s *Server) unaryInterceptors() []grpc.UnaryServerInterceptor {
 	all := []grpc.UnaryServerInterceptor{
 		s.stats.interceptUnary, s.meters.interceptUnary, s.auditor.interceptUnary, hideContextErrors, s.gate.interceptUnary, s.authorizer.interceptUnary,
+		s.cfg.Tenancy.checkRequest,
 	}
 	if s.budget != nil {
 		all = append(all, s.budget.interceptUnary, s.cfg.Tenancy.announce)

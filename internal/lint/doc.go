@@ -5,7 +5,7 @@
 //     (from router down to mvcc and multiraft), and the helpers in internal.
 //   - Only multiraft imports Dragonboat.
 //   - No code adds a go:linkname directive or uses go:norace.
-//   - New packages are under an internal directory, and internal has at most ten folders.
+//   - internal has at most ten folders.
 //   - An optional interface has a compile-time check and a documented fallback.
 //   - Every package describes itself in doc.go.
 //   - No test sleeps, and every random test can be repeated from its seed.

@@ -424,7 +424,9 @@ type ArchiveTenant struct {
 	ClientCa []byte        `protobuf:"bytes,4,opt,name=client_ca,json=clientCa,proto3" json:"client_ca,omitempty"`
 	Limits   *TenantLimits `protobuf:"bytes,5,opt,name=limits,proto3" json:"limits,omitempty"`
 	// port_position is the position of the port in --tenant-ports, from 1. Unlike port, it is the same on all members.
-	PortPosition  uint32 `protobuf:"varint,6,opt,name=port_position,json=portPosition,proto3" json:"port_position,omitempty"`
+	PortPosition uint32 `protobuf:"varint,6,opt,name=port_position,json=portPosition,proto3" json:"port_position,omitempty"`
+	// See Tenant.open.
+	Open          bool `protobuf:"varint,7,opt,name=open,proto3" json:"open,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -499,6 +501,13 @@ func (x *ArchiveTenant) GetPortPosition() uint32 {
 		return x.PortPosition
 	}
 	return 0
+}
+
+func (x *ArchiveTenant) GetOpen() bool {
+	if x != nil {
+		return x.Open
+	}
+	return false
 }
 
 // ArchiveObserved dates a change to users, roles or leases. Such changes have no revision of their own.
@@ -1658,7 +1667,7 @@ const file_kvdpb_archive_proto_rawDesc = "" +
 	"\x10includes_tenants\x18\t \x01(\bR\x0fincludesTenants\x1a;\n" +
 	"\rSettingsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xc5\x01\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xd9\x01\n" +
 	"\rArchiveTenant\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1d\n" +
 	"\n" +
@@ -1666,7 +1675,8 @@ const file_kvdpb_archive_proto_rawDesc = "" +
 	"\x04port\x18\x03 \x01(\rR\x04port\x12\x1b\n" +
 	"\tclient_ca\x18\x04 \x01(\fR\bclientCa\x12+\n" +
 	"\x06limits\x18\x05 \x01(\v2\x13.kvdpb.TenantLimitsR\x06limits\x12#\n" +
-	"\rport_position\x18\x06 \x01(\rR\fportPosition\"s\n" +
+	"\rport_position\x18\x06 \x01(\rR\fportPosition\x12\x12\n" +
+	"\x04open\x18\a \x01(\bR\x04open\"s\n" +
 	"\x0fArchiveObserved\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x03R\brevision\x12\x13\n" +
 	"\x05at_ms\x18\x02 \x01(\x03R\x04atMs\x12\x14\n" +

@@ -941,7 +941,7 @@ type ClusterSettings struct {
 	// backup_encrypt_to lists the public keys that the backup is encrypted to, separated by commas.
 	// Empty means no encryption. Since level 3. Default empty.
 	BackupEncryptTo *string `protobuf:"bytes,27,opt,name=backup_encrypt_to,json=backupEncryptTo,proto3,oneof" json:"backup_encrypt_to,omitempty"`
-	// backup_tenants includes all tenants in the continuous backup. Since level 5. Default off.
+	// backup_tenants includes all tenants in the continuous backup. Since level 5. Default on.
 	BackupTenants *bool `protobuf:"varint,40,opt,name=backup_tenants,json=backupTenants,proto3,oneof" json:"backup_tenants,omitempty"`
 	// copy_bytes_per_second limits the replica copies that each host sends, and those that it
 	// receives. Only the host cluster's value is used. Since level 7. Default 0: no limit.

@@ -103,7 +103,7 @@ func (p *prepared) salvage(t *testing.T, before time.Time) {
 	root := p.as("prod", "root", "m1")
 	p.sh.retry(t, root+"get '' --prefix --count-only -w fields")
 	p.serve(t, "unsafe-no-fsync: true", "m3")
-	p.sh.run(t, root+"undo '' --yes --to "+before.Format(time.RFC3339)+"\n"+root+"snapshot save salvaged.db")
+	p.sh.run(t, root+"undo '' --prefix --yes --to "+before.Format(time.RFC3339)+"\n"+root+"snapshot save salvaged.db")
 	p.killAll()
 
 	p.sh.run(t, `for m in m1 m2 m3; do

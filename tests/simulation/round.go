@@ -142,6 +142,8 @@ func (r *round) newMember() *member {
 		// Keep the Raft logs short, so that a member that was down needs a snapshot.
 		"--snapshot-count=100", "--snapshot-catchup-entries=10",
 		"--watch-progress-notify-interval=1s", "--block-cache-bytes=16777216", "--bcrypt-cost=4",
+		// Rounds enable authentication in tenants whose host cluster has none.
+		"--tenant-allow-host-access",
 	}
 	if len(r.splitKeys) > 0 {
 		m.Flags = append(m.Flags, "--initial-split-keys="+strings.Join(r.splitKeys, ","))

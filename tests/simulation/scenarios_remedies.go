@@ -45,7 +45,7 @@ func forceFromLaggingImage(s *spread) {
 	var advised int64
 	s.OnWarning = func(_ zapcore.Entry, fields []zapcore.Field) {
 		for _, f := range fields {
-			_, _ = fmt.Sscanf(f.String, "kvctl undo '' --to-rev %d", &advised) // ignore the error: only one log field has this format
+			_, _ = fmt.Sscanf(f.String, "kvctl undo '' --prefix --to-rev %d", &advised) // ignore the error: only one log field has this format
 		}
 	}
 	v.restore(complete, s.members...)

@@ -364,7 +364,7 @@ func (f *plan) reportPartialTxns() {
 			"to remove them, run the remedy before clients connect. It reverts all writes after its revision, "+
 			"which can be long before the first partial revision: review its plan",
 			zap.Int("transactions", p.count), zap.Int64("first-partial-revision", p.first),
-			zap.String("remedy", fmt.Sprintf("kvctl undo '' --to-rev %d", p.lastComplete)))
+			zap.String("remedy", fmt.Sprintf("kvctl undo '' --prefix --to-rev %d", p.lastComplete)))
 	}
 	if f.compactLater {
 		log.Warn("--force-new-cluster: the history was not compacted, so that the undo remains possible; "+

@@ -78,7 +78,7 @@ func TestTenantKeepsDataThroughRenameUndeleteAndRestore(t *testing.T) {
 	damaged := filepath.Join(t.TempDir(), "damaged.db")
 	require.NoError(t, os.WriteFile(damaged, whole, 0o600))
 	h.fails("tenant restore a "+damaged, "nothing was restored")
-	h.fails("tenant create c --bytes 1 --from "+file, "raise the quota with --bytes")
+	h.fails("tenant create c --bytes 1B --from "+file, "raise the quota with --bytes")
 	h.fails("tenant create a --from "+file, "tenant a already exists")
 	require.Len(t, h.list(t), 1)
 	h.waitForSeatDirs()

@@ -31,7 +31,8 @@ from the file, or etcdutl to create an etcd cluster.
 
 With --into-cluster, it loads the backup into the running, empty cluster or tenant that kvctl connects to. The store may be
 larger than any member, and than this machine. The cluster rejects clients until the data is complete and verified. After an
-interruption, run the command again to resume.
+interruption, run the command again to resume. The revision is raised and compacted, so that clients with watches list
+their keys again. --bump-revision 0 keeps it.
 
 The result omits the history that the source has compacted, even if it did so after the restored point in time.
 --keep-history restores all history since the backup's base snapshot, including deleted values, and --discard-history none.
@@ -44,12 +45,12 @@ With --tenant and the URL of the host cluster's backup, it restores the tenant t
 
 // restoreFlags holds the arguments of `backup restore`.
 type restoreFlags struct {
-	from                       ReadFlags
-	url, at, prefix, output    string
-	point                      archive.Point
-	keepHistory                bool
-	intoCluster, markCompacted bool
-	cluster                    restore.Config
+	from                    ReadFlags
+	url, at, prefix, output string
+	point                   archive.Point
+	keepHistory             bool
+	intoCluster             bool
+	cluster                 restore.Config
 }
 
 func newBackupRestoreCommand(global *command.GlobalFlags) *cobra.Command {
@@ -76,8 +77,9 @@ func newBackupRestoreCommand(global *command.GlobalFlags) *cobra.Command {
 	set.StringVar(&f.prefix, "prefix", "", "restore only the keys with this prefix")
 	set.StringVarP(&f.output, "output", "o", "", "the snapshot file to write")
 	set.BoolVar(&f.intoCluster, "into-cluster", false, "restore into the running, empty cluster or tenant that kvctl connects to")
-	set.Int64Var(&f.cluster.Bump, "bump-revision", 0, "with --into-cluster, raise the revision by this much, as Kubernetes needs")
-	set.BoolVar(&f.markCompacted, "mark-compacted", false, "compact at the raised revision; required with --bump-revision")
+	set.Int64Var(&f.cluster.Bump, "bump-revision", 0,
+		"with --into-cluster, raise the revision by exactly this much instead of at least one billion; 0 keeps the revision")
+	set.Bool("mark-compacted", false, markCompactedUsage)
 	set.BoolVar(&f.cluster.DiscardHistory, "discard-history", false, "restore only the keys as they were at that point, without earlier revisions")
 	set.BoolVar(&f.keepHistory, "keep-history", false, "also restore the history that the source has compacted, including deleted values")
 	set.Int64Var(&f.cluster.ShardBytes, "shard-bytes", 0, "with --into-cluster, the initial size of a shard before compression (default: automatic)")
@@ -92,6 +94,10 @@ func (f *restoreFlags) check(cmd *cobra.Command) (err error) {
 		if cmd.Flags().Changed(name) && !f.intoCluster {
 			return fmt.Errorf("--%s requires --into-cluster", name)
 		}
+	}
+	f.cluster.DefaultBump = !cmd.Flags().Changed("bump-revision")
+	if err := checkMarkCompacted(cmd, f.cluster.DefaultBump || f.cluster.Bump != 0); err != nil {
+		return err
 	}
 	switch {
 	case f.output == "" && !f.intoCluster:
@@ -108,8 +114,6 @@ func (f *restoreFlags) check(cmd *cobra.Command) (err error) {
 		return fmt.Errorf("--rev %d is not a valid revision", f.point.Revision)
 	case f.cluster.Bump < 0 || f.cluster.Bump > math.MaxInt64/4:
 		return fmt.Errorf("--bump-revision %d is out of range", f.cluster.Bump)
-	case f.markCompacted != (f.cluster.Bump > 0):
-		return errors.New("--bump-revision and --mark-compacted must be given together")
 	case f.cluster.ShardBytes != 0 && f.cluster.ShardBytes < 1<<10:
 		return fmt.Errorf("--shard-bytes %d is too small", f.cluster.ShardBytes)
 	}
@@ -131,7 +135,9 @@ func (f *restoreFlags) resolve(ctx context.Context, cmd *cobra.Command) (*backup
 }
 
 // raisesRevision reports whether the restore raises the revision, which discards all history.
-func (f *restoreFlags) raisesRevision() bool { return f.intoCluster && f.cluster.Bump != 0 }
+func (f *restoreFlags) raisesRevision() bool {
+	return f.intoCluster && (f.cluster.DefaultBump || f.cluster.Bump != 0)
+}
 
 // compaction returns the revision at which the restored history begins, or 0 for all history.
 func (f *restoreFlags) compaction(ctx context.Context, cmd *cobra.Command, wanted archive.Wanted) int64 {

@@ -85,10 +85,3 @@ func DescribeTenants(names []string) string {
 		return fmt.Sprintf("%d tenants (%s)", n, strings.Join(names, ", "))
 	}
 }
-
-// WarnSnapshotOmitsTenants prints a warning if a cluster whose snapshot was saved has tenants.
-func WarnSnapshotOmitsTenants(ctx context.Context, conn tenantclient.Conn, say Printer) {
-	if tenants, _ := ServingTenants(ctx, tenantclient.New(conn, startTimeout)); len(tenants) > 0 {
-		say("Warning: the snapshot does not include %s.", DescribeTenants(TenantNames(tenants)))
-	}
-}

@@ -92,7 +92,9 @@ func (r *Rebuild) planTenants(ctx context.Context, all []*tenantPlan) error {
 	var wanted []*tenantspec.Tenant
 	for _, p := range all {
 		t := p.record
-		s := &kvdpb.TenantStatus{Tenant: &kvdpb.Tenant{Name: t.Name, Port: t.PortPosition, ClientCa: t.ClientCa, Limits: t.Limits}, PortNumber: t.Port}
+		s := &kvdpb.TenantStatus{
+			Tenant: &kvdpb.Tenant{Name: t.Name, Port: t.PortPosition, ClientCa: t.ClientCa, Open: t.Open, Limits: t.Limits}, PortNumber: t.Port,
+		}
 		if t.PortPosition != 0 && firstPort != 0 {
 			s.PortNumber = firstPort + t.PortPosition - 1
 		}

@@ -33,6 +33,7 @@ func (r *Rebuild) recordOf(ctx context.Context, t *Tenant) (*kvdpb.ArchiveTenant
 		if own := s.Tenant; own.Name == t.Name && own.ClusterId == t.ClusterID {
 			return &kvdpb.ArchiveTenant{
 				Name: own.Name, ClusterId: own.ClusterId, PortPosition: own.Port, Port: s.PortNumber, ClientCa: own.ClientCa, Limits: own.Limits,
+				Open: own.Open,
 			}, nil
 		}
 	}

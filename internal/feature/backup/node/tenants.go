@@ -49,7 +49,7 @@ func (b *Backups) backupConfiguration() func() *kvdpb.ArchiveConfig {
 
 func (b *Backups) recordOf(t *kvdpb.Tenant) *kvdpb.ArchiveTenant {
 	return &kvdpb.ArchiveTenant{
-		Name: t.Name, ClusterId: t.ClusterId, ClientCa: t.ClientCa, Limits: t.Limits,
+		Name: t.Name, ClusterId: t.ClusterId, ClientCa: t.ClientCa, Open: t.Open, Limits: t.Limits,
 		Port: uint32(b.c.TenantPort(t.Port)), PortPosition: t.Port,
 	}
 }

@@ -102,7 +102,7 @@ func (t tenantCommands) create() *cobra.Command {
 	}
 	settings.add(cmd)
 	cmd.Flags().StringVar(&file.path, "from", "", "create the tenant from this kvd or etcd snapshot file")
-	file.add(cmd, "add this number to the snapshot's revision and compact all earlier revisions")
+	file.add(cmd, "add exactly this number to the snapshot's revision instead of at least one billion; 0 keeps the revision and the history")
 	return cmd
 }
 

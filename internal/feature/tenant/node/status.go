@@ -154,6 +154,7 @@ func (t *Tenants) Problems(ctx context.Context) (problems, warnings []*kvdpb.Pro
 		}
 	}
 	full, warnings := memoryProblems(all)
+	warnings = append(warnings, omittedWarnings(cfg.HostCluster.View(), all)...)
 	warnings = slices.Concat(
 		warnings, otherCAWarnings(all, time.Now()), cfg.lostAddressWarnings(all), coverageWarnings(all, reports), closedWarnings(all),
 	)
