@@ -12,6 +12,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/kvd-io/kvd/backup"
 	"github.com/kvd-io/kvd/backup/archive"
 	"github.com/kvd-io/kvd/backup/archive/store"
 	tenantclient "github.com/kvd-io/kvd/internal/feature/tenant/client"
@@ -135,7 +136,10 @@ func (r *Rebuild) planTenant(ctx context.Context, p *tenantPlan) error {
 	}
 	var current *kvdpb.ArchiveConfig
 	if p.existing == nil {
-		p.bump = tenantclient.RestoreBump
+		// Clients may have seen the revisions of an earlier restore. compareTenant recognizes a
+		// rebuilt tenant by a bump that is a multiple of RestoreBump.
+		const unit = tenantclient.RestoreBump
+		p.bump = uint64((backup.BumpFor(p.wanted.Revision) + unit - 1) / unit * unit)
 	} else if current, err = r.compareTenant(ctx, p); err != nil {
 		return err
 	}

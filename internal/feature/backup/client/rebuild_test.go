@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/kvd-io/kvd/backup"
 	"github.com/kvd-io/kvd/backup/archive"
 	tenantclient "github.com/kvd-io/kvd/internal/feature/tenant/client"
 	"github.com/kvd-io/kvd/internal/feature/tenant/tenantspec"
@@ -25,6 +26,13 @@ func TestRebuildWithReplaceUndoesMistakenTenantRestore(t *testing.T) {
 	require.NoError(t, w.rebuild(f, Rebuild{Only: []string{"idle"}, Replace: true}))
 	w.requireTenant(t, "idle", 2)
 	require.Greater(t, w.clusters["idle"].revision, c.revision)
+}
+
+func TestRebuiltTenantContinuesAboveEarlierRestores(t *testing.T) {
+	f, w := newFiles(t), newWorld(t)
+	earlierRestore := backup.ClockRevision()
+	require.NoError(t, w.rebuild(f, Rebuild{Only: []string{"idle"}}))
+	require.Greater(t, w.clusters["idle"].revision, earlierRestore)
 }
 
 func TestTenantReplacedByRebuildKeepsItsBackupSettings(t *testing.T) {

@@ -9,17 +9,16 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/kvd-io/kvd/backup"
 	"github.com/kvd-io/kvd/backup/etcdfile"
 	"github.com/kvd-io/kvd/internal/base/activity"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
 const (
-	// RestoreBump is the amount by which a restore raises a tenant's revision. It puts the restored
-	// tenant's revision above that of the tenant being replaced. This relies on two assumptions:
-	//   - The old tenant writes fewer than RestoreBump revisions during the restore.
-	//   - If the old tenant's revision is unknown, it is below RestoreBump.
-	RestoreBump = 1_000_000_000
+	// RestoreBump is the amount by which a restore raises a tenant's revision above that of the
+	// tenant being replaced. The old tenant must write fewer revisions during the restore.
+	RestoreBump = backup.DefaultBump
 	// chunkBytes is the upload's chunk size, small enough for any member's message size limit.
 	chunkBytes = 256 << 10
 )
