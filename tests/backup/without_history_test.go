@@ -51,7 +51,7 @@ func TestRestoreLeavesOutHistoryThatDoesNotFit(t *testing.T) {
 	must("backup", "stop")
 	require.Contains(t, must("backup", "verify", target), omits)
 
-	// The backup has the first value of k0, but a restore omits it once the source has compacted it.
+	// The backup has the first value of k0, but a restore omits it after the source has compacted.
 	restoresSecret := func(flags ...string) bool {
 		file := filepath.Join(t.TempDir(), "db")
 		must(append([]string{"backup", "restore", target, "-o", file}, flags...)...)
