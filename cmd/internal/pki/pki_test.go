@@ -137,6 +137,21 @@ func TestInvalidInputLeavesCertificateDirectoryUnchanged(t *testing.T) {
 	require.Equal(t, before, contents(t, d.Path))
 }
 
+func TestDeletedUsersNameIsNotReused(t *testing.T) {
+	d := prepared(t)
+	for dir, add := range map[string]func() error{
+		"users":              func() error { return d.AddUser("web", year) },
+		"tenants/team/users": func() error { return d.AddTenant("team", []string{"web"}, year) },
+	} {
+		require.NoError(t, add())
+		require.NoError(t, os.RemoveAll(d.join(dir, "web")))
+		require.ErrorContains(t, add(), "a deleted user had the name web")
+		require.NoDirExists(t, d.join(dir, "web"))
+		require.NoError(t, os.Remove(d.join(dir, ".used-web")))
+		require.NoError(t, add())
+	}
+}
+
 func TestRenewedCertificatesWorkWithOldOnes(t *testing.T) {
 	for _, validity := range []time.Duration{year, MaxValidity} {
 		d := prepared(t)

@@ -43,7 +43,7 @@ func (d *Directory) AddTenant(tenant string, users []string, validity time.Durat
 		return err
 	}
 	for _, user := range users {
-		err := createDir(d.TenantUserDir(tenant, user), func(staging string) error { return d.issue(staging, validity, d.tenantLeaf(ca, user)) })
+		err := d.createUser(d.TenantUserDir(tenant, user), validity, d.tenantLeaf(ca, user))
 		if err != nil && !errors.Is(err, fs.ErrExist) {
 			return err
 		}

@@ -4,7 +4,9 @@ import (
 	"crypto/rand"
 	"crypto/x509"
 	"crypto/x509/pkix"
+	"fmt"
 	"os"
+	"path/filepath"
 	"time"
 
 	"github.com/kvd-io/kvd/internal/base/passwordfile"
@@ -26,7 +28,25 @@ func (d *Directory) addUser(name string, jsonClient bool, validity time.Duration
 	if err := checkName("user", name); err != nil {
 		return err
 	}
-	return createDir(d.join(usersDir, name), func(staging string) error { return d.issue(staging, validity, d.userLeaf(name, jsonClient)) })
+	return d.createUser(d.join(usersDir, name), validity, d.userLeaf(name, jsonClient))
+}
+
+// createUser creates a user's directory, unless a deleted user had the same name. That user's
+// certificate cannot be revoked, so it would get the permissions of the new user.
+func (d *Directory) createUser(dir string, validity time.Duration, l leaf) error {
+	name := filepath.Base(dir)
+	used := filepath.Join(filepath.Dir(dir), ".used-"+name)
+	err := createDir(dir, func(staging string) error {
+		if _, err := os.Lstat(used); err == nil {
+			return fmt.Errorf("a deleted user had the name %s, and its certificate would get the new user's permissions: "+
+				"choose another name. If no copy of that user's key exists, delete %s to reuse the name", name, used)
+		}
+		return d.issue(staging, validity, l)
+	})
+	if err != nil {
+		return err
+	}
+	return durable.WriteFile(used, nil)
 }
 
 // IsJSONClient reports whether the user has a readable certificate without a common name.
