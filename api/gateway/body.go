@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"bytes"
 	"context"
 	"io"
 	"net/http"
@@ -42,6 +43,18 @@ func boundBody(r *http.Request, limit int64) (*http.Request, context.CancelFunc)
 	r = r.WithContext(ctx)
 	r.Body = b
 	return r, cancel
+}
+
+// readAhead reads the whole body of a stream into memory. An HTTP/1 server discards the unread
+// messages of a request when it sends the first response.
+func readAhead(r *http.Request) error {
+	text, err := io.ReadAll(r.Body)
+	if err != nil {
+		return status.Errorf(codes.InvalidArgument, "kvd: cannot read the request: %v", err)
+	}
+	// A MultiReader releases the text at its end, although the stream stays open.
+	r.Body = io.NopCloser(io.MultiReader(bytes.NewReader(text)))
+	return nil
 }
 
 // renew resets the size limit for the next JSON value. It allows one extra byte, to distinguish a

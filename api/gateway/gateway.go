@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"regexp"
+	"strings"
 
 	"github.com/gorilla/websocket"
 	"github.com/grpc-ecosystem/grpc-gateway/v2/runtime"
@@ -41,7 +43,8 @@ func New(conn *grpc.ClientConn, maxMessage int) (*Gateway, error) {
 		UnmarshalOptions: protojson.UnmarshalOptions{DiscardUnknown: true},
 	}}
 	g.mux = runtime.NewServeMux(
-		runtime.WithMarshalerOption(runtime.MIMEWildcard, boundedJSON{&runtime.HTTPBodyMarshaler{Marshaler: marshaler}}),
+		runtime.WithMarshalerOption(runtime.MIMEWildcard, lineJSON{boundedJSON{&runtime.HTTPBodyMarshaler{Marshaler: marshaler}}}),
+		runtime.WithIncomingHeaderMatcher(metadataKey),
 		runtime.WithForwardResponseOption(marshaler.writeLargeRange),
 		runtime.WithForwardResponseRewriter(omitLargeRange),
 		runtime.WithMetadata(func(ctx context.Context, r *http.Request) metadata.MD {
@@ -67,6 +70,14 @@ func New(conn *grpc.ClientConn, maxMessage int) (*Gateway, error) {
 	return g, nil
 }
 
+// metadataKey returns the gRPC metadata key for an HTTP header, and whether to forward the header.
+// As in etcd, Grpc-Metadata-NAME becomes NAME. Keys that start with "kvd-" are dropped, because the
+// server trusts that the gateway has set them.
+func metadataKey(header string) (string, bool) {
+	key, ok := runtime.LegacyHeaderMatcher(header)
+	return key, ok && !strings.HasPrefix(strings.ToLower(key), "kvd-")
+}
+
 // ServeHTTP serves a JSON request, or a call over a WebSocket if the client requests an upgrade.
 func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if websocket.IsWebSocketUpgrade(r) {
@@ -79,8 +90,21 @@ func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // streams lists the paths whose request bodies may hold any number of messages.
 var streams = map[string]bool{"/v3/watch": true, "/v3/lease/keepalive": true}
 
+// zeroTimeout matches the values of Grpc-Timeout that mean "no timeout" to etcd's gateway.
+var zeroTimeout = regexp.MustCompile(`^0+[HMSmun]$`)
+
 func (g *Gateway) serveJSON(w http.ResponseWriter, r *http.Request) {
+	if zeroTimeout.MatchString(r.Header.Get("Grpc-Timeout")) {
+		r.Header.Del("Grpc-Timeout")
+	}
 	announced := r.ContentLength
+	if streams[r.URL.Path] && r.ProtoMajor == 1 && announced > 0 && announced <= g.maxJSON {
+		if err := readAhead(r); err != nil {
+			_, out := runtime.MarshalerForRequest(g.mux, r)
+			runtime.HTTPError(r.Context(), g.mux, out, w, r, err)
+			return
+		}
+	}
 	r, end := boundBody(r, g.maxJSON)
 	defer end()
 	if announced > g.maxJSON && !streams[r.URL.Path] {

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/gorilla/websocket"
+	"github.com/grpc-ecosystem/grpc-gateway/v2/runtime"
 )
 
 const (
@@ -79,13 +80,13 @@ func readMessages(conn *websocket.Conn, to *io.PipeWriter, single bool) {
 }
 
 // callHeader returns the HTTP headers for the call that a WebSocket carries. A script in a browser
-// cannot set the Authorization header, so callHeader builds it from a token in the WebSocket
+// cannot set the Authorization header, so callHeader also builds it from a token in the WebSocket
 // subprotocol or in a cookie.
 func callHeader(r *http.Request) http.Header {
 	h := make(http.Header)
-	for _, name := range []string{"Origin", "Referer"} {
-		if v := r.Header.Get(name); v != "" {
-			h.Set(name, v)
+	for name, values := range r.Header {
+		if name == "Origin" || name == "Referer" || name == "Authorization" || strings.HasPrefix(name, runtime.MetadataHeaderPrefix) {
+			h[name] = values
 		}
 	}
 	if _, token, ok := strings.Cut(r.Header.Get("Sec-WebSocket-Protocol"), bearer+","); ok {
