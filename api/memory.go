@@ -56,6 +56,8 @@ const (
 	// bytes a client can send before memory is reserved for its request. gRPC supports no smaller
 	// window.
 	tenantWindow = 64 << 10
+	// handlerReadAhead is how much gRPC buffers in addition for a call through the HTTP server.
+	handlerReadAhead = 32 << 10
 	// freeReceivers is how many requests of a tenant can be received concurrently without reserving
 	// memory first, so that a lightly loaded tenant never waits.
 	freeReceivers = 4
@@ -68,6 +70,8 @@ type tenantMemory struct {
 	admit      *admission.Control
 	maxMessage int64
 	features   *featureSet
+	// unary holds the full names of the unary methods. It does not change after registration.
+	unary map[string]bool
 	// receivers counts the calls that are receiving their request without a memory reservation. The
 	// limit is freeReceivers.
 	receivers atomic.Int32
@@ -100,6 +104,9 @@ func (m *tenantMemory) admitConn(conn net.Conn) (net.Conn, error) {
 // tap runs before each gRPC call. It counts large headers against the tenant's memory budget. For a
 // call from the JSON gateway, it also adds the originating HTTP request to the context.
 func (m *tenantMemory) tap(ctx context.Context, info *tap.Info) (context.Context, error) {
+	if httpCallOf(ctx) != nil {
+		return ctx, nil // serveHTTP has charged the headers
+	}
 	if bytes := headerBytes(info.Header); bytes > smallBytes {
 		headers := &admission.Request{Control: m.admit}
 		if err := headers.Charge(ctx, bytes, memlimit.ForCall); err != nil {
@@ -138,7 +145,9 @@ func (r chargedRegistrar) RegisterService(desc *grpc.ServiceDesc, impl any) {
 	charged := *desc
 	charged.Methods = slices.Clone(desc.Methods)
 	for i, method := range desc.Methods {
-		holds := r.memory.features.policies.of("/" + desc.ServiceName + "/" + method.MethodName).Memory
+		name := "/" + desc.ServiceName + "/" + method.MethodName
+		r.memory.unary[name] = true
+		holds := r.memory.features.policies.of(name).Memory
 		charged.Methods[i].Handler = func(srv any, ctx context.Context, dec func(any) error, next grpc.UnaryServerInterceptor) (any, error) {
 			c := &unaryCall{Request: admission.Request{Control: r.memory.admit, Short: true}, memory: r.memory, holds: holds, ctx: ctx, dec: dec}
 			defer c.End()
@@ -234,7 +243,7 @@ func (c *unaryCall) decode(req any) error {
 	} else {
 		m.receivers.Add(-1)
 		var holder admission.Holder
-		if conn != nil && !admission.ClientMemory.Exempt(c.ctx, nil) { // an HTTP request is charged for its body
+		if conn != nil && !admission.ClientMemory.Exempt(c.ctx, nil) { // a JSON request is charged for its body
 			holder = func(ctx context.Context) (context.Context, func()) { return conn.backlog.join(ctx, &m.Sessions) }
 		}
 		if err := c.ReserveBody(c.ctx, m.maxMessage, holder); err != nil {

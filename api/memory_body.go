@@ -18,8 +18,22 @@ import (
 // a concurrency slot for parsing. receive reads such a body before it waits for the slot, so that a
 // slow client cannot keep the slot occupied.
 func (c *httpCall) receive(r *http.Request, held *admission.Request) (err error) {
+	if isGRPC(r) && c.memory.unary[r.URL.Path] {
+		return nil // unaryCall.decode charges the request, as on a gRPC connection
+	}
 	size, limit := r.ContentLength, gateway.Factor*c.memory.maxMessage
-	mayWait := c.id != "" && r.ProtoMajor == 1 // a waiting HTTP/2 body would use up the connection's window
+	if r.ProtoMajor == 2 && !isGRPC(r) && (size < 0 || size > smallBytes) {
+		// net/http buffers up to one window of a body that is not being read. For a gRPC stream,
+		// that buffer fills only after handlerReadAhead bytes, whose bodyCopies cover it.
+		window := int64(tenantWindow)
+		if size > 0 {
+			window = min(size, window)
+		}
+		if err := held.Charge(c.ctx, window, memlimit.ForCall); err != nil {
+			return err
+		}
+	}
+	mayWait := c.id != "" // only requests to the JSON gateway wait here
 	if size < 0 && held.Short && mayWait {
 		// Read the start of a body of unknown length. Unless it is small, assume the largest size.
 		if size, err = bufferBody(r, admission.LargeMessage); err != nil {

@@ -9,15 +9,17 @@ import (
 	"github.com/kvd-io/kvd/internal/admission/memlimit"
 )
 
-// backlog accounts for the request bytes that gRPC has buffered on one connection while calls wait
-// for memory. gRPC does not reveal that amount. A client can send tenantWindow bytes per waiting
-// call, but most requests are far smaller. So backlog charges the tenant for the bytes that the
-// connection has received but not yet decoded, up to tenantWindow per waiting call.
+// backlog accounts for the request bytes that gRPC or net/http has buffered on one connection while
+// gRPC calls wait for memory. Neither reveals that amount. A client can send tenantWindow bytes per
+// waiting call, but most requests are far smaller. So backlog charges the tenant for the bytes that
+// the connection has received but not yet decoded, up to tenantWindow per waiting call.
 type backlog struct {
 	// unread estimates the bytes that the connection has received but gRPC has not yet decoded. It
 	// overestimates, because the bytes of headers and stream messages are never subtracted. So
 	// settleLocked caps it at what gRPC can have buffered.
 	unread atomic.Int64
+	// readAhead is what each waiting call can buffer in addition to its window.
+	readAhead atomic.Int64
 	// active is true while any call on this connection is waiting for memory.
 	active atomic.Bool
 	// flow identifies this connection in the queue for memory, which serves connections
@@ -65,7 +67,7 @@ func (b *backlog) join(ctx context.Context, account *memlimit.Account) (_ contex
 // rejected call as already free, although the call releases that memory only later.
 func (b *backlog) settleLocked() {
 	for freed := int64(0); ; freed += callBytes {
-		windows, unread := int64(b.waiting.Len())*tenantWindow, b.unread.Load()
+		windows, unread := int64(b.waiting.Len())*(tenantWindow+b.readAhead.Load()), b.unread.Load()
 		// Cap b.unread at the most that gRPC can have buffered. That is one HTTP/2 stream window
 		// per waiting call, plus the connection's window for calls whose handlers have not started
 		// yet.

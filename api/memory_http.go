@@ -47,7 +47,9 @@ type httpCall struct {
 	ctx context.Context
 	// id identifies a request to the JSON gateway in the gRPC calls that the gateway makes for it.
 	// It is empty for other HTTP requests.
-	id     string
+	id string
+	// conn is the connection of an HTTP/1 request. It is nil for HTTP/2, whose requests share one.
+	conn   *trackedConn
 	abort  func()
 	body   *memlimit.Hold
 	sender *memlimit.Sender
@@ -103,6 +105,11 @@ func (m *tenantMemory) serveHTTP(next http.Handler) http.Handler {
 		defer c.body.Release()
 		if addr, ok := ctx.Value(http.LocalAddrContextKey).(trackedAddr); ok {
 			c.abort = addr.conn.abort
+			if r.ProtoMajor == 1 {
+				c.conn = addr.conn
+			} else {
+				addr.conn.backlog.readAhead.Store(handlerReadAhead)
+			}
 		}
 		c.sender = m.Sender(c.abort)
 		defer c.sender.Close()
@@ -172,7 +179,7 @@ func (c *httpCall) consumed(size int64) {
 
 // write writes p to the client, and counts p against the tenant's memory budget in the meantime. It
 // records the progress of the write, so that a client that has stopped reading can be detected.
-func (c *httpCall) write(to io.Writer, p []byte) (n int, err error) {
+func (c *httpCall) write(to io.Writer, p []byte) (int, error) {
 	c.endTurn()
 	c.written.Add(int64(len(p)))
 	progress := c.sender.Progress
@@ -186,6 +193,18 @@ func (c *httpCall) write(to io.Writer, p []byte) (n int, err error) {
 		c.sender.Begin()
 		defer c.sender.End()
 	}
+	if c.conn == nil {
+		return writeInSteps(to, p, progress)
+	}
+	// Each write becomes one HTTP/1 chunk, and a chunk must hold a whole message of a stream. So
+	// the connection, which is below the chunked encoding, divides the write.
+	c.conn.progress.Store(&progress)
+	defer c.conn.progress.Store(nil)
+	return to.Write(p)
+}
+
+// writeInSteps writes p in parts of writeStep bytes, and calls progress between them.
+func writeInSteps(to io.Writer, p []byte, progress func()) (n int, err error) {
 	for {
 		part, err := to.Write(p[n:min(n+writeStep, len(p))])
 		if n += part; err != nil || n == len(p) {

@@ -138,9 +138,12 @@ func serviceOf(method string) (service, name string) {
 	return service, name
 }
 
-// unimplemented answers the methods of services that are not registered.
-func unimplemented(_ any, stream grpc.ServerStream) error {
+// unimplemented rejects the methods that are not registered, with gRPC's own error messages.
+func (s *Server) unimplemented(_ any, stream grpc.ServerStream) error {
 	method, _ := grpc.MethodFromServerStream(stream)
-	service, _ := serviceOf(method)
+	service, name := serviceOf(method)
+	if _, known := s.grpc.GetServiceInfo()[service]; known {
+		return status.Errorf(codes.Unimplemented, "unknown method %s for service %s", name, service)
+	}
 	return status.Errorf(codes.Unimplemented, "unknown service %s", service)
 }

@@ -95,6 +95,16 @@ type trackedConn struct {
 	// counted against the tenant's memory budget.
 	untracked atomic.Int64
 	backlog   backlog
+	// progress records the progress of the HTTP/1 response that is being written, or is nil.
+	progress atomic.Pointer[func()]
+}
+
+// Write implements net.Conn.
+func (c *trackedConn) Write(p []byte) (int, error) {
+	if progress := c.progress.Load(); progress != nil {
+		return writeInSteps(c.Conn, p, *progress)
+	}
+	return c.Conn.Write(p)
 }
 
 // Read implements net.Conn.

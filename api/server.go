@@ -38,6 +38,11 @@ const (
 	// The HTTP/2 flow control windows, in bytes, for data that clients send.
 	streamWindow = 1 << 20
 	connWindow   = 4 << 20
+	// httpConnWindow replaces connWindow in the HTTP server. Unlike gRPC's own transport, net/http
+	// refills a connection's window only as handlers read their bodies. Calls that wait would use
+	// up a small window, and block the calls that they are waiting for. So only the stream windows
+	// limit the buffered bytes. net/http accepts up to 2 GiB, although it documents less.
+	httpConnWindow = 1 << 30
 	// readHeaderTimeout limits the time to receive the headers of an HTTP request.
 	readHeaderTimeout = 30 * time.Second
 	// maxHeaderBytes limits the headers of a request, for every protocol.
@@ -112,7 +117,9 @@ func New(cfg Config) (*Server, error) {
 	context.AfterFunc(s.ctx, s.room.Close)
 	if s.admit.Responses = s.room; cfg.Tenancy.Memory != nil {
 		s.admit.Tenant.Control = s.admit
-		s.memory = &tenantMemory{Budget: cfg.Tenancy.Memory, admit: s.admit, maxMessage: int64(cfg.maxMessageBytes()), features: s.features}
+		s.memory = &tenantMemory{
+			Budget: cfg.Tenancy.Memory, admit: s.admit, maxMessage: int64(cfg.maxMessageBytes()), features: s.features, unary: map[string]bool{},
+		}
 	}
 	s.Recorder = cfg.Usage
 	s.stats.slow = &slowLog{log: cfg.Logger, after: cfg.SlowRequest, recent: s.Slow, user: s.admit.User}
@@ -180,6 +187,7 @@ func (s *Server) openHTTP() (err error) {
 		pages = s.memory.serveHTTP(pages)
 	}
 	s.httpServer, s.metrics = s.newHTTPServer(s.cfg.Tenancy.checkHost(pages)), s.newHTTPServer(s.httpHandler(true))
+	s.httpServer.HTTP2.MaxReceiveBufferPerConnection = httpConnWindow
 	if s.cfg.Tenancy.Tenant {
 		// Accept HTTP/2 without TLS, because the host terminates TLS before it hands a connection
 		// to a tenant.
@@ -237,7 +245,7 @@ func (s *Server) options() []grpc.ServerOption {
 		grpc.InitialConnWindowSize(connWindow),
 		grpc.ChainUnaryInterceptor(s.unaryInterceptors()...),
 		grpc.ChainStreamInterceptor(s.streamInterceptors()...),
-		grpc.UnknownServiceHandler(unimplemented),
+		grpc.UnknownServiceHandler(s.unimplemented),
 	}
 	if s.memory != nil {
 		opts = append(opts, grpc.StreamInterceptor(s.memory.interceptStream)) // runs before the chain
