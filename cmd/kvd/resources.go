@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"fmt"
+	"runtime"
 	"strings"
 
 	"go.uber.org/zap"
@@ -31,6 +32,7 @@ func prepareProcess(ctx context.Context, environ []string, cfg *config.Config) e
 	total := pressure.Memory()
 	if total > 0 {
 		fitStore(total, cfg)
+		growBlockCache(total, runtime.GOMAXPROCS(0), cfg)
 		heap := heapLimiter{log: cfg.Logger, fixed: lookup(environ, "GOMEMLIMIT") != "", atStart: total}
 		if !pebblemem.InHeap {
 			heap.outside = cfg.BlockCacheBytes + cfg.MemtableBytes
@@ -91,6 +93,9 @@ const (
 	storeShare = 4
 	// minStoreBytes is the smallest size to which the block cache or the memtables are reduced.
 	minStoreBytes = 8 << 20
+	// cacheBytesPerCore is the size from which Pebble guards its block cache with four locks per
+	// core. A smaller cache has only four locks in total. The memtables count toward that size.
+	cacheBytesPerCore = 16 << 20
 )
 
 // fitStore reduces the default sizes of Pebble's block cache and memtables if the machine or the
@@ -109,6 +114,21 @@ func fitStore(total int64, cfg *config.Config) {
 		if most := max(fit.most, minStoreBytes); ok && s.Source.Origin == config.FromDefault && *fit.bytes > most {
 			*fit.bytes = most
 			cfg.Logger.Info("the machine has little memory", zap.String("setting", s.Name), zap.Int64("bytes", most), zap.Int64("memory-bytes", total))
+		}
+	}
+}
+
+// growBlockCache raises the default size of the block cache on a machine with many cores, if the
+// result fits into the store's share of total bytes of memory.
+func growBlockCache(total int64, cores int, cfg *config.Config) {
+	needed := int64(cores) * cacheBytesPerCore
+	if cfg.BlockCacheBytes+cfg.MemtableBytes >= needed || needed+cfg.MemtableBytes > total/storeShare {
+		return
+	}
+	for _, s := range cfg.Settings() {
+		if s.Name == "block-cache-bytes" && s.Source.Origin == config.FromDefault {
+			cfg.BlockCacheBytes = needed
+			cfg.Logger.Info("enlarged the block cache for the number of cores", zap.Int64("bytes", needed), zap.Int("cores", cores))
 		}
 	}
 }
