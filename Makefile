@@ -92,7 +92,7 @@ TEST_BINARIES := bin
 CLUSTER_ENV := KVD_TEST_BIN=$(CURDIR)/$(TEST_BINARIES)/kvd KVD_TEST_KVCTL=$(CURDIR)/$(TEST_BINARIES)/kvctl
 
 # Packages whose tests need no cluster of processes.
-UNITS ?= $$(go list ./... | grep -vE '^$(MODULE)/(tests/chaos|tests/console|tests/damage|tests/e2e|internal/feature/migrate/client/e2e|tests/firstday|tests/powerloss|tests/promised|tests/upgrade|internal/lint|packaging)')
+UNITS ?= $$(go list ./... | grep -vE '^$(MODULE)/(tests/chaos|tests/clients|tests/console|tests/damage|tests/e2e|internal/feature/migrate/client/e2e|tests/firstday|tests/powerloss|tests/promised|tests/upgrade|internal/lint|packaging)')
 # The tests of tests/e2e that make test runs. make test-long runs the others.
 CHOICE := ^TestSurface$$/^ManyShards$$
 
@@ -188,6 +188,19 @@ test-power-loss: build ## Cut the power of members on loop devices, and check th
 .PHONY: test-console
 test-console: build $(WEB) ## Test the console in a browser against real clusters. Needs Node, npm and chromium.
 	$(CLUSTER_ENV) go test -count=1 -timeout 5m ./tests/console
+
+# The npm package etcd3, and the tools that check its tests.
+ETCD3 := tests/clients/etcd3/node_modules/.package-lock.json
+
+$(ETCD3): tests/clients/etcd3/package.json tests/clients/etcd3/package-lock.json
+	cd tests/clients/etcd3 && npm ci --ignore-scripts
+	@touch $@
+
+.PHONY: test-clients
+test-clients: export KVD_TEST_ETCDS := $(CURDIR)/.tools/etcd
+test-clients: build .tools/etcd/3.7/etcd $(ETCD3) ## Compare kvd's responses with etcd's, also through nginx, and run npm's etcd3. Needs nginx, Node and npm.
+	cd tests/clients/etcd3 && npm run --silent check
+	$(CLUSTER_ENV) go test -count=1 -parallel 4 -timeout 5m ./tests/clients $(ARGS)
 
 # An S3 server, from conda-forge.
 SEAWEEDFS := .tools/seaweedfs/bin/weed
