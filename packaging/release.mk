@@ -51,7 +51,7 @@ archive-%: NAME = kvd-$(RELEASE)-linux-$*
 archive-%: tree-% manual $(TOOLS)/cyclonedx-gomod
 	rm -rf $(WORK)/$(NAME) && mkdir -p $(WORK)/$(NAME)
 	cp -r $(WORK)/linux-$*/kvd $(WORK)/linux-$*/kvctl $(WORK)/manual/man $(WORK)/manual/completions \
-	  README.md SECURITY.md LICENSE docs packaging/package/{kvd.yaml,etcd-dropin.conf} packaging/image/{compose.yaml,Dockerfile} $(WORK)/$(NAME)
+	  README.md CHANGELOG.md SECURITY.md LICENSE docs packaging/package/{kvd.yaml,etcd-dropin.conf} packaging/image/{compose.yaml,Dockerfile} $(WORK)/$(NAME)
 	$(PACK) -C $(WORK) -c $(NAME) | gzip -n9 > $(DIST)/$(NAME).tar.gz
 	for program in kvd kvctl; do \
 	  $(TOOLS)/cyclonedx-gomod bin -json -std -noserial -notimestamp -version $(RELEASE) \

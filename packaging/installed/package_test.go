@@ -33,7 +33,7 @@ func TestDebianPackageCanBeInstalledUpgradedAndRemoved(t *testing.T) {
 		require.Equal(t, "--data-dir\n", m.must("bash", "-c",
 			`. /usr/share/bash-completion/completions/kvd; COMP_WORDS=(kvd --data-d) COMP_CWORD=1; _kvd; echo "${COMPREPLY[@]}"`))
 		m.must("test", "-s", "/usr/share/man/man8/kvd.8.gz", "-a", "-s", "/usr/share/man/man1/kvctl-put.1.gz")
-		m.must("test", "-s", "/usr/share/doc/kvd/docs/recovery.md")
+		m.must("test", "-s", "/usr/share/doc/kvd/docs/recovery.md", "-a", "-s", "/usr/share/doc/kvd/CHANGELOG.md")
 	})
 
 	t.Run("crash", func(t *testing.T) {

@@ -32,6 +32,7 @@ contents:
   - {src: "docs/internals/*.md", dst: /usr/share/doc/kvd/docs/internals/, file_info: {mode: 0644}}
   - {src: "docs/images/*", dst: /usr/share/doc/kvd/docs/images/, file_info: {mode: 0644}}
   - {src: README.md, dst: /usr/share/doc/kvd/README.md, file_info: {mode: 0644}}
+  - {src: CHANGELOG.md, dst: /usr/share/doc/kvd/CHANGELOG.md, file_info: {mode: 0644}}
   - {src: LICENSE, dst: /usr/share/licenses/kvd/LICENSE, type: license, packager: rpm, file_info: {mode: 0644}}
   - {src: "${MANUAL}/man/*.1.gz", dst: /usr/share/man/man1/, expand: true, file_info: {mode: 0644}}
   - {src: "${MANUAL}/man/kvd.8.gz", dst: /usr/share/man/man8/kvd.8.gz, expand: true, file_info: {mode: 0644}}

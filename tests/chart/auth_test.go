@@ -18,7 +18,7 @@ func (r *release) awaitUsers() {
 // Probes, jobs and scaling must keep working, and a user must have only its prefixes.
 // TestHelmReleaseRecoversFromBackupAndFromQuorumLoss installs with authentication enabled.
 func TestHelmJobsAndScalingStillWorkAfterAuthIsEnabled(t *testing.T) {
-	r := newRelease(t, "guarded", "backup.enabled=true", "backup.size=1Gi", "tls.peer.enabled=true",
+	r := newRelease(t, "guarded", "backup.enabled=true", "backup.size=1Gi",
 		"tls.client.enabled=true", "tls.client.serverOnly=true", "tls.client.secret=guarded-client")
 	r.jobs = append(r.jobs, "guarded-kvd-tenants")
 	r.user, r.password = "app", "own"
@@ -26,7 +26,7 @@ func TestHelmJobsAndScalingStillWorkAfterAuthIsEnabled(t *testing.T) {
 	secure.Certificates = nil
 	run(t, "kubectl", "create", "secret", "generic", "guarded", "--from-literal=password=a: $secret\n",
 		"--from-literal=app=own", "--from-literal=ops=first")
-	r.helm("install")
+	r.helm("install", "auth.enabled=false")
 	r.pods(3)
 	w := startWrites(t, r.connect(secure))
 	r.members(w.cli, 3)
@@ -49,6 +49,7 @@ func TestHelmJobsAndScalingStillWorkAfterAuthIsEnabled(t *testing.T) {
 	require.Contains(t, put(2, "", "/old/k"), "user name is empty")
 	r.kvctl(0, "--dial-timeout=30s", "tenant", "show", "a")
 	r.job("save-guarded", "guarded-kvd-backup")
+	require.Contains(t, run(t, "kubectl", "logs", "job/save-guarded"), "-a.db", "the backup includes the tenant")
 
 	run(t, "kubectl", "patch", "secret", "guarded", "-p", `{"stringData": {"ops": "second"}}`)
 	r.helm("upgrade", "replicas=4", "auth.users[1].readwrite[0]=/new/")

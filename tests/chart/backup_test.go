@@ -55,8 +55,8 @@ func (r *release) certify(secret string) *tls.Config {
 // permanent quorum loss. Authentication is enabled, and the client logs in with its certificate.
 func TestHelmReleaseRecoversFromBackupAndFromQuorumLoss(t *testing.T) {
 	r := newRelease(t, "kept", "backup.enabled=true", "backup.size=1Gi",
-		"tls.client.enabled=true", "tls.client.clientCertAuth=true", "tls.client.secret=kept-client", "tls.peer.enabled=true",
-		"auth.enabled=true", "auth.secret=kept-root", "auth.users[0].name=client", "auth.users[0].readwrite[0]=when")
+		"tls.client.enabled=true", "tls.client.clientCertAuth=true", "tls.client.secret=kept-client",
+		"auth.secret=kept-root", "auth.users[0].name=client", "auth.users[0].readwrite[0]=when")
 	secure := r.certify("kept-client")
 	run(t, "kubectl", "create", "secret", "generic", "kept-root", "--from-literal=password=secret")
 	r.helm("install")

@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -24,11 +25,20 @@ type object struct {
 		DNSNames []string `yaml:"dnsNames"`
 		Groups   []struct{ Rules []any }
 		Template struct {
-			Spec struct{ Containers []struct{ Args []string } }
+			Spec struct {
+				Containers []struct {
+					Args         []string
+					Env          []named
+					VolumeMounts []named `yaml:"volumeMounts"`
+				}
+				Volumes []named
+			}
 		}
 	}
 	Data map[string]string
 }
+
+type named struct{ Name string }
 
 // rendered renders the chart with a values file, and returns the objects by kind and name.
 func rendered(t *testing.T, values string) map[string]object {
@@ -53,6 +63,7 @@ func rendered(t *testing.T, values string) map[string]object {
 func TestChartRendersCertManagerAndPrometheusObjects(t *testing.T) {
 	needsNode(t)
 	objects := rendered(t, `
+auth: {enabled: true, secret: own}
 tls:
   client: {enabled: true, issuer: {name: ca, kind: ClusterIssuer}}
   peer: {enabled: true, secret: own}
@@ -74,10 +85,34 @@ metrics: {serviceMonitor: {enabled: true}, alerts: {enabled: true, labels: {rele
 
 func TestChartRendersTenantListAsConfigMapAndJob(t *testing.T) {
 	needsNode(t)
-	require.NotContains(t, rendered(t, "{}"), "Job store-kvd-tenants")
-	objects := rendered(t, "tenants: {prune: true, list: [{name: a, limits: {watches: 1000000}}]}")
+	require.NotContains(t, rendered(t, "auth: {enabled: false}"), "Job store-kvd-tenants")
+	objects := rendered(t, "{auth: {enabled: false}, tenants: {prune: true, list: [{name: a, limits: {watches: 1000000}}]}}")
 	require.Equal(t, `{"tenants":[{"limits":{"watches":1000000},"name":"a"}]}`, objects["ConfigMap store-kvd-tenants"].Data["tenants.yaml"])
 	require.Contains(t, objects["Job store-kvd-tenants"].Spec.Template.Spec.Containers[0].Args, "--prune=true")
+}
+
+func TestChartMountsExtraVolumes(t *testing.T) {
+	needsNode(t)
+	pod := rendered(t, `
+auth: {enabled: false}
+extraVolumes: [{name: s3-ca, configMap: {name: s3-ca}}]
+extraVolumeMounts: [{name: s3-ca, mountPath: /etc/kvd/s3}]
+`)["StatefulSet store-kvd"].Spec.Template.Spec
+	require.Contains(t, pod.Volumes, named{"s3-ca"})
+	require.Contains(t, pod.Containers[0].VolumeMounts, named{"s3-ca"})
+}
+
+func TestMembersJoinWithoutCertificateOnlyBehindProtectedPeerPort(t *testing.T) {
+	needsNode(t)
+	for values, want := range map[string]bool{
+		"{auth: {enabled: true, secret: s}, networkPolicy: {enabled: true}}":                                true,
+		"{auth: {enabled: false}, tls: {client: {enabled: true, secret: s}, peer: {allowOpen: true}}}":      true,
+		"{auth: {enabled: false}, networkPolicy: {enabled: true}, tls: {peer: {enabled: true, secret: s}}}": false,
+		"{auth: {enabled: false}}": false,
+	} {
+		env := rendered(t, values)["StatefulSet store-kvd"].Spec.Template.Spec.Containers[0].Env
+		require.Equal(t, want, slices.Contains(env, named{"KVD_ALLOW_UNAUTHENTICATED_JOIN"}), values)
+	}
 }
 
 func TestEveryPodCanPullFromAPrivateRegistry(t *testing.T) {
@@ -91,6 +126,7 @@ func TestEveryPodCanPullFromAPrivateRegistry(t *testing.T) {
 func TestChartRejectsInvalidValues(t *testing.T) {
 	needsNode(t)
 	const (
+		open = "auth.enabled=false,"
 		auth = "auth.enabled=true,auth.secret=s,"
 		user = auth + "networkPolicy.enabled=true,auth.users[0].secret=s,auth.users[0]."
 	)
@@ -103,13 +139,19 @@ func TestChartRejectsInvalidValues(t *testing.T) {
 		user + "name=a,auth.users[0].read[0]=":   "read of a must be a list",
 		user + "name=a,auth.users[0].write[0]=a": "a has the unknown key write",
 
-		"tls.client.enabled=true,tls.client.secret=s,tls.client.serverOnly=true,tls.client.clientCertAuth=true": "needs client certificates",
+		open + "tls.peer.allowOpen=true,tls.client.enabled=true,tls.client.secret=s,tls.client.serverOnly=true,tls.client.clientCertAuth=true": "needs client certificates",
 
-		"tls.client.enabled=true":      "tls.client is enabled: set tls.client.secret, or tls.client.issuer for cert-manager",
-		"auth.enabled=true":            "auth is enabled: set auth.secret",
-		"replicas=-1":                  "replicas must not be negative",
-		"initialMembers=0":             "initialMembers must be at least 1",
-		"tenants.domain=cluster.local": "use a separate domain for tenants",
+		open + "tls.peer.allowOpen=true,tls.client.enabled=true": "set tls.client.secret, or tls.client.issuer for cert-manager",
+		open + "tls.client.enabled=true,tls.client.secret=s":     "tls.client is enabled, but any pod could bypass it",
+
+		open + "replicas=-1":                  "replicas must not be negative",
+		open + "initialMembers=0":             "initialMembers must be at least 1",
+		open + "tenants.domain=cluster.local": "use a separate domain for tenants",
+
+		// helm template can see neither the running release nor its Secrets.
+		"replicas=3":                   "cannot tell whether this release is new",
+		"auth.enabled=true":            "cannot generate root's password",
+		auth + "tls.peer.enabled=true": "cannot generate peer certificates",
 	} {
 		out, err := exec.CommandContext(t.Context(), "helm", "template", "store", os.Getenv("KVD_TEST_CHART"), "--set", value).CombinedOutput()
 		require.Error(t, err, value)

@@ -31,7 +31,8 @@ type release struct {
 	// values are passed to every helm command.
 	values []string
 	jobs   []string
-	// user and password are the credentials of the release's clients, if any.
+	// user and password are the credentials of the release's clients. If user is empty, the clients
+	// use root's generated password, if there is one.
 	user, password string
 }
 
@@ -117,11 +118,40 @@ func run(t *testing.T, program string, args ...string) string {
 // helm runs install, upgrade or template with the release's values and the given ones.
 func (r *release) helm(command string, values ...string) string {
 	r.t.Helper()
-	args := []string{command, r.name, os.Getenv("KVD_TEST_CHART")}
+	return run(r.t, "helm", r.helmArgs(os.Getenv("KVD_TEST_CHART"), command, values...)...)
+}
+
+// helmArgs returns the arguments of a helm command. The command may include flags.
+func (r *release) helmArgs(chart, command string, values ...string) []string {
+	args := append(strings.Fields(command), r.name, chart)
 	for _, value := range slices.Concat(r.values, values) {
 		args = append(args, "--set", value)
 	}
-	return run(r.t, "helm", args...)
+	return args
+}
+
+// refused runs a helm command that must fail, and returns its output.
+func (r *release) refused(command string, values ...string) string {
+	r.t.Helper()
+	out, err := exec.CommandContext(r.t.Context(), "helm", r.helmArgs(os.Getenv("KVD_TEST_CHART"), command, values...)...).CombinedOutput()
+	require.Error(r.t, err, "%s", out)
+	return string(out)
+}
+
+// installOpenChart installs the last chart whose defaults had neither authentication nor peer TLS.
+func (r *release) installOpenChart(values ...string) {
+	r.t.Helper()
+	dir := r.t.TempDir()
+	archive := filepath.Join(dir, "chart.tar")
+	run(r.t, "git", "archive", "--output", archive, "b92cf3ee", "packaging/helm", "packaging/monitoring")
+	run(r.t, "tar", "-xf", archive, "-C", dir)
+	run(r.t, "helm", r.helmArgs(filepath.Join(dir, "packaging/helm/kvd"), "install", values...)...)
+}
+
+// rootPassword returns the password that the chart has generated, or "" if there is none.
+func (r *release) rootPassword() string {
+	r.t.Helper()
+	return run(r.t, "kubectl", "get", "secret", r.set()+"-root", "--ignore-not-found", "-o", "go-template={{.data.password | base64decode}}")
 }
 
 // apply acts like many GitOps tools: it renders the chart without querying the cluster, and applies

@@ -17,6 +17,7 @@ func TestScalingStatefulSetAddsAndRemovesMembersUnderWrites(t *testing.T) {
 	w.check("install")
 
 	r.scale(5)
+	r.helm("upgrade") // it must not undo the scaling
 	r.pods(5)
 	r.members(w.cli, 5)
 	w.check("3 to 5 members")
@@ -70,6 +71,8 @@ func TestWritesContinueDuringHelmUpgradeAndRollback(t *testing.T) {
 	r.members(w.cli, 3)
 	w.check("rollback to 3 replicas")
 
+	r.values = append(r.values, "auth.enabled=true", "auth.secret=declared-kvd-root",
+		"tls.peer.enabled=true", "tls.peer.secret=declared-kvd-peer-tls")
 	r.apply("image.tag=next", "replicas=5")
 	r.pods(5)
 	r.members(w.cli, 5)

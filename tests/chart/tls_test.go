@@ -8,14 +8,20 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestPeerTLSCanBeEnabledWhileWritesContinue enables peer TLS in a running release, in two steps
-// and under steady writes.
+// TestPeerTLSCanBeEnabledWhileWritesContinue upgrades a release of an earlier chart, which must
+// keep serving a client without a password. It then enables peer TLS in two steps.
 func TestPeerTLSCanBeEnabledWhileWritesContinue(t *testing.T) {
 	r := newRelease(t, "secure")
-	r.helm("install")
+	r.installOpenChart()
 	r.pods(3)
 	w := startWrites(t, r.connect(nil))
 	r.members(w.cli, 3)
+	began := r.startTimes()
+	r.helm("upgrade")
+	r.pods(3)
+	w.check("the current chart")
+	require.Equal(t, began, r.startTimes(), "the members' settings are unchanged")
+
 	r.helm("upgrade", "tls.peer.enabled=true", "tls.peer.alsoPlain=true")
 	r.pods(3)
 	w.check("with and without TLS")
@@ -46,7 +52,7 @@ func TestPeerTLSCanBeEnabledWhileWritesContinue(t *testing.T) {
 	w.check("another member")
 	w.end()
 	r.uninstall()
-	r.helm("install", "tls.peer.enabled=true", "replicas=4")
+	r.helm("install", "auth.enabled=false")
 	r.pods(4)
 	w.resume(r.connect(nil))
 	w.checkOutage("installed again")

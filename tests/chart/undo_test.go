@@ -86,7 +86,7 @@ func TestUndoRestoresDeletedNamespaceAndItsPodsRunAgain(t *testing.T) {
 	require.NoError(t, json.Unmarshal([]byte(nodeStore(t, "get", "none", "-w", "json")), &now))
 
 	run(t, "kubectl", "delete", "namespace", "shop", "--timeout="+stepTimeout.String())
-	t.Log(nodeStore(t, "undo", "/registry/", "--to-rev", now.Header.Revision.String(), "--deleted-only", "--namespace", "shop", "--yes"))
+	t.Log(nodeStore(t, "undo", "/registry/", "--prefix", "--to-rev", now.Header.Revision.String(), "--deleted-only", "--namespace", "shop", "--yes"))
 	runs(t, "shop")
 
 	// A pod without a controller is restored too, and starts again with a new address.

@@ -4,6 +4,7 @@ import (
 	"io"
 	"net/http"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -33,13 +34,17 @@ func TestHelmValuesFromFileAndSetFlagReachKvd(t *testing.T) {
 	r.helm("install", "config.quota-backend-bytes=8589934592")
 	r.pods(1)
 	require.Contains(t, quota(), "\netcd_server_quota_backend_bytes 8.589934592e+09\n")
-	// Run the commands in the chart's notes.
+	// Run the commands in the chart's notes. The last one prints root's password.
+	password := ""
 	for line := range strings.Lines(run(t, "helm", "get", "notes", r.name)) {
-		if strings.Contains(line, "kubectl") && strings.Contains(line, "exec") {
-			run(t, "sh", "-c", line)
+		if strings.HasPrefix(line, "  kubectl") {
+			password = run(t, "sh", "-c", line)
 		}
 	}
-	require.Equal(t, "world", r.kvctl(0, "get", "hello", "--print-value-only"))
+	require.Equal(t, "world", r.kvctl(0, "--user=root:"+password, "get", "hello", "--print-value-only"))
+	out, err := exec.CommandContext(t.Context(), "kubectl", "exec", r.pod(0), "--", "kvctl", "--user=", "get", "hello").CombinedOutput()
+	require.Error(t, err)
+	require.Contains(t, string(out), "user name is empty")
 	r.await("the zone of the node", func() (string, bool) {
 		status := r.kvctl(0, "status")
 		return status, strings.Contains(status, "cellar")

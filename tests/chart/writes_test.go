@@ -58,9 +58,13 @@ func (r *release) dial(secure *tls.Config) *clientv3.Client {
 		scheme = "https://"
 	}
 	address := run(r.t, "kubectl", "get", "service", r.set(), "-o", "jsonpath={.spec.clusterIP}") + ":2379"
+	user, password := r.user, r.password
+	if generated := r.rootPassword(); user == "" && generated != "" {
+		user, password = "root", generated
+	}
 	cli, err := clientv3.New(clientv3.Config{
 		Endpoints: []string{scheme + r.service() + ":2379"}, TLS: secure, DialTimeout: stepTimeout, Logger: zap.NewNop(),
-		DialKeepAliveTime: 2 * time.Second, DialKeepAliveTimeout: 2 * time.Second, Username: r.user, Password: r.password,
+		DialKeepAliveTime: 2 * time.Second, DialKeepAliveTimeout: 2 * time.Second, Username: user, Password: password,
 		DialOptions: []grpc.DialOption{grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
 			return new(net.Dialer).DialContext(ctx, "tcp", address)
 		})},

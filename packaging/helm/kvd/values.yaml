@@ -1,6 +1,7 @@
-# Number of members. Change it here or with kubectl scale. New members join automatically, and removed
-# members leave the cluster before they exit. 0 stops the cluster and keeps its data.
-replicas: 3
+# Number of members; 3 in a new release. An upgrade scales the cluster only if this value has changed, so it
+# does not undo kubectl scale. New members join automatically, and removed members leave the cluster before
+# they exit. 0 stops the cluster and keeps its data.
+replicas: null
 
 # Number of members that bootstrap the cluster. Never change it after the first installation.
 initialMembers: 3
@@ -25,6 +26,10 @@ config: {}
 # Environment variables for kvd, in pod syntax: [{name: KVD_..., value: ...}]
 env: []
 
+# Additional volumes for the members, in pod syntax, such as the private CA of a backup's S3 server.
+extraVolumes: []        # [{name: s3-ca, configMap: {name: s3-ca}}]
+extraVolumeMounts: []   # [{name: s3-ca, mountPath: /etc/kvd/s3, readOnly: true}]
+
 storage:
   size: 20Gi
   className: ""       # the cluster's default if empty
@@ -39,8 +44,7 @@ jobResources:
 
 # TLS for clients and between members. Certificates come from cert-manager (issuer) or from your own
 # Secret with tls.crt, tls.key and ca.crt, which must cover the names listed in NOTES.txt. If you set
-# neither for peer TLS, the chart generates certificates. Tools that render the chart without querying
-# the cluster, as many GitOps tools do, would generate new ones each time, so use your own Secret there.
+# neither for peer TLS, the chart generates certificates.
 tls:
   client:
     enabled: false
@@ -51,17 +55,23 @@ tls:
     secret: ""
     issuer: {}        # {name: my-issuer, kind: ClusterIssuer}
   peer:
-    enabled: false
+    # If null, a new release has peer TLS, and an existing release stays as it is.
+    enabled: null
     # Also use plaintext between members: the intermediate step when you enable TLS on a running release.
     alsoPlain: false
+    # Accept auth or tls.client with neither peer TLS nor networkPolicy. Unless something else protects the
+    # peer port, such as a service mesh, any pod can then read and write all data.
+    allowOpen: false
     secret: ""
     issuer: {}
 
 # Authentication, enabled before the first client is served. It requires tls.peer or networkPolicy, which
 # protect the peer port. If you set enabled back to false, also run kvctl --user root auth disable afterward.
 auth:
-  enabled: false
-  # The Secret with root's password. The chart's jobs and kvctl in the pods log in with it.
+  # If null, a new release has authentication, and an existing release stays as it is.
+  enabled: null
+  # The Secret with root's password. The chart's jobs and kvctl in the pods log in with it. If empty, the
+  # chart generates a password in the Secret NAME-root.
   secret: ""
   passwordKey: password
   # A job applies these users after each installation and upgrade, and deletes no other user. A user
@@ -81,8 +91,8 @@ tenants:
   prune: false
   # A Secret with the username and password of a root user. The default is auth.secret.
   userSecret: ""
-  # With tls.client.enabled, a tenant needs a clientCA unless authentication is enabled. Set this
-  # to allow tenants without one. Their clients can then read and delete every tenant.
+  # Without auth, the host cluster does not protect its tenants. Set this to allow a tenant with a password or
+  # clientCA anyway or, with tls.client, one without a clientCA. Clients can then read and delete every tenant.
   allowHostAccess: false
 
 service:
@@ -135,18 +145,20 @@ metrics:
   # A ConfigMap for Grafana's dashboard sidecar.
   dashboard: {enabled: false, labels: {grafana_dashboard: "1"}}
 
-# Scheduled snapshots, stored on a separate volume.
+# Scheduled snapshots of the host cluster and of each tenant, stored on a separate volume.
 backup:
   enabled: false
   schedule: "0 3 * * *"
+  # Number of snapshots to keep of the host cluster, and of each tenant.
   keep: 7
   size: 20Gi
   className: ""
   # A Secret with the username and password of a user who can save snapshots. The default is auth.secret.
   userSecret: ""
-  # The snapshot file that a job of the suspended CronJob NAME-restore restores; the newest if empty.
+  # The snapshot file that a job of the suspended CronJob NAME-restore restores. If empty, it restores
+  # the host cluster's snapshot with the highest revision.
   restore: ""
-  # Let that job delete the tenants on the first member's volume. A snapshot does not contain them.
+  # Let that job delete the tenants on the first member's volume. Restore them from their own snapshots.
   discardTenants: false
 
 clusterDomain: cluster.local

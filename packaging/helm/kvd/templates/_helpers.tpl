@@ -121,7 +121,7 @@ capabilities: {drop: [ALL]}
   valueFrom: {secretKeyRef: {name: {{ .Values.backup.userSecret }}, key: username}}
 - name: ETCDCTL_PASSWORD
   valueFrom: {secretKeyRef: {name: {{ .Values.backup.userSecret }}, key: password}}
-{{- else if (.Values.auth).enabled }}
+{{- else if .Values.auth.enabled }}
 {{ include "kvd.rootEnv" . }}
 {{- end }}
 {{- end -}}

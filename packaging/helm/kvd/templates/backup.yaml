@@ -1,5 +1,6 @@
+{{- include "kvd.resolve" . }}
 {{- if .Values.backup.enabled }}
-{{- $asRoot := and (.Values.auth).enabled (not .Values.backup.userSecret) }}
+{{- $asRoot := and .Values.auth.enabled (not .Values.backup.userSecret) }}
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:
@@ -101,9 +102,6 @@ spec:
                 - --initial-cluster={{ include "kvd.peerURLs" (dict "root" . "before" (printf "%s=" $first) "host" $host) }}
                 - --initial-advertise-peer-urls={{ include "kvd.peerURLs" (dict "root" . "before" "" "host" $host) }}
                 - --initial-cluster-token={{ .Release.Namespace }}/{{ .Release.Name }}
-                # Clients may have seen later revisions than the backup has. This makes them list again.
-                - --bump-revision=1000000000
-                - --mark-compacted
               volumeMounts:
                 - {name: backup, mountPath: /backup, readOnly: true}
                 - {name: data, mountPath: /var/lib/kvd}

@@ -1,3 +1,4 @@
+{{- include "kvd.resolve" . }}
 {{- $root := . }}
 {{- range $side, $tls := .Values.tls }}
 {{- if and $tls.enabled (not $tls.secret) $tls.issuer }}

@@ -1,3 +1,4 @@
+{{- include "kvd.resolve" . }}
 {{- if .Values.networkPolicy.enabled }}
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
@@ -20,7 +21,7 @@ spec:
         {{- if (.Values.tenants).list }}
         - podSelector: {matchLabels: {app.kubernetes.io/component: tenants}}
         {{- end }}
-        {{- if and (.Values.auth).enabled (.Values.auth).users }}
+        {{- if and .Values.auth.enabled .Values.auth.users }}
         - podSelector: {matchLabels: {app.kubernetes.io/component: users}}
         {{- end }}
       {{- end }}

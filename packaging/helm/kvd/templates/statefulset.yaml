@@ -1,14 +1,8 @@
+{{- include "kvd.resolve" . }}
 {{- if lt (int .Values.initialMembers) 1 }}{{ fail "initialMembers must be at least 1" }}{{ end }}
-{{- if lt (int .Values.replicas) 0 }}{{ fail "replicas must not be negative" }}{{ end }}
 {{- with .Values.tls.client }}
 {{- if and .enabled (not .secret) (not .issuer) }}{{ fail "tls.client is enabled: set tls.client.secret, or tls.client.issuer for cert-manager" }}{{ end }}
 {{- if and .enabled .serverOnly .clientCertAuth }}{{ fail "tls.client.clientCertAuth needs client certificates: unset it or tls.client.serverOnly" }}{{ end }}
-{{- end }}
-{{- with .Values.auth }}
-{{- if and .enabled (not .secret) }}{{ fail "auth is enabled: set auth.secret to a Secret with root's password" }}{{ end }}
-{{- if and .enabled (not $.Values.tls.peer.enabled) (not $.Values.networkPolicy.enabled) }}
-{{- fail "auth is enabled, but any pod could bypass it through the peer port: set tls.peer.enabled or networkPolicy.enabled. To enable peer TLS in a running release, see docs/kubernetes.md" }}
-{{- end }}
 {{- end }}
 {{- with include "kvd.tenantDomain" . }}
 {{- if hasSuffix (printf ".%s" .) (printf ".%s" (include "kvd.peers" $)) }}{{ fail "tenants.domain contains the members' own names: use a separate domain for tenants" }}{{ end }}
@@ -18,6 +12,8 @@ kind: StatefulSet
 metadata:
   name: {{ include "kvd.name" . }}
   labels: {{- include "kvd.labels" . | nindent 4 }}
+  annotations:
+    kvd.io/replicas-value: {{ .kvd.replicasValue | quote }}
 spec:
   serviceName: {{ include "kvd.peerService" . }}
   replicas: {{ .Values.replicas }}
@@ -114,7 +110,7 @@ spec:
             # Reverse DNS lookups of new pods fail for a short time.
             - --peer-skip-client-san-verification=true
             {{- end }}
-            {{- if (.Values.auth).enabled }}
+            {{- if .Values.auth.enabled }}
             - --auth-bootstrap
             - --auth-bootstrap-password-file=/etc/kvd/root/password
             {{- end }}
@@ -144,7 +140,15 @@ spec:
             - {name: ETCDCTL_CERT, value: /etc/kvd/client/tls.crt}
             - {name: ETCDCTL_KEY, value: /etc/kvd/client/tls.key}
             {{- end }}
-            {{- if (.Values.auth).enabled }}{{ include "kvd.rootEnv" . | nindent 12 }}{{ end }}
+            {{- if .Values.auth.enabled }}
+            {{- include "kvd.rootEnv" . | nindent 12 }}
+            # This also limits the login, for which the default of 2 seconds is too short on a busy node.
+            - {name: ETCDCTL_DIAL_TIMEOUT, value: 10s}
+            {{- end }}
+            {{- if and (not .Values.tls.peer.enabled) (or .Values.networkPolicy.enabled .Values.tls.peer.allowOpen) }}
+            # New members have no certificate, and other pods cannot reach the peer port.
+            - {name: KVD_ALLOW_UNAUTHENTICATED_JOIN, value: "true"}
+            {{- end }}
             {{- with .Values.env }}{{ toYaml . | nindent 12 }}{{ end }}
           ports:
             - {name: client, containerPort: 2379}
@@ -173,10 +177,12 @@ spec:
             {{- if .Values.tls.peer.enabled }}
             - {name: peer-tls, mountPath: /etc/kvd/peer, readOnly: true}
             {{- end }}
-            {{- if (.Values.auth).enabled }}{{ include "kvd.rootMount" . | nindent 12 }}{{ end }}
-      {{- if or .Values.tls.client.enabled .Values.tls.peer.enabled (.Values.auth).enabled }}
+            {{- if .Values.auth.enabled }}{{ include "kvd.rootMount" . | nindent 12 }}{{ end }}
+            {{- with .Values.extraVolumeMounts }}{{ toYaml . | nindent 12 }}{{ end }}
+      {{- if or .Values.tls.client.enabled .Values.tls.peer.enabled .Values.auth.enabled .Values.extraVolumes }}
       volumes:
-        {{- if (.Values.auth).enabled }}{{ include "kvd.rootVolume" . | nindent 8 }}{{ end }}
+        {{- with .Values.extraVolumes }}{{ toYaml . | nindent 8 }}{{ end }}
+        {{- if .Values.auth.enabled }}{{ include "kvd.rootVolume" . | nindent 8 }}{{ end }}
         {{- if .Values.tls.client.enabled }}
         - {name: client-tls, secret: {secretName: {{ include "kvd.clientSecret" . }}, defaultMode: 0440}}
         {{- end }}

@@ -1,6 +1,7 @@
+{{- include "kvd.resolve" . }}
 {{- $tenants := .Values.tenants | default dict }}
 {{- if $tenants.list }}
-{{- $asRoot := and (.Values.auth).enabled (not $tenants.userSecret) }}
+{{- $asRoot := and .Values.auth.enabled (not $tenants.userSecret) }}
 apiVersion: v1
 kind: ConfigMap
 metadata:

@@ -1,4 +1,5 @@
-{{- if and (.Values.auth).enabled (.Values.auth).users }}
+{{- include "kvd.resolve" . }}
+{{- if and .Values.auth.enabled .Values.auth.users }}
 {{- $users := list }}
 {{- range $i, $user := .Values.auth.users }}
 {{- /* Helm does not wait for the job, so reject here what the job would reject. */}}
