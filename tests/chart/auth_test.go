@@ -49,7 +49,6 @@ func TestHelmJobsAndScalingStillWorkAfterAuthIsEnabled(t *testing.T) {
 	require.Contains(t, put(2, "", "/old/k"), "user name is empty")
 	r.kvctl(0, "--dial-timeout=30s", "tenant", "show", "a")
 	r.job("save-guarded", "guarded-kvd-backup")
-	require.Contains(t, run(t, "kubectl", "logs", "job/save-guarded"), "-a.db", "the backup includes the tenant")
 
 	run(t, "kubectl", "patch", "secret", "guarded", "-p", `{"stringData": {"ops": "second"}}`)
 	r.helm("upgrade", "replicas=4", "auth.users[1].readwrite[0]=/new/")

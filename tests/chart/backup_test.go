@@ -3,6 +3,8 @@ package chart
 import (
 	"context"
 	"crypto/tls"
+	"os"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -16,8 +18,26 @@ import (
 // job creates a Job from a CronJob, and waits until it completes.
 func (r *release) job(name, cronjob string) {
 	r.t.Helper()
-	r.jobs = append(r.jobs, name)
 	run(r.t, "kubectl", "create", "job", name, "--from=cronjob/"+cronjob)
+	r.awaitJob(name)
+}
+
+// restoreTenant restores the tenant team-a from a file of the backup volume, with the command in
+// docs/kubernetes.md.
+func (r *release) restoreTenant(file string) {
+	r.t.Helper()
+	require.NotEmpty(r.t, file, "the backup has no snapshot of the tenant")
+	manual, err := os.ReadFile("docs/kubernetes.md")
+	require.NoError(r.t, err)
+	command := regexp.MustCompile("kubectl create job restore-team-a [^`]*").FindString(string(manual))
+	run(r.t, "sh", "-c", strings.NewReplacer("store-kvd", r.set(), "FILE", file).Replace(command))
+	r.awaitJob("restore-team-a")
+}
+
+// awaitJob waits until a Job completes. The Job is deleted with the release.
+func (r *release) awaitJob(name string) {
+	r.t.Helper()
+	r.jobs = append(r.jobs, name)
 	r.await("job "+name, func() (string, bool) {
 		status := run(r.t, "kubectl", "get", "job", name, "-o", "jsonpath={.status}")
 		require.NotContains(r.t, status, `"type":"Failed"`, name)
@@ -54,7 +74,7 @@ func (r *release) certify(secret string) *tls.Config {
 // TestHelmReleaseRecoversFromBackupAndFromQuorumLoss restores a backup, and then recovers from
 // permanent quorum loss. Authentication is enabled, and the client logs in with its certificate.
 func TestHelmReleaseRecoversFromBackupAndFromQuorumLoss(t *testing.T) {
-	r := newRelease(t, "kept", "backup.enabled=true", "backup.size=1Gi",
+	r := newRelease(t, "kept", "backup.enabled=true", "backup.size=1Gi", "backup.discardTenants=true",
 		"tls.client.enabled=true", "tls.client.clientCertAuth=true", "tls.client.secret=kept-client",
 		"auth.secret=kept-root", "auth.users[0].name=client", "auth.users[0].readwrite[0]=when")
 	secure := r.certify("kept-client")
@@ -81,6 +101,8 @@ func TestHelmReleaseRecoversFromBackupAndFromQuorumLoss(t *testing.T) {
 		return found
 	}
 	put("before the backup")
+	r.kvctl(0, "tenant", "create", "team-a")
+	r.kvctl(0, "--tenant=team-a", "put", "whose", "team-a's")
 	r.job("save", "kept-kvd-backup")
 	put("after the backup")
 	seen := has("after the backup").Header.Revision
@@ -95,6 +117,8 @@ func TestHelmReleaseRecoversFromBackupAndFromQuorumLoss(t *testing.T) {
 	r.pods(3)
 	r.members(cli, 3)
 	require.Greater(t, has("before the backup").Header.Revision, seen, "the revision is bumped, so that clients notice the restore")
+	r.restoreTenant(regexp.MustCompile(`[\w.-]+-team-a\.db`).FindString(run(t, "kubectl", "logs", "job/save")))
+	require.Equal(t, "team-a's", r.kvctl(0, "--tenant=team-a", "get", "whose", "--print-value-only"))
 
 	// Two of three volumes are lost.
 	put("after the restore")

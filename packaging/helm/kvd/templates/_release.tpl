@@ -148,7 +148,7 @@ undoes kubectl scale. An annotation of the StatefulSet records that value. */}}
 {{- $current := dig "spec" "replicas" 0 .kvd.set }}
 {{- if eq $value $previous }}
   {{- $replicas = $current }}
-{{- else if or $unset (and $replicas (not .kvd.set)) }}
+{{- else if or $unset (and $replicas (not $previous) (not $current)) }}
   {{- /* Keep all members. Those that scaling has added delete their volumes when they leave. */}}
   {{- $replicas = max $replicas $current }}
   {{- range $i := untilStep (int .Values.initialMembers) 64 1 }}
