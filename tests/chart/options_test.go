@@ -137,6 +137,7 @@ func TestChartRejectsInvalidValues(t *testing.T) {
 		user + "name=a,auth.users[1].name=a":     "auth.users lists a twice",
 		user + "name=a,auth.users[0].read=/a/":   "read of a must be a list",
 		user + "name=a,auth.users[0].read[0]=":   "read of a must be a list",
+		user + "name=a,auth.users[0].read[0]=/*": "looks like a typing error",
 		user + "name=a,auth.users[0].write[0]=a": "a has the unknown key write",
 
 		open + "tls.peer.allowOpen=true,tls.client.enabled=true,tls.client.secret=s,tls.client.serverOnly=true,tls.client.clientCertAuth=true": "needs client certificates",

@@ -12,14 +12,19 @@
 {{- $wrong := printf "auth.users: %s of %s must be a list of non-empty prefixes, such as [/app/]" $access $user.name }}
 {{- if not (or (kindIs "slice" $prefixes) (kindIs "invalid" $prefixes)) }}{{ fail $wrong }}{{ end }}
 {{- range $prefixes }}{{ if not (and . (kindIs "string" .)) }}{{ fail $wrong }}{{ end }}{{ end }}
+{{- range $prefixes }}
+{{- if and (not $user.literal) (regexMatch `^["'\p{Pi}\p{Pf}\s\pZ]|["'\p{Pi}\p{Pf}\s\pZ,;]$|[/:,;]\s|[\s,;]/|/[,;]|^\[.*\]$|\*|\$[A-Z{(]` .) }}
+{{- fail (printf "auth.users: the prefix %q of %s looks like a typing error, such as a list in one string, quotes, a space or a *: correct it, or set literal: true" . $user.name) }}
 {{- end }}
-{{- with omit . "name" "secret" "passwordKey" "read" "readwrite" }}
-{{- fail (printf "auth.users: %s has the unknown key %s: use secret, passwordKey, read and readwrite" $user.name (keys . | sortAlpha | first)) }}
+{{- end }}
+{{- end }}
+{{- with omit . "name" "secret" "passwordKey" "read" "readwrite" "literal" }}
+{{- fail (printf "auth.users: %s has the unknown key %s: use secret, passwordKey, read, readwrite and literal" $user.name (keys . | sortAlpha | first)) }}
 {{- end }}
 {{- if not (or .secret (and $.Values.tls.client.enabled $.Values.tls.client.clientCertAuth)) }}
 {{- fail (printf "auth.users: %s cannot log in: set its secret, or tls.client.clientCertAuth" .name) }}
 {{- end }}
-{{- $entry := pick . "name" "read" "readwrite" }}
+{{- $entry := pick . "name" "read" "readwrite" "literal" }}
 {{- if .secret }}{{ $_ := set $entry "password-file" (printf "/etc/kvd/passwords/%d/password" $i) }}{{ end }}
 {{- $users = append $users $entry }}
 {{- end }}
