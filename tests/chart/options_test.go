@@ -126,9 +126,10 @@ func TestEveryPodCanPullFromAPrivateRegistry(t *testing.T) {
 func TestChartRejectsInvalidValues(t *testing.T) {
 	needsNode(t)
 	const (
-		open = "auth.enabled=false,"
-		auth = "auth.enabled=true,auth.secret=s,"
-		user = auth + "networkPolicy.enabled=true,auth.users[0].secret=s,auth.users[0]."
+		open   = "auth.enabled=false,"
+		client = open + "tls.peer.allowOpen=true,tls.client.enabled=true,"
+		auth   = "auth.enabled=true,auth.secret=s,"
+		user   = auth + "networkPolicy.enabled=true,auth.users[0].secret=s,auth.users[0]."
 	)
 	for value, want := range map[string]string{
 		auth + "replicas=3":                      "any pod could bypass it through the peer port",
@@ -140,10 +141,10 @@ func TestChartRejectsInvalidValues(t *testing.T) {
 		user + "name=a,auth.users[0].read[0]=/*": "looks like a typing error",
 		user + "name=a,auth.users[0].write[0]=a": "a has the unknown key write",
 
-		open + "tls.peer.allowOpen=true,tls.client.enabled=true,tls.client.secret=s,tls.client.serverOnly=true,tls.client.clientCertAuth=true": "needs client certificates",
+		client + "tls.client.secret=s,tls.client.serverOnly=true,tls.client.clientCertAuth=true": "needs client certificates",
 
-		open + "tls.peer.allowOpen=true,tls.client.enabled=true": "set tls.client.secret, or tls.client.issuer for cert-manager",
-		open + "tls.client.enabled=true,tls.client.secret=s":     "tls.client is enabled, but any pod could bypass it",
+		client + "replicas=3":                                "set tls.client.secret, or tls.client.issuer for cert-manager",
+		open + "tls.client.enabled=true,tls.client.secret=s": "tls.client is enabled, but any pod could bypass it",
 
 		open + "replicas=-1":                  "replicas must not be negative",
 		open + "initialMembers=0":             "initialMembers must be at least 1",
