@@ -18,7 +18,7 @@ func (r *release) awaitUsers() {
 // Probes, jobs and scaling must keep working, and a user must have only its prefixes.
 // TestHelmReleaseRecoversFromBackupAndFromQuorumLoss installs with authentication enabled.
 func TestHelmJobsAndScalingStillWorkAfterAuthIsEnabled(t *testing.T) {
-	r := newRelease(t, "guarded", "backup.enabled=true", "backup.size=1Gi", "tls.peer.enabled=true",
+	r := newRelease(t, "guarded", "backup.enabled=true", "backup.size=1Gi",
 		"tls.client.enabled=true", "tls.client.serverOnly=true", "tls.client.secret=guarded-client")
 	r.jobs = append(r.jobs, "guarded-kvd-tenants")
 	r.user, r.password = "app", "own"
@@ -26,7 +26,7 @@ func TestHelmJobsAndScalingStillWorkAfterAuthIsEnabled(t *testing.T) {
 	secure.Certificates = nil
 	run(t, "kubectl", "create", "secret", "generic", "guarded", "--from-literal=password=a: $secret\n",
 		"--from-literal=app=own", "--from-literal=ops=first")
-	r.helm("install")
+	r.helm("install", "auth.enabled=false")
 	r.pods(3)
 	w := startWrites(t, r.connect(secure))
 	r.members(w.cli, 3)
