@@ -36,10 +36,10 @@ const (
 // staleReader serves serializable ranges from local replicas.
 //
 // A response is exact: it is the state at the highest revision up to which all the replicas that it
-// reads are known to have every write. That revision can be lower than one which this member has
-// already returned, because an idle shard does not learn that other shards have moved on, and
-// because a follower acknowledges a forwarded write before it applies it. A client's read therefore
-// has a floor ([reqctx.RevisionFloor]):
+// reads are known to have every write ([resolvedTable], [appliedRevisions]). That revision can be
+// lower than one which this member has already returned, because an idle shard does not always
+// learn that other shards have moved on, and because a follower acknowledges a forwarded write
+// before it applies it. A client's read therefore has a floor ([reqctx.RevisionFloor]):
 //
 //  1. The floor is raised to the newest revision that any of the read's replicas has applied.
 //  2. If a replica is not known to be complete up to the floor, the read asks the shard's owner for
@@ -50,6 +50,7 @@ type staleReader struct {
 	cfg         *Config
 	shardClient *shardClient
 	table       *resolvedTable
+	applied     appliedRevisions
 }
 
 // serializable serves a range from local replicas. It returns errNotResolved if a shard has no
@@ -166,6 +167,7 @@ func (r *staleReader) open(ctx context.Context, span keyspace.Span) (multiView, 
 	if !ok {
 		return nil, errNotResolved
 	}
+	applied := r.applied.current()
 	views := make(multiView, 0, len(pieces))
 	for _, p := range pieces {
 		view, ok := r.openPiece(ctx, p)
@@ -173,7 +175,7 @@ func (r *staleReader) open(ctx context.Context, span keyspace.Span) (multiView, 
 			views.close()
 			return nil, errNotResolved
 		}
-		resolved := max(r.table.at(p.desc.Shard, view), emptyRevision)
+		resolved := applied.extend(max(r.table.at(p.desc.Shard, view), emptyRevision))
 		views = append(views, patch{span: p.span, view: view, shard: p.desc.Shard, resolved: resolved})
 	}
 	return views, nil

@@ -85,6 +85,7 @@ const (
 	Level10
 	// Level11 adds the following:
 	//   - A tenant can be marked as open to clients without credentials.
+	//   - A restored tenant records how far its revision was raised.
 	Level11
 
 	// Newest is the highest compatibility level that this build supports.

@@ -156,8 +156,8 @@ func (s *State) changeTenants(c *kvdpb.ChangeTenants) *kvdpb.PlacementResult {
 		if err := errors.Join(checkTenant(t), checkTenantUpdate(before, t)); err != nil {
 			return Reject(kvdpb.PlacementResult_INVALID, "%v", err)
 		}
-		if t.Open && s.Level < version.Level11 {
-			return Reject(kvdpb.PlacementResult_INVALID, "the cluster is at level %d, and open tenants need level %d", s.Level, version.Level11)
+		if (t.Open || t.RestoreBump != 0) && s.Level < version.Level11 {
+			return Reject(kvdpb.PlacementResult_INVALID, "the cluster is at level %d, and the tenant's record needs level %d", s.Level, version.Level11)
 		}
 		for _, seat := range t.Seats[len(before.GetSeats()):] {
 			if s.Members[seat.Host] == nil {

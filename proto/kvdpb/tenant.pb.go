@@ -164,7 +164,10 @@ type Tenant struct {
 	ReservedCaKeys [][]byte `protobuf:"bytes,16,rep,name=reserved_ca_keys,json=reservedCaKeys,proto3" json:"reserved_ca_keys,omitempty"`
 	// open admits clients although the host cluster has authentication, and the tenant has neither a
 	// client CA nor its own authentication. It is never set together with client_ca. Since level 11.
-	Open          bool `protobuf:"varint,17,opt,name=open,proto3" json:"open,omitempty"`
+	Open bool `protobuf:"varint,17,opt,name=open,proto3" json:"open,omitempty"`
+	// restore_bump is the amount that the restore has added to the snapshot's revision. It is 0 if the
+	// tenant was restored below level 11.
+	RestoreBump   uint64 `protobuf:"varint,18,opt,name=restore_bump,json=restoreBump,proto3" json:"restore_bump,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -316,6 +319,13 @@ func (x *Tenant) GetOpen() bool {
 		return x.Open
 	}
 	return false
+}
+
+func (x *Tenant) GetRestoreBump() uint64 {
+	if x != nil {
+		return x.RestoreBump
+	}
+	return 0
 }
 
 // Seat is a member of a tenant.
@@ -548,7 +558,7 @@ var File_kvdpb_tenant_proto protoreflect.FileDescriptor
 
 const file_kvdpb_tenant_proto_rawDesc = "" +
 	"\n" +
-	"\x12kvdpb/tenant.proto\x12\x05kvdpb\"\xbc\x04\n" +
+	"\x12kvdpb/tenant.proto\x12\x05kvdpb\"\xdf\x04\n" +
 	"\x06Tenant\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\rR\x06number\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x1d\n" +
@@ -569,7 +579,8 @@ const file_kvdpb_tenant_proto_rawDesc = "" +
 	"\x05level\x18\x0e \x01(\rR\x05level\x12\x1a\n" +
 	"\brestored\x18\x0f \x01(\bR\brestored\x12(\n" +
 	"\x10reserved_ca_keys\x18\x10 \x03(\fR\x0ereservedCaKeys\x12\x12\n" +
-	"\x04open\x18\x11 \x01(\bR\x04open\"0\n" +
+	"\x04open\x18\x11 \x01(\bR\x04open\x12!\n" +
+	"\frestore_bump\x18\x12 \x01(\x04R\vrestoreBump\"0\n" +
 	"\x05State\x12\v\n" +
 	"\aSERVING\x10\x00\x12\r\n" +
 	"\tRESTORING\x10\x01\x12\v\n" +

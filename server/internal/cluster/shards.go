@@ -57,7 +57,7 @@ func (c *Cluster) openShards() (err error) {
 	c.OnClose(c.Hub.Close)
 	c.Hub.RegisterFeed(c.Mesh.Registrar())
 	c.openLeases()
-	sink, txns, leases := c.Hub, transactions{c.Router, c}, lease.Shards{Manager: c.Leases}
+	sink, txns, leases := eventSink{c.Hub, c.Router}, transactions{c.Router, c}, lease.Shards{Manager: c.Leases}
 	// The replicas find these optional interfaces with type assertions.
 	var (
 		_ shard.StagedSink      = sink
@@ -165,4 +165,16 @@ func (p placementView) zoneReplicas(d *kvdpb.Descriptor) (members []uint64) {
 		}
 	}
 	return members
+}
+
+// eventSink passes the events of local replicas to the watch hub and to the router.
+type eventSink struct {
+	*watch.Hub
+	router *router.Router
+}
+
+// Applied implements shard.Sink.
+func (s eventSink) Applied(id, applied uint64, events []shard.Event) {
+	s.router.Applied(events)
+	s.Hub.Applied(id, applied, events)
 }

@@ -20,7 +20,8 @@ import (
 func (s *Storage) Report() api.Storage {
 	remote := s.remoteSum()
 	sum := s.Sum()
-	sum.Revision = max(sum.Revision, remote.revision)
+	// After a restore, the compaction revision is above the last write of every shard.
+	sum.Revision = max(sum.Revision, remote.revision, s.c.Placement.View().CompactRevision)
 	sum.Applied = s.index.sum(s.c.Placement.View, func(id uint64) uint64 {
 		r, running := s.c.Manager.Replica(id)
 		if index, ok := remote.applied[id]; ok || !running {

@@ -11,6 +11,7 @@ import (
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
+	"github.com/kvd-io/kvd/backup"
 	"github.com/kvd-io/kvd/backup/archive"
 	tenantclient "github.com/kvd-io/kvd/internal/feature/tenant/client"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -31,10 +32,9 @@ type tenantState struct {
 	// state, or 0 if it shows no sign of such a restore.
 	//
 	// The value is inferred from the tenant's compaction revision, which a rebuild sets to the
-	// backup's revision plus a multiple of tenantclient.RestoreBump. A match does not prove that
-	// the tenant has the backup's data, for two reasons:
-	//   - `kvctl tenant restore` can produce the same revision from other data, because it adds
-	//     RestoreBump to the revision of the tenant that it replaces.
+	// backup's revision plus the bump in the tenant's record. A match does not prove that the
+	// tenant has the backup's data, for two reasons:
+	//   - `kvctl tenant restore` can produce the same revision from other data.
 	//   - Users can change without a new revision.
 	restoredAt int64
 	// compacted is set if the tenant may have been restored from the requested backup state, but
@@ -77,7 +77,7 @@ func (r *Rebuild) compareTenant(ctx context.Context, p *tenantPlan) (*kvdpb.Arch
 		// Bump the restored revision above the tenant's current one, so that clients that have seen
 		// later revisions are forced to list their keys again.
 		ahead := max(s.revision-p.wanted.Revision, 0)
-		p.bump = uint64((ahead+tenantclient.RestoreBump/2)/tenantclient.RestoreBump+1) * tenantclient.RestoreBump
+		p.bump = uint64(max(ahead+tenantclient.RestoreBump, backup.BumpFor(p.wanted.Revision)))
 		p.changed, err = "", nil
 	}
 	if errors.Is(err, errOtherData) {
@@ -168,10 +168,11 @@ func (r *Rebuild) queryTenant(ctx context.Context, p *tenantPlan) (s tenantState
 				s.imported, s.restoredAt = true, done.Revision+done.Bump
 			}
 		}
-		if err != nil || !p.existing.Tenant.Restored || ahead < tenantclient.RestoreBump {
+		// Rebuilds below level 11 recorded no bump, and used RestoreBump for a missing tenant.
+		start := p.wanted.Revision + cmp.Or(int64(p.existing.Tenant.RestoreBump), tenantclient.RestoreBump)
+		if err != nil || !p.existing.Tenant.Restored || s.revision < start {
 			return err
 		}
-		start := s.revision - ahead%tenantclient.RestoreBump
 		_, gone, err := read(start)
 		_, goneBefore, errBefore := read(start - 1)
 		switch err = cmp.Or(err, errBefore); {

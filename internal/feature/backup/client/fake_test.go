@@ -284,6 +284,7 @@ func (w *world) restore(req *kvdpb.TenantRestoreRequest) error {
 		return nil
 	}))
 	t.compacted, t.restores, t.record.Restored, w.clusters[req.Name] = t.revision, t.restores+1, true, t
+	t.record.RestoreBump = req.BumpRevision
 	if w.down == req.Name {
 		w.down = ""
 	}

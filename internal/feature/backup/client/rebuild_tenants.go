@@ -136,10 +136,7 @@ func (r *Rebuild) planTenant(ctx context.Context, p *tenantPlan) error {
 	}
 	var current *kvdpb.ArchiveConfig
 	if p.existing == nil {
-		// Clients may have seen the revisions of an earlier restore. compareTenant recognizes a
-		// rebuilt tenant by a bump that is a multiple of RestoreBump.
-		const unit = tenantclient.RestoreBump
-		p.bump = uint64((backup.BumpFor(p.wanted.Revision) + unit - 1) / unit * unit)
+		p.bump = uint64(backup.BumpFor(p.wanted.Revision))
 	} else if current, err = r.compareTenant(ctx, p); err != nil {
 		return err
 	}

@@ -29,10 +29,13 @@ func TestRebuildWithReplaceUndoesMistakenTenantRestore(t *testing.T) {
 }
 
 func TestRebuiltTenantContinuesAboveEarlierRestores(t *testing.T) {
-	f, w := newFiles(t), newWorld(t)
-	earlierRestore := backup.ClockRevision()
-	require.NoError(t, w.rebuild(f, Rebuild{Only: []string{"idle"}}))
-	require.Greater(t, w.clusters["idle"].revision, earlierRestore)
+	f := newFiles(t)
+	for range 2 {
+		w, earlierRestore := newWorld(t), backup.ClockRevision()
+		require.NoError(t, w.rebuild(f, Rebuild{Only: []string{"idle"}}))
+		require.GreaterOrEqual(t, w.clusters["idle"].revision, earlierRestore)
+		require.LessOrEqual(t, w.clusters["idle"].revision, backup.ClockRevision(), "the next restore must be higher")
+	}
 }
 
 func TestTenantReplacedByRebuildKeepsItsBackupSettings(t *testing.T) {

@@ -3,6 +3,7 @@ package node
 import (
 	"bytes"
 	"context"
+	"fmt"
 	"iter"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
@@ -84,9 +85,11 @@ func (c *comparison) judge(ctx context.Context, found row) (*Difference, error) 
 			inScope = !d.isRestored(present)
 			d.Left = leftSince
 		}
-		if d.Left == "" && now.GetLease() != 0 && !c.req.WithLeased {
-			// The key is only written if it is unchanged, and then its lease is still alive.
-			d.Left = leftLeased
+		if inScope && d.Left == "" && !c.req.WithLeased {
+			d.Left, err = c.leftForLease(ctx, d)
+			if err != nil {
+				return nil, err
+			}
 		}
 		if inScope {
 			if d.Left == "" {
@@ -101,6 +104,31 @@ func (c *comparison) judge(ctx context.Context, found row) (*Difference, error) 
 		c.markExisting(objectOf(present))
 	}
 	return nil, nil
+}
+
+// leftForLease returns why a key is skipped to protect locks, or "" if it is not.
+func (c *comparison) leftForLease(ctx context.Context, d *Difference) (string, error) {
+	switch {
+	case isLock(d.Key, d.Now.GetLease()):
+		return leftLeased, nil
+	case isLock(d.Key, d.Lease):
+		return leftReleased, nil
+	case d.Now.GetLease() == 0, c.req.WrittenByUndo:
+		return "", nil
+	case c.req.Past == nil && c.req.Until == c.req.To+1:
+		// This may reverse an undo of one revision, which has attached the key to its lease.
+		v, err := lastVersion(ctx, c.store, d.Key, c.req.Until)
+		if err != nil || v.GetWriter().GetCause() == kvdpb.HistoryWriter_UNDO {
+			return "", err
+		}
+	}
+	// The key is only written if it is unchanged, and then its lease is still alive.
+	return leftLeased, nil
+}
+
+// isLock reports whether a key is named after its lease, like those of etcd's locks and elections.
+func isLock(key []byte, lease int64) bool {
+	return lease != 0 && bytes.HasSuffix(key, fmt.Appendf(nil, "/%x", lease))
 }
 
 // sameContent reports whether two versions have the same value and lease. It ignores revisions,

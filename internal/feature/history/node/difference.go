@@ -31,6 +31,7 @@ type Difference struct {
 const (
 	leftLease      = "attached to an expired or revoked lease (--without-lease restores it)"
 	leftLeased     = "attached to a live lease, as a held lock is (--with-leased changes it)"
+	leftReleased   = "released locks, which would block other clients (--with-leased restores them)"
 	leftEphemeral  = "Kubernetes Events and Leases, which would be out of date"
 	leftManagedPod = "Kubernetes Pods that their controllers manage"
 	leftSince      = "changed by another client in the meantime"

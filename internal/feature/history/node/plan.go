@@ -192,7 +192,7 @@ func (s *survey) plan() *kvdpb.UndoPlan {
 			p.Warnings = append(p.Warnings, n)
 		}
 	}
-	for _, text := range []string{leftSince, leftLeased, leftLease, leftManagedPod, leftEphemeral, leftUnknown} {
+	for _, text := range []string{leftSince, leftLeased, leftReleased, leftLease, leftManagedPod, leftEphemeral, leftUnknown} {
 		if n := s.notes[text]; n != nil {
 			p.Left = append(p.Left, n)
 		}

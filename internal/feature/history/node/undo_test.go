@@ -254,6 +254,21 @@ func TestUndoSkipsKeysWithExpiredLeaseOrRestoresThemWithoutLease(t *testing.T) {
 	require.Equal(t, []int64{0, 0, 2, 2}, []int64{now["ended"].Lease, now["ends"].Lease, now["lives"].Lease, now["renewed"].Lease})
 }
 
+func TestUndoRestoresNoReleasedLockAndCanBeReversedForLeasedKeys(t *testing.T) {
+	m := undotest.New()
+	m.Lives[0x2a] = struct{}{}
+	m.Put("lock/2a", "", 0x2a)
+	to := m.Put("service", "v", 0x2a)
+	deleted := m.Delete("lock/2a", "service")
+
+	planAndWrite(t, m, Request{To: to})
+	require.Equal(t, map[string]string{"service": "v"}, m.At(m.Newest(), ""))
+	planAndWrite(t, m, Request{To: deleted, Until: m.Newest()})
+	require.Empty(t, m.At(m.Newest(), ""))
+	planAndWrite(t, m, Request{To: to, WithLeased: true})
+	require.Len(t, m.At(m.Newest(), ""), 2)
+}
+
 // An interrupted undo keeps the batches that it has written, and a second undo completes the rest.
 func TestInterruptedUndoCanBeCompleted(t *testing.T) {
 	m := undotest.New()

@@ -16,6 +16,7 @@ import (
 
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/version"
 	"github.com/kvd-io/kvd/server/safety"
 )
 
@@ -99,6 +100,9 @@ func (a *Admin) servingRecord(
 	next = proto.CloneOf(t)
 	next.State, next.PurgeUnix = kvdpb.Tenant_SERVING, 0
 	next.DoorVersion++
+	if v.Level() >= version.Level11 {
+		next.RestoreBump = req.BumpRevision
+	}
 	if !req.Replace {
 		if err = checkNameFree(v, req.Name); err == nil {
 			err = a.applyNewSettings(v, next, req.Settings)
