@@ -39,9 +39,9 @@ type RestoreConfig struct {
 	// BumpRevision, unless 0, raises the new cluster's revision and compacts all earlier revisions,
 	// so that clients which had seen revisions newer than the snapshot notice the restore.
 	BumpRevision uint64
-	// MinRevision raises and compacts the revision further, if it is still lower. Unlike
-	// BumpRevision, it may differ between the members.
-	MinRevision int64
+	// FollowClock raises the revision further, by [BumpFor]. Unlike BumpRevision, the result may
+	// differ between the members.
+	FollowClock bool
 	// ShardBytes is the approximate initial size of a shard. 0 means DefaultShardBytes.
 	ShardBytes int64
 	Logger     *zap.Logger
@@ -196,7 +196,7 @@ func (c *RestoreConfig) check() error {
 }
 
 // cluster returns the new cluster's bootstrap state. The state depends only on the file and the
-// flags, so it is the same on all members. The exceptions are MinRevision and the random secret
+// flags, so it is the same on all members. The exceptions are FollowClock and the random secret
 // that signs simple tokens: the cluster uses the first member's values.
 func (c *RestoreConfig) cluster(ctx context.Context, r *etcdfile.Reader, s *survey) (*clusterstate.Cluster, error) {
 	sum, err := r.Sum(ctx)
@@ -225,9 +225,10 @@ func (c *RestoreConfig) initFromSnapshot(cluster *clusterstate.Cluster, s *surve
 		d.Restored = true
 	}
 	init.Revision, init.CompactRevision = s.revision, s.CompactRevision
-	if c.MinRevision > s.revision {
+	if c.FollowClock {
 		// The stores stay at s.revision, because they must be identical on all members.
-		init.Revision, init.CompactRevision = c.MinRevision, c.MinRevision
+		init.Revision += BumpFor(s.revision)
+		init.CompactRevision = init.Revision
 	}
 	if init.Auth, err = authOf(&s.Auth); err != nil {
 		return fmt.Errorf("%s: users and roles: %w", c.File, err)

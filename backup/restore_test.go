@@ -157,18 +157,27 @@ func TestRestoreBumpsTheRevision(t *testing.T) {
 }
 
 // Each member reads its own clock, but all must restore the same cluster.
-func TestMinRevisionMayDifferBetweenMembers(t *testing.T) {
+func TestRevisionThatFollowsTheClockMayDifferBetweenMembers(t *testing.T) {
 	file := snapshotFile(t, 10, &etcdfile.Contents{}, nil)
-	clusters := map[uint64]bool{}
-	for least, want := range map[int64]int64{5: 1018, 5000: 5000} {
+	clusters, last := map[uint64]bool{}, ClockRevision()
+	for range 2 {
 		cfg := restoreConfig(t, file, "m1")
-		cfg.BumpRevision, cfg.MinRevision = 1000, least
+		cfg.BumpRevision, cfg.FollowClock = 1, true
 		done, err := Restore(t.Context(), cfg)
 		require.NoError(t, err)
-		require.Equal(t, []int64{want, want}, []int64{done.Revision, done.Compacted})
-		clusters[done.ClusterID] = true
+		require.Greater(t, done.Revision, last)
+		require.Equal(t, done.Revision, done.Compacted)
+		clusters[done.ClusterID], last = true, done.Revision
 	}
 	require.Len(t, clusters, 1)
+}
+
+// A restore that passed the clock would end up above the next restore.
+func TestDefaultBumpPassesTheClockOnlyIfThatIsBehind(t *testing.T) {
+	recent := ClockRevision() - 1000
+	require.Greater(t, BumpFor(recent), int64(0))
+	require.LessOrEqual(t, recent+BumpFor(recent), ClockRevision())
+	require.EqualValues(t, FixedBump, BumpFor(2*recent))
 }
 
 func TestRestoreRejectsInvalidInput(t *testing.T) {

@@ -112,8 +112,9 @@ type Config struct {
 	MaxLearners int
 	// ForceNewCluster starts a single-member cluster from the data directory.
 	ForceNewCluster bool
-	// BumpRevision is the least amount by which ForceNewCluster raises and compacts the revision.
-	BumpRevision uint64
+	// BumpRevision is the amount by which ForceNewCluster raises and compacts the revision. If it
+	// is negative, the new revision follows the clock.
+	BumpRevision int64
 	// AdoptEtcd converts the data directory if it belongs to an etcd member.
 	AdoptEtcd bool
 
@@ -273,7 +274,7 @@ func Default() *Config {
 		Name:                        defaultName,
 		SnapshotCount:               defaultSnapshotCount,
 		SnapshotCatchUpEntries:      defaultCatchUpEntries,
-		BumpRevision:                1_000_000_000,
+		BumpRevision:                -1,
 		HeartbeatInterval:           100 * time.Millisecond,
 		ElectionTimeout:             time.Second,
 		InitialElectionTickAdvance:  true,

@@ -35,9 +35,9 @@ func (c *Config) featureOptions() []option {
 
 		{name: "force-new-cluster", group: groupUnsafe, value: boolean(&c.ForceNewCluster),
 			usage: "Force a new single-member cluster from this member's data. Use only after the other members are permanently lost."},
-		{name: "bump-revision", group: groupUnsafe, value: unsigned(&c.BumpRevision),
-			usage: "With --force-new-cluster, raise the revision by at least this much and compact it, " +
-				"so that clients with watches list their keys again. With 0, such clients can miss changes."},
+		{name: "bump-revision", group: groupUnsafe, value: integer(&c.BumpRevision),
+			usage: "With --force-new-cluster, raise the revision by this much and compact it, so that clients with watches list their " +
+				"keys again. With -1, the new revision follows the clock, as after a restore. With 0, such clients can miss changes."},
 		{name: "unsafe-no-fsync", group: groupUnsafe, value: boolean(&c.UnsafeNoFsync),
 			usage: "Disable fsync of the raft log. A process crash loses no data, but a machine crash or power loss can."},
 	}

@@ -394,8 +394,12 @@ func (f *plan) prepare() error {
 		commands = append(commands, cmd)
 	}
 	// A standby's revisions are those of its source.
-	if bump := int64(min(f.cfg.Flags.BumpRevision, math.MaxInt64/8)); bump > 0 && f.state.Standby == nil {
-		f.revision = max(f.replayed.State().WindowEnd+bump, backup.ClockRevision())
+	if bump := min(f.cfg.Flags.BumpRevision, math.MaxInt64/8); bump != 0 && f.state.Standby == nil {
+		reserved := f.replayed.State().WindowEnd
+		if bump < 0 {
+			bump = backup.BumpFor(reserved)
+		}
+		f.revision = reserved + bump
 		// A compaction could discard the history that the undo of partial transactions needs.
 		f.compactLater = f.auditErr == nil && f.audit.result().count > 0
 		more, err := f.replayed.ContinueAt(f.member, f.replica, f.revision, !f.compactLater)

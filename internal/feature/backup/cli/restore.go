@@ -78,7 +78,7 @@ func newBackupRestoreCommand(global *command.GlobalFlags) *cobra.Command {
 	set.StringVarP(&f.output, "output", "o", "", "the snapshot file to write")
 	set.BoolVar(&f.intoCluster, "into-cluster", false, "restore into the running, empty cluster or tenant that kvctl connects to")
 	set.Int64Var(&f.cluster.Bump, "bump-revision", 0,
-		"with --into-cluster, raise the revision by exactly this much instead of at least one billion; 0 keeps the revision")
+		"with --into-cluster, raise the revision by exactly this much instead of following the clock; 0 keeps the revision")
 	set.Bool("mark-compacted", false, markCompactedUsage)
 	set.BoolVar(&f.cluster.DiscardHistory, "discard-history", false, "restore only the keys as they were at that point, without earlier revisions")
 	set.BoolVar(&f.keepHistory, "keep-history", false, "also restore the history that the source has compacted, including deleted values")

@@ -109,7 +109,7 @@ func newSnapshotRestoreCommand() *cobra.Command {
 The new cluster has the snapshot's keys, leases, users and roles, and new cluster and member IDs.
 Leases restart with their full TTL.
 
-The revision is raised by at least one billion, and all earlier revisions are compacted. This forces
+The revision is raised to 13 or more digits, and all earlier revisions are compacted. This forces
 clients with watches to list their keys again. --bump-revision 0 keeps the revision and the history,
 which is safe only if no client has seen a later revision than the snapshot's.
 
@@ -122,7 +122,7 @@ highest revision is restored. If the choice is ambiguous, the command fails and 
 		RunE: func(cmd *cobra.Command, args []string) error {
 			cfg.File, cfg.PeerURLs = args[0], strings.Split(peers, ",")
 			if !cmd.Flags().Changed("bump-revision") {
-				cfg.BumpRevision, cfg.MinRevision = backup.DefaultBump, backup.ClockRevision()
+				cfg.BumpRevision, cfg.FollowClock = 1, true
 			}
 			if err := checkMarkCompacted(cmd, cfg.BumpRevision > 0); err != nil {
 				return exitcode.Wrap(cobrautl.ExitBadArgs, err)
@@ -180,7 +180,7 @@ highest revision is restored. If the choice is ambiguous, the command fails and 
 }
 
 const (
-	bumpUsage          = "Raise the revision by exactly this much instead of at least one billion; 0 keeps the revision and the history"
+	bumpUsage          = "Raise the revision by exactly this much instead of following the clock; 0 keeps the revision and the history"
 	markCompactedUsage = "Accepted as in etcdutl; a raised revision is always marked as compacted"
 )
 

@@ -68,7 +68,7 @@ func savedIn(directory string) ([]savedFile, error) {
 	var files []savedFile
 	for _, entry := range entries {
 		parts := savedName.FindStringSubmatch(entry.Name())
-		if parts == nil || !entry.Type().IsRegular() {
+		if parts == nil || !entry.Type().IsRegular() && entry.Type() != os.ModeSymlink {
 			continue
 		}
 		f := savedFile{path: filepath.Join(directory, entry.Name()), mark: parts[2], partial: parts[6] != ""}

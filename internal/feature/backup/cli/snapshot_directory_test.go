@@ -123,3 +123,14 @@ func TestRestoreChoosesByOriginAndRevision(t *testing.T) {
 	_, err := newestIn(t.Context(), directory)
 	require.ErrorContains(t, err, "no saved snapshot of a host cluster")
 }
+
+func TestRestoreFollowsLinksToSnapshots(t *testing.T) {
+	directory := t.TempDir()
+	fixture{origin: host, revision: 4, hoursAgo: 2}.write(t, directory)
+	moved := fixture{origin: host, revision: 5, hoursAgo: 1}.write(t, t.TempDir())
+	link := filepath.Join(directory, filepath.Base(moved.path))
+	require.NoError(t, os.Symlink(moved.path, link))
+	got, err := newestIn(t.Context(), directory)
+	require.NoError(t, err)
+	require.Equal(t, link, got)
+}

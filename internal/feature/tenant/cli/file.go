@@ -24,9 +24,9 @@ type snapshotFlags struct {
 	cmd           *cobra.Command
 }
 
-// bumpAbove returns the number to add to the snapshot's revision during a restore. It takes the
-// higher of the snapshot's revision and the tenant's current revision. The restored revision will
-// exceed that by tenantclient.RestoreBump. current is 0 if it is unknown.
+// bumpAbove returns the number to add to the snapshot's revision during a restore. The result
+// exceeds the tenant's current revision by at least tenantclient.RestoreBump. current is 0 if it is
+// unknown.
 func (f *snapshotFlags) bumpAbove(ctx context.Context, current int64) (uint64, error) {
 	snapshot, err := etcdfile.Open(f.path)
 	if err != nil {
@@ -47,7 +47,7 @@ func (f *snapshotFlags) bumpAbove(ctx context.Context, current int64) (uint64, e
 	if current == 0 {
 		return uint64(backup.BumpFor(saved)), nil
 	}
-	return uint64(max(current-saved, 0)) + tenantclient.RestoreBump, nil
+	return uint64(max(current-saved+tenantclient.RestoreBump, backup.BumpFor(saved))), nil
 }
 
 func (f *snapshotFlags) add(cmd *cobra.Command, bumpUsage string) {

@@ -102,7 +102,7 @@ func (t tenantCommands) create() *cobra.Command {
 	}
 	settings.add(cmd)
 	cmd.Flags().StringVar(&file.path, "from", "", "create the tenant from this kvd or etcd snapshot file")
-	file.add(cmd, "add exactly this number to the snapshot's revision instead of at least one billion; 0 keeps the revision and the history")
+	file.add(cmd, "add exactly this number to the snapshot's revision instead of following the clock; 0 keeps the revision and the history")
 	return cmd
 }
 
@@ -115,7 +115,7 @@ func (t tenantCommands) restore() *cobra.Command {
 		Long: `Creates a new tenant from a snapshot and gives it the name, port, access settings, limits, settings and backup of an existing tenant.
 The existing tenant serves until the restore is complete. It is then deleted, and can be undeleted for seven days.
 
-The restored tenant continues one billion revisions above the old one, and all earlier revisions are compacted. This forces clients
+The restored tenant continues at least one billion revisions above the old one, and all earlier revisions are compacted. This forces clients
 with watches to list their keys again.`,
 		Args: cobra.ExactArgs(2),
 		RunE: func(cmd *cobra.Command, args []string) error {

@@ -18,7 +18,7 @@ import (
 const (
 	// RestoreBump is the amount by which a restore raises a tenant's revision above that of the
 	// tenant being replaced. The old tenant must write fewer revisions during the restore.
-	RestoreBump = backup.DefaultBump
+	RestoreBump = backup.FixedBump
 	// chunkBytes is the upload's chunk size, small enough for any member's message size limit.
 	chunkBytes = 256 << 10
 )
