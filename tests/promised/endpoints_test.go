@@ -7,6 +7,7 @@ import (
 	"maps"
 	"net/http"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -133,4 +134,13 @@ func served(t *testing.T, member *cluster.Member, route string) bool {
 	require.NoError(t, err, route)
 	defer response.Body.Close()
 	return response.StatusCode != http.StatusNotFound && response.StatusCode != http.StatusMethodNotAllowed && response.StatusCode != http.StatusNotImplemented
+}
+
+func golist(t *testing.T, args ...string) []string {
+	t.Helper()
+	list := exec.Command("go", append([]string{"list"}, args...)...)
+	list.Dir, list.Stderr = top, os.Stderr
+	out, err := list.Output()
+	require.NoError(t, err)
+	return strings.FieldsFunc(string(out), func(r rune) bool { return r == '\n' })
 }

@@ -16,8 +16,8 @@ import (
 
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/version"
 	"github.com/kvd-io/kvd/server/safety"
+	"github.com/kvd-io/kvd/version"
 )
 
 // restoreExpiry is the time after which an unfinished restore is purged, in case the host that ran
