@@ -426,9 +426,12 @@ type ArchiveTenant struct {
 	// port_position is the position of the port in --tenant-ports, from 1. Unlike port, it is the same on all members.
 	PortPosition uint32 `protobuf:"varint,6,opt,name=port_position,json=portPosition,proto3" json:"port_position,omitempty"`
 	// See Tenant.open.
-	Open          bool `protobuf:"varint,7,opt,name=open,proto3" json:"open,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Open bool `protobuf:"varint,7,opt,name=open,proto3" json:"open,omitempty"`
+	// behind_host_auth is set if the tenant has no client CA, is not open, and the host cluster has
+	// authentication. Only the host cluster's backup records it.
+	BehindHostAuth bool `protobuf:"varint,8,opt,name=behind_host_auth,json=behindHostAuth,proto3" json:"behind_host_auth,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *ArchiveTenant) Reset() {
@@ -506,6 +509,13 @@ func (x *ArchiveTenant) GetPortPosition() uint32 {
 func (x *ArchiveTenant) GetOpen() bool {
 	if x != nil {
 		return x.Open
+	}
+	return false
+}
+
+func (x *ArchiveTenant) GetBehindHostAuth() bool {
+	if x != nil {
+		return x.BehindHostAuth
 	}
 	return false
 }
@@ -1667,7 +1677,7 @@ const file_kvdpb_archive_proto_rawDesc = "" +
 	"\x10includes_tenants\x18\t \x01(\bR\x0fincludesTenants\x1a;\n" +
 	"\rSettingsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xd9\x01\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x83\x02\n" +
 	"\rArchiveTenant\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1d\n" +
 	"\n" +
@@ -1676,7 +1686,8 @@ const file_kvdpb_archive_proto_rawDesc = "" +
 	"\tclient_ca\x18\x04 \x01(\fR\bclientCa\x12+\n" +
 	"\x06limits\x18\x05 \x01(\v2\x13.kvdpb.TenantLimitsR\x06limits\x12#\n" +
 	"\rport_position\x18\x06 \x01(\rR\fportPosition\x12\x12\n" +
-	"\x04open\x18\a \x01(\bR\x04open\"s\n" +
+	"\x04open\x18\a \x01(\bR\x04open\x12(\n" +
+	"\x10behind_host_auth\x18\b \x01(\bR\x0ebehindHostAuth\"s\n" +
 	"\x0fArchiveObserved\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x03R\brevision\x12\x13\n" +
 	"\x05at_ms\x18\x02 \x01(\x03R\x04atMs\x12\x14\n" +

@@ -51,7 +51,7 @@ var validRequests = map[string]proto.Message{
 
 // servedWithoutQuorum lists the methods that a member serves without quorum.
 var servedWithoutQuorum = map[string]bool{
-	"Cluster/MemberList": true, "Maintenance/Status": true, "Maintenance/Defragment": true, "Maintenance/Snapshot": true,
+	"Cluster/MemberList": true, "Maintenance/Status": true, "Maintenance/Snapshot": true,
 	"ShardAdmin/List": true, "ShardAdmin/Show": true, "ShardAdmin/Versions": true, "ShardAdmin/Status": true, "ShardAdmin/SafeToStop": true,
 	"ShardAdmin/Heat": true, "ShardAdmin/Pace": true, "ShardAdmin/Requests": true, "ShardAdmin/Watches": true,
 }
@@ -192,6 +192,9 @@ func TestMemberWithoutQuorumServesOnlyLocalRequestsAndRecovers(t *testing.T) {
 		want := codes.Unavailable
 		if servedWithoutQuorum[name] {
 			want = codes.OK
+		}
+		if name == "Maintenance/Defragment" { // it frees space, but cannot confirm that values are erased
+			want = codes.FailedPrecondition
 		}
 		if got := status.Code(err); got != want && got != codes.Unimplemented {
 			t.Errorf("%s ended with %v, not with %v", name, err, want)

@@ -49,6 +49,9 @@ func (s *Storage) Defragment(ctx context.Context) error {
 	case s.erasure.storesFloor.Load() < compacted:
 		return status.Errorf(codes.FailedPrecondition, "kvd: compacted values are not erased yet: %s",
 			strings.TrimPrefix(status.Convert(cmp.Or(notDiscarded, obstacle)).Message(), "kvd: "))
+	case notDiscarded != nil && s.c.Placement.SequencerMember() == 0:
+		return status.Error(codes.FailedPrecondition, "kvd: disk space was freed, but compacted values are not erased yet "+
+			"if this member has missed a compaction: repeat defrag when the cluster has quorum")
 	case s.c.Tenant == nil && files.Kept(s.c.Config.DataDir):
 		return status.Error(codes.FailedPrecondition, "kvd: disk space was freed, but etcd's files from before the conversion "+
 			"still hold old values: run kvctl adopt finish with this member's data directory, and repeat defrag")

@@ -39,6 +39,7 @@ const firstPort = 23800
 
 // fakeCluster is the state of the host cluster or of a tenant.
 type fakeCluster struct {
+	authEnabled         bool
 	record              *kvdpb.Tenant
 	settings            map[string]string
 	limits              map[string]*kvdpb.Limit
@@ -181,7 +182,7 @@ func (c fakeConn) serve(own *fakeCluster, req any) (proto.Message, error) {
 	case *pb.HashKVRequest:
 		return &pb.HashKVResponse{Hash: own.sum}, nil
 	case *pb.AuthStatusRequest:
-		return &pb.AuthStatusResponse{AuthRevision: own.authRev}, nil
+		return &pb.AuthStatusResponse{AuthRevision: own.authRev, Enabled: own.authEnabled}, nil
 	case *pb.LeaseLeasesRequest:
 		return &pb.LeaseLeasesResponse{Leases: own.leases}, nil
 	case *pb.RangeRequest:

@@ -12,6 +12,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
+
 	"github.com/kvd-io/kvd/backup"
 	"github.com/kvd-io/kvd/backup/archive"
 	"github.com/kvd-io/kvd/backup/archive/store"
@@ -114,11 +116,30 @@ func (r *Rebuild) planTenants(ctx context.Context, all []*tenantPlan) error {
 	return ctx.Err()
 }
 
+// checkHostAuth refuses to create a tenant that the host cluster's authentication had protected, if
+// this host cluster has none.
+func (r *Rebuild) checkHostAuth(ctx context.Context, p *tenantPlan) error {
+	if p.existing != nil || !p.record.BehindHostAuth {
+		return nil
+	}
+	return r.Fleet.In(ctx, "", func(ctx context.Context, conn tenantclient.Conn) error {
+		auth, err := etcdserverpb.NewAuthClient(conn).AuthStatus(ctx, &etcdserverpb.AuthStatusRequest{})
+		if err == nil && !auth.Enabled {
+			return errors.New("its host cluster had authentication, but this one has none, so any client could read it: " +
+				"restore the host cluster first, or run kvctl auth enable. To restore it unprotected, use backup restore --tenant and tenant create --from")
+		}
+		return err
+	})
+}
+
 // planTenant compares one tenant's data, settings and rate limits with its backup, and records the
 // necessary changes in p.
 func (r *Rebuild) planTenant(ctx context.Context, p *tenantPlan) error {
 	if p.unrecorded != nil {
 		return p.unrecorded
+	}
+	if err := r.checkHostAuth(ctx, p); err != nil {
+		return err
 	}
 	name := p.record.Name
 	config, err := r.readTenant(ctx, p)

@@ -38,6 +38,20 @@ func TestRebuiltTenantContinuesAboveEarlierRestores(t *testing.T) {
 	}
 }
 
+func TestRebuildDoesNotOpenTenantThatHostAuthenticationProtected(t *testing.T) {
+	f, w := &files{t: t}, newWorld(t)
+	record := tenantRecord("shop", 1)
+	record.BehindHostAuth = true
+	f.add("", 0, 300, []string{"host"}, &kvdpb.ArchiveConfig{AtMs: at(0).UnixMilli(), Tenants: []*kvdpb.ArchiveTenant{record}})
+	f.add(shopDir, 0, 300, []string{"secret"}, &kvdpb.ArchiveConfig{AtMs: at(0).UnixMilli()})
+	require.Error(t, w.rebuild(f, Rebuild{}))
+	require.Contains(t, strings.Join(w.said, "\n"), "its host cluster had authentication")
+	require.NotContains(t, w.clusters, "shop")
+	w.clusters[""].authEnabled = true
+	require.NoError(t, w.rebuild(f, Rebuild{}))
+	require.Contains(t, w.clusters, "shop")
+}
+
 func TestTenantReplacedByRebuildKeepsItsBackupSettings(t *testing.T) {
 	f := newFiles(t)
 	for _, name := range []string{"a", "idle"} { // at the restore point, a had another backup target and idle had none

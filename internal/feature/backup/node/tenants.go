@@ -37,7 +37,7 @@ func (b *Backups) backupConfiguration() func() *kvdpb.ArchiveConfig {
 			record = b.c.Tenant()
 		}
 		if seen == nil || record != before || v.SettingsVersion != seen.SettingsVersion || !clusterstate.SameLimits(v, seen) ||
-			!slices.Equal(v.Tenants(), seen.Tenants()) {
+			!slices.Equal(v.Tenants(), seen.Tenants()) || v.Auth.Enabled() != seen.Auth.Enabled() {
 			if next := b.configurationOf(v, record); !proto.Equal(next, config) {
 				config = next
 			}
@@ -69,7 +69,9 @@ func (b *Backups) configurationOf(v *clusterstate.View, own *kvdpb.Tenant) *kvdp
 	holders := map[uint32]*kvdpb.Tenant{}
 	for _, t := range v.Tenants() {
 		if holders[t.Port] = t; t.State == kvdpb.Tenant_SERVING {
-			config.Tenants = append(config.Tenants, b.recordOf(t))
+			record := b.recordOf(t)
+			record.BehindHostAuth = v.Auth.Enabled() && len(t.ClientCa) == 0 && !t.Open
+			config.Tenants = append(config.Tenants, record)
 		}
 	}
 	for position := uint32(1); v.LastTenant() > 0 && position <= uint32(b.c.TenantPorts); position++ {

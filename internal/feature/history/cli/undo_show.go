@@ -51,7 +51,7 @@ func showPlan(w io.Writer, req *kvdpb.UndoRequest, plan *kvdpb.UndoPlan, when st
 	case plan.NoKeys:
 		fmt.Fprintf(&out, "There is nothing to undo: no key matches %s, now or at %s. Check the argument.\n", whichKeys(req), moment)
 	default:
-		fmt.Fprintf(&out, "There is nothing to undo: %s is as it was at %s.\n", whichKeys(req), moment)
+		fmt.Fprintf(&out, "There is nothing to undo for %s: nothing differs from %s.\n", whichKeys(req), moment)
 	}
 	for _, n := range plan.Left {
 		fmt.Fprintf(&out, "\nLeft as it is: %s", showNote(n))
