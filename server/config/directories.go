@@ -21,6 +21,7 @@ var pathMistakes = []struct {
 }{
 	{regexp.MustCompile(`^~`), "kvd does not expand ~"},
 	{regexp.MustCompile("\\$[A-Za-z_{(]|\\{\\{|`|%[A-Za-z_]+%|(^|/)%[A-Za-z]"), "kvd does not expand variables"},
+	{regexp.MustCompile(`<.*>|\{.*\}|(^|/)(__\w+__|@\w+@)|^(None|null|undefined)$`), "the name looks like a template that was not filled in"},
 	{regexp.MustCompile(`^["'\p{Pi}\p{Pf}„‚]|["'\p{Pi}\p{Pf}]$`), "the quotes are part of the name"},
 	{regexp.MustCompile(`^[\s\pZ\pC]|[\s\pZ\pC]$`), "the name begins or ends with a space or an invisible character"},
 	{regexp.MustCompile(`\s#`), "the comment is part of the name"},
@@ -52,6 +53,11 @@ func (c *Config) checkDirectories(wrong *problems) {
 // suspect records a probable failed attempt to set flag, which is data-dir or wal-dir.
 func (c *Config) suspect(flag string, source Source, format string, args ...any) {
 	c.suspects = append(c.suspects, &Problem{Settings: []string{flag}, Source: source, Err: fmt.Errorf(format, args...)})
+}
+
+// suspectEmpty records an empty value of data-dir or config-file.
+func (c *Config) suspectEmpty(source Source, name string) {
+	c.suspect("data-dir", source, "%s is empty, perhaps because a variable is not set: set or remove it", name)
 }
 
 // holdsMember reports whether a directory has the identity file of a kvd member, or the data of an

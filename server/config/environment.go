@@ -1,7 +1,9 @@
 package config
 
 import (
+	"cmp"
 	"maps"
+	"regexp"
 	"slices"
 	"strings"
 )
@@ -58,7 +60,9 @@ func (e environment) unknown(cfg *Config, table []option, name string, wrong *pr
 		if !ok {
 			continue
 		}
-		if meant := misspelled(bare, guards(flags)); meant != "" {
+		meant := cmp.Or(
+			misspelled(bare, guards(flags)), misspelled(bare, slices.Values([]string{configFileFlag})), certAuthMeant(cfg, bare, e[name]))
+		if meant != "" {
 			wrong.addf("unrecognized environment variable %s: did you mean %s?", name, variable(prefix, meant))
 			return
 		}
@@ -72,6 +76,24 @@ func (e environment) unknown(cfg *Config, table []option, name string, wrong *pr
 		break
 	}
 	cfg.warn(name, reason)
+}
+
+// shortCertAuth matches the variables of client-cert-auth and peer-client-cert-auth with a word
+// left out.
+var shortCertAuth = regexp.MustCompile(`^(PEER_)?(CLIENT|CERT)_AUTH$`)
+
+// certAuthMeant returns the setting that an unknown variable tries to turn on, or "". A wrapper
+// script may have such a variable of its own, but then it also passes the setting.
+func certAuthMeant(cfg *Config, name, value string) string {
+	flag := "client-cert-auth"
+	if strings.HasPrefix(name, "PEER_") {
+		flag = "peer-" + flag
+	}
+	var on bool
+	if !shortCertAuth.MatchString(name) || boolean(&on).Set(value) != nil || !on || cfg.Explicit(flag) {
+		return ""
+	}
+	return flag
 }
 
 // quotesHint returns a hint if value is enclosed in quotes, and otherwise "". A shell strips

@@ -121,7 +121,7 @@ func fromYAML(path string, content []byte) (*Config, problems) {
 		case f.table[e.name] != nil:
 			f.assign(e, e.name)
 		default:
-			f.unknown(e)
+			f.unknown(e, usesAnchor(&root, e.anchor))
 		}
 	}
 	f.laterDocuments(content)
@@ -185,6 +185,8 @@ type entry struct {
 	name, path string
 	line       int
 	content    *yaml.Node
+	// anchor is the name of the YAML anchor that the value defines, if any.
+	anchor string
 	// respelled is set if the key uses nonstandard word separators, such as data_dir for data-dir.
 	// Earlier releases ignored such keys.
 	respelled bool
@@ -215,7 +217,7 @@ func (f *file) entries(table string, node *yaml.Node, known iter.Seq[string]) ([
 		if line == 0 { // the key was merged in from another YAML mapping
 			line = node.Line
 		}
-		e := entry{name: strings.ToLower(strings.TrimSpace(key)), path: table + key, line: line, content: resolved(&node)}
+		e := entry{name: strings.ToLower(strings.TrimSpace(key)), path: table + key, line: line, content: resolved(&node), anchor: node.Anchor}
 		if name := names[plain(key)]; name != "" {
 			e.respelled = name != e.name
 			e.name = name
@@ -299,9 +301,10 @@ func (f *file) section(table entry) {
 	}
 }
 
-// unknown reports an unknown top-level key.
-func (f *file) unknown(e entry) {
-	if strings.HasPrefix(e.name, "x-") || e.content.Anchor != "" { // an extension field or a YAML anchor
+// unknown reports an unknown top-level key. It does not check an extension field, or a key whose
+// value is reused through an alias, unless that key is a typo of a setting.
+func (f *file) unknown(e entry, reused bool) {
+	if strings.HasPrefix(e.name, "x-") || reused && misspelled(e.name, f.topKeys()) == "" {
 		f.cfg.warn(e.path, fmt.Sprintf("unknown key in line %d of the configuration file", e.line))
 		return
 	}
@@ -368,9 +371,12 @@ var secureWords = wordsOf("acl allowed allowlist auth authentication authorizati
 // wordStart matches the start of a word within a camelCase key.
 var wordStart = regexp.MustCompile(`([a-z])([A-Z])`)
 
+// joinedWord matches the words that are often joined to one of secureWords, as in cafile.
+var joinedWord = regexp.MustCompile(`(?i)client|peer|server|trusted|root|enable|require|file|path|bundle|config`)
+
 // controlsAccess reports whether a key is, or looks like, an access control setting.
 func (f *file) controlsAccess(key string) bool {
-	words := wordsOf(wordStart.ReplaceAllString(key, "$1-$2"))
+	words := wordsOf(joinedWord.ReplaceAllString(wordStart.ReplaceAllString(key, "$1-$2"), "-$0-"))
 	if slices.ContainsFunc(words, func(word string) bool { return slices.Contains(secureWords, word) }) {
 		return true
 	}
@@ -415,6 +421,9 @@ func (f *file) assign(e entry, flag string) {
 	}
 	option := f.table[flag]
 	text, err := written(e.content, option.value.kind)
+	if flag == "data-dir" && err == nil && text == "" {
+		f.cfg.suspectEmpty(f.at(e.line), e.path)
+	}
 	if err != nil && option.group == groupOlder { // earlier releases ignored these keys
 		f.cfg.warn(e.path, fmt.Sprintf("the value in line %d of the configuration file has no effect: %v", e.line, err))
 		f.checkIgnored(e.content, "it is indented under "+e.path)

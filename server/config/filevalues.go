@@ -3,6 +3,7 @@ package config
 import (
 	"encoding/json"
 	"fmt"
+	"slices"
 	"strings"
 
 	"go.yaml.in/yaml/v3"
@@ -14,6 +15,14 @@ func resolved(node *yaml.Node) *yaml.Node {
 		return node.Alias
 	}
 	return node
+}
+
+// usesAnchor reports whether node contains an alias of the given anchor.
+func usesAnchor(node *yaml.Node, anchor string) bool {
+	if node.Kind == yaml.AliasNode {
+		return node.Value == anchor
+	}
+	return slices.ContainsFunc(node.Content, func(child *yaml.Node) bool { return usesAnchor(child, anchor) })
 }
 
 // empty reports whether a key has no value.

@@ -39,6 +39,7 @@ func TestUnexpandedDirectoryIsRejectedUnlessItHoldsData(t *testing.T) {
 	for path, cause := range map[string]string{
 		"~/kvd": "does not expand ~", "$HOME/kvd": "variables", "${DATA}": "variables", "lib/$(DATA)": "variables", "%S/kvd": "variables",
 		"“/var/lib/kvd”": "quotes", `"/var/lib/kvd"`: "quotes", "kvd ": "space", "kvd # data": "comment", "--name": "flag",
+		"<no value>": "template", "lib/<%= @dir %>": "template", "__DATA_DIR__": "template", "@DIR@/kvd": "template", "None": "template",
 	} {
 		for _, flag := range []string{"data-dir", "wal-dir"} {
 			t.Chdir(t.TempDir())
@@ -63,6 +64,7 @@ func TestIgnoredDirectoryIsRejectedUnlessTheMemberHasData(t *testing.T) {
 		{"dta-dir: d"}, {"data-dri: d"}, {"data-directory: d"}, {"dir: d"}, {"ETCD_DATA_DIR=other", "zone: a"}, {"wal-dri: w"},
 		{"'ETCD_DATA_DIR': d"}, {"storage: {data-dir: d}"}, {"zone: a\n---\ndata-dir: d"}, {"ETCD_DATADIR=d"}, {"ETCD_DATA_PATH=d"},
 		{"--data-dir="}, {"--data-dir=d", "zone: a"}, {"--config=kvd.yaml"},
+		{`data-dir: ""`}, {"ETCD_DATA_DIR="}, {"ETCD_CONFIG_FILE="}, {"--config-file="}, {"data-path: &d d"}, {"dta-dir: &d d\nzone: *d"},
 	}
 	for _, settings := range mistakes {
 		require.ErrorContains(t, start(t, settings...), `would start with an empty store in "default.etcd"`, settings)
@@ -88,6 +90,24 @@ func TestIneffectiveAccessControlIsRejected(t *testing.T) {
 		"--auth-bootstrap has no effect":                      {"--auth-bootstrap", "zone: a"},
 	} {
 		require.ErrorContains(t, start(t, settings...), want)
+	}
+}
+
+func TestMisspelledAccessControlIsRejected(t *testing.T) {
+	t.Chdir(t.TempDir())
+	for settings, want := range map[string]string{
+		"trusted-ca: &ca c":          "unknown key trusted-ca",
+		"x-ca: &ca c\nroot-ca: *ca":  "unknown key root-ca",
+		"cafile: c":                  "unknown key cafile",
+		"clientauth: true":           "unknown key clientauth",
+		"ETCD_CLIENT_CERT_AUHT=true": "did you mean ETCD_CLIENT_CERT_AUTH?",
+		"ETCD_CLIENT_AUTH=true":      "did you mean ETCD_CLIENT_CERT_AUTH?",
+		"ETCD_PEER_CERT_AUTH=1":      "did you mean ETCD_PEER_CLIENT_CERT_AUTH?",
+		"ETCD_CONFIGFILE=f":          "did you mean ETCD_CONFIG_FILE?",
+
+		"client-transport-securty: &tls {auto-tls: no}\npeer-transport-security: *tls": "did you mean client-transport-security?",
+	} {
+		require.ErrorContains(t, start(t, settings), want, settings)
 	}
 }
 
@@ -124,6 +144,8 @@ func TestWorkingConfigurationsStart(t *testing.T) {
 		{"--peer-trusted-ca-file=ca|--join=https://127.0.0.1:1"},
 		{"--quota-backend-bytes=5120"}, {"--quota-backend-bytes=8B"}, {"quota-backend-bytes: 8B"}, {"max-learners: 01"},
 		{"--data-dir=./~kvd"}, {"--data-dir=o'neil/c$/my data"}, {"data-dir: d\ndata-path: other"}, {"--wal-dir="},
+		{"--data-dir=d", "ETCD_DATA_DIR=|ETCD_CONFIG_FILE=|ETCD_CONF_FILE=f"}, {`wal-dir: ""`}, {"--data-dir=kvd@a/my__data__dir"},
+		{"ETCD_CLIENT_AUTH=false"}, {kubeadm, "ETCD_CLIENT_AUTH=true"}, {"dir: &d d\ndata-dir: *d"},
 	} {
 		require.NoError(t, start(t, settings...), settings)
 	}

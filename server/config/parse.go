@@ -160,8 +160,15 @@ func Inspect(args, environ []string, more ...func(*flag.FlagSet)) (*Invocation, 
 	if cfg.Explicit("config") {
 		cfg.suspect("data-dir", cfg.source("config"), "--config has no effect: did you mean --config-file?")
 	}
-	if cfg.Explicit("data-dir") && cfg.DataDir == "" {
-		cfg.suspect("data-dir", cfg.source("data-dir"), "--data-dir is empty, perhaps because a variable is not set: set or remove the flag")
+	for name, value := range map[string]string{"data-dir": cfg.DataDir, configFileFlag: cfg.File} {
+		if cfg.Explicit(name) && value == "" {
+			cfg.suspectEmpty(cfg.source(name), "--"+name)
+		}
+		for _, prefix := range prefixes {
+			if key := variable(prefix, name); slices.Contains(environ, key+"=") {
+				cfg.suspectEmpty(Source{Origin: FromVariable, Name: key}, key)
+			}
+		}
 	}
 	var wrong problems
 	environment.apply(cfg, table, &wrong)

@@ -27,8 +27,8 @@ func nearest(word string, names iter.Seq[string]) (name string, meant bool) {
 }
 
 // misspelled returns the name that word is a typo of, or an empty string. word must contain all
-// parts of the name in order, each with at most one wrong, missing or extra letter. Names that only
-// share some parts do not match, because they may belong to another program.
+// parts of the name in order, each with at most one typo. Names that only share some parts do not
+// match, because they may belong to another program.
 func misspelled(word string, names iter.Seq[string]) string {
 	parts := strings.FieldsFunc(strings.ToLower(word), func(r rune) bool { return strings.ContainsRune("-_. ", r) })
 	for _, name := range slices.Sorted(names) {
@@ -83,28 +83,29 @@ func plain(word string) string {
 // maxCompared limits the length of the words that are compared.
 const maxCompared = 64
 
-// distance returns the edit distance between a and b.
+// distance returns the edit distance between a and b. Swapping adjacent letters is one edit.
 func distance(a, b string) int {
 	if len(a) > maxCompared {
 		return len(a)
 	}
-	row := make([]int, len(b)+1)
-	for j := range row {
-		row[j] = j
-	}
-	for i := range len(a) {
-		diagonal := row[0]
-		row[0] = i + 1
-		for j := range len(b) {
-			cost := diagonal
-			if a[i] != b[j] {
-				cost++
+	// d[i][j] is the distance between a[:i] and b[:j].
+	d := make([][]int, len(a)+1)
+	for i := range d {
+		d[i] = make([]int, len(b)+1)
+		for j := range d[i] {
+			switch {
+			case i == 0 || j == 0:
+				d[i][j] = i + j
+			case a[i-1] == b[j-1]:
+				d[i][j] = d[i-1][j-1]
+			case i > 1 && j > 1 && a[i-1] == b[j-2] && a[i-2] == b[j-1]:
+				d[i][j] = 1 + min(d[i-2][j-2], d[i-1][j], d[i][j-1])
+			default:
+				d[i][j] = 1 + min(d[i-1][j-1], d[i-1][j], d[i][j-1])
 			}
-			diagonal = row[j+1]
-			row[j+1] = min(cost, row[j]+1, row[j+1]+1)
 		}
 	}
-	return row[len(b)]
+	return d[len(a)][len(b)]
 }
 
 // clusterSettings names the settings that the cluster stores, and that are no member settings. A
