@@ -11,6 +11,7 @@ import (
 	"strconv"
 	"strings"
 	"time"
+	"unicode"
 
 	"github.com/prometheus/common/model"
 	"go.yaml.in/yaml/v3"
@@ -59,24 +60,25 @@ func limitFields(l *kvdpb.TenantLimits) []limitField {
 }
 
 // parse returns the value of the limit that text describes.
-func (f limitField) parse(text string) (uint64, error) {
+func (f limitField) parse(text string) (n uint64, err error) {
 	number := text
 	if f.isRate {
 		number = strings.TrimSuffix(text, "/s")
 	}
 	switch {
 	case wholeNumber.MatchString(number):
-		n, err := strconv.ParseUint(number, 10, 64)
-		if n > 0 && n < f.minBare {
-			return 0, fmt.Errorf("%d is too small for a size without a unit: add one, as in %[1]dMiB, or write %[1]dB if you mean bytes", n)
-		}
-		return n, err
+		n, err = strconv.ParseUint(number, 10, 64)
 	case f.minBare == 0 || leadingZero.MatchString(text):
-		return 0, fmt.Errorf("%.80q is not a whole number without separators or leading zeros", text)
+		err = fmt.Errorf("%.80q is not a whole number without separators or leading zeros", text)
 	case f.isRate:
-		return bytesize.ParseRate(text)
+		n, err = bytesize.ParseRate(text)
+	default:
+		n, err = bytesize.Parse(text)
 	}
-	return bytesize.Parse(text)
+	if n > 0 && n < f.minBare && !strings.ContainsFunc(number, unicode.IsLetter) {
+		return 0, fmt.Errorf("%d is too small for a size without a unit: add one, as in %[1]dMiB, or write %[1]dB if you mean bytes", n)
+	}
+	return n, err
 }
 
 // String formats the limit without rounding, so that applying an exported definition changes
