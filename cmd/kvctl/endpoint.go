@@ -4,11 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
-	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
 	"go.etcd.io/etcd/pkg/v3/cobrautl"
@@ -105,31 +103,11 @@ func eachEndpoint(cmd *cobra.Command, global *command.GlobalFlags) (*clientv3.Co
 	for _, m := range list.Members {
 		config.Endpoints = append(config.Endpoints, m.ClientURLs...)
 	}
-	if cli.Relayed(global) && !directlyReachable(ctx, client, list.Members) {
+	if cli.Relayed(global) { // a tenant's own URLs do not accept the host cluster's credentials
 		if config.Endpoints, err = cli.RelayToEach(global, list.Members); err != nil {
 			return nil, err
 		}
 	}
 	// Turn --cluster off, because the endpoints now list all members.
 	return config, cli.Unpinned(cluster.Value).Set("false")
-}
-
-// directlyReachable reports whether kvctl can connect directly to each member of a tenant. Each
-// member must have its own URL that needs no credentials, because kvctl's credentials are valid
-// only for the host cluster.
-func directlyReachable(ctx context.Context, client *clientv3.Client, members []*etcdserverpb.Member) bool {
-	seen := map[string]bool{}
-	for _, m := range members {
-		if len(m.ClientURLs) == 0 {
-			return false
-		}
-		for _, u := range m.ClientURLs {
-			if seen[u] || !strings.HasPrefix(u, "http://") {
-				return false
-			}
-			seen[u] = true
-		}
-	}
-	auth, err := client.AuthStatus(ctx)
-	return err == nil && !auth.Enabled
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/pflag"
 	"go.etcd.io/etcd/pkg/v3/flags"
 
+	"github.com/kvd-io/kvd/internal/base/suggest"
 	"github.com/kvd-io/kvd/internal/cli/output"
 )
 
@@ -70,6 +71,22 @@ func hideFromEtcdctl(flag string) error {
 		}
 	}
 	return os.Unsetenv(theirs)
+}
+
+// exportTenant passes the flags that select a tenant to any kvctl that `kvctl lock` or
+// `kvctl watch` starts, which would otherwise act on the host cluster.
+func exportTenant(cmd *cobra.Command) error {
+	if name := CommandName(cmd); SelectedCluster(cmd) == suggest.Host || name != "lock" && name != "watch" {
+		return nil
+	}
+	for _, name := range []string{TenantFlag, ContextFlag, contextsFileFlag} {
+		if flag := cmd.Flag(name); flag.Changed {
+			if err := os.Setenv(flags.FlagToEnv(kvctlPrefix, name), flag.Value.String()); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
 }
 
 // PinFlags makes command-line flags take precedence over their environment variables, because

@@ -86,6 +86,9 @@ func SelectedCluster(cmd *cobra.Command) suggest.Cluster {
 // resolveTarget determines the command's target from the flags, the environment and the context, in
 // that order of precedence. It makes no connection and prompts for nothing.
 func resolveTarget(cmd *cobra.Command, global *command.GlobalFlags) error {
+	if err := checkDashes(cmd); err != nil {
+		return err
+	}
 	s := scopeOf(cmd)
 	if err := adoptEnvironment(cmd); err != nil || s == noScope {
 		return err
@@ -111,6 +114,9 @@ func resolveTarget(cmd *cobra.Command, global *command.GlobalFlags) error {
 	}
 	cmd.Root().Annotations = map[string]string{appliedContext: saved.name}
 	if err := cmd.Flag(TenantFlag).Value.Set(tenant.name); err != nil || s == backupScope {
+		return err
+	}
+	if err := exportTenant(cmd); err != nil {
 		return err
 	}
 	if err := applyContext(cmd, global, saved); err != nil {

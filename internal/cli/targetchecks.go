@@ -6,6 +6,7 @@ import (
 	"os"
 	"regexp"
 	"strings"
+	"unicode"
 
 	"github.com/spf13/cobra"
 
@@ -69,9 +70,6 @@ func emptyVariable(flag string) string {
 	return ""
 }
 
-// tenantAlias matches likely guesses for the name of the tenant's variable.
-var tenantAlias = regexp.MustCompile(`(?i)^(KVD_TENANT|(KVD|KVCTL|ETCDCTL)_TENANT_(NAME|ID))$`)
-
 // checkVariableSpelling rejects a variable whose name resembles that of the tenant's or the
 // context's, unless the user has also made that choice correctly.
 func checkVariableSpelling(cmd *cobra.Command) error {
@@ -85,13 +83,31 @@ func checkVariableSpelling(cmd *cobra.Command) error {
 			names.AddCommand(&cobra.Command{Use: variable, Run: func(*cobra.Command, []string) {}})
 		}
 		right := variablesOf(flag)
+		guessed := regexp.MustCompile(`(?i)^(KVD|KVCTL|ETCD|ETCDCTL)_?` + flag + `_?(NAME|ID)?$`)
 		for _, entry := range os.Environ() {
 			key, _, _ := strings.Cut(entry, "=")
 			// Cobra also suggests the names that a short key is a prefix of.
 			similar := len(key) >= len(right[0])-2 && len(names.SuggestionsFor(key)) > 0
-			if key != right[0] && key != right[1] && (similar || flag == TenantFlag && tenantAlias.MatchString(key)) {
+			if key != right[0] && key != right[1] && (similar || guessed.MatchString(key)) {
 				return fmt.Errorf("the variable %s looks like a misspelling of %s: rename or unset it", key, right[0])
 			}
+		}
+	}
+	return nil
+}
+
+// checkDashes rejects a flag whose hyphens an editor has turned into a dash. The command would take
+// it for an argument, such as the end of the range to delete.
+func checkDashes(cmd *cobra.Command) error {
+	args := cmd.Flags().Args()
+	if end := cmd.ArgsLenAtDash(); end >= 0 {
+		args = args[:end]
+	}
+	for _, arg := range args {
+		rest := strings.TrimLeftFunc(arg, func(r rune) bool { return unicode.Is(unicode.Dash, r) })
+		name, _, _ := strings.Cut(rest, "=")
+		if rest != arg && cmd.Flag(name) != nil {
+			return fmt.Errorf("the flag %s begins with a typographic dash: write --%s. If it is not a flag, put -- before it", name, rest)
 		}
 	}
 	return nil
