@@ -3,6 +3,7 @@ package tenants
 import (
 	"net/http"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -55,12 +56,15 @@ func TestTenantOfSecuredHostIsClosedUntilProtectedOrOpened(t *testing.T) {
 	h.flags = append(h.flags, "--user=root:secret")
 	requireGet(closed)
 	h.run("--tenant a put k secret")
+	h.retry("--tenant a endpoint health --cluster")
 	for _, events := range watches {
 		require.ErrorContains(t, new(<-events).Err(), closed)
 	}
 	code, text := h.request(browser(nil), url(h.Members[0], "a", "/v3/kv/range"), "", `{"key":"aw=="}`)
 	require.Equal(t, http.StatusForbidden, code, text)
 	require.Contains(t, h.run("tenant list"), "closed")
+	status, _ := h.try("status") // the exit code depends on other findings
+	require.Contains(t, status, "tenant a admits no clients")
 
 	h.run("tenant set a --open")
 	requireGet("")
@@ -94,7 +98,11 @@ func TestOpenHostGivesNoAccessToProtectedTenant(t *testing.T) {
 	}
 	_, err = h.client("a", nil).Authenticate(h.ctx, "root", "secret")
 	require.NoError(t, err, "the tenant's own clients keep working")
-	h.run("--tenant plain get k")
+	h.run("--tenant plain put k own")
+	child := " -- " + h.kvctl + " get k --endpoints=" + h.Members[0].ClientURL
+	out, err := h.Kvctl(h.ctx, h.kvctl, strings.Fields("--tenant plain lock l"+child)...)
+	require.NoError(t, err)
+	require.Contains(t, string(out), "own", "the program that holds the lock runs in the tenant")
 	h.enableAuth("")
 	h.run("--user root:secret --tenant a get k")
 }

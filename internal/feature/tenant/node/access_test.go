@@ -83,6 +83,18 @@ func TestImportCannotEnableAuthenticationInTenantOfOpenHost(t *testing.T) {
 	require.NoError(t, CheckTenantRequest(flags, v, &kvdpb.RestoreFinishRequest{}))
 }
 
+func TestTenantThatIsNotRunningMayBeProtected(t *testing.T) {
+	check := func(state kvdpb.Tenant_State, report *kvdpb.SeatReport) error {
+		status := &kvdpb.TenantStatus{Tenant: &kvdpb.Tenant{State: state}, Seats: []*kvdpb.SeatStatus{{}, {Report: report}}}
+		_, err := checkNoneProtected("change", []described{{TenantStatus: status}})
+		return err
+	}
+	require.NoError(t, check(kvdpb.Tenant_SERVING, &kvdpb.SeatReport{Serving: true}))
+	require.NoError(t, check(kvdpb.Tenant_RESTORING, nil), "a failed restore can be purged")
+	require.ErrorContains(t, check(kvdpb.Tenant_SERVING, &kvdpb.SeatReport{Lacks: "it is starting"}), "it is not running")
+	require.ErrorContains(t, check(kvdpb.Tenant_DELETED, nil), "--tenant-allow-host-access")
+}
+
 // The team's CA chains to the members' CA through an intermediate that no bundle contains.
 func TestTenantCAIsRejectedInOtherClusters(t *testing.T) {
 	root := issue(t, "root", 1, nil, true)

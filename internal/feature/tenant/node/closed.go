@@ -77,10 +77,10 @@ func closedAdvice(t *kvdpb.Tenant) string {
 		suggest.Cluster(t.Name).Command("auth enable"))
 }
 
-// closedWarnings reports the closed tenants that had been open before level 11.
+// closedWarnings reports the closed tenants.
 func closedWarnings(all []described) (warnings []*kvdpb.Problem) {
 	for _, d := range all {
-		if t := d.Tenant; d.Closed && version.Level(t.Level) < version.Level11 {
+		if t := d.Tenant; d.Closed {
 			warnings = append(warnings, &kvdpb.Problem{
 				Kind: kvdpb.Problem_TENANT_IN_TROUBLE, Advice: closedAdvice(t), Command: openCommand(t),
 				What: fmt.Sprintf("tenant %s admits no clients, because it has neither a client CA nor authentication", t.Name),

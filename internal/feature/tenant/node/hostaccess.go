@@ -10,6 +10,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/kvd-io/kvd/backup/etcdfile"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/server/config"
@@ -86,20 +87,38 @@ func (d described) protected() bool {
 	return len(d.Tenant.ClientCa) > 0 || anyReport(d.Seats, (*kvdpb.SeatReport).GetAuthEnabled)
 }
 
-// checkUnprotected rejects an action on the tenants that wanted selects, if one of them is
-// protected and the host cluster is open.
+// checkUnprotected rejects an action on the tenants that wanted selects, if the host cluster is
+// open and one of them is, or may be, protected. It briefly waits for tenants that are starting.
 func (s *survey) checkUnprotected(ctx context.Context, action string, wanted func(*kvdpb.Tenant) bool) error {
 	if !hostIsOpen(s.cfg.Flags, s.cfg.HostCluster.View()) {
 		return nil
 	}
-	// Use a short timeout, because kvctl's deadline must also cover the action.
-	ctx, cancel := context.WithTimeout(ctx, factsTimeout/2)
+	// Use short timeouts, because kvctl's deadline must also cover the action.
+	ctx, cancel := context.WithTimeout(ctx, hostTimeout)
 	defer cancel()
-	all, _ := s.list(ctx, wanted, true)
-	if i := slices.IndexFunc(all, described.protected); i >= 0 {
-		return refused("cannot %s tenant %s: %s", action, all[i].Tenant.Name, openHostReason)
+	for {
+		attempt, cancel := context.WithTimeout(ctx, factsTimeout/2)
+		all, _ := s.list(attempt, wanted, true)
+		cancel()
+		unknown, err := checkNoneProtected(action, all)
+		if !unknown || !timeutil.Sleep(ctx, routeRetry) {
+			return err
+		}
 	}
-	return nil
+}
+
+// checkNoneProtected rejects an action unless all tenants are known to be unprotected. unknown is
+// true if the only obstacle is a tenant that is not running.
+func checkNoneProtected(action string, all []described) (unknown bool, err error) {
+	if i := slices.IndexFunc(all, described.protected); i >= 0 {
+		return false, refused("cannot %s tenant %s: %s", action, all[i].Tenant.Name, openHostReason)
+	}
+	for _, d := range all {
+		if d.Tenant.State != kvdpb.Tenant_RESTORING && !anyReport(d.Seats, (*kvdpb.SeatReport).GetServing) {
+			return true, refused("cannot %s tenant %s: it is not running, so it may have passwords, and %s", action, d.Tenant.Name, openHostReason)
+		}
+	}
+	return false, nil
 }
 
 // checkChange is like checkUnprotected, for a change of the existing tenant t.
@@ -120,6 +139,12 @@ func (t *Tenants) CheckRequest(ctx context.Context, req any) error {
 	}
 	if !redirects {
 		return nil
+	}
+	// A member that has just started may not know all tenants yet.
+	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
+	defer cancel()
+	if err := t.survey.cfg.HostCluster.Barrier(ctx); err != nil {
+		return unanswered(err)
 	}
 	return t.survey.checkUnprotected(ctx, "change a backup that could include", func(*kvdpb.Tenant) bool { return true })
 }
