@@ -5,10 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"slices"
 
 	"github.com/spf13/cobra"
 	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
 	"go.etcd.io/etcd/pkg/v3/cobrautl"
+	"go.yaml.in/yaml/v3"
 
 	"github.com/kvd-io/kvd/cmd/internal/grants"
 	"github.com/kvd-io/kvd/internal/base/passwordfile"
@@ -88,11 +90,22 @@ func readUsers(path string) (users []grants.User, passwords map[string]string, e
 	var file struct {
 		Users []grants.User `yaml:"users"`
 	}
-	if _, err := yamlfile.Read(path, &file); err != nil {
+	text, err := yamlfile.Read(path, &file)
+	if err != nil {
+		return nil, nil, err
+	}
+	// The YAML library drops a list item without a value, unless the list holds pointers.
+	var items struct {
+		Users []struct{ Read, ReadWrite []*string }
+	}
+	if err := yaml.Unmarshal(text, &items); err != nil {
 		return nil, nil, err
 	}
 	passwords = map[string]string{}
-	for _, user := range file.Users {
+	for i, user := range file.Users {
+		if slices.Contains(slices.Concat(items.Users[i].Read, items.Users[i].ReadWrite), nil) {
+			user.Read = append(user.Read, "") // which Check rejects
+		}
 		if err := user.Check(); err != nil {
 			return nil, nil, fmt.Errorf("%s: %w", path, err)
 		}

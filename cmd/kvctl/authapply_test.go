@@ -12,10 +12,11 @@ func TestAuthApplyExplainsLikelyMistakes(t *testing.T) {
 	endpoint, _ := serveRecorder(t, "")
 	path := filepath.Join(t.TempDir(), "users.yaml")
 	for content, want := range map[string]string{
-		"users: [{name: a, read: /a/}]":        "line 1: expected a list: put the value in brackets",
-		"users: [{name: a, read: ['/app/*']}]": "* is not a wildcard",
-		"users: [{name: a, read: [/a/ /b/]}]":  "set literal: true",
-		"# none yet":                           "lists no users",
+		"users: [{name: a, read: /a/}]":           "line 1: expected a list: put the value in brackets",
+		"users: [{name: a, read: ['/app/*']}]":    "cannot contain a wildcard",
+		"users: [{name: a, readwrite: [/a/, ~]}]": "empty prefix",
+		"users: [{name: a, read: [/a/ /b/]}]":     "set literal: true",
+		"# none yet":                              "lists no users",
 	} {
 		require.NoError(t, os.WriteFile(path, []byte(content), 0o600))
 		_, stderr, _ := kvctl("auth", "apply", "-f", path, "--endpoints", endpoint)

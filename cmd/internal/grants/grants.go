@@ -33,8 +33,8 @@ var prefixMistakes = []struct {
 	{regexp.MustCompile(`^["'\p{Pi}\p{Pf}„‚]|["'\p{Pi}\p{Pf}]$`), "the quotes are part of the prefix: remove them"},
 	{regexp.MustCompile(`^[\s\pZ\p{Cf}]|[\s\pZ\p{Cf}]$`), "it begins or ends with a space or an invisible character: remove that"},
 	{regexp.MustCompile(`[/:,;][\s\pZ]|[\s\pZ,;，]/|/[,;，]|[,;]$|^\[.*\]$`), "it looks like a list, but is one prefix: list each prefix separately"},
-	{regexp.MustCompile(`\*`), "* is not a wildcard: write only the start of the keys, such as /app/"},
-	{regexp.MustCompile(`\$[A-Z{(]|\{\{`), "variables are not expanded: write the value"},
+	{regexp.MustCompile(`\*|\.\.\.$|…$`), "a prefix cannot contain a wildcard: write only the start of the keys, such as /app/"},
+	{regexp.MustCompile(`\$[A-Z{(]|\{\{|<.+>`), "variables are not expanded: write the value"},
 }
 
 // Check returns an error if the user has no name, is root (which cannot be limited to prefixes), or

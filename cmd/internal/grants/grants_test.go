@@ -10,6 +10,7 @@ func TestPrefixesThatLookLikeTypingErrorsNeedLiteral(t *testing.T) {
 	for prefix, cause := range map[string]string{
 		"/a/ /b/": "list", "/a/, /b/": "list", "/a/,/b/": "list", "a/ b/": "list", "[/a/]": "list", "“/a/”": "quotes", "'/a/'": "quotes",
 		"/a/ ": "space", "\u00a0/a/": "space", "/a/\n": "space", "/a/*": "wildcard", "/${APP}/": "variables",
+		"<no value>": "variables", "/app/<team>/": "variables", "/app/...": "wildcard", "/app/…": "wildcard",
 	} {
 		user := User{Name: "app", Read: []string{"/fine/"}, ReadWrite: []string{prefix}}
 		require.ErrorContains(t, user.Check(), cause, prefix)
