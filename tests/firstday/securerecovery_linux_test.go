@@ -139,10 +139,11 @@ func (p *prepared) replaceCAs(t *testing.T) {
 		require.ErrorContains(t, err, "requires a valid client certificate")
 	}
 
-	// Replace a member with the configuration files from the new certificate directory. That must
-	// work although these files have a different cluster token.
+	// Replace a member with the configuration files from the new certificate directory. As the
+	// guide says, these files need the cluster's token.
 	p.running["m3"].stop()
 	p.sh.retry(t, "kvctl member remove m3")
+	p.sh.run(t, `sed -i "s/^initial-cluster-token:.*/$(grep ^initial-cluster-token: prod/members/m3/kvd.yaml)/" new/members/m3/kvd.yaml`)
 	p.sh.run(t, "rm -r prod/members/m3/data; cp new/members/m3/* prod/members/m3/")
 	p.serve(t, "", "m3")
 	p.check(t, "new", "/app/early")
