@@ -72,7 +72,7 @@ func TestEmptyBootDoesNotOutdateTheRealDirectories(t *testing.T) {
 	require.Len(t, got.Kvs, 1)
 }
 
-func TestForcingASingleMemberRenewsOnlyItsIncarnation(t *testing.T) {
+func TestForcingASingleMemberWithoutBumpRenewsOnlyItsIncarnation(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 1)
 	defer c.stop(0)
@@ -81,7 +81,7 @@ func TestForcingASingleMemberRenewsOnlyItsIncarnation(t *testing.T) {
 	first, err := c.client(t, 0).Put(t.Context(), "k", "v")
 	require.NoError(t, err)
 	c.stop(0)
-	c.startWith(t, func(cfg *config.Config) { cfg.ForceNewCluster = true }, 0)
+	c.startWith(t, func(cfg *config.Config) { cfg.ForceNewCluster, cfg.BumpRevision = true, 0 }, 0)
 	require.NotEqual(t, before, c.incarnation(t, 0))
 	require.Equal(t, []datadir.ID{before}, c.members[0].host.Dir.Stamp().ForcedFrom)
 	second, err := c.client(t, 0).Put(t.Context(), "k", "v")

@@ -8,14 +8,17 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// spareBytes is the disk space that must remain free while files are rewritten.
-const spareBytes = 64 << 20
+// While files are rewritten, maxSpareBytes of disk space must remain free. A small disk needs only
+// one spareShare of its size.
+const maxSpareBytes, spareShare = 64 << 20, 16
 
 // CheckSpace fails if the disk of dir lacks space for the given number of bytes. A file system that
 // cannot report its free space passes.
 func CheckSpace(fs vfs.FS, dir string, bytes int64) error {
-	if disk, err := fs.GetDiskUsage(dir); err == nil && int64(disk.AvailBytes) < bytes+spareBytes {
-		return fmt.Errorf("rewriting %s needs %d MiB of free disk space, but only %d MiB are free", dir, (bytes+spareBytes)>>20, disk.AvailBytes>>20)
+	disk, err := fs.GetDiskUsage(dir)
+	needed := uint64(bytes) + min(maxSpareBytes, disk.TotalBytes/spareShare)
+	if err == nil && disk.AvailBytes < needed {
+		return fmt.Errorf("rewriting %s needs %d MiB of free disk space, but only %d MiB are free", dir, needed>>20, disk.AvailBytes>>20)
 	}
 	return nil
 }
