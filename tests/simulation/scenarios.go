@@ -34,8 +34,8 @@ type scenario struct {
 	smallDisks bool
 	// anyLevel makes odd seeds use the previous compatibility level instead of the newest one.
 	anyLevel bool
-	// leaseReads selects --read-mode=lease, for a scenario whose latency limits have no room for
-	// the sequencer's quorum round.
+	// leaseReads selects --read-mode=lease, for a scenario whose timing has no room for the
+	// sequencer's quorum round.
 	leaseReads bool
 	// manual excludes the scenario from CI, so that it runs only when it is selected by name.
 	manual bool
@@ -63,7 +63,7 @@ var scenarios = []scenario{
 	{name: "lease-races", members: 3, shards: 2, together: true, story: raceWithRevocations},
 	{name: "write-chains", members: 3, shards: 1, together: true, story: checkChains},
 	{name: "cross-shard-chains", members: 3, shards: 2, together: true, leaseReads: true, story: checkCrossShardChains},
-	{name: "early-events", members: 3, shards: 2, together: true, story: checkEarlyEvents},
+	{name: "early-events", members: 3, shards: 2, together: true, leaseReads: true, story: checkEarlyEvents},
 	{name: "remote-watch", members: 5, shards: 2, together: true, story: watchWithoutReplicas},
 	{name: "outdated-gateway", members: 3, shards: 1, together: true, story: bypassAuthAtOutdatedGateway},
 	{name: "follower-gets", members: 3, shards: 2, together: true, leaseReads: true, story: checkFollowerGets},

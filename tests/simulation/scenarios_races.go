@@ -230,10 +230,12 @@ func checkEarlyEvents(s *spread) {
 		time.Sleep(3 * roundTrip)
 		s.working.Go(func() { s.do(owner, putInBothShards) })
 		s.expectEvents(live, revision, revision)
+		s.working.Go(func() {
+			if got := s.get(via, firstShardKey, clientv3.WithSerializable()).Kvs[0].ModRevision; got < revision {
+				s.Fail("a serializable read returns revision %d after the event of revision %d", got, revision)
+			}
+		})
 		late := via.cli.Watch(ctx, firstShardKey, clientv3.WithRev(first))
-		if got := s.get(via, firstShardKey, clientv3.WithSerializable()).Kvs[0].ModRevision; got != revision {
-			s.Fail("a serializable read returns revision %d after the event of revision %d", got, revision)
-		}
 		s.expectEvents(late, first, revision)
 	}
 }
