@@ -134,11 +134,15 @@ func TestTenantsCannotShareAPortAndCanBeRestoredRepeatedly(t *testing.T) {
 	require.Equal(t, "c", members.Header.Get("Grpc-Metadata-Kvd-Tenant"), "the console shows this name")
 
 	file := filepath.Join(t.TempDir(), "c.db")
-	for range 3 {
+	restore := func() int64 {
 		h.run("--tenant c snapshot save " + file)
 		h.run("tenant restore c " + file)
+		return h.put(h.client("c", nil), "k", "")
 	}
-	require.EqualValues(t, 3_000_000_002, h.put(h.client("c", nil), "k", ""))
+	first := restore()
+	require.Greater(t, first, int64(1e12), "the revision follows the clock")
+	require.Equal(t, first+1_000_000_001, restore())
+	require.Equal(t, first+2_000_000_002, restore())
 	var restores sync.WaitGroup
 	for i := range 6 {
 		restores.Go(func() {
