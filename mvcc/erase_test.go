@@ -120,6 +120,8 @@ func TestEraseWaitsForReadsOfReplacedFiles(t *testing.T) {
 }
 
 func TestEraseFailsWithoutEnoughFreeDiskSpace(t *testing.T) {
-	s := openStore(t, newTestEngineOn(t, &reportedDisk{FS: vfs.NewMem()}), "db")
+	full := &reportedDisk{FS: vfs.NewMem()}
+	full.total.Store(1 << 30)
+	s := openStore(t, newTestEngineOn(t, full), "db")
 	require.ErrorContains(t, s.Erase(t.Context()), "free disk space")
 }
