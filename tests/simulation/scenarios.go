@@ -37,6 +37,8 @@ type scenario struct {
 	// leaseReads selects --read-mode=lease, for a scenario whose timing has no room for the
 	// sequencer's quorum round.
 	leaseReads bool
+	// anyReadMode makes even seeds use --read-mode=lease, whose shorter timing exposes other races.
+	anyReadMode bool
 	// manual excludes the scenario from CI, so that it runs only when it is selected by name.
 	manual bool
 	story  func(*spread)
@@ -60,7 +62,7 @@ var scenarios = []scenario{
 	{name: "concurrent-reservations", members: 3, shards: 2, together: true, leaseReads: true, story: putBetweenReservations},
 	{name: "concurrent-leases", members: 3, shards: 2, together: true, leaseReads: true, story: countConcurrentRevocations},
 	{name: "remote-owner", members: 3, shards: 6, leaseReads: true, story: countAtRemoteOwner},
-	{name: "lease-races", members: 3, shards: 2, together: true, story: raceWithRevocations},
+	{name: "lease-races", members: 3, shards: 2, together: true, anyReadMode: true, story: raceWithRevocations},
 	{name: "write-chains", members: 3, shards: 1, together: true, story: checkChains},
 	{name: "cross-shard-chains", members: 3, shards: 2, together: true, leaseReads: true, story: checkCrossShardChains},
 	{name: "early-events", members: 3, shards: 2, together: true, leaseReads: true, story: checkEarlyEvents},
@@ -144,6 +146,9 @@ func (c scenario) play(w *whole.World, seed uint64) {
 	s.OnExit = s.exited
 	if c.smallDisks {
 		p.diskBytes = pick(s.rng, diskSizes)
+	}
+	if c.anyReadMode && seed%2 == 0 {
+		p.leaseReads = true
 	}
 	if c.anyLevel && seed%2 == 1 {
 		p.features = including(p.features, features, previousLevelFeature)
