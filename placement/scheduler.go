@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"go.uber.org/zap"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"github.com/kvd-io/kvd/internal/store/replication"
 	"github.com/kvd-io/kvd/internal/store/scheduler"
@@ -22,9 +24,10 @@ const scheduleEvery = 500 * time.Millisecond
 // Config.Alive may report the member as alive for that long.
 const lostGrace = 5 * time.Second
 
-// schedulerLoop is the only loop that changes shards automatically. While this member is the
-// sequencer, it gives snapshots to package scheduler and proposes the resulting steps. On every
-// member, it tracks how long other members have been disconnected.
+// schedulerLoop is the only loop that changes shards and moves tenants automatically. While this
+// member is the sequencer, it gives snapshots to package scheduler, proposes the resulting steps,
+// and starts the slow work in the background (see scheduler_jobs.go). On every member, it tracks
+// how long other members have been disconnected.
 type schedulerLoop struct {
 	*local
 	updates *updater
@@ -37,11 +40,16 @@ type schedulerLoop struct {
 	lost wake
 	// checkVoters wakes the groupKeeper, which makes up for voters that stay down.
 	checkVoters wake
-	// calls are run by the loop (see scheduler_requests.go).
+	// calls are run by the loop (see call).
 	calls chan func()
 	// holders maps a shard or a tenantMember to the operation that will record its event (see
 	// scheduler_events.go).
 	holders sync.Map
+	// jobEnded is signaled when a job's run has ended.
+	jobEnded wake
+	// loadPass is held from the measurement of the load until the resulting splits have ended.
+	loadPass sync.Mutex
+	recent   recentDecisions
 
 	// The remaining fields belong to the loop's goroutine. core is nil unless this member is the
 	// sequencer.
@@ -50,11 +58,13 @@ type schedulerLoop struct {
 	began, lostAt time.Time
 	timer         *retryTimer
 	tick          <-chan time.Time
+	jobs          []*job
 }
 
 func newSchedulerLoop(l *local, updates *updater, checkVoters wake) *schedulerLoop {
-	s := &schedulerLoop{local: l, updates: updates, checkVoters: checkVoters, lost: newWake(), calls: make(chan func()),
-		merges: map[*scheduler.Operation]*mergeStart{}, began: time.Now(), timer: newRetryTimer(scheduleEvery, scheduleEvery)}
+	s := &schedulerLoop{local: l, updates: updates, checkVoters: checkVoters, lost: newWake(), jobEnded: newWake(),
+		calls: make(chan func()), merges: map[*scheduler.Operation]*mergeStart{}, began: time.Now(),
+		timer: newRetryTimer(scheduleEvery, scheduleEvery)}
 	s.times.absences = absences{}
 	return s
 }
@@ -66,14 +76,21 @@ func (s *schedulerLoop) run() {
 		return
 	}
 	defer s.timer.stop()
+	var jobTimer retryTimer
+	defer jobTimer.stop()
 	changed := s.Changed()
 	s.round(nil, false)
 	for {
+		jobDue := jobTimer.in(s.startJobs())
 		select {
 		case <-s.ctx.Done():
 			return
 		case call := <-s.calls:
 			call()
+			continue
+		case <-jobDue:
+			continue
+		case <-s.jobEnded:
 			continue
 		case <-changed:
 		case <-s.lost:
@@ -192,4 +209,112 @@ func (s *schedulerLoop) carryOut(steps []scheduler.Step) (taken []takenStep) {
 	}
 	s.answerMerges()
 	return taken
+}
+
+var errNoScheduler = status.Error(codes.Unavailable, "kvd: this member is not the leader")
+
+// call runs f on the loop's goroutine, and waits for it. ctx only limits the wait for its start.
+// It fails unless this member is the sequencer.
+func (s *schedulerLoop) call(ctx context.Context, f func()) error {
+	if s.cfg.Alive == nil || !s.Serving() {
+		return errNoScheduler
+	}
+	done := make(chan error, 1)
+	select {
+	case s.calls <- func() {
+		if !s.lead() {
+			done <- errNoScheduler
+			return
+		}
+		f()
+		done <- nil
+	}:
+		return <-done
+	case <-ctx.Done():
+		return status.FromContextError(ctx.Err()).Err()
+	case <-s.ctx.Done():
+		return errNoScheduler
+	}
+}
+
+// mergeStart is the outcome of a merge's moves. Its fields are set before done is closed.
+type mergeStart struct {
+	done    chan struct{}
+	attempt uint64
+	err     error
+}
+
+// SubmitMerge asks the scheduler to merge two neighbors, and waits until it has moved the replicas
+// and begun the merge. The scheduler continues if ctx ends. The attempt is 0 if the shards have
+// already been merged. The error has the code Unavailable if this member is not, or no longer, the
+// sequencer.
+func (n *Node) SubmitMerge(ctx context.Context, left, right uint64) (attempt uint64, err error) {
+	s := n.scheduler
+	var start *mergeStart
+	if failed := s.call(ctx, func() {
+		var op *scheduler.Operation
+		if op, err = s.core.Merge(left, right, time.Since(s.began)); err != nil {
+			return
+		}
+		if start = s.merges[op]; start == nil {
+			start = &mergeStart{done: make(chan struct{})}
+			s.merges[op] = start
+		}
+		s.round(nil, false)
+	}); failed != nil {
+		return 0, failed
+	}
+	if err != nil {
+		return 0, err
+	}
+	select {
+	case <-start.done:
+		return start.attempt, start.err
+	case <-ctx.Done():
+		return 0, status.FromContextError(ctx.Err()).Err()
+	case <-s.ctx.Done():
+		return 0, errNoScheduler
+	}
+}
+
+// answerMerges wakes the callers of SubmitMerge whose merge has begun or ended.
+func (s *schedulerLoop) answerMerges() {
+	for op, start := range s.merges {
+		if op.Ended || op.Attempt != 0 {
+			start.attempt, start.err = op.Attempt, op.Err
+			close(start.done)
+			delete(s.merges, op)
+		}
+	}
+}
+
+// WithdrawMerge ends a shard's merge if it is still moving replicas, and returns its two shards.
+// They are 0 if there is no such merge. The current move continues.
+func (n *Node) WithdrawMerge(ctx context.Context, shard uint64) (left, right uint64, err error) {
+	s := n.scheduler
+	err = s.call(ctx, func() {
+		if op := s.core.WithdrawMerge(shard); op != nil {
+			left, right = op.Shards[0], op.Shards[1]
+			s.round(nil, false)
+		}
+	})
+	return left, right, err
+}
+
+// ListOperations returns the scheduler's running and waiting operations.
+func (n *Node) ListOperations(ctx context.Context) (list *kvdpb.ListOperationsResponse, err error) {
+	s := n.scheduler
+	err = s.call(ctx, func() { list = s.core.List(n.Snapshot(s.View()), time.Since(s.began)) })
+	return list, err
+}
+
+// Snapshot returns the cluster as this member's scheduler sees it, without load. It requires
+// Config.Alive.
+func (n *Node) Snapshot(v *clusterstate.View) scheduler.Snapshot {
+	n.Absences() // wakes the loop if a member has just disconnected
+	snap := n.scheduler.snapshot(v)
+	if n.cfg.Space != nil {
+		snap.Space = func(fresh bool) *replication.Space { return n.Space(fresh) }
+	}
+	return snap
 }

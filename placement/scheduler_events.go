@@ -3,12 +3,15 @@ package placement
 import (
 	"errors"
 	"fmt"
+	"slices"
+	"sync"
 	"time"
 
 	"github.com/dustin/go-humanize"
 
 	"github.com/kvd-io/kvd/internal/store/eventlog"
 	"github.com/kvd-io/kvd/internal/store/scheduler"
+	"github.com/kvd-io/kvd/placement/balance"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -98,9 +101,67 @@ func (s *schedulerLoop) abandon() {
 		}
 	}
 	s.holders.Clear()
+	s.recent.setBottlenecks(nil)
 	for op, start := range s.merges {
 		start.err = errNoScheduler
 		close(start.done)
 		delete(s.merges, op)
 	}
+}
+
+const (
+	// maxDecisions is how many decisions are remembered.
+	maxDecisions = 20
+	// maxBottlenecks is how many overloaded members are named. The busiest come first.
+	maxBottlenecks = 3
+)
+
+// recentDecisions holds what the status shows of the rules for load.
+type recentDecisions struct {
+	mu sync.Mutex
+	// all has the newest decision first.
+	all []decision
+	// bottlenecks are those of the last load report.
+	bottlenecks []balance.Bottleneck
+}
+
+type decision struct {
+	at   time.Time
+	what string
+}
+
+func (d *recentDecisions) note(at time.Time, what string) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.all = slices.Insert(d.all[:min(len(d.all), maxDecisions-1)], 0, decision{at, what})
+}
+
+func (d *recentDecisions) setBottlenecks(all []balance.Bottleneck) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.bottlenecks = all[:min(len(all), maxBottlenecks)]
+}
+
+// Decisions returns the most recent decisions for load that were made while this member was the
+// sequencer, newest first.
+func (n *Node) Decisions() (all []*kvdpb.SchedulerDecision) {
+	d := &n.scheduler.recent
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for _, one := range d.all {
+		all = append(all, &kvdpb.SchedulerDecision{SecondsAgo: int64(time.Since(one.at).Seconds()), What: one.what})
+	}
+	return all
+}
+
+// Bottlenecks describes the overloaded members that the scheduler cannot relieve. Only the
+// sequencer's member knows them.
+func (n *Node) Bottlenecks() (lines []string) {
+	d := &n.scheduler.recent
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for _, b := range d.bottlenecks {
+		lines = append(lines, n.View().Name(b.Member)+" "+b.What)
+	}
+	return lines
 }

@@ -64,8 +64,6 @@ type Member struct {
 	Alive bool
 	// CPU is the member's CPU utilization, from 0 to 1, or negative if it is unknown.
 	CPU float64
-	// Full is true if the member's disk has no space for a merge.
-	Full bool
 	// Connected is true if the member is running, even if it has not reported.
 	Connected bool
 	// CPUs is the number of CPUs that the member may use. MachineCPU and MachineCPUs are like CPU
@@ -96,6 +94,8 @@ type Moves interface {
 	// Reserve is like CanMove, but also applies the limits on concurrent copies. If it returns
 	// true, the move counts toward them.
 	Reserve(shard, from, to uint64) bool
+	// CanMerge reports whether the members have the space to merge two shards.
+	CanMerge(left, right Shard) bool
 }
 
 // Observation is a snapshot of the cluster's load.
@@ -107,10 +107,7 @@ type Observation struct {
 	// Shards is sorted by start key.
 	Shards   []Shard
 	Settings Settings
-	// Moves is nil if no replica may move.
-	Moves Moves
-	// CanMerge, which may be nil, reports whether the members have the space to merge two shards.
-	CanMerge func(left, right Shard) bool
+	Moves    Moves
 }
 
 // Settings are the cluster settings that the balancer uses.
@@ -195,8 +192,8 @@ const (
 	runsPerMinute = 12
 )
 
-// Balancer decides which shards to split, merge, transfer or move. Between calls of
-// Decide, it remembers its recent decisions and how long conditions such as high load have lasted.
+// Balancer decides which shards to split, merge, transfer or move. Between passes, it remembers
+// its recent decisions and how long conditions such as high load have lasted.
 type Balancer struct {
 	// seen holds the shards of the previous observation. It is nil before the first one.
 	seen      map[uint64]bool
@@ -229,22 +226,36 @@ type Balancer struct {
 
 // New returns a balancer with no recorded observations.
 func New() *Balancer {
-	return &Balancer{hot: map[uint64]time.Duration{}, cooldown: map[uint64]time.Duration{}}
+	return &Balancer{cooldown: map[uint64]time.Duration{}}
 }
 
-// Decide returns the decisions for an observation, and assumes that the caller carries them out.
-func (b *Balancer) Decide(o Observation) []Decision {
-	b.Observe(o)
-	return slices.Concat(b.Split(o), b.Merge(o), b.Gather(o), b.Relieve(o), b.EvenOwners(o))
+// Rule proposes the decisions of one kind. The scheduler has the list of rules, and their order.
+type Rule func(*Balancer, Observation) []Decision
+
+// Apply returns those of a rule's decisions whose shards have no earlier decision in this pass. It
+// assumes that the caller carries them out.
+func (b *Balancer) Apply(rule Rule, o Observation) (decisions []Decision) {
+	for _, d := range rule(b, o) {
+		if b.decided[d.Shard] == "" && b.decided[d.Right] == "" {
+			b.decided[d.Shard] = d.Kind
+			if d.Right != 0 {
+				b.decided[d.Right] = d.Kind
+			}
+			b.cooldown[d.Shard] = o.Now
+			decisions = append(decisions, d)
+		}
+	}
+	return decisions
 }
 
-// remember updates the balancer's state from an observation. It records since when each shard or
-// member has been overloaded or idle, and drops the shards that no longer exist.
-func (b *Balancer) remember(o Observation) {
+// Observe begins a pass, in which the caller applies each rule at most once to the same
+// observation. It records since when each shard or member has been overloaded or idle, and drops
+// the shards that no longer exist.
+func (b *Balancer) Observe(o Observation) {
 	b.noteMembers(o)
 	b.notePlaced(o)
 	b.noteWeights(o)
-	hot, cooldown := map[uint64]time.Duration{}, map[uint64]time.Duration{}
+	cooldown := map[uint64]time.Duration{}
 	seen := map[uint64]bool{}
 	for _, s := range o.Shards {
 		seen[s.ID] = true
@@ -256,21 +267,31 @@ func (b *Balancer) remember(o Observation) {
 		if coolingDown && o.Now-at < cooldownPeriod {
 			cooldown[s.ID] = at
 		}
-		if s.Writes <= o.Settings.SplitWrites {
-			continue
-		}
-		since, ok := b.hot[s.ID]
-		if !ok {
-			since = o.Now
-		}
-		hot[s.ID] = since
 	}
-	b.seen, b.hot, b.cooldown = seen, hot, cooldown
+	b.seen, b.cooldown = seen, cooldown
+	b.hot = trackShards(b.hot, o, func(s Shard) bool { return s.Writes > o.Settings.SplitWrites })
+	b.cold = trackShards(b.cold, o, func(s Shard) bool { return s.Owner != 0 && s.Writes <= coldWrites && s.Reads <= coldReads })
 	old := func(at time.Duration) bool { return o.Now-at >= time.Minute }
 	b.splits, b.transfers = slices.DeleteFunc(b.splits, old), slices.DeleteFunc(b.transfers, old)
 	b.merges = slices.DeleteFunc(b.merges, old)
-	b.noteCold(o)
 	b.noteTransactions(o)
+	b.decided = map[uint64]Kind{}
+}
+
+// trackShards returns since when a condition has been true for each shard, given its last result.
+func trackShards(last map[uint64]time.Duration, o Observation, holds func(Shard) bool) map[uint64]time.Duration {
+	since := map[uint64]time.Duration{}
+	for _, s := range o.Shards {
+		if !holds(s) {
+			continue
+		}
+		began, known := last[s.ID]
+		if !known {
+			began = o.Now
+		}
+		since[s.ID] = began
+	}
+	return since
 }
 
 // trackSince sets *since to the time at which a condition became true, or to nil while it is false.
@@ -302,8 +323,8 @@ func (b *Balancer) tooLargeToMove(s Shard, o Observation) bool {
 	return o.Settings.SplitBySize && o.Settings.MaxBytes > 0 && s.TotalBytes > o.Settings.MaxBytes && s.Middle != nil
 }
 
-// split decides which shards to split, starting with those that exceed their limit the most.
-func (b *Balancer) split(o Observation) []Decision {
+// Split decides which shards to split, starting with those that exceed their limit the most.
+func (b *Balancer) Split(o Observation) []Decision {
 	type candidate struct {
 		Decision
 		excess float64

@@ -15,6 +15,19 @@ var defaults = Settings{
 	SplitBytes: 1000, SplitWrites: 500, SpreadCPU: 0.8, SplitsPerMin: 2, HandOverPMin: 4,
 }
 
+// SchedulerRules is the scheduler's list of rules. rules_test.go sets it, because only an external
+// test may import the scheduler.
+var SchedulerRules []Rule
+
+// fixedMoves gives the same response for all replica moves, and for all merges.
+type fixedMoves struct{ move, merge bool }
+
+func (m fixedMoves) CanMove(_, _, _ uint64) bool { return m.move }
+func (m fixedMoves) Reserve(_, _, _ uint64) bool { return m.move }
+func (m fixedMoves) CanMerge(_, _ Shard) bool    { return m.merge }
+
+var anyMove, noMove = fixedMoves{move: true, merge: true}, fixedMoves{merge: true}
+
 // cluster is a simple model of a cluster that applies the balancer's decisions in virtual time.
 type cluster struct {
 	Observation
@@ -24,7 +37,7 @@ type cluster struct {
 
 func newCluster(members int, s Settings) *cluster {
 	c := &cluster{nextShard: 100}
-	c.Settings, c.Sequencer = s, 1
+	c.Settings, c.Sequencer, c.Moves = s, 1, noMove
 	for i := range members {
 		c.Members = append(c.Members, Member{ID: uint64(i + 1), Alive: true, CPU: -1})
 	}
@@ -42,7 +55,12 @@ func (c *cluster) add(owner uint64, bytes int64, writes float64) {
 
 func (c *cluster) run(b *Balancer, d time.Duration) (decided []Decision) {
 	for end := c.Now + d; c.Now < end; c.Now += 5 * time.Second {
-		for _, x := range b.Decide(c.Observation) {
+		b.Observe(c.Observation)
+		var pass []Decision
+		for _, rule := range SchedulerRules {
+			pass = append(pass, b.Apply(rule, c.Observation)...)
+		}
+		for _, x := range pass {
 			c.carryOut(x)
 			decided = append(decided, x)
 			c.log = append(c.log, fmt.Sprint(c.Now, " ", x.Kind, " ", x.Shard, " ", x.Member))

@@ -3,7 +3,6 @@ package balance
 import (
 	"fmt"
 	"slices"
-	"time"
 )
 
 const (
@@ -16,30 +15,13 @@ const (
 	mergeShare = 4
 )
 
-// noteCold records the time at which each shard's request rates fell to coldWrites and coldReads or
-// below.
-func (b *Balancer) noteCold(o Observation) {
-	cold := map[uint64]time.Duration{}
-	for _, s := range o.Shards {
-		if s.Owner == 0 || s.Writes > coldWrites || s.Reads > coldReads {
-			continue
-		}
-		since, ok := b.cold[s.ID]
-		if !ok {
-			since = o.Now
-		}
-		cold[s.ID] = since
-	}
-	b.cold = cold
-}
-
-// merge picks pairs of adjacent shards to merge, in key order. A shard takes part in one merge at a
+// Merge picks pairs of adjacent shards to merge, in key order. A shard takes part in one merge at a
 // time.
-func (b *Balancer) merge(o Observation) (decisions []Decision) {
+func (b *Balancer) Merge(o Observation) (decisions []Decision) {
 	for i := 0; i+1 < len(o.Shards) && len(b.merges) < o.Settings.MergesPerMin; i++ {
 		left, right := o.Shards[i], o.Shards[i+1]
 		why := b.whyMerge(o, left, right)
-		if why == "" || !canColocate(o, left, right) || onFullMember(o, left) || o.CanMerge != nil && !o.CanMerge(left, right) {
+		if why == "" || !canColocate(o, left, right) || !o.Moves.CanMerge(left, right) {
 			continue
 		}
 		b.merges = append(b.merges, o.Now)
@@ -77,11 +59,6 @@ func (b *Balancer) splitIsObsolete(o Observation, left, right Shard) bool {
 	}
 	ended := !p.spread && !b.placed[left.ID].isSpread() && calmFor+o.Now-p.spreadAt >= o.Settings.MergeAfter
 	return ended || b.isTransactional(left) && b.isTransactional(right)
-}
-
-// onFullMember reports whether a shard has a replica on a member whose disk is full.
-func onFullMember(o Observation, s Shard) bool {
-	return slices.ContainsFunc(o.Members, func(m Member) bool { return m.Full && slices.Contains(s.Voters, m.ID) })
 }
 
 func (b *Balancer) coldLong(s Shard, o Observation) bool {

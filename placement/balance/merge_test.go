@@ -89,7 +89,7 @@ func TestOnlyTheBalancersEmptyShardsAreMergedByDefault(t *testing.T) {
 		"has much history":     func(c *cluster) { c.Shards[1].TotalBytes = 500 },
 		"in use":               func(c *cluster) { c.Shards[1].Writes = 2 },
 		"would be split again": func(c *cluster) { c.Settings.MaxBytes = 905 },
-		"a full disk":          func(c *cluster) { c.Members[2].Full = true },
+		"a full disk":          func(c *cluster) { c.Moves = fixedMoves{} },
 	} {
 		c := newCluster(3, merging())
 		c.Settings.MergeSmall, c.Settings.MergeEmpty = false, true

@@ -42,9 +42,9 @@ type step struct {
 	work     float64
 }
 
-// relieve spreads the load of the members that have been overloaded for a while, and records the
+// Relieve spreads the load of the members that have been overloaded for a while, and records the
 // bottlenecks that it cannot remove.
-func (b *Balancer) relieve(o Observation) (decisions []Decision) {
+func (b *Balancer) Relieve(o Observation) (decisions []Decision) {
 	var overloaded [resourceCount][]uint64
 	isShort := map[uint64]bool{}
 	for _, m := range o.Members {
@@ -254,7 +254,7 @@ func (p *relief) findMove(m *memberLoad, i int) (step, bool) {
 
 // bestPlace completes a move with the least utilized member that can take a replica from giver.
 func (p *relief) bestPlace(s step, giver uint64) (step, bool) {
-	if p.o.Moves == nil || s.work == 0 {
+	if s.work == 0 {
 		return step{}, false
 	}
 	p.sortMembers()
@@ -308,4 +308,55 @@ func (p *relief) takeBecause(s step, why string) bool {
 	}
 	shift(s.from, s.to, s.work)
 	return true
+}
+
+// Bottleneck describes an overloaded member that the balancer cannot relieve.
+type Bottleneck struct {
+	Member uint64
+	// What continues a sentence that begins with the member's name. It contains no key names.
+	What string
+}
+
+// These obstacles apply to overloaded members and to overloaded shards.
+const (
+	usedByTransactions = "cross-shard transactions have recently used shard %d, and separate owners would slow them down"
+	indivisible        = "splitting shard %d would not help, because %s"
+	hasPreferredOwner  = "shard %d has a preferred owner"
+	tooManyShards      = "the tenant has reached its limit --shards"
+	splitsAreOff       = "shard %d is not split, because split-by-load is off"
+)
+
+// Bottlenecks returns what the last pass could not relieve.
+func (b *Balancer) Bottlenecks() []Bottleneck { return b.bottlenecks }
+
+// NeedsBoundaries reports whether the next observations should include Shard.Boundaries.
+func (b *Balancer) NeedsBoundaries() bool { return b.sample > 0 }
+
+func (p *relief) bottleneck(m *memberLoad) Bottleneck {
+	return Bottleneck{m.ID, p.describe(p.utilization(m.Member)) + ": " + p.obstacle(m)}
+}
+
+// obstacle explains why a member's load stays where it is.
+func (p *relief) obstacle(m *memberLoad) string {
+	s, set := m.shards[0], p.o.Settings
+	dominant := p.dominant(m)
+	switch {
+	case p.crowdedByClients(m):
+		return "most requests arrive at this member; give clients the endpoints of all members"
+	case p.b.isTransactional(*s):
+		return fmt.Sprintf(usedByTransactions, s.ID)
+	case dominant && s.Obstacle != "":
+		return fmt.Sprintf(indivisible, s.ID, s.Obstacle)
+	case len(p.members) == 1 || !p.uneven(m):
+		return "no other member has much spare capacity"
+	case pinned(*s):
+		return fmt.Sprintf(hasPreferredOwner, s.ID)
+	case !set.BalanceOwners && p.resource != disk:
+		return "balance-owners is off"
+	case dominant && set.MaxShards > 0 && len(p.o.Shards) >= set.MaxShards:
+		return tooManyShards
+	case dominant && !set.SplitOverloaded:
+		return fmt.Sprintf(splitsAreOff, s.ID)
+	}
+	return fmt.Sprintf("the scheduler has found no allowed move of shard %d that helps; check balance-replicas, zones and disk space", s.ID)
 }

@@ -9,19 +9,13 @@ import (
 
 var thirds = []Boundary{{[]byte("b"), 0.33}, {[]byte("c"), 0.5}, {[]byte("d"), 0.67}}
 
-// anyMove allows all replica moves.
-type anyMove struct{}
-
-func (anyMove) CanMove(_, _, _ uint64) bool { return true }
-func (anyMove) Reserve(_, _, _ uint64) bool { return true }
-
 // overloadedCluster has nine members, and one shard that saturates its owner.
 func overloadedCluster() *cluster {
 	s := defaults
 	s.SplitByLoad, s.SplitOverloaded, s.SplitsPerMin, s.HandOverPMin = false, true, 6, 12
 	c := newCluster(9, s)
 	c.add(1, 10, 30_000)
-	c.Shards[0].Boundaries, c.Moves = thirds, anyMove{}
+	c.Shards[0].Boundaries, c.Moves = thirds, anyMove
 	for i, cpu := range []float64{1, 0.55, 0.55, 0.3, 0.3, 0.3, 0.3, 0.3, 0.3} {
 		c.Members[i].CPU, c.Members[i].Requests = cpu, 3000
 	}

@@ -9,7 +9,7 @@ import (
 
 func TestOverloadedMemberMayHaveNoShards(t *testing.T) {
 	c, b := newCluster(4, overloadedCluster().Settings), New()
-	c.Moves = anyMove{}
+	c.Moves = anyMove
 	for range 4 {
 		c.add(1, 10, 3000)
 	}
@@ -83,7 +83,7 @@ func TestTransactionsCauseNoCycleOfSplitsAndMerges(t *testing.T) {
 
 func TestBottleneckPointsToTheRulesForMoves(t *testing.T) {
 	c, b := overloadedCluster(), New()
-	c.Moves, c.Shards[0].WriteBytes = nil, 50<<20
+	c.Moves, c.Shards[0].WriteBytes = noMove, 50<<20
 	c.eachMember(func(m *Member) { m.CPU = 0.1 })
 	c.Members[0].Disk, c.Members[1].Disk, c.Members[2].Disk = 0.9, 0.9, 0.9
 	c.run(b, time.Minute)

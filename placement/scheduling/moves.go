@@ -1,12 +1,13 @@
 package scheduling
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Replicas of healthy shards are moved for space (relief.go), and for two more reasons. A zone move
+// Replicas of healthy shards are moved for space, and for two more reasons. A zone move
 // lowers the number of pairs of a shard's replicas that share a zone. A balancing move narrows a
 // difference of two or more between the replica counts of members, and never raises the number of
 // such pairs. So moves never form a cycle.
@@ -62,6 +63,13 @@ func (s *Plan) inZone(d *kvdpb.Descriptor, zone string, except *kvdpb.Replica) (
 	return n
 }
 
+// SpreadZones is the rule that moves apart the replicas of a shard that share a zone.
+func (s *Plan) SpreadZones() {
+	if len(s.commands) == 0 && !s.repairing && s.zoned && s.repairs() {
+		s.moveAll(s.moveAcrossZones, zonesReason)
+	}
+}
+
 // moveAcrossZones is a mover that moves a replica from the zone with the most replicas of the shard
 // to a zone with fewer.
 func (s *Plan) moveAcrossZones(d *kvdpb.Descriptor, canReceive func(*memberState) bool) (from *kvdpb.Replica, to *memberState) {
@@ -105,10 +113,14 @@ func (s *Plan) moveToBalance(d *kvdpb.Descriptor, canReceive func(*memberState) 
 	return from, to
 }
 
-// balanceCounts plans balancing moves, first from members above the mean replica count to members
-// below it. Other moves wait while such a member is being filled, because later moves would make up
-// for most of them. That saves a tenth of the copies after members have joined.
-func (s *Plan) balanceCounts() {
+// EvenCounts is the rule that gives the members equal numbers of replicas. It first moves replicas
+// from members above the mean count to members below it. Other moves wait while such a member is
+// being filled, because later moves would make up for most of them. That saves a tenth of the
+// copies after members have joined.
+func (s *Plan) EvenCounts() {
+	if len(s.commands) > 0 || s.repairing || s.sameCounts() || !s.balances() {
+		return
+	}
 	total := 0
 	for _, st := range s.receivers {
 		total += st.replicas
@@ -159,4 +171,121 @@ func (s *Plan) sameCounts() bool {
 		}
 	}
 	return true
+}
+
+// Relieve is the rule that moves replicas off the members that are short of space, always from the
+// fullest member that can be helped. Package capacity explains why these moves come to an end.
+func (s *Plan) Relieve() {
+	if len(s.commands) > 0 || !s.balances() || len(s.receivers) <= s.target || s.budget <= 0 || !s.measure() {
+		return
+	}
+	s.finishMerges()
+	givers := slices.DeleteFunc(slices.Clone(s.receivers), func(st *memberState) bool { return s.capacity.Pressure(st.id) == 0 })
+	if len(givers) == 0 {
+		return
+	}
+	// Restore the spread over zones first, without the usual delay. Otherwise these moves would
+	// fill a zone that has returned with replicas that do not improve the spread.
+	if s.SpreadZones(); len(s.commands) > 0 {
+		return
+	}
+	movable := s.movableBySize()
+	for len(givers) > 0 && len(s.commands) < s.budget {
+		slices.SortStableFunc(givers, func(a, b *memberState) int {
+			return cmp.Compare(s.capacity.Pressure(b.id), s.capacity.Pressure(a.id))
+		})
+		d, to := s.pickRelief(givers[0], movable[givers[0].id], maxIncoming)
+		if to == nil {
+			givers = givers[1:]
+			continue
+		}
+		s.add(d, to, d.ReplicaOn(givers[0].id), spaceReason)
+		for _, r := range d.Replicas {
+			movable[r.Member] = slices.DeleteFunc(movable[r.Member], func(other *kvdpb.Descriptor) bool { return other == d })
+		}
+	}
+}
+
+// movableBySize lists the shards whose replica may leave each member. The largest come first, so
+// that few shards are separated from the sequencer. A replica stays on the member that an operator
+// has chosen as its owner.
+func (s *Plan) movableBySize() map[uint64][]*kvdpb.Descriptor {
+	shards := slices.Clone(s.view.Map.Live())
+	slices.SortStableFunc(shards, func(a, b *kvdpb.Descriptor) int { return cmp.Compare(s.space.Shards[b.Shard], s.space.Shards[a.Shard]) })
+	movable := map[uint64][]*kvdpb.Descriptor{}
+	for _, d := range shards {
+		if _, known := s.space.Shards[d.Shard]; !known || !s.fullyReplicated(d) || !s.idle(d) {
+			continue
+		}
+		for _, r := range d.Replicas {
+			if !chosenOwner(d, r) {
+				movable[r.Member] = append(movable[r.Member], d)
+			}
+		}
+	}
+	return movable
+}
+
+// pickRelief returns the first of the shards whose move would relieve the giver, and its emptiest
+// receiver with fewer than limit incoming replicas. to is nil if there is no such move.
+func (s *Plan) pickRelief(giver *memberState, shards []*kvdpb.Descriptor, limit int) (_ *kvdpb.Descriptor, to *memberState) {
+	receivers := slices.DeleteFunc(slices.Clone(s.receivers), func(st *memberState) bool {
+		return !st.alive || st.incoming >= limit || !s.capacity.MayRelieve(giver.id, st.id)
+	})
+	for _, d := range shards {
+		from, item := d.ReplicaOn(giver.id), s.capacity.Shard(d.Shard)
+		sameZone := s.inZone(d, giver.zone, from)
+		for _, st := range receivers {
+			if d.ReplicaOn(st.id) == nil && s.inZone(d, st.zone, from) <= sameZone && s.capacity.Relieves(giver.id, st.id, item) &&
+				!s.failed(d, st) && (to == nil || s.rank(d, st) < s.rank(d, to)) {
+				to = st
+			}
+		}
+		if to != nil {
+			return d, to
+		}
+	}
+	return nil, nil
+}
+
+// CanMove reports whether a replica may move between two members because of load. Repairs, zones
+// and disk space come first.
+func (s *Plan) CanMove(shard, from, to uint64) bool {
+	d := s.view.Map.ByID(shard)
+	if d == nil || s.repairing || !s.balances() {
+		return false
+	}
+	replica, receiver := d.ReplicaOn(from), s.stateOf(to)
+	if replica == nil || d.ReplicaOn(to) != nil || !receiver.belongs || !receiver.alive || receiver.learner {
+		return false
+	}
+	return s.fullyReplicated(d) && s.idle(d) &&
+		s.inZone(d, receiver.zone, replica) <= s.inZone(d, s.stateOf(from).zone, replica) &&
+		s.leavesHeadroom(d, receiver) && (!s.measure() || s.capacity.Tolerates(from, to, s.capacity.Shard(shard)))
+}
+
+// Reserve adds a move to the plan, unless CanMove or the limits on concurrent copies forbid it.
+func (s *Plan) Reserve(shard, from, to uint64) bool {
+	if len(s.commands) >= s.budget || s.stateOf(to).incoming >= maxIncoming || !s.CanMove(shard, from, to) {
+		return false
+	}
+	d := s.view.Map.ByID(shard)
+	s.add(d, s.stateOf(to), d.ReplicaOn(from), "the members have uneven loads")
+	return true
+}
+
+// Reserved returns the command that starts a shard's reserved move, or nil. The placement group
+// rejects the command if the shard's replicas have changed since.
+func (s *Plan) Reserved(shard uint64) *kvdpb.PlacementCommand {
+	for _, c := range s.commands {
+		if c.GetAddReplica().GetShard() == shard {
+			return c
+		}
+	}
+	return nil
+}
+
+// chosenOwner reports whether an operator has made a replica's member the preferred owner.
+func chosenOwner(d *kvdpb.Descriptor, r *kvdpb.Replica) bool {
+	return r.Member == d.PreferredOwner && !d.PreferredAutomatically
 }

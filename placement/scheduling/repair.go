@@ -58,8 +58,24 @@ func (s *Plan) examineNonVoting(p *repairCandidate, r *kvdpb.Replica) {
 	}
 }
 
-// repair plans repairs, starting with the shards that have the fewest healthy replicas.
-func (s *Plan) repair() {
+// Repair is the rule that gives every shard its replica count on running members. It starts with
+// the shards that have the fewest healthy replicas:
+//
+//   - A replica on a removed member that is down is dropped if the shard has a quorum without it.
+//   - A replica on a member that is gone is moved, on the same condition. It stays until its
+//     successor votes, because that member may return with its data during the copy.
+//   - An under-replicated shard gets a new replica.
+//   - A replica on a removed member that is still running is moved, or dropped if no member can
+//     receive it.
+//   - A removed member whose data does not fit elsewhere loses no replica until it is gone.
+//   - An over-replicated shard loses a replica.
+//   - Learners get the replicas that they will need as voters (see View.PlannedReplicas).
+func (s *Plan) Repair() {
+	s.markRemovals()
+	s.limitRise()
+	if len(s.commands) > 0 || !s.repairs() {
+		return
+	}
 	var candidates []repairCandidate
 	for _, d := range s.view.Map.Live() {
 		if p, ok := s.examine(d); ok && clusterstate.Doing(s.view.Map, d) == "" {

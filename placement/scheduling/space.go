@@ -9,7 +9,6 @@ import (
 	"github.com/kvd-io/kvd/internal/store/replication"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/version"
 )
 
 // measure loads the members' disk space, and subtracts the copies that have yet to arrive. It
@@ -113,10 +112,10 @@ func (s *Plan) spreads(d *kvdpb.Descriptor, st *memberState) bool {
 	})
 }
 
-// cancelStuck cancels the copies that wait for disk space or make no progress, so that they are
-// planned again. A repair for which there is no better place continues, but no longer counts toward
-// the limit on concurrent changes.
-func (s *Plan) cancelStuck() {
+// CancelStuck is the rule that cancels the copies that wait for disk space or make no progress, so
+// that they are planned again. A repair for which there is no better place continues, but no longer
+// counts toward the limit on concurrent changes.
+func (s *Plan) CancelStuck() {
 	for _, d := range s.view.Map.Live() {
 		r := d.Changing()
 		if !r.GetJoining() || !s.measure() || !s.stuck(d, r) {
@@ -142,9 +141,6 @@ func (s *Plan) stuck(d *kvdpb.Descriptor, r *kvdpb.Replica) bool {
 // reports no space, so a mark stays as it is during an outage. It ends once the removed member is
 // gone.
 func (s *Plan) markRemovals() {
-	if s.view.Level() < version.Level10 {
-		return
-	}
 	waiting := sync.OnceValue(s.Waiting)
 	for _, m := range s.view.Departing {
 		awaits := m.AwaitsSpace
@@ -190,7 +186,7 @@ func (s *Plan) limitRise() {
 			return // decide when these members respond
 		}
 	}
-	if limited != s.view.ReplicasLimited && s.view.Level() >= version.Level7 {
+	if limited != s.view.ReplicasLimited {
 		s.commands = append(s.commands, clusterstate.Command(&kvdpb.LimitReplicas{Limited: limited}))
 	}
 }

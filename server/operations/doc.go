@@ -6,8 +6,8 @@
 // only start an operation and monitor it. An operation therefore survives the loss of its caller,
 // and a call that times out reports that the operation continues.
 //
-// The balancer runs on the sequencer's member. It collects the members' load reports for the
-// scheduler (internal/store/scheduler), and executes the scheduler's splits.
+// The balancer runs on the sequencer's member. When the scheduler calls it, it collects the
+// members' load reports or executes a split (see placement.LoadSource).
 //
 // This package must never make balancing decisions itself, or change raft groups directly.
 package operations

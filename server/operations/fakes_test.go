@@ -17,10 +17,10 @@ import (
 	"github.com/kvd-io/kvd/placement"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/placement/clustertest"
-	"github.com/kvd-io/kvd/placement/sequencer"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/router"
 	"github.com/kvd-io/kvd/shard"
+	"github.com/kvd-io/kvd/version"
 )
 
 // cluster combines the real placement state machine, without a Raft log, with fake member reports.
@@ -65,11 +65,13 @@ func newCluster(t *testing.T, members int, splitKeys ...string) (*cluster, *Oper
 	c.do(clustertest.Init(t, clusterstate.FirstShards, members, splitKeys...))
 	c.do(&kvdpb.Claim{Member: 1, Replica: 1, Incarnation: 10})
 	c.do(&kvdpb.PlacementServing{Epoch: 1, WindowEnd: 100})
+	c.do(&kvdpb.RaiseLevel{Level: uint32(version.Level10), Members: c.View().Everybody()})
 	for _, d := range c.Map().Live() {
 		c.mu.owners[d.Shard] = d.Replicas[0].Member
 	}
 	o := New(Config{
 		Member: self, Alive: func(m uint64) bool { return !c.lost[m] }, AskReplica: c.ask, Logger: zap.NewNop(),
+		MaxShards: func() uint64 { return 0 },
 		Room: func(_ context.Context, members []uint64) error {
 			for _, m := range members {
 				if c.full[m] {
@@ -80,7 +82,7 @@ func newCluster(t *testing.T, members int, splitKeys ...string) (*cluster, *Oper
 		},
 	})
 	o.placement, o.router = c, c
-	o.conn = func(uint64) (*grpc.ClientConn, error) { return nil, errors.New("no network") }
+	o.cfg.Conn = func(uint64) (*grpc.ClientConn, error) { return nil, errors.New("no network") }
 	return c, o
 }
 
@@ -234,17 +236,13 @@ func (c *cluster) Map() *clusterstate.Map { return c.View().Map }
 
 func (c *cluster) Serving() bool { return false }
 
-func (c *cluster) Counters() *sequencer.Counters { return &sequencer.Counters{} }
-
 func (c *cluster) SequencerMember() uint64 { return c.leader }
 
 func (c *cluster) MoveSequencer(context.Context, uint64) error { return rpctypes.ErrGRPCNotLeader }
 
-func (c *cluster) ScheduleNow(func(uint64) string) []string { return nil }
+func (c *cluster) ScheduleNow(context.Context, placement.LoadSource) []string { return nil }
 
-func (c *cluster) ReportLoad(context.Context, *scheduler.Load, func(uint64, [][]byte) error) (scheduler.Summary, error) {
-	return scheduler.Summary{}, nil
-}
+func (c *cluster) ScheduleLoad(context.Context, placement.LoadSource) {}
 
 // SubmitMerge runs a real scheduler until the merge has begun.
 func (c *cluster) SubmitMerge(ctx context.Context, left, right uint64) (uint64, error) {

@@ -51,7 +51,7 @@ func TestMoveLeaderWorksThroughAnyMember(t *testing.T) {
 			grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return pipe.DialContext(ctx) }))
 		require.NoError(t, err)
 		t.Cleanup(func() { conn.Close() })
-		o.conn = func(uint64) (*grpc.ClientConn, error) { return conn, nil }
+		o.cfg.Conn = func(uint64) (*grpc.ClientConn, error) { return conn, nil }
 	}
 	reach(o.balancer)
 	err := o.MoveLeader(t.Context(), 4)
@@ -59,8 +59,6 @@ func TestMoveLeaderWorksThroughAnyMember(t *testing.T) {
 	require.ErrorContains(t, err, "cannot become the leader")
 	require.NoError(t, o.MoveLeader(t.Context(), 3))
 	require.EqualValues(t, 3, l.leader)
-	reach(kvdpb.UnimplementedLoadsServer{})
-	require.ErrorContains(t, o.MoveLeader(t.Context(), 1), "runs an older version")
 	l.leader = 0
 	require.ErrorContains(t, o.MoveLeader(t.Context(), 1), "no leader is known")
 }

@@ -11,7 +11,6 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvd-io/kvd/internal/base/timeutil"
-	"github.com/kvd-io/kvd/internal/store/scheduler"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/placement/scheduling"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -27,7 +26,7 @@ func neighbour(m *clusterstate.Map, d *kvdpb.Descriptor) *kvdpb.Descriptor {
 	return nil
 }
 
-// Merge implements api.Operations.
+// Merge implements shards.Operations.
 func (o *Operations) Merge(ctx context.Context, id, rightID uint64, wait bool) (absorbed uint64, err error) {
 	left, right, err := o.mergeable(ctx, id, rightID)
 	if err == nil {
@@ -39,9 +38,6 @@ func (o *Operations) Merge(ctx context.Context, id, rightID uint64, wait bool) (
 		return 0, err
 	}
 	attempt, err := o.submitMerge(ctx, id, right.Shard)
-	if status.Code(err) == codes.Unimplemented {
-		attempt, err = o.moveAndMerge(ctx, id, right.Shard)
-	}
 	if err != nil {
 		return 0, err
 	}
@@ -130,25 +126,6 @@ func (o *Operations) submitMerge(ctx context.Context, left, right uint64) (attem
 		return 0, err
 	}
 	return resp.Attempt, o.placement.Barrier(ctx)
-}
-
-// moveAndMerge takes the steps of a merge for a leader of an older release, which cannot take them
-// itself. The moves end with the call.
-func (o *Operations) moveAndMerge(ctx context.Context, id, rightID uint64) (attempt uint64, err error) {
-	for {
-		left, right, err := o.mergeable(ctx, id, rightID)
-		if err != nil {
-			return 0, err
-		}
-		from, to := scheduling.NextMergeMove(o.placement.View(), left, right)
-		if from == 0 || to == 0 {
-			res, err := o.update(ctx, scheduler.BeginMerge(left, right))
-			return res.GetDescriptor_().GetMerge().GetAttempt(), err
-		}
-		if _, err := o.Move(ctx, right.Shard, from, to, true); err != nil {
-			return 0, err
-		}
-	}
 }
 
 // withdrawMerge cancels a shard's merge that is still moving replicas, and its current move. It

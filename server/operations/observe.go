@@ -1,11 +1,13 @@
 package operations
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"maps"
 	"math"
+	"slices"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
@@ -13,32 +15,66 @@ import (
 
 	"github.com/kvd-io/kvd/internal/admission/pressure"
 	"github.com/kvd-io/kvd/internal/net/poll"
+	"github.com/kvd-io/kvd/internal/store/scheduler"
 	"github.com/kvd-io/kvd/placement/balance"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/version"
+	"github.com/kvd-io/kvd/shard"
+	"github.com/kvd-io/kvd/shard/manager"
 )
 
-// observe collects the load reports of all members. A member that does not respond counts as down.
-func (b *Balancer) observe(ctx context.Context) balance.Observation {
+const (
+	// reportTimeout limits the request for one member's load report.
+	reportTimeout = 2 * time.Second
+	// splitTimeout limits the wait for a split. One that takes longer continues in the background.
+	splitTimeout = 30 * time.Second
+)
+
+// Balancer collects the members' load reports for the scheduler, and executes its splits. It is
+// active only on the sequencer's member.
+type Balancer struct {
+	kvdpb.UnimplementedLoadsServer
+	o *Operations
+	// clients and own serve this member's load reports.
+	clients atomic.Pointer[func() (all, routeQueries int64)]
+	own     ownRate
+	// reads serves Needed.
+	reads readMeter
+
+	// The remaining fields belong to MeasureLoad. last holds each member's previous report in the
+	// sequencer's epoch, from which rates are computed.
+	epoch uint64
+	last  map[uint64]timedReport
+	sizes memberSizes
+}
+
+type timedReport struct {
+	at     time.Time
+	report *kvdpb.LoadReport
+}
+
+// Run gives the load to the scheduler, until ctx is canceled.
+func (b *Balancer) Run(ctx context.Context) { b.o.placement.ScheduleLoad(ctx, b) }
+
+// MeasureLoad implements placement.LoadSource. A member that does not respond counts as down.
+func (b *Balancer) MeasureLoad(ctx context.Context, boundaries bool) *scheduler.Load {
 	v := b.o.placement.View()
+	if v.Ownership.Epoch != b.epoch {
+		b.epoch, b.last = v.Ownership.Epoch, nil
+	}
 	set := clusterstate.BalanceSettings(v.Settings)
 	if v.Settings == nil || v.Settings.SplitBytes == nil {
 		set.SplitBytes = grownSplitBytes(set.SplitBytes, v.Map.Live())
-		set.MaxBytes = b.mu.sizes.shardLimit(v.WantedReplicas())
+		set.MaxBytes = b.sizes.shardLimit(v.WantedReplicas())
 	}
 	set.MergeEmpty = set.MergeEmpty && v.Standby() == nil // a standby rejects merges
-	// Below level 9, a transaction whose shards have different owners is much slower.
-	set.SplitOverloaded = set.SplitOverloaded && v.Level() >= version.Level9
-	if b.o.cfg.MaxShards != nil {
-		set.MaxShards = int(min(b.o.cfg.MaxShards(), math.MaxInt32))
-	}
+	set.MaxShards = int(min(b.o.cfg.MaxShards(), math.MaxInt32))
 	o := balance.Observation{Sequencer: b.o.cfg.Member, Settings: set}
-	now := b.ask(ctx, v.Members, &kvdpb.LoadRequest{SplitBytes: set.SplitBytes, MaxBytes: set.MaxBytes, Sample: b.mu.sample})
+	now := b.ask(ctx, v.Members, &kvdpb.LoadRequest{SplitBytes: set.SplitBytes, MaxBytes: set.MaxBytes, Sample: boundaries})
 	loads, owners, rates := map[uint64]*kvdpb.ShardLoad{}, map[uint64]uint64{}, map[uint64]requestRates{}
 	last := map[uint64]timedReport{}
 	for _, m := range v.Members {
-		before := b.mu.last[m.Id]
+		before := b.last[m.Id]
 		r, reported := now[m.Id]
 		member := balance.Member{CPU: -1}
 		if reported {
@@ -56,7 +92,7 @@ func (b *Balancer) observe(ctx context.Context) balance.Observation {
 		}
 		o.Members = append(o.Members, member)
 	}
-	b.mu.last, b.mu.sizes = last, b.mu.sizes.with(v.Members, now)
+	b.last, b.sizes = last, b.sizes.with(v.Members, now)
 	for _, d := range v.Map.Live() {
 		rate, measured := rates[d.Shard]
 		s := balance.Shard{ID: d.Shard, Owner: owners[d.Shard], Busy: clusterstate.Doing(v.Map, d) != "", Crowding: v.Crowding(d),
@@ -76,20 +112,17 @@ func (b *Balancer) observe(ctx context.Context) balance.Observation {
 		}
 		o.Shards = append(o.Shards, s)
 	}
-	keepComparable(o.Members, now)
-	return o
+	dropPartialCPUWaits(o.Members, now)
+	return &scheduler.Load{Observation: o, View: v, MergeLimit: manager.MergeLimit}
 }
 
-// keepComparable drops the measurements that older releases do not report, if a member runs one.
-// That member would otherwise look idle.
-func keepComparable(members []balance.Member, reports map[uint64]timedReport) {
+// dropPartialCPUWaits drops the waiting times for a CPU unless all members can measure them. A
+// member that cannot would otherwise look idle.
+func dropPartialCPUWaits(members []balance.Member, reports map[uint64]timedReport) {
 	for _, r := range reports {
-		if r.report.Host.GetCpuWaitMicros() > 0 {
-			continue
-		}
-		for i := range members {
-			if members[i].CPUWait = 0; r.report.Host == nil {
-				members[i].MachineCPU, members[i].Disk, members[i].Requests = 0, 0, 0
+		if r.report.Host.GetCpuWaitMicros() == 0 {
+			for i := range members {
+				members[i].CPUWait = 0
 			}
 		}
 	}
@@ -104,8 +137,8 @@ func orNil(key []byte) []byte {
 
 // utilization returns a member's load between two reports. Its CPU is negative if that is unknown.
 func utilization(before, now timedReport) balance.Member {
-	old, host := hostLoad(before.report), hostLoad(now.report)
-	if !follows(before, now) || host.CpuLimit <= 0 || host.CpuMicros == 0 {
+	old, host := before.report.GetHost(), now.report.GetHost()
+	if !follows(before, now) || old == nil || host.GetCpuLimit() <= 0 || host.CpuMicros == 0 {
 		return balance.Member{CPU: -1}
 	}
 	past := now.at.Sub(before.at)
@@ -118,14 +151,6 @@ func utilization(before, now timedReport) balance.Member {
 		Requests:   clientRate(before, now), DirectClients: now.report.RouteQueries > before.report.RouteQueries,
 		OtherTenants: host.OtherTenants, Yields: host.Yields,
 	}
-}
-
-// hostLoad returns the counters of a member's process, also from an older release's report.
-func hostLoad(r *kvdpb.LoadReport) *kvdpb.HostLoad {
-	if h := r.GetHost(); h != nil {
-		return h
-	}
-	return &kvdpb.HostLoad{CpuMicros: r.GetCpuMicros(), CpuLimit: cmp.Or(r.GetCpuLimit(), float64(r.GetCpus()))}
 }
 
 // clientRate returns the requests per second that clients sent to a member between two reports.
@@ -167,7 +192,7 @@ func (b *Balancer) ask(ctx context.Context, members []*kvdpb.Member, req *kvdpb.
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
 	loads := poll.Members[kvdpb.LoadsClient]{Self: b.o.cfg.Member, Alive: b.o.cfg.Alive, Client: kvdpb.NewLoadsClient, Timeout: reportTimeout,
-		Conn: func(member uint64) (grpc.ClientConnInterface, error) { return b.o.conn(member) }}
+		Conn: func(member uint64) (grpc.ClientConnInterface, error) { return b.o.cfg.Conn(member) }}
 	got := map[uint64]timedReport{}
 	// After the timeout, use the responses that have arrived.
 	silent, _ := poll.All(ctx, members, func(member uint64) (timedReport, error) {
@@ -178,4 +203,41 @@ func (b *Balancer) ask(ctx context.Context, members []*kvdpb.Member, req *kvdpb.
 		b.o.cfg.Logger.Debug("a member does not report its load", zap.String("member", fmt.Sprintf("%016x", m.MemberId)), zap.String("error", m.Why))
 	}
 	return got
+}
+
+// busyReads is the number of reads per second below which package balance blames no overload on
+// them, even with half a CPU.
+const busyReads = 100
+
+// Needed reports whether the balancer must run although nothing is written: reads may overload this
+// member, or an owner has yet to return to it. A tenant otherwise stops its background loops.
+func (b *Balancer) Needed() bool {
+	if !b.o.placement.Serving() {
+		return false
+	}
+	var reads int64
+	b.o.cfg.Manager.Each(func(r *shard.Replica) bool {
+		reads += r.Reads()
+		return true
+	})
+	v := b.o.placement.View()
+	set := clusterstate.BalanceSettings(v.Settings)
+	return b.reads.busy(time.Now(), reads) ||
+		set.OwnersFollow && set.BalanceOwners && slices.ContainsFunc(v.Map.Live(), (*kvdpb.Descriptor).GetPreferredAutomatically)
+}
+
+// readMeter holds the last value of a cumulative count of reads.
+type readMeter struct {
+	sync.Mutex
+	at    time.Time
+	count int64
+}
+
+// busy reports whether there were many reads since the last call.
+func (m *readMeter) busy(now time.Time, count int64) bool {
+	m.Lock()
+	defer m.Unlock()
+	busy := float64(count-m.count) >= busyReads*max(now.Sub(m.at).Seconds(), 1)
+	m.at, m.count = now, count
+	return busy
 }

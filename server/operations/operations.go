@@ -11,15 +11,9 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
-	"google.golang.org/protobuf/proto"
 
-	"github.com/kvd-io/kvd/internal/request/reqctx"
-	"github.com/kvd-io/kvd/internal/store/eventlog"
-	"github.com/kvd-io/kvd/internal/store/scheduler"
-	"github.com/kvd-io/kvd/multiraft/peer"
 	"github.com/kvd-io/kvd/placement"
 	"github.com/kvd-io/kvd/placement/clusterstate"
-	"github.com/kvd-io/kvd/placement/sequencer"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/router"
 	"github.com/kvd-io/kvd/shard"
@@ -32,9 +26,7 @@ type Operations struct {
 	cfg       Config
 	placement placementNode
 	router    shardRouter
-	// conn returns a connection to another member's peer port.
-	conn     func(member uint64) (*grpc.ClientConn, error)
-	balancer *Balancer
+	balancer  *Balancer
 }
 
 // placementNode is the part of *placement.Node that Operations uses.
@@ -46,11 +38,10 @@ type placementNode interface {
 	View() *clusterstate.View
 	Map() *clusterstate.Map
 	Serving() bool
-	Counters() *sequencer.Counters
 	SequencerMember() uint64
 	MoveSequencer(ctx context.Context, to uint64) error
-	ScheduleNow(name func(member uint64) string) []string
-	ReportLoad(ctx context.Context, load *scheduler.Load, split func(shard uint64, keys [][]byte) error) (scheduler.Summary, error)
+	ScheduleNow(ctx context.Context, source placement.LoadSource) []string
+	ScheduleLoad(ctx context.Context, source placement.LoadSource)
 	SubmitMerge(ctx context.Context, left, right uint64) (attempt uint64, err error)
 	WithdrawMerge(ctx context.Context, shard uint64) (left, right uint64, err error)
 	ListOperations(ctx context.Context) (*kvdpb.ListOperationsResponse, error)
@@ -62,16 +53,15 @@ type shardRouter interface {
 	Split(ctx context.Context, key []byte) (left, right *kvdpb.Descriptor, err error)
 }
 
-// Config holds the parts of the member that Operations uses.
+// Config holds the parts of the member that Operations uses. All are required.
 type Config struct {
 	Member, Incarnation uint64
 
 	Placement *placement.Node
 	Router    *router.Router
 	Manager   *manager.Manager
-	// Conn returns a connection to another member. If it is nil, Mesh.Conn is used.
+	// Conn returns a connection to another member.
 	Conn func(member uint64) (*grpc.ClientConn, error)
-	Mesh *peer.Mesh
 	// Alive reports whether a member is connected.
 	Alive func(member uint64) bool
 	// AskReplica requests the status of a shard's replica from another member.
@@ -79,33 +69,28 @@ type Config struct {
 	// Room returns an error if one of the members has no capacity for another shard. The error
 	// names that member.
 	Room func(ctx context.Context, members []uint64) error
-	// FreeBytes, which may be nil, returns the disk's free space above the reserve. QuotaBytes is
-	// the member's quota, if it is positive.
+	// FreeBytes returns the disk's free space above the reserve. QuotaBytes is the member's quota,
+	// if it is positive.
 	FreeBytes  func() (bytes int64, known bool)
 	QuotaBytes int64
-	// DiskDelay, which may be nil, returns the total time in which a busy disk has delayed writes.
+	// DiskDelay returns the total time in which a busy disk has delayed writes.
 	DiskDelay func() time.Duration
-	// Impaired, which may be nil, reports whether this member should own no shards.
+	// Impaired reports whether this member should own no shards.
 	Impaired func() bool
-	// Share, which may be nil, takes this cluster's requests per second in this process. It returns
-	// the other clusters' part of all requests, and whether it is their turn to spread load.
+	// Share takes this cluster's requests per second in this process. It returns the other clusters'
+	// part of all requests, and whether it is their turn to spread load.
 	Share func(rate float64) (others float64, yields bool)
-	// MaxShards, which may be nil, limits the splits for overload. 0 means no limit.
+	// MaxShards limits the splits for overload. 0 means no limit.
 	MaxShards func() uint64
 	// Tenant is set for a tenant, which shares its process with other clusters.
 	Tenant bool
-	// Events is not used. The scheduler records its decisions in placement.Config.Events.
-	Events *eventlog.Log
 	Logger *zap.Logger
 }
 
 // New returns an Operations. The caller must run the balancer, by calling Balancer().Run.
 func New(cfg Config) *Operations {
-	o := &Operations{cfg: cfg, placement: cfg.Placement, router: cfg.Router, conn: cfg.Conn}
-	if o.conn == nil {
-		o.conn = cfg.Mesh.Conn
-	}
-	o.balancer = newBalancer(o)
+	o := &Operations{cfg: cfg, placement: cfg.Placement, router: cfg.Router}
+	o.balancer = &Balancer{o: o}
 	return o
 }
 
@@ -126,14 +111,9 @@ func (o *Operations) shard(ctx context.Context, id uint64) (*kvdpb.Descriptor, e
 		return nil, status.Errorf(codes.NotFound, "kvd: no shard %d", id)
 	}
 	if doing := clusterstate.Doing(m, d); doing != "" {
-		return nil, status.Errorf(codes.FailedPrecondition, "kvd: shard %d is busy: %s", id, o.words(doing, d))
+		return nil, status.Errorf(codes.FailedPrecondition, "kvd: shard %d is busy: %s", id, doing.Words(d, o.Name))
 	}
 	return d, nil
-}
-
-// words describes a shard's operation in progress, for messages.
-func (o *Operations) words(doing clusterstate.Operation, d *kvdpb.Descriptor) string {
-	return doing.Words(d, o.Name)
 }
 
 // Name returns a member's display name.
@@ -180,41 +160,11 @@ func (o *Operations) update(ctx context.Context, cmd *kvdpb.PlacementCommand) (*
 	return res, o.placement.Barrier(ctx)
 }
 
-// compareAndSet applies a command that is valid only for the cluster state that it was derived
-// from. stale is true if another change came first; the caller may then derive the command again.
-//
-// If a response was lost and the command was resent, it may be rejected as stale only because its
-// own earlier attempt succeeded. Deriving it again would then overwrite later changes. In that
-// case, compareAndSet calls fate with an up-to-date view to find out whether the command was
-// applied.
-func (o *Operations) compareAndSet(
-	ctx context.Context, cmd *kvdpb.PlacementCommand, fate func(*clusterstate.View) placement.Fate,
-) (stale bool, err error) {
-	repeated, err := o.placement.UpdateRepeated(ctx, cmd)
-	if err != nil && status.Code(refusal(err)) != codes.Aborted {
-		return false, refusal(err)
-	}
-	if failed := o.placement.Barrier(ctx); failed != nil || err == nil {
-		return false, failed
-	}
-	if !repeated {
-		return true, nil
-	}
-	switch fate(o.placement.View()) {
-	case placement.Applied:
-		return false, nil
-	case placement.NotAppended:
-		return true, nil
-	}
-	return false, status.Error(codes.Aborted, "kvd: cannot determine whether the change was applied: "+
-		"its response was lost, and another change followed. Check the current value before you retry")
-}
-
 func prefer(id, member uint64) *kvdpb.PlacementCommand {
 	return &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_PreferOwner{PreferOwner: &kvdpb.PreferOwner{Shard: id, Member: member}}}
 }
 
-// Transfer implements api.Operations.
+// Transfer implements shards.Operations.
 func (o *Operations) Transfer(ctx context.Context, id, member uint64) error {
 	d, err := o.shard(ctx, id)
 	if err != nil {
@@ -275,7 +225,7 @@ func (o *Operations) status(ctx context.Context, id, member uint64) (*kvdpb.Repl
 	return r.Status(), nil
 }
 
-// Move implements api.Operations.
+// Move implements shards.Operations.
 func (o *Operations) Move(ctx context.Context, id, from, to uint64, wait bool) (replica uint64, err error) {
 	d, err := o.shard(ctx, id)
 	if err != nil {
@@ -284,14 +234,14 @@ func (o *Operations) Move(ctx context.Context, id, from, to uint64, wait bool) (
 	if err := o.usable(to); err != nil {
 		return 0, err
 	}
-	leaves, ok := MemberOf(d, from)
-	if !ok {
+	leaves := d.ReplicaOn(from)
+	if leaves == nil {
 		return 0, status.Errorf(codes.FailedPrecondition, "kvd: member %s has no replica of shard %d", o.Name(from), id)
 	}
 	if leaves.Learner {
 		return 0, status.Errorf(codes.FailedPrecondition, "kvd: member %s is a learner: promote it before you move its replicas", o.Name(from))
 	}
-	if _, there := MemberOf(d, to); there {
+	if d.ReplicaOn(to) != nil {
 		return 0, status.Errorf(codes.FailedPrecondition, "kvd: member %s already has a replica of shard %d", o.Name(to), id)
 	}
 	if err := o.cfg.Room(ctx, []uint64{to}); err != nil {
@@ -328,12 +278,6 @@ func newest(d *kvdpb.Descriptor) uint64 {
 	return id
 }
 
-// MemberOf returns a member's replica of a shard, and whether it has one.
-func MemberOf(d *kvdpb.Descriptor, member uint64) (*kvdpb.Replica, bool) {
-	r := d.ReplicaOn(member)
-	return r, r != nil
-}
-
 // await waits until done returns true for the shard's descriptor.
 func (o *Operations) await(ctx context.Context, done func(*kvdpb.Descriptor) (bool, error), id uint64) error {
 	for {
@@ -349,116 +293,75 @@ func (o *Operations) await(ctx context.Context, done func(*kvdpb.Descriptor) (bo
 		case <-ctx.Done():
 			return status.Errorf(codes.DeadlineExceeded,
 				"kvd: shard %d is still busy; the operation continues in the background: %s",
-				id, o.words(clusterstate.Doing(o.placement.Map(), d), d))
+				id, clusterstate.Doing(o.placement.Map(), d).Words(d, o.Name))
 		case <-changed:
 		}
 	}
 }
 
-// Cancel implements api.Operations.
-func (o *Operations) Cancel(ctx context.Context, id uint64) (what string, err error) {
-	if err := o.placement.Barrier(ctx); err != nil {
-		return "", err
+// Rebuild implements shards.Operations.
+func (o *Operations) Rebuild(ctx context.Context, id, member uint64, wait bool) (rebuilt, replica uint64, err error) {
+	d, err := o.shard(ctx, id)
+	if err != nil {
+		return 0, 0, err
 	}
-	if d := o.placement.Map().ByID(id); d != nil && d.Merge == nil {
-		if what, err := o.withdrawMerge(ctx, id); what != "" {
-			return what, err
+	old, err := o.toRebuild(d, member)
+	if err != nil {
+		return 0, 0, err
+	}
+	if err := o.usable(old.Member); err != nil {
+		return 0, 0, err
+	}
+	// Check connectivity here: the placement group knows which replicas are intact, but only this
+	// member knows which are connected.
+	if len(d.Replicas) > 1 && !clusterstate.SoundMajority(d, old.Replica, o.cfg.Alive) {
+		return 0, 0, status.Errorf(codes.FailedPrecondition, "kvd: no majority of the other replicas of shard %d is connected", id)
+	}
+	if _, err := o.update(ctx, rebuild(d, old.Replica, false)); err != nil {
+		return 0, 0, err
+	}
+	if !wait {
+		return old.Member, 0, nil
+	}
+	err = o.await(ctx, func(d *kvdpb.Descriptor) (bool, error) {
+		going := false
+		replica, going = clusterstate.Rebuilds(d, old.Member, old.Replica)
+		if !going && replica == 0 {
+			return true, status.Errorf(codes.Aborted, "kvd: the rebuild of shard %d on %s was cancelled or aborted",
+				id, o.Name(old.Member))
 		}
-	}
-	m := o.placement.Map()
-	d := m.ByID(id)
-	if d == nil || d.Phase != kvdpb.Descriptor_LIVE {
-		return "", status.Errorf(codes.NotFound, "kvd: no shard %d", id)
-	}
-	return o.cancel(ctx, m, d)
-}
-
-// cancel cancels the operation that a shard's descriptor or its owner knows about.
-func (o *Operations) cancel(ctx context.Context, m *clusterstate.Map, d *kvdpb.Descriptor) (what string, err error) {
-	id, doing := d.Shard, clusterstate.Doing(m, d)
-	what = o.words(doing, d)
-	if doing == "" || doing == clusterstate.Splitting {
-		if split := o.cancelSplits(ctx, d); split != "" {
-			return split, nil
-		}
-	}
-	if doing == "" {
-		to := d.PreferredOwner
-		if to == 0 || o.owns(ctx, id, to) {
-			return "", status.Errorf(codes.FailedPrecondition, "kvd: shard %d has no operation in progress", id)
-		}
-		_, err := o.update(ctx, prefer(id, 0))
-		return fmt.Sprintf("transfer to %s", o.Name(to)), err
-	}
-	if doing == clusterstate.Merging {
-		return what, o.cancelMerge(ctx, d)
-	}
-	if i := slices.IndexFunc(d.Replicas, func(r *kvdpb.Replica) bool { return r.Rebuild && !r.Joining && !r.Leaving }); i >= 0 {
-		_, err := o.update(ctx, rebuild(d, d.Replicas[i].Replica, true))
-		return what, err
-	}
-	i := slices.IndexFunc(d.Replicas, func(r *kvdpb.Replica) bool { return r.Joining && !r.Rebuild })
-	if i < 0 {
-		return "", status.Errorf(codes.FailedPrecondition, "kvd: the operation on shard %d can no longer be canceled: %s", id, what)
-	}
-	joining := d.Replicas[i].Replica
-	if _, err := o.update(ctx, &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_RemoveReplica{
-		RemoveReplica: &kvdpb.RemoveReplica{Shard: id, Config: d.Config, Replica: joining}}}); err != nil {
-		return "", err
-	}
-	return what, o.await(ctx, func(d *kvdpb.Descriptor) (bool, error) {
-		still := d.ReplicaByID(joining) != nil
-		return !still, nil
+		return !going, nil
 	}, id)
+	return old.Member, replica, err
 }
 
-// Settings implements api.Operations.
-func (o *Operations) Settings(ctx context.Context) ([]clusterstate.Setting, error) {
-	if !reqctx.AllowedWithoutQuorum(ctx) {
-		if err := o.placement.Barrier(ctx); err != nil {
-			return nil, err
-		}
-	}
+// toRebuild returns the replica on member. If member is 0, it returns the replica that has
+// diverged.
+func (o *Operations) toRebuild(d *kvdpb.Descriptor, member uint64) (*kvdpb.Replica, error) {
 	v := o.placement.View()
-	all := clusterstate.Settings(v.Settings)
-	for i, s := range all {
-		all[i] = withClusterDefault(v, s)
+	var found *kvdpb.Replica
+	for _, r := range d.Replicas {
+		if r.Member != member && (member != 0 || !v.Corrupt(d.Shard, r.Member)) {
+			continue
+		}
+		if found != nil {
+			return nil, status.Errorf(codes.FailedPrecondition,
+				"kvd: several replicas of shard %d were found to differ: specify the member whose replica to rebuild", d.Shard)
+		}
+		found = r
 	}
-	return all, nil
+	switch {
+	case found == nil && member == 0:
+		return nil, status.Errorf(codes.FailedPrecondition,
+			"kvd: no replica of shard %d was found to differ: specify the member whose replica to rebuild", d.Shard)
+	case found == nil:
+		return nil, status.Errorf(codes.FailedPrecondition, "kvd: member %s has no replica of shard %d", o.Name(member), d.Shard)
+	}
+	return found, nil
 }
 
-// ChangeSetting implements api.Operations.
-func (o *Operations) ChangeSetting(ctx context.Context, name, value string, reset bool) (clusterstate.Setting, error) {
-	for {
-		if err := o.placement.Barrier(ctx); err != nil {
-			return clusterstate.Setting{}, err
-		}
-		v := o.placement.View()
-		next, shown, err := clusterstate.ChangeSetting(v.Settings, name, value, reset)
-		if errors.Is(err, clusterstate.ErrNoSetting) {
-			return shown, status.Errorf(codes.NotFound, "kvd: %v", err)
-		}
-		if err != nil {
-			return shown, status.Errorf(codes.InvalidArgument, "kvd: %v", err)
-		}
-		change := &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_SetClusterSettings{
-			SetClusterSettings: &kvdpb.SetClusterSettings{Settings: next, Version: v.SettingsVersion}}}
-		// Validate the change here too, because a sequencer of an older release does not know all
-		// settings and would propose them unchecked.
-		if err := clusterstate.CheckProposal(v, change); err != nil {
-			return shown, status.Errorf(codes.FailedPrecondition, "kvd: %v", err)
-		}
-		stale, err := o.compareAndSet(ctx, change, func(now *clusterstate.View) placement.Fate {
-			if again, _, err := clusterstate.ChangeSetting(now.Settings, name, value, reset); err == nil && proto.Equal(again, now.Settings) {
-				return placement.Applied
-			}
-			if now.SettingsVersion == v.SettingsVersion+1 { // the settings changed exactly once since v, and that change was not ours
-				return placement.NotAppended
-			}
-			return placement.Unknown
-		})
-		if !stale {
-			return withClusterDefault(v, shown), err
-		}
-	}
+// rebuild returns the command that starts or cancels the rebuild of a replica.
+func rebuild(d *kvdpb.Descriptor, replica uint64, cancel bool) *kvdpb.PlacementCommand {
+	return &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_RebuildReplica{
+		RebuildReplica: &kvdpb.RebuildReplica{Shard: d.Shard, Config: d.Config, Replica: replica, Cancel: cancel}}}
 }

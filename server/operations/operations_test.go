@@ -181,14 +181,12 @@ func TestShardMergeMovesReplicasToSameMembersFirst(t *testing.T) {
 	require.Len(t, c.Map().Live(), 1)
 }
 
-func TestShardMergeSurvivesAChangeOfLeaderAndAnOlderLeader(t *testing.T) {
-	for _, code := range []codes.Code{codes.Unavailable, codes.Unimplemented} {
-		c, o := newCluster(t, 4, "m")
-		c.leaderErrors = []error{status.Error(code, "")}
-		_, err := o.Merge(t.Context(), 2, 3, true)
-		require.NoError(t, err, code)
-		require.Len(t, c.Map().Live(), 1, code)
-	}
+func TestShardMergeSurvivesAChangeOfLeader(t *testing.T) {
+	c, o := newCluster(t, 4, "m")
+	c.leaderErrors = []error{status.Error(codes.Unavailable, "")}
+	_, err := o.Merge(t.Context(), 2, 3, true)
+	require.NoError(t, err)
+	require.Len(t, c.Map().Live(), 1)
 }
 
 func TestRepeatedShardMergeWaitsForTheSameMerge(t *testing.T) {
@@ -283,5 +281,5 @@ func TestRebalanceFailsWithoutASequencer(t *testing.T) {
 	c.leader = 0
 	_, err := o.Rebalance(brief(t))
 	require.Equal(t, codes.Aborted, status.Code(err))
-	require.ErrorContains(t, err, "no sequencer is known")
+	require.ErrorContains(t, err, "no leader is known")
 }

@@ -15,7 +15,7 @@ import (
 
 // Report implements kvdpb.LoadsServer.
 func (b *Balancer) Report(ctx context.Context, req *kvdpb.LoadRequest) (*kvdpb.LoadReport, error) {
-	report := &kvdpb.LoadReport{Incarnation: b.o.cfg.Incarnation, Impaired: b.o.cfg.Impaired != nil && b.o.cfg.Impaired()}
+	report := &kvdpb.LoadReport{Incarnation: b.o.cfg.Incarnation, Impaired: b.o.cfg.Impaired()}
 	b.o.cfg.Manager.Each(func(r *shard.Replica) bool {
 		if !r.Serving() {
 			r.SampleRequests(false)
@@ -47,18 +47,12 @@ func (b *Balancer) reportHost(report *kvdpb.LoadReport) {
 	cfg, machine := &b.o.cfg, pressure.ReadMachine()
 	h := &kvdpb.HostLoad{CpuMicros: process.CPUTime().Microseconds(), CpuLimit: pressure.CPUs(), CpuWaitMicros: pressure.CPUWait().Microseconds(),
 		MachineCpus: uint32(machine.CPUs), MachineBusyTicks: machine.Busy, MachineTicks: machine.All}
-	if report.Host = h; !cfg.Tenant {
-		report.CpuMicros, report.Cpus, report.CpuLimit = h.CpuMicros, uint32(pressure.WholeCPUs()), h.CpuLimit
-	}
+	report.Host = h
 	if count := b.clients.Load(); count != nil {
 		report.ClientRequests, report.RouteQueries = (*count)()
 	}
-	if cfg.DiskDelay != nil {
-		h.DiskDelayMicros = cfg.DiskDelay().Microseconds()
-	}
-	if cfg.Share != nil {
-		h.OtherTenants, h.Yields = cfg.Share(b.own.update(report))
-	}
+	h.DiskDelayMicros = cfg.DiskDelay().Microseconds()
+	h.OtherTenants, h.Yields = cfg.Share(b.own.update(report))
 }
 
 // ownRate measures the requests that a member has received or served between its reports.

@@ -29,6 +29,8 @@ type Operations interface {
 	Cancel(ctx context.Context, shard uint64) (what string, err error)
 	// Rebalance runs the scheduler now, and returns its decisions.
 	Rebalance(ctx context.Context) (decisions []string, err error)
+	// ListOperations lists the scheduler's running and waiting operations.
+	ListOperations(ctx context.Context) (*kvdpb.ListOperationsResponse, error)
 	// MoveLeader makes a member the leader. It can be called on any member.
 	MoveLeader(ctx context.Context, to uint64) error
 	Settings(ctx context.Context) ([]clusterstate.Setting, error)
@@ -83,10 +85,7 @@ func (s *server) Rebalance(ctx context.Context, _ *kvdpb.RebalanceRequest) (*kvd
 
 // ListOperations implements kvdpb.ShardAdminServer.
 func (s *server) ListOperations(ctx context.Context, _ *kvdpb.ListOperationsRequest) (*kvdpb.ListOperationsResponse, error) {
-	if s.Scheduled == nil {
-		return nil, status.Error(codes.Unimplemented, "kvd: the scheduler's operations cannot be listed here")
-	}
-	return s.Scheduled(ctx)
+	return s.Operations.ListOperations(ctx)
 }
 
 // MoveLeader implements kvdpb.ShardAdminServer.

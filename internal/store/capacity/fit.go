@@ -1,6 +1,11 @@
 package capacity
 
-import "github.com/kvd-io/kvd/internal/store/replication"
+import (
+	"math"
+	"time"
+
+	"github.com/kvd-io/kvd/internal/store/replication"
+)
 
 // Copies leave 1/writesDivisor of each disk and quota for writes.
 const writesDivisor = 10
@@ -81,4 +86,119 @@ func (c *Cluster) forCopies(m *member, a *account) int64 {
 		return replication.Unlimited
 	}
 	return max(a.size-kept, min(a.data-a.leaving, a.size))
+}
+
+// These constants are fullness values.
+const (
+	// Up to ample, placement ignores sizes.
+	ample = 0.4
+	// Above crowded, data moves to emptier members. The other half of the space absorbs the writes
+	// that arrive meanwhile.
+	crowded = 0.5
+	// No move fills a member above ceiling. The rest is for compactions.
+	ceiling = 0.9
+	// margin keeps temporary files and estimation errors from causing moves.
+	margin = 0.05
+)
+
+// An item is not worth moving if it is smaller than 1/negligibleDivisor of the average item.
+const negligibleDivisor = 16
+
+// fullness returns the fullness of a receiver after it has received that many bytes.
+func (a *account) fullness(received int64) float64 {
+	return a.fullnessWith(a.data+a.arrivingSurplus+received, a.surplus)
+}
+
+// lastingFullness returns the fullness of a giver, without the data that will leave anyway.
+func (a *account) lastingFullness() float64 { return a.fullnessWith(a.data-a.leaving, 0) }
+
+// fullnessWith returns the fullness for the given amounts of data and of surplus. A disk that is
+// low on space counts as full in any case, because freeing the surplus also needs space.
+func (a *account) fullnessWith(data, surplus int64) float64 {
+	if data >= a.size || a.size <= 0 {
+		return 1
+	}
+	f := float64(data+surplus) / float64(a.size+a.surplus)
+	if a.low > 0 {
+		f = max(f, 1-float64(a.size-data)/float64(a.low))
+	}
+	return f
+}
+
+// Pressure returns the fullness of a member that should give data away, and otherwise 0.
+func (c *Cluster) Pressure(id uint64) (f float64) {
+	c.eachAccount(id, Item{}, func(a *account) { f = max(f, a.lastingFullness()) })
+	if f <= crowded {
+		return 0
+	}
+	return f
+}
+
+// Rank orders the possible receivers of an item; lower is better. It is 0 for all members with
+// ample space. Members that are about equally full have the same rank.
+func (c *Cluster) Rank(id uint64, item Item) int {
+	f := ample
+	c.eachAccount(id, item, func(a *account) { f = max(f, a.fullness(item.Bytes)) })
+	return int(math.Ceil((f - ample) / margin))
+}
+
+// Relieves reports whether an item should move for lack of space.
+func (c *Cluster) Relieves(from, to uint64, item Item) bool {
+	giver, receiver := c.compare(from, to, item)
+	return giver > crowded && receiver <= min(giver-margin, ceiling)
+}
+
+// MayRelieve is a quick check that is false if Relieves is false for all items.
+func (c *Cluster) MayRelieve(from, to uint64) bool {
+	if !c.Measured(from) || !c.Measured(to) {
+		return false
+	}
+	disk := c.members[to].disk
+	if disk == c.members[from].disk {
+		return from != to && c.members[from].quota != nil
+	}
+	return disk.fullness(0) <= c.Pressure(from)-margin
+}
+
+// Allows reports whether an item may move just to even out the members' counts.
+func (c *Cluster) Allows(from, to uint64, item Item) bool {
+	_, receiver := c.compare(from, to, item)
+	return receiver <= ample
+}
+
+// Tolerates reports whether an item may move to spread load. The receiver must not become so much
+// fuller than the giver that data would move back.
+func (c *Cluster) Tolerates(from, to uint64, item Item) bool {
+	_, receiver := c.compare(from, to, item)
+	return receiver <= min(max(crowded, c.Pressure(from)+margin/2), ceiling)
+}
+
+// compare returns the giver's fullness before a move and the receiver's after it. It considers only
+// the accounts that the move changes noticeably.
+func (c *Cluster) compare(from, to uint64, item Item) (giver, receiver float64) {
+	if !c.Measured(from) || !c.Fits(to, item) || c.members[to].disk.fullness(item.Bytes) > ceiling {
+		return 0, 1
+	}
+	c.eachAccount(from, item, func(a *account) {
+		if a != c.members[to].disk && item.Bytes >= (a.data-a.leaving)/max(a.items, 1)/negligibleDivisor {
+			giver = max(giver, a.lastingFullness())
+		}
+	})
+	c.eachAccount(to, item, func(a *account) {
+		if a != c.members[from].disk {
+			receiver = max(receiver, a.fullness(item.Bytes))
+		}
+	})
+	return giver, receiver
+}
+
+// Lasts returns how long the measurement is good for noticing that a member fills up: about the
+// time in which a fast writer could use up the space of the member that has the least.
+func (c *Cluster) Lasts() time.Duration {
+	const bytesPerSecond, minSeconds, maxSeconds = 256 << 20, 2, 60
+	seconds := int64(maxSeconds)
+	for id := range c.members {
+		seconds = min(seconds, c.After(id, Item{}).Left()/bytesPerSecond)
+	}
+	return time.Duration(max(seconds, minSeconds)) * time.Second
 }

@@ -3,6 +3,7 @@ package replication
 import (
 	"cmp"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/kvd-io/kvd/internal/base/copyspace"
@@ -134,3 +135,48 @@ func (d Disk) HasHeadroom() bool { return d.Left() >= d.Stored/headroomDivisor }
 // OverQuota reports whether the data fits on the disk, but not into the quota. The receiver of a
 // copy checks only its disk.
 func (d Disk) OverQuota() bool { return d.Free >= 0 && d.Left() < 0 }
+
+// failureMemory is how long a member is the last choice for a shard whose copy was stuck there.
+const failureMemory = 10 * time.Minute
+
+// Failures remembers stuck copies. A canceled copy leaves no trace in the cluster state, so the
+// scheduler would otherwise choose the same receiver again. The zero value is ready, and safe for
+// concurrent use.
+type Failures struct {
+	mu    sync.Mutex
+	stuck map[Copy]time.Time
+	// unresponsive holds the time since which every measurement has omitted a running member.
+	unresponsive map[uint64]time.Time
+}
+
+// Observe records the stuck copies of a measurement, and fills in its field Failed and the
+// durations in Unresponsive.
+func (f *Failures) Observe(s *Space, now time.Time) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.stuck == nil {
+		f.stuck = map[Copy]time.Time{}
+	}
+	for c, stuck := range s.Stuck {
+		if stuck {
+			f.stuck[c] = now
+		}
+	}
+	since := map[uint64]time.Time{}
+	for member := range s.Unresponsive {
+		began, known := f.unresponsive[member]
+		if !known {
+			began = now
+		}
+		since[member], s.Unresponsive[member] = began, now.Sub(began)
+	}
+	f.unresponsive = since
+	s.Failed = map[Copy]bool{}
+	for c, at := range f.stuck {
+		if now.Sub(at) < failureMemory {
+			s.Failed[c] = true
+		} else {
+			delete(f.stuck, c)
+		}
+	}
+}

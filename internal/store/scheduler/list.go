@@ -7,6 +7,7 @@ import (
 
 	"github.com/kvd-io/kvd/internal/store/replication"
 	"github.com/kvd-io/kvd/placement/clusterstate"
+	"github.com/kvd-io/kvd/placement/scheduling"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -70,11 +71,29 @@ func (r *round) listForeign() (all []*kvdpb.ScheduledOperation) {
 	return all
 }
 
+// dryRun applies the rules to a copy of the scheduler, and returns their plan. It skips settleFor,
+// and accepts an old measurement of disk space.
+func (r *round) dryRun() *scheduling.Plan {
+	dry, snap := &Scheduler{held: r.held}, *r.snap
+	for _, op := range r.table {
+		if op.Kind != Tenant { // it holds no shard, and retire would modify its lists
+			dry.table = append(dry.table, new(*op))
+		}
+	}
+	snap.Load, snap.Asked = nil, true
+	if snap.Space != nil {
+		snap.Space = func(bool) *replication.Space { return r.snap.Space(false) }
+	}
+	dry.retire(&snap)
+	run := dry.newRound(&snap, r.now)
+	run.applyRules()
+	return run.plan
+}
+
 // listNeeds lists the changes of replicas that have not started.
 func (r *round) listNeeds() (all []*kvdpb.ScheduledOperation) {
-	r.plan.Decide(true)
 	groups, counts := map[[3]string]*kvdpb.ScheduledOperation{}, map[*kvdpb.ScheduledOperation]int{}
-	for _, need := range r.plan.Needs() {
+	for _, need := range r.dryRun().Needs() {
 		switch {
 		case need.Obstacle != "":
 		case !need.Urgent && !r.settled():

@@ -99,7 +99,8 @@ func (r *round) continueMerge(op *Operation) {
 		return
 	}
 	if from == 0 && to == 0 {
-		r.take(Step{Operation: op, Command: BeginMerge(left, right)})
+		begin := &kvdpb.BeginMerge{Left: left.Shard, LeftGeneration: left.Generation, Right: right.Shard, RightGeneration: right.Generation}
+		r.take(Step{Operation: op, Command: &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_BeginMerge{BeginMerge: begin}}})
 		return
 	}
 	if obstacle := r.moveObstacle(right, from, to); obstacle != "" {
@@ -130,12 +131,6 @@ func (r *round) moveObstacle(right *kvdpb.Descriptor, from, to uint64) string {
 		return fmt.Sprintf("member %s is not connected", r.snap.View.Name(to))
 	}
 	return ""
-}
-
-// BeginMerge returns the command that begins to merge two shards with the same members.
-func BeginMerge(left, right *kvdpb.Descriptor) *kvdpb.PlacementCommand {
-	return &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_BeginMerge{BeginMerge: &kvdpb.BeginMerge{
-		Left: left.Shard, LeftGeneration: left.Generation, Right: right.Shard, RightGeneration: right.Generation}}}
 }
 
 // reportMergeStep records the outcome of a merge's step. A step whose outcome is unknown or whose

@@ -1,9 +1,15 @@
 package scheduler
 
 import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/placement/balance"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/placement/scheduling"
+	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
 // rules lists all rules for shards, most urgent first. The manual lists them in the same order.
@@ -13,12 +19,17 @@ var rules = []func(*round){
 	(*round).continueMerges,
 	(*round).relieveDisks,
 	(*round).spreadZones,
-	(*round).splitShards,
-	(*round).mergeShards,
-	(*round).gatherOwners,
-	(*round).relieveOverload,
-	(*round).evenOwners,
+	(*round).applyLoadRules,
 	(*round).evenCounts,
+}
+
+// LoadRules is the part of the list that runs only when the members have reported their load.
+var LoadRules = []balance.Rule{
+	(*balance.Balancer).Split,
+	(*balance.Balancer).Merge,
+	(*balance.Balancer).Gather,
+	(*balance.Balancer).Relieve,
+	(*balance.Balancer).EvenOwners,
 }
 
 // cancelCopies cancels the copies that cannot finish, or that a canceled removal has left.
@@ -35,7 +46,7 @@ func (r *round) cancelCopies() {
 			}
 		}
 	}
-	r.place((*scheduling.Plan).Cancel)
+	r.place((*scheduling.Plan).CancelStuck)
 }
 
 // repair gives every shard its replica count on running members.
@@ -51,29 +62,84 @@ func (r *round) spreadZones() {
 	}
 }
 
-// splitShards splits the shards that are too large or have too many writes.
-func (r *round) splitShards() { r.balance((*balance.Balancer).Split) }
-
-// mergeShards merges idle neighbors, and undoes splits that have no use.
-func (r *round) mergeShards() { r.balance((*balance.Balancer).Merge) }
-
-// gatherOwners returns shards to the leader after an overload, or for cross-shard transactions.
-func (r *round) gatherOwners() { r.balance((*balance.Balancer).Gather) }
-
-// relieveOverload splits, transfers and moves the shards of overloaded members.
-func (r *round) relieveOverload() { r.balance((*balance.Balancer).Relieve) }
-
-// evenOwners evens out the load of the owners that do not follow the leader.
-func (r *round) evenOwners() { r.balance((*balance.Balancer).EvenOwners) }
-
 // evenCounts gives the members equal numbers of replicas. It leaves the replicas that the rules for
 // load have placed.
 func (r *round) evenCounts() {
-	if r.observed {
-		r.held = r.balancer.Held(r.snap.Load.Observation)
-		r.plan.Held = r.held
-	}
 	if r.settled() {
 		r.place((*scheduling.Plan).EvenCounts)
 	}
+}
+
+// applyLoadRules shows a new load report to the balancer, and starts the decisions of LoadRules.
+func (r *round) applyLoadRules() {
+	if r.snap.Load == nil {
+		return
+	}
+	o, then, now := r.snap.Load.Observation, r.snap.Load.View.Map, r.snap.View.Map
+	o.Now, o.Moves = r.now, r
+	for i := range o.Shards {
+		s := &o.Shards[i]
+		s.Busy = s.Busy || r.occupied[s.ID] || then != now && then.ByID(s.ID) != now.ByID(s.ID)
+	}
+	r.balancer.Observe(o)
+	for _, rule := range LoadRules {
+		for _, d := range r.balancer.Apply(rule, o) {
+			if d.Kind == balance.Merge {
+				r.startMerge(d)
+				continue
+			}
+			step := r.firstStep(d)
+			step.Operation.Reason, step.Operation.ForLoad = d.Why, true
+			r.start(step)
+		}
+	}
+	r.held = r.balancer.Held(o)
+	r.plan.Held = r.held
+}
+
+// firstStep returns the step that carries out a split, a move or a transfer.
+func (r *round) firstStep(d balance.Decision) Step {
+	op := &Operation{Kind: Transfer, Shards: []uint64{d.Shard}, What: fmt.Sprintf("let any member own shard %d", d.Shard)}
+	switch d.Kind {
+	case balance.Move:
+		cmd := r.plan.Reserved(d.Shard)
+		return Step{Operation: replicaOperation(r.snap, cmd, ""), Command: cmd}
+	case balance.Split:
+		keys := slices.Concat([][]byte{d.Key}, d.MoreKeys)
+		var shown []string
+		for _, key := range keys {
+			shown = append(shown, keyspace.Format(key))
+		}
+		op.Kind, op.What = Split, fmt.Sprintf("split shard %d at %s", d.Shard, strings.Join(shown, " and "))
+		op.SplitKeys = keys
+		return Step{Operation: op}
+	case balance.HandOver:
+		op.What = fmt.Sprintf("transfer shard %d to %s", d.Shard, r.snap.View.Name(d.Member))
+	}
+	return Step{Operation: op, Command: &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_PreferOwner{
+		PreferOwner: &kvdpb.PreferOwner{Shard: d.Shard, Member: d.Member, Automatic: true}}}}
+}
+
+// CanMove implements balance.Moves.
+func (r *round) CanMove(shard, from, to uint64) bool {
+	r.refresh()
+	return r.plan.CanMove(shard, from, to)
+}
+
+// Reserve implements balance.Moves.
+func (r *round) Reserve(shard, from, to uint64) bool {
+	r.refresh()
+	return r.plan.Reserve(shard, from, to)
+}
+
+// CanMerge implements balance.Moves. The right shard must be small enough to be absorbed, and fit
+// on the left shard's members. A merge copies the right shard even where both have a replica.
+func (r *round) CanMerge(left, right balance.Shard) bool {
+	if limit := r.snap.Load.MergeLimit; limit > 0 && right.TotalBytes > limit {
+		return false
+	}
+	return !slices.ContainsFunc(left.Voters, func(member uint64) bool {
+		fits, known := r.plan.Fits(r.snap.View.Map.ByID(right.ID), member)
+		return known && !fits
+	})
 }

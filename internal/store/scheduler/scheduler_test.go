@@ -183,6 +183,17 @@ func TestReplicasMoveOnceTheyHaveBeenUnevenForAWhile(t *testing.T) {
 	require.NoError(t, errors.Join(ended[0].Err, ended[1].Err))
 }
 
+func TestListStartsNothingAndLeavesTheTableUnchanged(t *testing.T) {
+	c := newCluster(t, 4, "m")
+	op := c.merge()
+	c.snap.Down[1] = 0 // the next decision ends the merge
+	before := *op
+	c.list()
+	require.Equal(t, before, *op)
+	require.Equal(t, []*Operation{op}, c.Running())
+	require.Empty(t, c.TakeEnded())
+}
+
 func TestListSaysWhyARepairCannotStart(t *testing.T) {
 	c := newCluster(t, 3, "m")
 	c.snap.Down[3] = time.Second
@@ -262,4 +273,14 @@ func TestLoadRulesLeaveShardsThatAreHeldOrHaveChanged(t *testing.T) {
 	report(c)
 	require.Zero(t, c.state.PreferOwner(&kvdpb.PreferOwner{Shard: 2, Member: 2}).Rejection)
 	require.Empty(t, c.decide())
+}
+
+func TestNeedsEscapeMemberNames(t *testing.T) {
+	d := &kvdpb.Descriptor{Shard: 2, Replicas: []*kvdpb.Replica{{Member: 1, Replica: 1}, {Member: 2, Replica: 2}}}
+	v := &clusterstate.View{
+		Members: []*kvdpb.Member{{Id: 1, Name: "m1"}}, Departing: []*kvdpb.Member{{Id: 2, Name: "m2\x1b[2J"}},
+		Map: clusterstate.NewMap(1, map[uint64]*kvdpb.Descriptor{2: d}), Settings: &kvdpb.ClusterSettings{},
+	}
+	needs := New().List(Snapshot{View: v}, 0).Operations
+	require.Equal(t, `m2\x1b[2J is being removed`, needs[0].Reason)
 }

@@ -12,7 +12,6 @@ import (
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/placement/seating"
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/version"
 )
 
 // Seating returns the planner that assigns tenant members to hosts. It ignores disk space.
@@ -21,7 +20,7 @@ func (s *Snapshot) Seating() *seating.Plan {
 	repairs := clusterstate.OrDefault(v.Settings.Repair, true)
 	var hosts []seating.Host
 	for _, m := range slices.Concat(v.Members, v.Departing) {
-		if m.Learner && v.Level() < version.Level7 || m.Name == "" {
+		if m.Name == "" {
 			continue
 		}
 		lost := repairs && s.Gone(m.Id) && !v.Departs(m.Id)

@@ -19,7 +19,7 @@ func (rep *report) page() []byte {
 	say("")
 	say("`make sim` generates this page and its plots with seed %d; do not edit it. The output is deterministic. It runs", rep.seed)
 	say("kvd's decision logic in virtual time, with more members and shards than one machine can run. The production code")
-	say("makes the decisions (`placement.Schedule`, `placement/balance` and the sequencer), and `placement.State` applies")
+	say("makes the decisions (the scheduler and the sequencer), and `clusterstate.State` applies")
 	say("them. Members, copies, elections and load are [simulated](../doc.go). The command fails if a run misses")
 	say("a bound in its table. Short versions of all runs are tests: `go test ./tests/sim`.")
 	for _, r := range rep.results {

@@ -42,9 +42,4 @@ ID                NAME  VERSION              KNOWS LEVELS UP TO  DATA MARKED WIT
 	_, errs, code := kvctl("--endpoints", address, "cluster", "versions", "-w", "protobuf")
 	require.NotZero(t, code)
 	require.Contains(t, errs, "unsupported output format")
-
-	// The first release does not implement the Versions method.
-	_, errs, code = kvctl("--endpoints", clitest.Serve(t, &clitest.ShardAdmin{}), "cluster", "versions")
-	require.NotZero(t, code)
-	require.Contains(t, errs, "query a member that has been upgraded")
 }

@@ -152,15 +152,11 @@ func (f Fleet) take(ctx context.Context, step *Step) (err error) {
 	return Plain(err)
 }
 
-// CheckApplied returns an error if a member of an older release has ignored a requested setting.
+// CheckApplied returns an error if a member of the previous release has ignored the open mark.
 func CheckApplied(wanted *kvdpb.TenantSettings, s *kvdpb.TenantStatus) error {
 	if wanted.GetOpen() && !s.GetTenant().GetOpen() {
 		return fmt.Errorf("tenant %s was not marked as open because the member is too old: finish the upgrade, then run kvctl tenant set %[1]s --open",
 			s.GetTenant().GetName())
-	}
-	if number := wanted.GetPortNumber(); number != 0 && s.GetPortNumber() != number {
-		return fmt.Errorf("tenant %s may not have port %d because the member is too old to select ports: upgrade it, then run kvctl tenant set --port=%[2]d",
-			s.GetTenant().GetName(), number)
 	}
 	return nil
 }

@@ -107,9 +107,8 @@ func TestTenantCAIsRejectedInOtherClusters(t *testing.T) {
 		}
 		return [][]*x509.Certificate{all}
 	}
-	require.Empty(t, keysToReserve(viewWith(t, version.Level4), team.pem))
-	v := viewWith(t, version.Level5)
-	tenants := []*kvdpb.Tenant{{Name: "a", ReservedCaKeys: keysToReserve(v, team.pem)}}
+	v := viewWith(t, version.Level10)
+	tenants := []*kvdpb.Tenant{{Name: "a", ReservedCaKeys: keysToReserve(team.pem)}}
 
 	verified := 0
 	reloaded := &tls.Config{VerifyConnection: func(tls.ConnectionState) error { verified++; return nil }}

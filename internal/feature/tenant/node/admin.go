@@ -9,6 +9,7 @@ import (
 	"net"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"go.uber.org/zap"
@@ -28,7 +29,7 @@ const (
 	// retention is how long a deleted tenant can be undeleted.
 	retention = 7 * 24 * time.Hour
 	// levelTimeout limits the wait for a new or just upgraded cluster to reach the compatibility
-	// level that tenants need.
+	// level that an open tenant needs.
 	levelTimeout = 3 * time.Second
 	// deadlineMargin is how long before the caller's deadline a request stops waiting and reports
 	// that the tenant is not serving yet.
@@ -73,7 +74,6 @@ func (a *Admin) create(
 	if err := checkName(name); err != nil {
 		return nil, err
 	}
-	a.awaitLevel(ctx, version.Level4)
 	done, err := a.creations.wait(ctx)
 	if err != nil {
 		return nil, status.FromContextError(err).Err()
@@ -84,9 +84,6 @@ func (a *Admin) create(
 	id := 1 + rand.Uint64N(math.MaxInt64-math.MaxUint32)
 	err = change(ctx, a.cfg.HostCluster, func(v *clusterstate.View) (*kvdpb.ChangeTenants, error) {
 		switch {
-		case v.Level() < version.Level4: // check here, because an older sequencer would give an unclear error
-			return nil, refused("tenants require cluster compatibility level %d, but the cluster is at level %d: "+
-				"run `kvctl cluster versions` to see why", version.Level4, v.Level())
 		case v.Tenant(t.GetNumber()).GetClusterId() == id: // an earlier attempt was applied
 			return nil, nil
 		case len(v.Tenants()) >= maxTenants:
@@ -109,17 +106,14 @@ func (a *Admin) create(
 
 // awaitOpenLevel lets a request that marks a tenant as open wait for the level that it needs.
 func (a *Admin) awaitOpenLevel(ctx context.Context, s *kvdpb.TenantSettings) {
-	if s.GetOpen() {
-		_ = a.cfg.HostCluster.Barrier(ctx) // raise-level may just have changed; an error recurs later
-		a.awaitLevel(ctx, version.Level11)
+	if !s.GetOpen() {
+		return
 	}
-}
-
-func (a *Admin) awaitLevel(ctx context.Context, level version.Level) {
+	_ = a.cfg.HostCluster.Barrier(ctx) // raise-level may just have changed; an error recurs later
 	ctx, cancel := context.WithTimeout(ctx, levelTimeout)
 	defer cancel()
 	rises := func(v *clusterstate.View) bool {
-		return v.Level() < level && clusterstate.RaisesLevel(v.Settings)
+		return v.Level() < version.Level11 && clusterstate.RaisesLevel(v.Settings)
 	}
 	node := a.cfg.HostCluster
 	for changed := node.Changed(); rises(node.View()) && ctx.Err() == nil; changed = node.Changed() {
@@ -377,4 +371,80 @@ func (a *Admin) Connect(stream grpc.BidiStreamingServer[kvdpb.TenantConnectReque
 		}
 		return a.door.route(stream.Context(), head, conn)
 	})
+}
+
+const (
+	// placeholderName is the name of the temporary tenant that RetirePorts creates. If the host
+	// fails and leaves that tenant behind, the tenant is purged after placeholderExpiry.
+	placeholderName   = "retiring-ports"
+	placeholderExpiry = 10 * time.Minute
+)
+
+// RetirePorts implements kvdpb.TenantAdminServer. It marks ports as used, so that they are never
+// assigned automatically. The cluster state remembers every port that a tenant has released, so
+// RetirePorts creates a placeholder tenant that takes and releases each port.
+func (a *Admin) RetirePorts(ctx context.Context, req *kvdpb.TenantRetirePortsRequest) (*kvdpb.TenantRetirePortsResponse, error) {
+	if slices.ContainsFunc(req.Positions, func(p uint32) bool { return p == 0 || p > math.MaxUint16 }) {
+		return nil, invalid("a position in --tenant-ports must be between 1 and %d", math.MaxUint16)
+	}
+	// Skip ports that a tenant holds: they are retired when the tenant releases them.
+	known := func(v *clusterstate.View, position uint32) bool {
+		return v.TenantPortWasUsed(position) || slices.ContainsFunc(v.Tenants(), func(t *kvdpb.Tenant) bool { return t.Port == position })
+	}
+	positions := slices.DeleteFunc(slices.Clone(req.Positions), func(p uint32) bool { return known(a.cfg.HostCluster.View(), p) })
+	if len(positions) == 0 {
+		return &kvdpb.TenantRetirePortsResponse{}, nil
+	}
+	placeholder, err := a.create(ctx, placeholderName, func(_ *clusterstate.View, t *kvdpb.Tenant) error {
+		t.State, t.Restored, t.PurgeUnix = kvdpb.Tenant_RESTORING, true, time.Now().Add(placeholderExpiry).Unix()
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	defer a.abandon(ctx, placeholder.Number)
+	for _, position := range append(positions, 0) {
+		if err := change(ctx, a.cfg.HostCluster, func(v *clusterstate.View) (*kvdpb.ChangeTenants, error) {
+			t := v.Tenant(placeholder.Number)
+			if t == nil {
+				return nil, refused("not all ports were retired because the record %s was purged: try again", placeholderName)
+			}
+			if position != 0 && known(v, position) {
+				return nil, nil
+			}
+			next := clusterstate.NextVersion(t)
+			next.Port = position
+			return put(next), nil
+		}); err != nil {
+			return nil, err
+		}
+	}
+	return &kvdpb.TenantRetirePortsResponse{}, nil
+}
+
+// maxStagger is the longest time for which one proposal holds up the next; see stagger.
+const maxStagger = time.Second
+
+// stagger makes proposals that would conflict wait for each other, so that they normally run one at
+// a time. Unlike a lock, it does not guarantee that: the next proposal starts after maxStagger even
+// if the previous one is still running. Correctness does not depend on stagger, because the cluster
+// rejects conflicting proposals.
+type stagger chan struct{}
+
+func newStagger() stagger { return make(stagger, 1) }
+
+// wait blocks until the previous proposal has finished or has been running for maxStagger. The
+// caller must call done when its own proposal has finished.
+func (s stagger) wait(ctx context.Context) (done func(), err error) {
+	select {
+	case s <- struct{}{}:
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+	release := sync.OnceFunc(func() { <-s })
+	timer := time.AfterFunc(maxStagger, release)
+	return func() {
+		timer.Stop()
+		release()
+	}, nil
 }

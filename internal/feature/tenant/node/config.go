@@ -43,11 +43,10 @@ type Config struct {
 	// DeleteLogs deletes the Raft logs of a tenant whose member on this host has been closed.
 	DeleteLogs func(ctx context.Context, number uint32) error
 	// DiscardIfDiskFills deletes the shards' data in a tenant member's directory whenever writes
-	// wait for disk space, even if the member is still open. It does so until stop is called, and
-	// may be nil.
+	// wait for disk space, even if the member is still open. It does so until stop is called.
 	DiscardIfDiskFills func(dir string) (stop func())
 	Logger             *zap.Logger
-	// Events, which may be nil, receives the scheduler's decisions.
+	// Events receives the automatic purges.
 	Events *eventlog.Log
 }
 
@@ -109,7 +108,6 @@ type Tenants struct {
 
 	supervisor *supervisor
 	survey     *survey
-	scheduler  *scheduler
 }
 
 // New returns a Tenants that does nothing until Register and Start are called.
@@ -119,7 +117,7 @@ func New(cfg Config) *Tenants {
 	k.ports = d.ports
 	s := &survey{cfg: &cfg, supervisor: k}
 	admin := &Admin{cfg: &cfg, supervisor: k, door: d, survey: s, creations: newStagger()}
-	return &Tenants{Admin: admin, Door: d, supervisor: k, survey: s, scheduler: &scheduler{cfg: &cfg, survey: s}}
+	return &Tenants{Admin: admin, Door: d, supervisor: k, survey: s}
 }
 
 // Runtime holds the dependencies that are built after Tenants, because they depend on it.
@@ -146,7 +144,8 @@ func (t *Tenants) Start() error {
 	for _, p := range t.Warnings() { // the flags or the CA files may have changed since the last start
 		t.supervisor.cfg.Logger.Warn("tenants are not isolated", zap.String("problem", p.What), zap.String("advice", p.Advice))
 	}
-	t.supervisor.tasks.Go(func() { t.scheduler.run(t.supervisor.ctx) })
+	p := &purger{cfg: t.supervisor.cfg, survey: t.survey}
+	t.supervisor.tasks.Go(func() { p.cfg.HostCluster.ScheduleTenants(t.supervisor.ctx, p.purgeNext) })
 	return nil
 }
 

@@ -3,19 +3,18 @@
 // relation between tenants and hosts. Package seat assembles the seats themselves.
 //
 //	admin.go, settings.go    the TenantAdmin API
-//	clientca.go, expiry.go   validation and expiry of the tenants' certificates
+//	clientca.go              validating a tenant's CA, and keeping it invalid in other clusters
+//	certificates.go          warnings about expiring certificates and missing names
 //	hostaccess.go            keeping a host cluster without authentication from exposing tenants
 //	closed.go                keeping clients out of tenants that have no access control
-//	reservedca.go            keeping a tenant's CA from being valid in other clusters
-//	restore.go, seed.go      restoring a tenant from a snapshot: the coordinator and each initial member
-//	scheduler.go             on the host cluster's sequencer: seat placement and purging
+//	restore.go               restoring a tenant from a snapshot: the coordinator and each initial member
+//	purge.go                 on the host cluster's sequencer: purging
 //	members.go               on a tenant's sequencer: membership changes that follow the record
-//	supervisor.go, local.go  on each host: starting, stopping and removing local seats
-//	routing.go, conns.go     on each host: routing client connections to seats
-//	ports.go, portledger.go  on each host: the tenants' ports, and keeping them across restarts
-//	domains.go               detecting hosts whose tenant flags differ
-//	formerdomains.go         remembering the tenant domains of earlier runs
-//	survey.go, status.go     tenant health; stalled.go: operations without progress
+//	supervisor.go, local.go  on each host: starting, stopping and removing local tenant members
+//	routing.go, forward.go   on each host: routing client connections to tenant members
+//	ports.go                 on each host: the tenants' ports, and keeping them across restarts
+//	domains.go               detecting hosts whose tenant flags differ, or have changed
+//	survey.go, status.go     tenant health, and operations without progress
 //	safety.go                how stopping a host affects the tenants
 //	readiness.go             whether a host has received its tenants' data
 //

@@ -176,8 +176,8 @@ func (l *localSeat) runUntilRetired() (gone bool) {
 func (l *localSeat) discardOnceRetired() (stop func()) {
 	stops := make(chan func(), 1)
 	context.AfterFunc(l.ctx, func() {
-		if discard := l.k.cfg.DiscardIfDiskFills; discard != nil && l.retired.Load() {
-			stops <- discard(l.dir)
+		if l.retired.Load() {
+			stops <- l.k.cfg.DiscardIfDiskFills(l.dir)
 		}
 		close(stops)
 	})

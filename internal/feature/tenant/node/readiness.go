@@ -8,7 +8,6 @@ import (
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/placement/seating"
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/version"
 )
 
 // Lacks implements safety.Tenants. It returns an error while tenant members on this host are still
@@ -66,9 +65,6 @@ func (t *Tenants) Missing(own, anywhere bool) error {
 	var names []string
 	for _, one := range v.Tenants() {
 		c := tenantCopies{hosts: v, tenant: one, wanted: plan.Voters(one)}
-		if v.Level() < version.Level7 { // the scheduler of an older release may never add a fourth member
-			c.wanted = min(c.wanted, seating.Seats)
-		}
 		c.member, c.seat = clusterstate.SeatOn(one, k.cfg.Host)
 		if r := k.running(one); r != nil {
 			c.view = r.Placement().View()

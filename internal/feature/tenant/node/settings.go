@@ -64,7 +64,7 @@ func (c *Config) applySettings(v *clusterstate.View, t *kvdpb.Tenant, s *kvdpb.T
 		if t.ClientCa, err = tenantspec.CleanCA(s.ClientCa); err != nil {
 			return invalid("%v", err)
 		}
-		t.ReservedCaKeys = keysToReserve(v, t.ClientCa)
+		t.ReservedCaKeys = keysToReserve(t.ClientCa)
 	}
 	switch {
 	case s.GetOpen() && len(t.ClientCa) > 0:

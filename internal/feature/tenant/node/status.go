@@ -4,14 +4,18 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"io"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
+	"github.com/kvd-io/kvd/internal/base/debounce"
 	"github.com/kvd-io/kvd/internal/base/suggest"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/server/safety"
+	"github.com/kvd-io/kvd/version"
 )
 
 // severity ranks the problems of a tenant.
@@ -198,4 +202,148 @@ func backupProblem(seats []*kvdpb.SeatStatus) (problem string) {
 		}
 	}
 	return problem
+}
+
+// These are the fractions of its memory budget (SeatReport.MemoryShareUsed) at which the status
+// reports a warning and a problem for a tenant. The second is below 1, because rejected leases
+// never fill the budget completely.
+const nearlyFull, usedUp = 0.8, 0.95
+
+// memoryProblems returns a problem for each tenant that has used up its memory budget on some host,
+// so that its new leases are rejected. It returns a warning for each tenant that is close to that.
+func memoryProblems(all []described) (problems, warnings []*kvdpb.Problem) {
+	for _, d := range all {
+		var fullest *kvdpb.SeatStatus
+		for _, s := range d.Seats {
+			if s.Report.GetMemoryShareUsed() >= max(nearlyFull, fullest.GetReport().GetMemoryShareUsed()) {
+				fullest = s
+			}
+		}
+		if fullest == nil {
+			continue
+		}
+		used, to := fullest.Report.MemoryShareUsed, &warnings
+		if used >= usedUp {
+			to = &problems
+		}
+		*to = append(*to, &kvdpb.Problem{
+			Kind: kvdpb.Problem_TENANT_IN_TROUBLE, Command: showCommand(d.Tenant),
+			What: fmt.Sprintf("tenant %s uses %.0f%% of its share of the memory of %s; at 100%%, new leases are rejected, "+
+				"and later watches and connections", d.Tenant.Name, 100*used, fullest.HostName),
+			Advice: "give the member more memory, move tenants to other hosts, or use fewer connections and watches; for details, run",
+		})
+	}
+	return firstProblems(problems, "have used up their memory"), firstProblems(warnings, "have nearly used up their memory")
+}
+
+// omittedWarnings reports the tenants that have no backup although the host cluster has one. That
+// happens if the operator has excluded them, or while their members run a release below level 11.
+func omittedWarnings(v *clusterstate.View, all []described) (warnings []*kvdpb.Problem) {
+	if v.Settings.GetBackupTarget() == "" || clusterstate.BackupTenants(v.Settings) && v.Level() >= version.Level11 {
+		return nil
+	}
+	for _, d := range all {
+		written := slices.ContainsFunc(d.Seats, func(s *kvdpb.SeatStatus) bool { return s.Report.GetBackupWriting() })
+		if d.Tenant.State == kvdpb.Tenant_SERVING && !written {
+			warnings = append(warnings, &kvdpb.Problem{
+				Kind: kvdpb.Problem_TENANT_IN_TROUBLE, What: fmt.Sprintf("tenant %s is in no continuous backup", d.Tenant.Name),
+				Advice: "to include all tenants, run", Command: suggest.Host.Command("cluster settings set backup-tenants on"),
+			})
+		}
+	}
+	return firstProblems(warnings, "are in no continuous backup")
+}
+
+// pendingStep identifies the current step of a tenant's unfinished member move or restore. Every
+// step increments the version of the tenant's record, so an unchanged pendingStep means no
+// progress.
+type pendingStep struct {
+	number  uint32
+	version uint64
+}
+
+func pendingStepOf(t *kvdpb.Tenant) pendingStep { return pendingStep{t.Number, t.Version} }
+
+func pendingSteps(tenants []*kvdpb.Tenant) (all []pendingStep) {
+	for _, t := range tenants {
+		if t.State == kvdpb.Tenant_RESTORING || changing(t) {
+			all = append(all, pendingStepOf(t))
+		}
+	}
+	return all
+}
+
+// stalledProblem describes a move or restore that has made no progress for too long; nil if there
+// is none.
+func stalledProblem(s *kvdpb.TenantStatus, age time.Duration, copying bool) *kvdpb.Problem {
+	if age < debounce.StalledAfter || copying {
+		return nil
+	}
+	t, p := s.Tenant, &kvdpb.Problem{Kind: kvdpb.Problem_OPERATION_STALLED}
+	find := func(is func(*kvdpb.SeatStatus) bool) *kvdpb.SeatStatus {
+		if i := slices.IndexFunc(s.Seats, is); i >= 0 {
+			return s.Seats[i]
+		}
+		return nil
+	}
+	if t.State == kvdpb.Tenant_RESTORING {
+		if find(func(s *kvdpb.SeatStatus) bool { return s.Report.GetRestoring() }) != nil {
+			return nil
+		}
+		p.What = fmt.Sprintf("tenant %s: a restore that started at least %d minutes ago was interrupted or receives no data",
+			t.Name, int(age.Minutes()))
+		p.Advice = "run the restore again, and remove the incomplete copy with"
+		p.Command = suggest.Host.Command("tenant purge %s --number %d", t.Name, t.Number)
+		return p
+	}
+	p.What = fmt.Sprintf("tenant %s: moving a member has not finished after %d minutes: ", t.Name, int(age.Minutes()))
+	p.Command = showCommand(t)
+	silent := find(func(s *kvdpb.SeatStatus) bool { return s.Report == nil && s.State != kvdpb.Seat_LEAVING })
+	failed := find(func(s *kvdpb.SeatStatus) bool { return s.Report.GetFailure() != "" && s.State != kvdpb.Seat_LEAVING })
+	joining := find(func(s *kvdpb.SeatStatus) bool { return s.State == kvdpb.Seat_JOINING })
+	switch {
+	case find(func(s *kvdpb.SeatStatus) bool { return s.Report.GetLeader() != 0 }) == nil:
+		p.What, p.Advice = p.What+"the tenant has lost quorum",
+			"start the tenant's hosts, or see docs/recovery.md if they are removed or lost; to list them, run"
+	case silent != nil:
+		p.What, p.Advice = p.What+silent.HostName+" does not respond", "start that host; for details, run"
+	case failed != nil:
+		p.What, p.Advice = p.What+"on "+failed.HostName+": "+failed.Report.Failure, "check the log of that host; for details, run"
+	case joining != nil:
+		p.What += "the new member on " + joining.HostName + " has not caught up"
+		p.Advice = "check the log of that host; for details, run"
+	default:
+		p.What += "copying its shards has stopped"
+		p.Advice = "keep all of its hosts running and check their logs; for details, run"
+		if t.State == kvdpb.Tenant_SERVING {
+			p.Command = suggest.Cluster(t.Name).Command("shard list")
+		}
+	}
+	return p
+}
+
+// upload detects a restore whose client has stopped sending the snapshot, although its connection
+// is still open.
+type upload struct {
+	// waitingSince is the time at which the current read of the snapshot began. It is nil while no
+	// read is in progress.
+	waitingSince atomic.Pointer[time.Time]
+}
+
+func (u *upload) watch(file io.Reader) io.Reader { return watchedReader{file, u} }
+
+func (u *upload) stalled() bool {
+	since := u.waitingSince.Load()
+	return since != nil && time.Since(*since) >= debounce.StalledAfter
+}
+
+type watchedReader struct {
+	io.Reader
+	upload *upload
+}
+
+func (r watchedReader) Read(b []byte) (int, error) {
+	r.upload.waitingSince.Store(new(time.Now()))
+	defer r.upload.waitingSince.Store(nil)
+	return r.Reader.Read(b)
 }
