@@ -6,7 +6,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -37,16 +36,10 @@ func (s *slowSplits) SplitAt(ctx context.Context, _ uint64, _ [][]byte) error {
 }
 
 func TestSlowSplitDoesNotBlockTheScheduler(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, 3, ReadLease)
-		defer c.close()
-		c.connections = true
-		for id := uint64(1); id <= 3; id++ {
-			c.kill(id)
-			c.boot(id)
-		}
-		c.current(t.Context(), 1)
-		ctx, cancel := context.WithCancel(t.Context())
+	bubble(t, 3, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
+		c.log.lead(1)
+		c.current(ctx, 1)
+		ctx, cancel := context.WithCancel(ctx)
 		var jobs sync.WaitGroup
 		defer jobs.Wait()
 		defer cancel()

@@ -11,10 +11,10 @@
 // Few shards with one owner are cheapest, so load is spread only if an overloaded member is much
 // busier than the average. The balancer estimates what each shard costs (costs.go). It splits a
 // shard that is too busy for one member (overload_split.go), and then transfers and moves shards in
-// rounds (overload.go). A shard that is overloaded on members with spare capacity is split in place.
-// After each round, the balancer waits for a new measurement of the affected members (placed.go).
-// When the overload is over, the shards return to the sequencer's member (owners.go) and are merged
-// again.
+// rounds (overload.go). A shard that is overloaded on members with spare capacity is split in
+// place. After each round, the balancer waits for a new measurement of the affected members
+// (placed.go). When the overload is over, the shards return to the sequencer's member (owners.go)
+// and are merged again.
 //
 // All history is in memory. A new sequencer keeps the placement, and returns only the shards of
 // which its member has a replica.

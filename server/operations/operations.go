@@ -77,8 +77,8 @@ type Config struct {
 	DiskDelay func() time.Duration
 	// Impaired reports whether this member should own no shards.
 	Impaired func() bool
-	// Share takes this cluster's requests per second in this process. It returns the other clusters'
-	// part of all requests, and whether it is their turn to spread load.
+	// Share takes this cluster's requests per second in this process. It returns the other
+	// clusters' part of all requests, and whether it is their turn to spread load.
 	Share func(rate float64) (others float64, yields bool)
 	// MaxShards limits the splits for overload. 0 means no limit.
 	MaxShards func() uint64

@@ -124,8 +124,8 @@ func TestScheduleRebuildsReplicasOfLostMember(t *testing.T) {
 	require.Empty(t, decide(allMembers, noMembers), "it comes back, and is as light as it can be")
 }
 
-// A member receives at most copiesPerReceiver replicas at a time, and the limit on concurrent changes
-// grows with the size of the cluster.
+// A member receives at most copiesPerReceiver replicas at a time, and the limit on concurrent
+// changes grows with the size of the cluster.
 func TestScheduleLimitsConcurrentChanges(t *testing.T) {
 	s := evenState(t, 32, 960)
 	require.Empty(t, schedule(s.View(nil, 1), allMembers, noMembers))

@@ -7,7 +7,8 @@
 //   - The table of operations (operation.go) holds what the scheduler has started. An [Operation]
 //     holds its shards from its first step to its last, and the rules count it as finished.
 //   - [Scheduler.Decide] applies one ordered list of rules (rules.go), and returns the next steps.
-//     To add a rule, write one function and add one line to that list.
+//     To add a rule, write one function and add one line to that list. [Scheduler.List]
+//     explains what waits with a dry run of the same list.
 //
 // [MoveTenants] plans the tenants' members from the same snapshot. Its operations are in the same
 // table, and hold no shard.

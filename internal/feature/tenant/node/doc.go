@@ -7,7 +7,7 @@
 //	certificates.go          warnings about expiring certificates and missing names
 //	hostaccess.go            keeping a host cluster without authentication from exposing tenants
 //	closed.go                keeping clients out of tenants that have no access control
-//	restore.go               restoring a tenant from a snapshot: the coordinator and each initial member
+//	restore.go               restoring from a snapshot: the coordinator and each initial member
 //	purge.go                 on the host cluster's sequencer: purging
 //	members.go               on a tenant's sequencer: membership changes that follow the record
 //	supervisor.go, local.go  on each host: starting, stopping and removing local tenant members
