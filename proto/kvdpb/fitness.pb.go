@@ -69,18 +69,18 @@ type FitnessResponse struct {
 	// relayed lists the members that this member reaches only through a relay. It is empty for tenants.
 	Relayed []*RelayedLink `protobuf:"bytes,4,rep,name=relayed,proto3" json:"relayed,omitempty"`
 	// out_of_inodes is a directory of the member whose disk has no free inodes. slow_disk is then set
-	// too, so that older releases do not hand shards to the member.
+	// too.
 	OutOfInodes string `protobuf:"bytes,5,opt,name=out_of_inodes,json=outOfInodes,proto3" json:"out_of_inodes,omitempty"`
 	// sequencer_relayed is set, together with no_sequencer, if another member relays this member's
-	// connection to the sequencer. Older releases never set it.
+	// connection to the sequencer.
 	SequencerRelayed bool `protobuf:"varint,6,opt,name=sequencer_relayed,json=sequencerRelayed,proto3" json:"sequencer_relayed,omitempty"`
 	// low_on_space means that a disk has less than 1.25 times its reserve free.
 	LowOnSpace bool `protobuf:"varint,7,opt,name=low_on_space,json=lowOnSpace,proto3" json:"low_on_space,omitempty"`
 	// paused_for_space is a directory of the member whose disk is so full that some of its replicas
-	// take no writes. slow_disk is then set too. It is empty below level 8.
+	// take no writes. slow_disk is then set too.
 	PausedForSpace string `protobuf:"bytes,8,opt,name=paused_for_space,json=pausedForSpace,proto3" json:"paused_for_space,omitempty"`
 	// missing lists the members that share a Raft group with this member, and to which a connection is
-	// missing. It includes members that are down. It is empty for tenants and older releases.
+	// missing. It includes members that are down. It is empty for tenants.
 	Missing []*MissingLink `protobuf:"bytes,9,rep,name=missing,proto3" json:"missing,omitempty"`
 	// stalled means that a write has been waiting for the disk for as long as a slow sync takes. The
 	// other fields count only finished syncs, so they do not show a hung disk.

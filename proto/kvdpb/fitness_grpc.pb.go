@@ -26,8 +26,7 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Fitness reports whether a member is able to own shards. It is served on the peer port. Members of
-// older releases do not implement it, and count as fit.
+// Fitness serves Sections.fitness on the peer port. Members call it only below cluster level 11.
 type FitnessClient interface {
 	Check(ctx context.Context, in *FitnessRequest, opts ...grpc.CallOption) (*FitnessResponse, error)
 }
@@ -54,8 +53,7 @@ func (c *fitnessClient) Check(ctx context.Context, in *FitnessRequest, opts ...g
 // All implementations must embed UnimplementedFitnessServer
 // for forward compatibility.
 //
-// Fitness reports whether a member is able to own shards. It is served on the peer port. Members of
-// older releases do not implement it, and count as fit.
+// Fitness serves Sections.fitness on the peer port. Members call it only below cluster level 11.
 type FitnessServer interface {
 	Check(context.Context, *FitnessRequest) (*FitnessResponse, error)
 	mustEmbedUnimplementedFitnessServer()

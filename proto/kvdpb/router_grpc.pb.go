@@ -392,7 +392,7 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Gets lets other members relieve an owner of gets. Older releases do not implement it.
+// Gets serves Sections.cpu_share on the peer port. Members call it only below cluster level 11.
 type GetsClient interface {
 	// Capacity reports this member's use of CPU.
 	Capacity(ctx context.Context, in *GetsCapacityRequest, opts ...grpc.CallOption) (*GetsCapacityResponse, error)
@@ -420,7 +420,7 @@ func (c *getsClient) Capacity(ctx context.Context, in *GetsCapacityRequest, opts
 // All implementations must embed UnimplementedGetsServer
 // for forward compatibility.
 //
-// Gets lets other members relieve an owner of gets. Older releases do not implement it.
+// Gets serves Sections.cpu_share on the peer port. Members call it only below cluster level 11.
 type GetsServer interface {
 	// Capacity reports this member's use of CPU.
 	Capacity(context.Context, *GetsCapacityRequest) (*GetsCapacityResponse, error)

@@ -81,12 +81,12 @@ type ReachedRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Groups  []uint64               `protobuf:"varint,1,rep,packed,name=groups,proto3" json:"groups,omitempty"`
 	Indexes []uint64               `protobuf:"varint,2,rep,packed,name=indexes,proto3" json:"indexes,omitempty"`
-	// check_sync asks for not_in_sync. Older releases ignore it.
+	// check_sync asks for not_in_sync.
 	CheckSync bool `protobuf:"varint,3,opt,name=check_sync,json=checkSync,proto3" json:"check_sync,omitempty"`
-	// try_shards asks the member to try its routes to these shards. Older releases ignore it.
+	// try_shards asks the member to try its routes to these shards.
 	TryShards []uint64 `protobuf:"varint,4,rep,packed,name=try_shards,json=tryShards,proto3" json:"try_shards,omitempty"`
 	// try_disk asks the member to sync a test write, and to set slow_syncs if it does not finish in
-	// time. Older releases ignore it.
+	// time.
 	TryDisk       bool `protobuf:"varint,5,opt,name=try_disk,json=tryDisk,proto3" json:"try_disk,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

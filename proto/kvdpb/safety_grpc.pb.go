@@ -27,7 +27,7 @@ const (
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
 // Safety lets the member that runs a safe-to-stop check query the other members. It is served on
-// the peer port. Older releases do not implement it.
+// the peer port.
 type SafetyClient interface {
 	// Reached reports which of the member's replicas have not applied the requested Raft indexes. It
 	// responds as soon as all of them have, or after one second.
@@ -57,7 +57,7 @@ func (c *safetyClient) Reached(ctx context.Context, in *ReachedRequest, opts ...
 // for forward compatibility.
 //
 // Safety lets the member that runs a safe-to-stop check query the other members. It is served on
-// the peer port. Older releases do not implement it.
+// the peer port.
 type SafetyServer interface {
 	// Reached reports which of the member's replicas have not applied the requested Raft indexes. It
 	// responds as soon as all of them have, or after one second.
@@ -139,11 +139,11 @@ const (
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
 // MemberAdmin has the membership changes that etcd's API lacks. It is served on the client port of
-// a host cluster. Older releases do not implement it.
+// a host cluster.
 type MemberAdminClient interface {
 	// CancelRemoval keeps a member whose removal has not finished. It succeeds and changes nothing if
-	// the member is not being removed. It fails with FailedPrecondition if it is too late, if the
-	// member is down, or below cluster level 10.
+	// the member is not being removed. It fails with FailedPrecondition if it is too late, or if the
+	// member is down.
 	CancelRemoval(ctx context.Context, in *CancelRemovalRequest, opts ...grpc.CallOption) (*CancelRemovalResponse, error)
 }
 
@@ -170,11 +170,11 @@ func (c *memberAdminClient) CancelRemoval(ctx context.Context, in *CancelRemoval
 // for forward compatibility.
 //
 // MemberAdmin has the membership changes that etcd's API lacks. It is served on the client port of
-// a host cluster. Older releases do not implement it.
+// a host cluster.
 type MemberAdminServer interface {
 	// CancelRemoval keeps a member whose removal has not finished. It succeeds and changes nothing if
-	// the member is not being removed. It fails with FailedPrecondition if it is too late, if the
-	// member is down, or below cluster level 10.
+	// the member is not being removed. It fails with FailedPrecondition if it is too late, or if the
+	// member is down.
 	CancelRemoval(context.Context, *CancelRemovalRequest) (*CancelRemovalResponse, error)
 	mustEmbedUnimplementedMemberAdminServer()
 }

@@ -289,7 +289,7 @@ type SilentMember struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	MemberId uint64                 `protobuf:"varint,1,opt,name=member_id,json=memberId,proto3" json:"member_id,omitempty"`
 	Name     string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
-	// why describes the cause. older_release means that the member runs a release without this query.
+	// why describes the cause. older_release is never set.
 	Why           string `protobuf:"bytes,3,opt,name=why,proto3" json:"why,omitempty"`
 	OlderRelease  bool   `protobuf:"varint,4,opt,name=older_release,json=olderRelease,proto3" json:"older_release,omitempty"`
 	unknownFields protoimpl.UnknownFields

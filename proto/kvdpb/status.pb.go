@@ -337,17 +337,16 @@ type MemberReport struct {
 	DamagedReplicas uint32 `protobuf:"varint,8,opt,name=damaged_replicas,json=damagedReplicas,proto3" json:"damaged_replicas,omitempty"`
 	// decisions are the scheduler's recent decisions while this member was the sequencer, newest
 	// first.
-	Decisions []*SchedulerDecision `protobuf:"bytes,9,rep,name=decisions,proto3" json:"decisions,omitempty"`
-	Prefixes  []*PrefixTraffic     `protobuf:"bytes,10,rep,name=prefixes,proto3" json:"prefixes,omitempty"`
-	Clients   []*ClientTraffic     `protobuf:"bytes,11,rep,name=clients,proto3" json:"clients,omitempty"`
-	// work and round_trips are missing from members of older releases.
-	Work       *Work        `protobuf:"bytes,20,opt,name=work,proto3" json:"work,omitempty"`
-	RoundTrips []*RoundTrip `protobuf:"bytes,21,rep,name=round_trips,json=roundTrips,proto3" json:"round_trips,omitempty"`
+	Decisions  []*SchedulerDecision `protobuf:"bytes,9,rep,name=decisions,proto3" json:"decisions,omitempty"`
+	Prefixes   []*PrefixTraffic     `protobuf:"bytes,10,rep,name=prefixes,proto3" json:"prefixes,omitempty"`
+	Clients    []*ClientTraffic     `protobuf:"bytes,11,rep,name=clients,proto3" json:"clients,omitempty"`
+	Work       *Work                `protobuf:"bytes,20,opt,name=work,proto3" json:"work,omitempty"`
+	RoundTrips []*RoundTrip         `protobuf:"bytes,21,rep,name=round_trips,json=roundTrips,proto3" json:"round_trips,omitempty"`
 	// not_ready is the reason why the member's replicas are not ready, or empty.
 	NotReady string `protobuf:"bytes,22,opt,name=not_ready,json=notReady,proto3" json:"not_ready,omitempty"`
 	// archiver is the member's continuous backup status. It is unset if no backup is configured.
 	Archiver *ArchiverReport `protobuf:"bytes,23,opt,name=archiver,proto3" json:"archiver,omitempty"`
-	// clock_unix_millis is the member's wall clock when it made the report; 0 from older releases.
+	// clock_unix_millis is the member's wall clock when it made the report.
 	ClockUnixMillis int64 `protobuf:"varint,50,opt,name=clock_unix_millis,json=clockUnixMillis,proto3" json:"clock_unix_millis,omitempty"`
 	// history_bytes estimates how much of store_bytes is history. It is set only while the member has
 	// a NOSPACE alarm for its quota.
@@ -363,13 +362,13 @@ type MemberReport struct {
 	Bottlenecks []string `protobuf:"bytes,80,rep,name=bottlenecks,proto3" json:"bottlenecks,omitempty"`
 	// surplus_bytes estimates the disk space that the member's replicas will free automatically, such
 	// as other shards' values that arrived with a copy. It omits the copies in progress. It is 0
-	// unless it was requested, and from older releases.
+	// unless it was requested.
 	SurplusBytes int64 `protobuf:"varint,90,opt,name=surplus_bytes,json=surplusBytes,proto3" json:"surplus_bytes,omitempty"`
 	// first_epoch is the leader's epoch in which the process began to serve clients, or 0 if it has not
-	// yet. It is missing from older releases.
+	// yet.
 	FirstEpoch *uint64 `protobuf:"varint,100,opt,name=first_epoch,json=firstEpoch,proto3,oneof" json:"first_epoch,omitempty"`
 	// shared_settings holds the settings that should be equal on all members, by flag name. It is
-	// empty in a tenant, and from older releases.
+	// empty in a tenant.
 	SharedSettings map[string]string `protobuf:"bytes,110,rep,name=shared_settings,json=sharedSettings,proto3" json:"shared_settings,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// kept_etcd_dir is the member's data directory while it still has the files of the etcd member
 	// that it was converted from.
@@ -1364,7 +1363,7 @@ type StatusResponse struct {
 	// cutover. Otherwise it is empty.
 	StandbyFor string `protobuf:"bytes,17,opt,name=standby_for,json=standbyFor,proto3" json:"standby_for,omitempty"`
 	// groups is the number of Raft groups that were checked for the members' stop_costs and
-	// loss_costs. It is 0 if the responding member runs an older release without these fields.
+	// loss_costs.
 	Groups uint32 `protobuf:"varint,18,opt,name=groups,proto3" json:"groups,omitempty"`
 	// history_from is the oldest readable point in history. It is unset if that is the compaction
 	// revision.
@@ -1374,8 +1373,7 @@ type StatusResponse struct {
 	// tenant is the name of the tenant that the status describes; empty for a host cluster.
 	Tenant string `protobuf:"bytes,40,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	// warnings are risks in the configuration. Unlike problems, they do not make the cluster unhealthy.
-	Warnings []*Problem `protobuf:"bytes,41,rep,name=warnings,proto3" json:"warnings,omitempty"`
-	// fault_tolerance is missing if the responding member runs an older release.
+	Warnings       []*Problem      `protobuf:"bytes,41,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	FaultTolerance *FaultTolerance `protobuf:"bytes,50,opt,name=fault_tolerance,json=faultTolerance,proto3,oneof" json:"fault_tolerance,omitempty"`
 	// removals lists the members that are being removed. They are not included in members.
 	Removals []*MemberRemoval `protobuf:"bytes,60,rep,name=removals,proto3" json:"removals,omitempty"`
@@ -1702,8 +1700,7 @@ type MemberRemoval struct {
 	Tenants  uint32 `protobuf:"varint,4,opt,name=tenants,proto3" json:"tenants,omitempty"`
 	// down means that the member is not connected to the responding member.
 	Down bool `protobuf:"varint,5,opt,name=down,proto3" json:"down,omitempty"`
-	// status describes the member like the entries of StatusResponse.members. It is missing if the
-	// responding member runs an older release.
+	// status describes the member like the entries of StatusResponse.members.
 	Status        *MemberStatus `protobuf:"bytes,6,opt,name=status,proto3" json:"status,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2011,15 +2008,15 @@ type MemberStatus struct {
 	// version is the member's kvd version. It is empty if the member is unreachable or runs a level 0
 	// release.
 	Version string `protobuf:"bytes,6,opt,name=version,proto3" json:"version,omitempty"`
-	// report is unset if the member is down, does not respond in time or runs an older release.
-	// no_report then has the reason.
+	// report is unset if the member is down or does not respond in time. no_report then has the
+	// reason.
 	Report   *MemberReport `protobuf:"bytes,7,opt,name=report,proto3" json:"report,omitempty"`
 	NoReport string        `protobuf:"bytes,8,opt,name=no_report,json=noReport,proto3" json:"no_report,omitempty"`
 	// replicas is the number of shards with a replica on the member, and owned is the number that it
 	// owns.
 	Replicas uint32 `protobuf:"varint,9,opt,name=replicas,proto3" json:"replicas,omitempty"`
 	Owned    uint32 `protobuf:"varint,10,opt,name=owned,proto3" json:"owned,omitempty"`
-	// older_release means that the member is up, but its release sends no report.
+	// older_release is never set.
 	OlderRelease bool `protobuf:"varint,11,opt,name=older_release,json=olderRelease,proto3" json:"older_release,omitempty"`
 	// stop_costs counts the Raft groups that could not accept writes while the member is stopped.
 	// loss_costs counts those that would lose quorum if it were lost permanently.
