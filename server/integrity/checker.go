@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/kvd-io/kvd/internal/admission/pacer"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard"
 )
@@ -64,11 +65,10 @@ type Config struct {
 	// Conn connects to a member's peer port.
 	Conn   func(member uint64) (grpc.ClientConnInterface, error)
 	Alarms Alarms
-	// Compacted returns the revision from which all replicas hash their history. If it is nil or
-	// returns 0, each replica starts at its own compaction revision.
+	// Compacted returns the revision from which all replicas hash their history. If it returns 0,
+	// each replica starts at its own compaction revision.
 	Compacted func() int64
-	// Placement is this member's replica of the placement group. If it is nil, that group is not
-	// checked.
+	// Placement is this member's replica of the placement group.
 	Placement Placement
 	// Period is how often each shard is compared. 0 means DefaultPeriod, with additional pauses in
 	// proportion to the duration of each comparison.
@@ -97,9 +97,6 @@ type Checker struct {
 func New(cfg Config) *Checker {
 	c := &Checker{cfg: cfg, log: cfg.Logger, paced: cfg.Period <= 0}
 	c.open, c.failures.shards = c.openReplica, map[uint64]streak{}
-	if c.log == nil {
-		c.log = zap.NewNop()
-	}
 	if c.paced {
 		c.cfg.Period = DefaultPeriod
 	}
@@ -130,12 +127,12 @@ func (c *Checker) Stats() Stats {
 
 func (c *Checker) run() {
 	// Delay the first round, because members are busy right after a start.
-	if !c.sleep(c.cfg.Period / 10) {
+	if !timeutil.Sleep(c.ctx, c.cfg.Period/10) {
 		return
 	}
 	for {
 		began := time.Now()
-		if p := c.cfg.Placement; p != nil && p.Serving() {
+		if c.cfg.Placement.Serving() {
 			c.checkState()
 			if c.paced && !checkPace.Wait(c.ctx, time.Since(began)) {
 				return
@@ -148,21 +145,9 @@ func (c *Checker) run() {
 				return
 			}
 		}
-		if !c.sleep(max(c.cfg.Period-time.Since(began), c.cfg.Period/10)) {
+		if !timeutil.Sleep(c.ctx, max(c.cfg.Period-time.Since(began), c.cfg.Period/10)) {
 			return
 		}
-	}
-}
-
-// sleep sleeps for d. It returns false if the checker is closed first.
-func (c *Checker) sleep(d time.Duration) bool {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return true
-	case <-c.ctx.Done():
-		return false
 	}
 }
 

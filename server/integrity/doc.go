@@ -9,9 +9,8 @@
 // compaction revision. Otherwise the replica is checked again in the next round.
 //
 // A large shard is compared in parts of its key range, each at its own index and with its own
-// timeout, so a check of any size finishes as long as it makes progress. If a member of an older
-// release has a replica, the shard is compared whole. [Checker.Unchecked] lists the shards whose
-// checks keep failing.
+// timeout, so a check of any size finishes as long as it makes progress. [Checker.Unchecked]
+// lists the shards whose checks keep failing.
 //
 // Lease records are compared too. They have no revision, so they are compared only if both replicas
 // have the same shard state. That state includes a count of the lease decisions that the replica
@@ -29,8 +28,7 @@
 //
 // Its owner compares its replicas in the same way, as whole states at one raft index. A member
 // whose replica has diverged gets a CORRUPT alarm without shards, which stays active until it is
-// disarmed. A member cannot run without that replica, so the member must be replaced. Members of
-// the first release do not support this check and are skipped.
+// disarmed. A member cannot run without that replica, so the member must be replaced.
 //
 // # Pacing
 //

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"sync"
 
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -14,16 +13,12 @@ import (
 // the time for which a snapshot keeps replaced files on disk.
 const partBytes = 64 << 20
 
-var (
-	errNoParts   = errors.New("its release can hash only whole shards")
-	errCompacted = errors.New("the history was compacted during the check")
-)
+var errCompacted = errors.New("the history was compacted during the check")
 
 // pass compares the replicas of one shard, in consecutive parts of its key range.
 type pass struct {
-	c        *Checker
-	shard    uint64
-	maxBytes int64
+	c     *Checker
+	shard uint64
 	// The current part is [start, end). nil stands for the shard's own bounds.
 	start, end []byte
 	// timedOut holds the members that are not queried again, because they would delay every part.
@@ -33,7 +28,7 @@ type pass struct {
 }
 
 func (c *Checker) newPass(shard uint64) *pass {
-	return &pass{c: c, shard: shard, maxBytes: partBytes, timedOut: map[uint64]bool{}}
+	return &pass{c: c, shard: shard, timedOut: map[uint64]bool{}}
 }
 
 // next moves past the part that was compared last, and reports whether there is another one.
@@ -69,9 +64,6 @@ func (p *pass) compare(ctx context.Context) *comparison {
 	wg.Wait()
 	for i, r := range d.Replicas {
 		switch err := errs[i]; {
-		case errors.Is(err, errNoParts):
-			p.start, p.maxBytes = nil, math.MaxInt64
-			return p.compare(ctx)
 		case err != nil:
 			p.err = fmt.Errorf("member %s: %w", hex(r.Member), err)
 			p.timedOut[r.Member] = ctx.Err() != nil
@@ -98,10 +90,8 @@ func (p *pass) hashOwn(ctx context.Context) (*kvdpb.HashAnswer, *kvdpb.HashCall,
 		Start: p.start, End: view.Span().End}
 	// Hash only the history since the compaction revision, because the other members may discard
 	// older history before they hash it.
-	if compacted := p.c.cfg.Compacted; compacted != nil {
-		call.CompactRevision = min(compacted(), call.Revision)
-	}
-	answer, rest, err := hashOf(ctx, view, call, p.maxBytes)
+	call.CompactRevision = min(p.c.cfg.Compacted(), call.Revision)
+	answer, rest, err := hashOf(ctx, view, call, partBytes)
 	if p.end = rest; rest != nil || p.start == nil {
 		call.End = rest
 	}
@@ -117,8 +107,6 @@ func (c *Checker) ask(ctx context.Context, member uint64, call *kvdpb.HashCall, 
 	switch other, err := kvdpb.NewIntegrityClient(conn).Hash(ctx, call); {
 	case err != nil:
 		return nil, err
-	case len(call.End) > 0 && !other.Partial:
-		return nil, errNoParts
 	case other.CompactRevision != own.CompactRevision:
 		return nil, errCompacted
 	default:

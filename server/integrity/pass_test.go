@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"go.uber.org/zap"
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
@@ -18,10 +19,10 @@ import (
 
 // fakeReplica is a replica of an idle, compacted shard. Each of its keys fills a part.
 type fakeReplica struct {
-	values      [10]uint32
-	leases      uint64
-	perKey      time.Duration
-	old, frozen bool
+	values [10]uint32
+	leases uint64
+	perKey time.Duration
+	frozen bool
 }
 
 func (*fakeReplica) Generation() uint64                { return 1 }
@@ -60,12 +61,10 @@ func newShardChecker(replicas ...*fakeReplica) (*Checker, *fakeAlarms) {
 		d.Replicas = append(d.Replicas, &kvdpb.Replica{Member: uint64(i + 1)})
 	}
 	c := New(Config{Member: 1, Alarms: alarms, Period: time.Minute, Descriptor: func(uint64) *kvdpb.Descriptor { return d },
+		Compacted: func() int64 { return 0 }, Logger: zap.NewNop(),
 		Conn: func(member uint64) (grpc.ClientConnInterface, error) {
 			return testconn.Func(func(ctx context.Context, req any) (proto.Message, error) {
 				r, call := replicas[member-1], proto.CloneOf(req.(*kvdpb.HashCall))
-				if r.old {
-					call.Start, call.End = nil, nil
-				}
 				return (&server{c: &Checker{open: r.open}, slots: make(chan struct{}, 1)}).Hash(ctx, call)
 			}), nil
 		}})
@@ -75,7 +74,7 @@ func newShardChecker(replicas ...*fakeReplica) (*Checker, *fakeAlarms) {
 
 func TestCheckCoversEveryPartOfLargeShard(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		for _, healthy := range []fakeReplica{{perKey: compareTimeout / 4}, {old: true}} {
+		for _, healthy := range []fakeReplica{{perKey: compareTimeout / 4}} {
 			for i := range len(healthy.values) + 1 {
 				third := healthy
 				c, alarms := newShardChecker(&healthy, &healthy, &third)

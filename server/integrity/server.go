@@ -61,8 +61,6 @@ const maxIndexes = 64
 // State implements kvdpb.IntegrityServer.
 func (s *server) State(ctx context.Context, call *kvdpb.StateCall) (*kvdpb.StateAnswer, error) {
 	switch {
-	case s.c.cfg.Placement == nil:
-		return nil, status.Error(codes.Unimplemented, "kvd: there is no replica of the placement group")
 	case call.Scheme != placement.HashScheme:
 		return nil, status.Errorf(codes.FailedPrecondition, "kvd: checksums of scheme %d are not known here, only of %d", call.Scheme, placement.HashScheme)
 	case len(call.Indexes) > maxIndexes:

@@ -22,8 +22,7 @@ func (c *Checker) checkState() {
 }
 
 // compareState compares the replicas of the placement group at one raft index. It skips members
-// that are unreachable or do not support the request, and returns nil if there is nothing to
-// compare.
+// that are unreachable, and returns nil if there is nothing to compare.
 func (c *Checker) compareState(ctx context.Context) *comparison {
 	members := c.cfg.Placement.Members()
 	indexes := c.cfg.Placement.StateIndexes()

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+	"go.uber.org/zap"
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
@@ -76,12 +77,13 @@ func TestDivergedPlacementReplicaRaisesCorruptAlarm(t *testing.T) {
 			{indexes: []uint64{7, 8}, states: map[uint64]uint64{7: 70, 8: 81}}, {indexes: []uint64{8}, states: same}}, 2, []uint64{3}},
 		{"this one differs", [3]*fakePlacement{{indexes: []uint64{9}, states: map[uint64]uint64{9: 1}},
 			{indexes: []uint64{9}, states: map[uint64]uint64{9: 1}}, {indexes: []uint64{9}, states: map[uint64]uint64{9: 1}}}, 2, []uint64{1}},
-		{"first releases", [3]*fakePlacement{}, 0, nil},
+		{"no response", [3]*fakePlacement{}, 0, nil},
 		{"far apart", [3]*fakePlacement{{indexes: []uint64{90}}, {indexes: []uint64{1, 2}}, nil}, 0, nil},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			alarms := &fakeAlarms{}
 			checker := New(Config{Member: 1, Alarms: alarms, Placement: &fakePlacement{members: members, indexes: []uint64{7, 8, 9}, states: same},
+				Logger: zap.NewNop(),
 				Conn: func(member uint64) (grpc.ClientConnInterface, error) {
 					p := c.others[member-2]
 					if p == nil {

@@ -3,7 +3,6 @@ package safety
 import (
 	"context"
 	"sync"
-	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -19,7 +18,7 @@ func (s *Safety) Reached(ctx context.Context, req *kvdpb.ReachedRequest) (*kvdpb
 		return nil, status.Errorf(codes.InvalidArgument, "kvd: the request has %d groups but %d indexes",
 			len(req.Groups), len(req.Indexes))
 	}
-	resp := &kvdpb.ReachedResponse{Ready: s.CaughtUp() == nil, SlowSyncs: s.cfg.SlowSyncs != nil && s.cfg.SlowSyncs()}
+	resp := &kvdpb.ReachedResponse{Ready: s.CaughtUp() == nil, SlowSyncs: s.cfg.SlowSyncs()}
 	if req.CheckSync {
 		if err := s.lacks(ctx); err != nil {
 			resp.NotInSync = err.Error()
@@ -27,7 +26,7 @@ func (s *Safety) Reached(ctx context.Context, req *kvdpb.ReachedRequest) (*kvdpb
 			s.ready.why.Store(nil)
 		}
 	}
-	if hung := s.hung(); hung > 0 {
+	if hung := s.cfg.Hung(); hung > 0 {
 		resp.HungMillis, resp.Unsound = hung.Milliseconds(), req.Groups
 		return resp, nil
 	}
@@ -61,7 +60,7 @@ func (s *Safety) reaches(ctx context.Context, group, index uint64) Standing {
 		return s.placementReaches(ctx, index)
 	}
 	r, ok := s.cfg.Replicas.Replica(group)
-	if !ok || s.cfg.Replicas.Harmed(group) || s.paused(group) {
+	if !ok || s.cfg.Replicas.Harmed(group) || s.cfg.Paused(group) {
 		return Absent
 	}
 	if phase := r.Phase(); phase == shard.PhaseBroken || phase == shard.PhaseUnfed {
@@ -81,13 +80,4 @@ func (s *Safety) placementReaches(ctx context.Context, index uint64) Standing {
 		return Current
 	}
 	return Behind
-}
-
-func (s *Safety) paused(shard uint64) bool { return s.cfg.Paused != nil && s.cfg.Paused(shard) }
-
-func (s *Safety) hung() time.Duration {
-	if s.cfg.Hung == nil {
-		return 0
-	}
-	return s.cfg.Hung()
 }

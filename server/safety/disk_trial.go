@@ -34,9 +34,6 @@ func (d *diskTrial) start(write func()) <-chan struct{} {
 // diskResponds reports whether a test write finishes in time. Nothing else reveals that the disk
 // of an idle member hangs, until an election needs the member's vote.
 func (s *Safety) diskResponds(ctx context.Context) bool {
-	if s.cfg.TryDisk == nil {
-		return true
-	}
 	ctx, cancel := context.WithTimeout(ctx, catchUpTimeout+timeutil.ScaleTimeout(responseTimeout/2, s.cfg.Election))
 	defer cancel()
 	select {

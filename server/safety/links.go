@@ -46,10 +46,14 @@ func (p *Picture) brokenLinks() (all []brokenLink) {
 	return all
 }
 
-// discountFullDisks keeps members that are out of space or inodes from counting towards a quorum.
-func (p *Picture) discountFullDisks() {
-	for member, report := range p.fitness {
-		if report.GetOutOfInodes() == "" && report.GetPausedForSpace() == "" {
+// discountDisks keeps members from counting toward a quorum if they are out of space or inodes, or
+// have very slow syncs. A slow member keeps up with an idle shard, but an election that needs its
+// vote times out.
+func (p *Picture) discountDisks() {
+	for _, member := range p.View.Everybody() {
+		a, report := p.answers[member], p.fitness[member]
+		slow := a != nil && a.slowSyncs
+		if !slow && report.GetOutOfInodes() == "" && report.GetPausedForSpace() == "" {
 			continue
 		}
 		for i := range p.Groups {

@@ -11,8 +11,6 @@ import (
 
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/placement"
@@ -33,8 +31,6 @@ const (
 	// syncTimeout replaces these two timeouts in a member's check of its own replicas, which takes
 	// several round trips and has no result unless all of them succeed.
 	syncTimeout = 4 * time.Second
-	// describeInterval is how often a member of an older release is polled for its progress.
-	describeInterval = 100 * time.Millisecond
 )
 
 // Placement provides this member's view of the cluster state. *placement.Node implements it.
@@ -58,8 +54,8 @@ type Tenants interface {
 	Lacks() error
 }
 
-// Config configures a Safety. Tenants, MissingTenants, Receiving, Paused, PeerPaused, Fitness,
-// TryRoutes, TryDisk, Hung, SlowSyncs and Election are optional.
+// Config configures a Safety. All fields are required, but a tenant has no Tenants and no
+// MissingTenants.
 type Config struct {
 	Tenants Tenants
 	// TryRoutes sends requests that write nothing to the given shards, in the ways that clients'
@@ -98,8 +94,7 @@ type Config struct {
 	Conn func(member uint64) (grpc.ClientConnInterface, error)
 	// Leads reports whether this member is the sequencer.
 	Leads func() bool
-	// Fitness returns each member's report on the health of its disk and network links. The field
-	// may be nil.
+	// Fitness returns each member's report on the health of its disk and network links.
 	Fitness func(ctx context.Context) map[uint64]*kvdpb.FitnessResponse
 	// Election is Raft's election timeout, with which the protocol's timeouts are scaled. Zero
 	// means the default.
@@ -208,9 +203,7 @@ func (s *Safety) lookAt(ctx context.Context, infos []router.ShardInfo, d depth) 
 	}
 	var mu sync.Mutex
 	var wg sync.WaitGroup
-	if s.cfg.Fitness != nil {
-		wg.Go(func() { p.fitness = s.cfg.Fitness(ctx) })
-	}
+	wg.Go(func() { p.fitness = s.cfg.Fitness(ctx) })
 	for id, q := range questions {
 		wg.Go(func() {
 			a, err := s.ask(ctx, id, q)
@@ -229,8 +222,7 @@ func (s *Safety) lookAt(ctx context.Context, infos []router.ShardInfo, d depth) 
 	if s.cfg.Tenants != nil && d.tenants {
 		p.Groups = append(p.Groups, s.cfg.Tenants.Groups(ctx, p.working())...)
 	}
-	p.discountSlowSyncs()
-	p.discountFullDisks()
+	p.discountDisks()
 	p.discountBrokenLinks()
 	if d.tenants {
 		s.fragile.Store(int64(len(Fragile(p.Groups))))
@@ -245,21 +237,6 @@ func (s *Safety) Fragile() int {
 		return 0
 	}
 	return int(s.fragile.Load())
-}
-
-// discountSlowSyncs keeps members with very slow syncs from counting toward a quorum. Such a member
-// keeps up with an idle shard, but an election that needs its vote times out.
-func (p *Picture) discountSlowSyncs() {
-	for member, a := range p.answers {
-		if !a.slowSyncs {
-			continue
-		}
-		for i := range p.Groups {
-			if v := p.Groups[i].voter(member); v != nil && v.Standing == Current {
-				v.Standing = Behind
-			}
-		}
-	}
 }
 
 // working returns the members that have responded and whose disks do not hang.
@@ -308,7 +285,7 @@ func (s *Safety) placementGroup(p *Picture) Group {
 
 func (p *Picture) shard(i router.ShardInfo) Group {
 	d := i.Descriptor
-	g := Group{ID: d.Shard, Wanted: Wanted(p.View)}
+	g := Group{ID: d.Shard, Wanted: p.View.WantedReplicas()}
 	for _, r := range d.Replicas {
 		v := Voter{Member: r.Member, Standing: p.standing(d.Shard, r.Member), Moving: r.Joining || r.Leaving}
 		if v.Standing == Current && !owned(i.Status) {
@@ -330,9 +307,6 @@ func (p *Picture) shard(i router.ShardInfo) Group {
 // owned reports whether a status comes from a shard's owner, or from a replica that is becoming the
 // owner.
 func owned(s *kvdpb.ReplicaStatus) bool { return shard.Phase(s.GetPhase()).Owns() }
-
-// Wanted returns how many replicas a shard should have.
-func Wanted(v *clusterstate.View) int { return v.WantedReplicas() }
 
 var errDown = errors.New("it is down")
 
@@ -356,9 +330,6 @@ func (s *Safety) ask(ctx context.Context, member uint64, q *kvdpb.ReachedRequest
 		return nil, err
 	}
 	r, err := kvdpb.NewSafetyClient(conn).Reached(ctx, q)
-	if status.Code(err) == codes.Unimplemented {
-		return askOlderRelease(ctx, conn, q)
-	}
 	return answerOf(q, r), err
 }
 
@@ -377,50 +348,3 @@ func answerOf(q *kvdpb.ReachedRequest, r *kvdpb.ReachedResponse) *answer {
 	}
 	return a
 }
-
-// askOlderRelease polls a member of an older release, which reports only its applied indexes. Such
-// a member counts as ready.
-func askOlderRelease(ctx context.Context, conn grpc.ClientConnInterface, q *kvdpb.ReachedRequest) (*answer, error) {
-	a := &answer{standings: make(map[uint64]Standing, len(q.Groups)), ready: true}
-	indexes := make(map[uint64]uint64, len(q.Groups))
-	var open []uint64
-	for i, id := range q.Groups {
-		if id == placement.Shard {
-			a.standings[id] = Current // assume that the placement group is current, because Describe covers only shards
-			continue
-		}
-		indexes[id] = q.Indexes[i]
-		open = append(open, id)
-	}
-	answered := false
-	for ends := time.Now().Add(catchUpTimeout); ; {
-		var left []uint64
-		for part := range slices.Chunk(open, maxDescribed) {
-			r, err := kvdpb.NewShardsClient(conn).Describe(ctx, &kvdpb.DescribeRequest{Shards: part, Brief: true})
-			if err != nil && !answered {
-				return nil, err
-			}
-			for _, st := range r.GetReplicas() {
-				switch phase := shard.Phase(st.Phase); {
-				case phase == shard.PhaseBroken || phase == shard.PhaseUnfed:
-					a.standings[st.Shard] = Absent
-				case st.AppliedIndex >= indexes[st.Shard]:
-					a.standings[st.Shard] = Current
-				default:
-					a.standings[st.Shard] = Behind
-					left = append(left, st.Shard)
-				}
-			}
-		}
-		open, answered = left, true
-		if len(open) == 0 || time.Now().After(ends) {
-			return a, nil
-		}
-		if !timeutil.Sleep(ctx, describeInterval) {
-			return a, nil
-		}
-	}
-}
-
-// maxDescribed limits the shards in one Describe request to a member of an older release.
-const maxDescribed = 1000

@@ -53,6 +53,15 @@ func newTestSafety(others map[uint64]testconn.Func, status *kvdpb.ReplicaStatus)
 		Conn:   func(member uint64) (grpc.ClientConnInterface, error) { return others[member], nil },
 		Leads:  func() bool { return true },
 		Logger: zap.NewNop(),
+
+		TryRoutes:  func(context.Context, []uint64) []*kvdpb.FailedRoute { return nil },
+		Fitness:    func(context.Context) map[uint64]*kvdpb.FitnessResponse { return nil },
+		TryDisk:    func() {},
+		Hung:       func() time.Duration { return 0 },
+		SlowSyncs:  func() bool { return false },
+		Receiving:  func() []uint64 { return nil },
+		Paused:     func(uint64) bool { return false },
+		PeerPaused: func(uint64) bool { return false },
 	})
 }
 
@@ -78,8 +87,8 @@ func TestSafetyCheckTreatsMemberAsVoterWhileItsPromotionIsPending(t *testing.T) 
 	})
 }
 
-// Look distinguishes members that are down, unresponsive, lagging, corrupt or on an older release.
-// None of them delays the result for long.
+// Look distinguishes members that are down, unresponsive or lagging. None of them delays
+// the result for long.
 func TestSafetyCheckClassifiesDownSlowAndLaggingMembers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		reached := func(r *kvdpb.ReachedResponse) testconn.Func {
@@ -90,14 +99,6 @@ func TestSafetyCheckClassifiesDownSlowAndLaggingMembers(t *testing.T) {
 				return r, nil
 			}
 		}
-		applied := uint64(38)
-		former := func(_ context.Context, req any) (proto.Message, error) {
-			if _, ok := req.(*kvdpb.DescribeRequest); !ok {
-				return nil, status.Error(codes.Unimplemented, "unknown service")
-			}
-			applied++ // the replica catches up while it is being polled
-			return &kvdpb.DescribeResponse{Replicas: []*kvdpb.ReplicaStatus{{Shard: 7, AppliedIndex: applied, Phase: string(shard.PhaseFollowing)}}}, nil
-		}
 		paused := func(ctx context.Context, _ any) (proto.Message, error) {
 			<-ctx.Done()
 			return nil, status.FromContextError(ctx.Err()).Err()
@@ -105,7 +106,7 @@ func TestSafetyCheckClassifiesDownSlowAndLaggingMembers(t *testing.T) {
 		owner := &kvdpb.ReplicaStatus{Phase: string(shard.PhaseServing), AppliedIndex: 40}
 		s := newTestSafety(map[uint64]testconn.Func{
 			2: reached(&kvdpb.ReachedResponse{}), 3: reached(&kvdpb.ReachedResponse{Behind: []uint64{7}}),
-			4: former, 5: paused, 6: nil,
+			4: reached(&kvdpb.ReachedResponse{}), 5: paused, 6: nil,
 		}, owner)
 		began := time.Now()
 		p := s.Look(t.Context())

@@ -13,7 +13,6 @@ import (
 	"github.com/kvd-io/kvd/internal/store/replication"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/version"
 )
 
 var errCutOff = errors.New("the member cannot reach a quorum to check whether its replicas are up to date")
@@ -91,7 +90,7 @@ func (s *Safety) missing(starting bool) error {
 	}
 	// With spare members, a repair does not depend on any particular member. It then delays only a
 	// tool that removes members.
-	spare := len(all) > Wanted(v)
+	spare := len(all) > v.WantedReplicas()
 	own := starting || me.Learner || me.Promoting
 	signals := !me.Learner && (starting || !spare || len(v.Departing)+len(v.RemovedMembers()) > 0)
 	newer := replication.NewerMembers(all, me)
@@ -106,7 +105,7 @@ func (s *Safety) missing(starting bool) error {
 	// While a member is down, tools already see a problem, and its copies cannot finish.
 	allUp := !slices.ContainsFunc(all, func(m *kvdpb.Member) bool { return m != me && !s.cfg.Alive(m.Id) })
 	if len(shards) == 0 {
-		wanted, repairs := awaitedReplicas(v), clusterstate.OrDefault(v.Settings.Repair, true)
+		wanted, repairs := v.WantedReplicas(), clusterstate.OrDefault(v.Settings.Repair, true)
 		for _, d := range v.Map.Live() {
 			listed, unlisted := countVoters(v, d)
 			reports := newest || deputy && replication.Tolerates(listed) == 0 && d.VoterOn(newer[0].Id) != nil
@@ -120,10 +119,9 @@ func (s *Safety) missing(starting bool) error {
 	if len(shards) > 0 {
 		return &replication.Lag{Reason: replicasOf(shards, "has not been copied to a member yet", "have not been copied to a member yet")}
 	}
-	if s.cfg.Receiving != nil {
-		if behind := slices.DeleteFunc(s.cfg.Receiving(), func(id uint64) bool { return v.Map.ByID(id).VoterOn(me.Id) == nil }); len(behind) > 0 {
-			return s.lagOf(behind)
-		}
+	behind := slices.DeleteFunc(s.cfg.Receiving(), func(id uint64) bool { return v.Map.ByID(id).VoterOn(me.Id) == nil })
+	if len(behind) > 0 {
+		return s.lagOf(behind)
 	}
 	if s.cfg.MissingTenants != nil {
 		return s.cfg.MissingTenants(own, (newest || deputy) && allUp)
@@ -134,8 +132,7 @@ func (s *Safety) missing(starting bool) error {
 // peerPaused reports whether another of the members has paused its replicas. Like a member that is
 // down, it is not ready itself, and its copies cannot finish.
 func (s *Safety) peerPaused(members []*kvdpb.Member) bool {
-	return s.cfg.PeerPaused != nil &&
-		slices.ContainsFunc(members, func(m *kvdpb.Member) bool { return m.Id != s.cfg.Member && s.cfg.PeerPaused(m.Id) })
+	return slices.ContainsFunc(members, func(m *kvdpb.Member) bool { return m.Id != s.cfg.Member && s.cfg.PeerPaused(m.Id) })
 }
 
 // countVoters counts a shard's voters on the members that clients see, and on those that they do
@@ -154,7 +151,7 @@ func lost(v *clusterstate.View, d *kvdpb.Descriptor) bool {
 
 // awaited returns the shards of which this member must receive a replica before it is ready.
 func (s *Safety) awaited(v *clusterstate.View) []uint64 {
-	wanted, me := awaitedReplicas(v), v.Member(s.cfg.Member)
+	wanted, me := v.WantedReplicas(), v.Member(s.cfg.Member)
 	// A restored cluster of five starts with three replicas, so all of its initial members lack
 	// some.
 	initial := len(v.Departing)+len(v.RemovedMembers()) == 0
@@ -163,24 +160,6 @@ func (s *Safety) awaited(v *clusterstate.View) []uint64 {
 		voters := replication.Voters(d, func(id uint64) bool { return id != me.Id && v.KeepsData(id) })
 		return !me.Learner && (voters >= wanted || d.Restored && initial && voters >= clusterstate.DefaultReplicas)
 	})
-}
-
-// awaitedReplicas returns how many replicas each shard must have before this member is ready. That
-// is normally the cluster's replica count.
-//
-// If the "replicas" setting is not set, the default count may be above three. However, a sequencer
-// of an earlier release never adds a fourth replica, so this member could wait forever. Below level
-// 7, the default count therefore exceeds three only while some shard's replicas are being changed.
-func awaitedReplicas(v *clusterstate.View) int {
-	if v.Settings.Replicas != nil || v.Level() >= version.Level7 {
-		return Wanted(v)
-	}
-	for _, d := range v.Map.Live() {
-		if d.Changing() != nil {
-			return Wanted(v)
-		}
-	}
-	return min(Wanted(v), clusterstate.DefaultReplicas)
 }
 
 // votingMembers returns the members that have started and are not learners.

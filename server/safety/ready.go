@@ -60,10 +60,10 @@ func (s *Safety) Ready() error {
 
 // CaughtUp is like Ready, but makes no exception if no other member is ready.
 func (s *Safety) CaughtUp() error {
-	if s.hung() > 0 {
+	if s.cfg.Hung() > 0 {
 		return errHung
 	}
-	if slices.ContainsFunc(s.cfg.Placement.View().Map.Live(), func(d *kvdpb.Descriptor) bool { return s.paused(d.Shard) }) {
+	if slices.ContainsFunc(s.cfg.Placement.View().Map.Live(), func(d *kvdpb.Descriptor) bool { return s.cfg.Paused(d.Shard) }) {
 		return errPaused
 	}
 	why := s.ready.why.Load()
@@ -131,7 +131,7 @@ func (s *Safety) WatchLastResort(ctx context.Context) {
 // members has responded, none of them has caught up, and this member is the oldest among them whose
 // disk does not hang.
 func (s *Safety) isLastResort(ctx context.Context, unreadySince time.Time) bool {
-	if time.Since(unreadySince) < timeutil.ScaleTimeout(lastResortAfter, s.cfg.Election) || s.hung() > 0 {
+	if time.Since(unreadySince) < timeutil.ScaleTimeout(lastResortAfter, s.cfg.Election) || s.cfg.Hung() > 0 {
 		return false
 	}
 	v := s.cfg.Placement.View()

@@ -65,7 +65,7 @@ func layoutOf(d *kvdpb.Descriptor) (sum uint64) {
 // try sends requests from this member to the shards, and returns the routes that did not respond.
 // It leaves half of the response timeout for the result to reach the member that has asked.
 func (s *Safety) try(ctx context.Context, shards []uint64) []*kvdpb.FailedRoute {
-	if s.cfg.TryRoutes == nil || len(shards) == 0 {
+	if len(shards) == 0 {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeutil.ScaleTimeout(catchUpTimeout+responseTimeout/2, s.cfg.Election))

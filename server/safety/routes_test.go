@@ -109,6 +109,6 @@ func TestMemberWithHungDiskIsNeverReady(t *testing.T) {
 		require.ErrorIs(t, s.Ready(), errHung)
 		r, err := s.Reached(t.Context(), &kvdpb.ReachedRequest{Groups: []uint64{1}, Indexes: []uint64{0}})
 		require.NoError(t, err)
-		require.Equal(t, []uint64{1}, r.Unsound, "older releases must not count its replicas either")
+		require.Equal(t, []uint64{1}, r.Unsound)
 	})
 }

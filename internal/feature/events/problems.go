@@ -122,7 +122,7 @@ func lacksReport(s *kvdpb.StatusResponse, id problemID) bool {
 		return !replication.IsQuorum(s.VotersUp, s.Voters) && s.MemberId == id.member
 	}
 	m := memberIn(s, id.member)
-	return m != nil && m.Report == nil && !m.OlderRelease
+	return m != nil && m.Report == nil
 }
 
 func memberIn(s *kvdpb.StatusResponse, id uint64) *kvdpb.MemberStatus {

@@ -67,8 +67,7 @@ func (n *Node) Share(events []*kvdpb.ClusterEvent) {
 	wg.Wait()
 }
 
-// send sends events, oldest first, to a member. It leaves those that do not arrive to resend,
-// unless the member runs a release without the event log.
+// send sends events, oldest first, to a member. It leaves those that do not arrive to resend.
 func (n *Node) send(ctx context.Context, member uint64, events []*kvdpb.ClusterEvent) {
 	ctx, cancel := context.WithTimeout(ctx, peerTimeout)
 	defer cancel()
@@ -77,8 +76,6 @@ func (n *Node) send(ctx context.Context, member uint64, events []*kvdpb.ClusterE
 			_, err := kvdpb.NewEventLogsClient(n.cfg.Calls(member)).Add(ctx, &kvdpb.EventAddRequest{Events: batch})
 			if err == nil {
 				continue
-			} else if status.Code(err) == codes.Unimplemented {
-				return
 			}
 		}
 		n.unsent.add(member, batch[0].UnixMicros)

@@ -162,8 +162,7 @@ func (c *Endpoint) Notify(to uint64, method string) {
 func (c *Endpoint) OnNotify(method string, handle func()) { c.notified[method] = handle }
 
 // Prefer returns a connection that calls the given methods through the Endpoint, and all other
-// methods through fallback. It also uses fallback if the member reports a method as unimplemented,
-// because older releases serve some methods only over gRPC.
+// methods through fallback.
 func (c *Endpoint) Prefer(member uint64, fallback grpc.ClientConnInterface, methods ...string) grpc.ClientConnInterface {
 	return preferringConn{fallback, callConn{c, member}, methods}
 }
@@ -177,9 +176,7 @@ type preferringConn struct {
 // Invoke implements grpc.ClientConnInterface.
 func (c preferringConn) Invoke(ctx context.Context, method string, args, reply any, opts ...grpc.CallOption) error {
 	if slices.Contains(c.methods, method) {
-		if err := c.calls.Invoke(ctx, method, args, reply); status.Code(err) != codes.Unimplemented {
-			return err
-		}
+		return c.calls.Invoke(ctx, method, args, reply)
 	}
 	return c.ClientConnInterface.Invoke(ctx, method, args, reply, opts...)
 }

@@ -138,18 +138,16 @@ func TestRequestAndReplyFramesKeepTheirWireFormat(t *testing.T) {
 	require.Equal(t, "\xf1\xac\x02\x0aunlucky", <-sent)
 }
 
-func TestCallFallsBackToGRPCIfMethodIsNotEnabledOrPeerLacksIt(t *testing.T) {
+func TestCallFallsBackToGRPCIfMethodIsNotListed(t *testing.T) {
 	one, _, impl, _ := pair(t)
 	close(impl.hold)
 	fallback := New(func(uint64, []byte) error { return errors.New("sent over gRPC") })
 	defer fallback.Close()
 	request := &pb.CompactionRequest{Revision: 13}
 
-	client := pb.NewKVClient(one.Prefer(2, fallback.To(2), pb.KV_Compact_FullMethodName, pb.KV_Put_FullMethodName))
+	client := pb.NewKVClient(one.Prefer(2, fallback.To(2), pb.KV_Compact_FullMethodName))
 	_, err := client.Compact(t.Context(), request)
 	require.ErrorContains(t, err, "unlucky", "a failed call is not sent again")
-	_, err = client.Put(t.Context(), &pb.PutRequest{})
-	require.ErrorContains(t, err, "sent over gRPC", "the member does not implement the method")
 	_, err = pb.NewKVClient(one.Prefer(2, fallback.To(2))).Compact(t.Context(), request)
 	require.ErrorContains(t, err, "sent over gRPC", "the method is not listed")
 }

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -66,14 +65,9 @@ func All[A any](ctx context.Context, members []*kvdpb.Member, ask func(member ui
 }
 
 func silence(m *kvdpb.Member, err error) *kvdpb.SilentMember {
-	silent := &kvdpb.SilentMember{MemberId: m.Id, Name: m.Name}
-	switch {
-	case errors.Is(err, errDown):
-		silent.Why = errDown.Error()
-	case status.Code(err) == codes.Unimplemented:
-		silent.Why, silent.OlderRelease = "it runs an older release that does not report this", true
-	default:
-		silent.Why = "it does not respond: " + status.Convert(err).Message()
+	why := errDown.Error()
+	if !errors.Is(err, errDown) {
+		why = "it does not respond: " + status.Convert(err).Message()
 	}
-	return silent
+	return &kvdpb.SilentMember{MemberId: m.Id, Name: m.Name, Why: why}
 }

@@ -8,11 +8,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
-	"google.golang.org/grpc"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/kvd-io/kvd/internal/base/histogram"
-	"github.com/kvd-io/kvd/internal/testutil/testconn"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -142,15 +139,6 @@ func TestNothingIsHandedToAMemberThatWaitsForItsDisk(t *testing.T) {
 	}
 }
 
-// reporter returns a fake connection that answers the Check RPC as member m does. If m is nil, it
-// simulates a member of an older release.
-func reporter(m *Member) testconn.Func {
-	if m == nil {
-		return nil
-	}
-	return func(ctx context.Context, _ any) (proto.Message, error) { return m.Check(ctx, nil) }
-}
-
 // memberIn returns a member that has had the given link state and number of slow disk syncs for
 // failoverTime. The member gets its peer's fitness reports from *other.
 func memberIn(link Link, slowSyncs int, other **Member) *Member {
@@ -158,7 +146,13 @@ func memberIn(link Link, slowSyncs int, other **Member) *Member {
 	disk.samples(slowSyncs, slow)
 	m := New(Config{
 		Disk: &disk.Disk, Link: func() Link { return link }, Relayed: func() []*kvdpb.RelayedLink { return nil }, Changed: func() {},
-		Conn: func(uint64) grpc.ClientConnInterface { return reporter(*other) },
+		Stall: func() time.Duration { return 0 }, Missing: func(context.Context) map[uint64]error { return nil },
+		Request: func(ctx context.Context, _ uint64, _ *kvdpb.SectionsRequest) (*kvdpb.Sections, error) {
+			if *other == nil {
+				return nil, context.DeadlineExceeded
+			}
+			return &kvdpb.Sections{Fitness: (*other).Report(ctx)}, nil
+		},
 	})
 	m.Observe(time.Now())
 	m.Observe(time.Now().Add(failoverTime))
@@ -210,13 +204,28 @@ func TestImpairmentNamesOnlyTheActualCause(t *testing.T) {
 	require.Equal(t, "has no free inodes", m.Impairment())
 }
 
-func TestBriefFailoverOrOlderReleaseDoesNotMakeAMemberUnhealthy(t *testing.T) {
-	m := New(Config{Disk: &Disk{}, Link: func() Link { return Missing }, Conn: func(uint64) grpc.ClientConnInterface { return reporter(nil) }})
+func TestBriefFailoverDoesNotMakeAMemberUnhealthy(t *testing.T) {
+	m := New(Config{Disk: &Disk{}, Link: func() Link { return Missing }})
 	began := time.Now()
 	m.Observe(began)
 	m.Observe(began.Add(failoverTime / 2))
 	require.False(t, m.Impaired())
-	require.True(t, m.AcceptsNow(t.Context(), 2))
+}
+
+func TestSilentMemberGetsNoShardsButKeepsItsLastReport(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		target := memberIn(Direct, 0, nil)
+		m := memberIn(Direct, 0, &target)
+		require.Nil(t, m.Last(2, time.Hour))
+		require.True(t, m.AcceptsNow(t.Context(), 2))
+		target = nil
+		require.True(t, m.Accepts(2), "the refresh has not failed yet")
+		synctest.Wait()
+		require.False(t, m.Accepts(2))
+		require.NotNil(t, m.Last(2, time.Second))
+		<-time.After(time.Second)
+		require.Nil(t, m.Last(2, time.Second))
+	})
 }
 
 func TestOnlyPersistentPartitionsAreReported(t *testing.T) {

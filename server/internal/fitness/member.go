@@ -8,11 +8,8 @@ import (
 	"sync"
 	"time"
 
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
-
 	"github.com/kvd-io/kvd/internal/base/timeutil"
+	"github.com/kvd-io/kvd/internal/net/poll"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -23,7 +20,8 @@ const (
 	// Another member's report is refreshed after refreshAfter and ignored after reportExpiry.
 	refreshAfter = 400 * time.Millisecond
 	reportExpiry = 1500 * time.Millisecond
-	checkTimeout = time.Second
+	// RequestTimeout limits the request for a report, at the default election timeout.
+	RequestTimeout = time.Second
 	// pausedExpiry replaces reportExpiry for readiness probes, which often come every 10 seconds.
 	pausedExpiry = 15 * time.Second
 )
@@ -40,7 +38,7 @@ const (
 	Missing
 )
 
-// Config holds the dependencies of a Member. All but Missing and Stall are required.
+// Config holds the dependencies of a Member. All are required.
 type Config struct {
 	Election time.Duration
 	Disk     *Disk
@@ -53,7 +51,8 @@ type Config struct {
 	// Missing returns the members to which a needed connection is missing, each with the reason. It
 	// may wait briefly for connections that are being established.
 	Missing func(context.Context) map[uint64]error
-	Conn    func(member uint64) grpc.ClientConnInterface
+	// Request is poll.Reports.Request.
+	Request func(context.Context, uint64, *kvdpb.SectionsRequest) (*kvdpb.Sections, error)
 	// Changed is called when a report of another member has arrived. It must not block.
 	Changed func()
 }
@@ -61,7 +60,6 @@ type Config struct {
 // Member tracks whether this member is healthy enough to own shards in one cluster, and caches the
 // same information about the other members. It is safe for concurrent use.
 type Member struct {
-	kvdpb.UnimplementedFitnessServer
 	cfg Config
 
 	mu sync.Mutex
@@ -73,10 +71,12 @@ type Member struct {
 }
 
 type peer struct {
-	// report is nil if the member did not respond.
-	report     *kvdpb.FitnessResponse
-	at         time.Time
-	refreshing bool
+	// last is the member's newest report.
+	last poll.Received
+	// refreshed is when the last background request ended. silent is set if that request failed,
+	// and no report has arrived since.
+	refreshed          time.Time
+	refreshing, silent bool
 }
 
 // New returns a Member that starts out healthy.
@@ -124,8 +124,8 @@ func (m *Member) hasBadLink() bool {
 	return impaired && m.cfg.Link() != Direct // the link may have recovered since the sample
 }
 
-// Check implements kvdpb.FitnessServer.
-func (m *Member) Check(ctx context.Context, _ *kvdpb.FitnessRequest) (*kvdpb.FitnessResponse, error) {
+// Report returns this member's report. It does not wait for the disk.
+func (m *Member) Report(ctx context.Context) *kvdpb.FitnessResponse {
 	missing := m.missingLinks(ctx)
 	slow, recent := m.cfg.Disk.State()
 	link, shortage := m.cfg.Link(), m.cfg.Disk.Shortage()
@@ -133,14 +133,11 @@ func (m *Member) Check(ctx context.Context, _ *kvdpb.FitnessRequest) (*kvdpb.Fit
 		NoSequencer: link != Direct, SlowDisk: slow, RecentSlowSync: recent, Relayed: m.cfg.Relayed(),
 		SequencerRelayed: link == Relayed, OutOfInodes: m.cfg.Disk.OutOfInodes(),
 		LowOnSpace: shortage.Low, PausedForSpace: shortage.PausedDir, Missing: missing,
-		Stalled: m.cfg.Stall != nil && m.cfg.Stall() >= m.scaled(slowSync),
-	}, nil
+		Stalled: m.cfg.Stall() >= m.scaled(slowSync),
+	}
 }
 
 func (m *Member) missingLinks(ctx context.Context) (all []*kvdpb.MissingLink) {
-	if m.cfg.Missing == nil {
-		return nil
-	}
 	missing := m.cfg.Missing(ctx)
 	for _, member := range slices.Sorted(maps.Keys(missing)) {
 		// The error can quote another process, and protobuf rejects invalid UTF-8.
@@ -149,15 +146,41 @@ func (m *Member) missingLinks(ctx context.Context) (all []*kvdpb.MissingLink) {
 	return all
 }
 
-// Ask requests the report of another member. It returns nil if the member does not respond.
-func (m *Member) Ask(ctx context.Context, member uint64) *kvdpb.FitnessResponse {
-	ctx, cancel := context.WithTimeout(ctx, m.scaled(checkTimeout))
+// Request requests and caches the report of another member. It returns nil if the member does not
+// respond.
+func (m *Member) Request(ctx context.Context, member uint64) *kvdpb.FitnessResponse {
+	ctx, cancel := context.WithTimeout(ctx, m.scaled(RequestTimeout))
 	defer cancel()
-	report, err := kvdpb.NewFitnessClient(m.cfg.Conn(member)).Check(ctx, &kvdpb.FitnessRequest{})
-	if status.Code(err) == codes.Unimplemented {
-		return &kvdpb.FitnessResponse{}
+	report, err := m.cfg.Request(ctx, member, &kvdpb.SectionsRequest{Fitness: true})
+	if err != nil {
+		return nil
 	}
-	return report
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	p := m.peerLocked(member)
+	p.last, p.silent = poll.Received{Sections: report, At: time.Now()}, false
+	return report.Fitness
+}
+
+// Last returns the newest report of another member, or nil if it is not younger than maxAge.
+func (m *Member) Last(member uint64, maxAge time.Duration) *kvdpb.FitnessResponse {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.peerLocked(member).within(maxAge)
+}
+
+func (m *Member) peerLocked(member uint64) *peer {
+	if m.peers[member] == nil {
+		m.peers[member] = &peer{}
+	}
+	return m.peers[member]
+}
+
+func (p *peer) within(maxAge time.Duration) *kvdpb.FitnessResponse {
+	if time.Since(p.last.At) >= maxAge {
+		return nil
+	}
+	return p.last.Fitness
 }
 
 // Accepts reports whether member is healthy enough to be the target of a planned ownership
@@ -167,7 +190,7 @@ func (m *Member) Accepts(member uint64) bool { return m.accepts(m.cached(member)
 
 // AcceptsNow is like Accepts, but waits for a new report.
 func (m *Member) AcceptsNow(ctx context.Context, member uint64) bool {
-	return m.accepts(m.Ask(ctx, member))
+	return m.accepts(m.Request(ctx, member))
 }
 
 func (m *Member) accepts(r *kvdpb.FitnessResponse) bool {
@@ -219,26 +242,21 @@ func (m *Member) cached(member uint64) *kvdpb.FitnessResponse {
 func (m *Member) cachedWithin(member uint64, expiry time.Duration) *kvdpb.FitnessResponse {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	p := m.peers[member]
-	if p == nil {
-		p = &peer{}
-		m.peers[member] = p
-	}
-	age := time.Since(p.at)
-	if age >= refreshAfter && !p.refreshing {
+	p := m.peerLocked(member)
+	if time.Since(p.refreshed) >= refreshAfter && !p.refreshing {
 		p.refreshing = true
 		go m.refresh(member, p)
 	}
-	if age >= m.scaled(expiry) {
+	if p.silent {
 		return nil
 	}
-	return p.report
+	return p.within(m.scaled(expiry))
 }
 
 func (m *Member) refresh(member uint64, p *peer) {
-	report := m.Ask(context.Background(), member)
+	report := m.Request(context.Background(), member)
 	m.mu.Lock()
-	*p = peer{report: report, at: time.Now()}
+	p.refreshed, p.refreshing, p.silent = time.Now(), false, report == nil
 	m.mu.Unlock()
 	m.cfg.Changed()
 }

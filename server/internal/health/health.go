@@ -3,16 +3,18 @@ package health
 import (
 	"context"
 	"errors"
-	"sync"
+	"slices"
 
 	"github.com/kvd-io/kvd/api"
 	"github.com/kvd-io/kvd/api/usage"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	healthnode "github.com/kvd-io/kvd/internal/feature/health/node"
 	tenantnode "github.com/kvd-io/kvd/internal/feature/tenant/node"
 	"github.com/kvd-io/kvd/internal/store/replication"
 	"github.com/kvd-io/kvd/placement"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/server/internal/cluster"
+	"github.com/kvd-io/kvd/server/internal/fitness"
 	"github.com/kvd-io/kvd/server/internal/groups"
 	"github.com/kvd-io/kvd/server/internal/storage"
 	"github.com/kvd-io/kvd/server/safety"
@@ -34,11 +36,10 @@ type Sources struct {
 // Health is the health feature of one cluster on this member.
 type Health struct {
 	*healthnode.Health
-	c         *cluster.Cluster
-	sources   Sources
-	condition *healthnode.Condition
-	syncs     recentSyncs
-	failures  replication.Failures
+	c        *cluster.Cluster
+	sources  Sources
+	syncs    recentSyncs
+	failures replication.Failures
 }
 
 // Open creates the health checks. It must be called before the cluster starts.
@@ -55,14 +56,12 @@ func Open(c *cluster.Cluster, s Sources) *Health {
 		Conn:   c.Ask, Fitness: h.askFitness, Paused: c.Paused, PeerPaused: c.Fitness.Paused,
 		TryDisk: h.tryDisk, Hung: h.hung, SlowSyncs: h.slowSyncs,
 	}, healthnode.Config{
-		Conn: c.Conn, Peers: c.Mesh.Peers, Decisions: c.Operations.Decisions, Bottlenecks: c.Operations.Bottlenecks,
+		Reports: c.Reports, Peers: c.Mesh.Peers, Decisions: c.Operations.Decisions, Bottlenecks: c.Operations.Bottlenecks,
 		Space: s.Storage.Guard, Dirs: c.Host.Disks.Dirs, Size: s.Storage.LiveBytes, HistoryShare: s.Storage.HistoryShare,
 		Surplus: s.Storage.SurplusBytes, Busiest: s.Usage.Busiest, Work: h.work, Archiver: s.Backup, Unchecked: s.Unchecked,
 		Excluded: c.Membership.Excluded, Hung: h.hung,
 	})
-	h.condition = h.Condition
-	h.Condition.Register(c.Mesh.Registrar())
-	h.Safety.Register(c.Mesh.Registrar())
+	c.Reports.Condition = h.Condition.Report
 	h.Safety.Register(c.Calls)
 	c.CheckRemovalWith(h.Safety.Removal)
 	c.CheckPromotionWith(h.Safety.InSync)
@@ -95,21 +94,11 @@ func (h *Health) Progress() api.Storage {
 
 // askFitness returns the reports of all members that respond.
 func (h *Health) askFitness(ctx context.Context) map[uint64]*kvdpb.FitnessResponse {
-	own, _ := h.c.Fitness.Check(ctx, nil) // a local check cannot fail
-	reports := map[uint64]*kvdpb.FitnessResponse{h.c.Identity.Member: own}
-	var mu sync.Mutex
-	var wg sync.WaitGroup
-	for _, member := range h.c.Placement.View().Everybody() {
-		if member == h.c.Identity.Member || !h.c.Alive(member) {
-			continue
-		}
-		wg.Go(func() {
-			report := h.c.Fitness.Ask(ctx, member)
-			mu.Lock()
-			defer mu.Unlock()
-			reports[member] = report
-		})
+	v, timeout := h.c.Placement.View(), timeutil.ScaleTimeout(fitness.RequestTimeout, h.c.Config.ElectionTimeout)
+	received, _ := h.c.Reports.All(ctx, slices.Concat(v.Members, v.Departing), &kvdpb.SectionsRequest{Fitness: true}, timeout)
+	reports := map[uint64]*kvdpb.FitnessResponse{}
+	for member, r := range received {
+		reports[member] = r.Fitness
 	}
-	wg.Wait()
 	return reports
 }

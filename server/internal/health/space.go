@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/kvd-io/kvd/internal/base/timeutil"
-	"github.com/kvd-io/kvd/internal/net/poll"
 	"github.com/kvd-io/kvd/internal/store/replication"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
@@ -29,17 +28,14 @@ func (h *Health) measureSpace(ctx context.Context) *replication.Space {
 		})
 	}
 	complete := h.MeasureShards(ctx, s)
-	members := poll.Members[kvdpb.ConditionsClient]{
-		Self: h.c.Identity.Member, Alive: h.c.Alive, Conn: h.c.Conn, Client: kvdpb.NewConditionsClient,
-		Timeout: timeout,
+	reports, silent := h.c.Reports.All(ctx, v.Members, &kvdpb.SectionsRequest{Condition: &kvdpb.ReportRequest{WithSurplus: true}}, timeout)
+	for _, m := range v.Members {
+		if r, ok := reports[m.Id]; ok {
+			s.AddReport(m.Id, r.Condition)
+		}
 	}
-	silent, _ := poll.All(ctx, v.Members, func(member uint64) (*kvdpb.MemberReport, error) {
-		return poll.Ask(ctx, members, member, &kvdpb.ReportRequest{WithSurplus: true}, h.condition.Report, kvdpb.ConditionsClient.Report)
-	}, func(m *kvdpb.Member, report *kvdpb.MemberReport) { s.AddReport(m.Id, report) })
 	for _, m := range silent {
-		if m.OlderRelease {
-			s.AddReport(m.MemberId, &kvdpb.MemberReport{})
-		} else if h.c.Alive(m.MemberId) {
+		if h.c.Alive(m.MemberId) {
 			s.Unresponsive[m.MemberId] = 0
 		}
 	}

@@ -29,6 +29,5 @@
 // which of its replicas have moved away, and deletes those.
 //
 // To Raft, a pause is only message loss. A wrong decision can therefore delay or reject requests,
-// but every acknowledged write is in the logs of a quorum. Below level 8, members do not report
-// their space, so a full disk always raises the alarm.
+// but every acknowledged write is in the logs of a quorum.
 package monitor

@@ -138,8 +138,7 @@ func (m *Monitor) watchCuts(ctx context.Context) {
 }
 
 // reachedByOthersOnly returns the hosts that are connected to another host but not to this one. It
-// gets that information from the other hosts' status reports, because even releases that do not
-// support relays provide these reports.
+// gets that information from the other hosts' status reports.
 func (m *Monitor) reachedByOthersOnly(ctx context.Context) (found []uint64) {
 	c := m.hostCluster
 	var witnesses, unreachable []uint64
@@ -156,12 +155,14 @@ func (m *Monitor) reachedByOthersOnly(ctx context.Context) (found []uint64) {
 		return nil
 	}
 	for _, witness := range witnesses[:min(len(witnesses), maxWitnesses)] {
-		report, err := m.askWitness(ctx, witness)
+		limited, cancel := context.WithTimeout(ctx, m.scaled(cutCheckTimeout))
+		report, err := c.Reports.Request(limited, witness, &kvdpb.SectionsRequest{Condition: &kvdpb.ReportRequest{}})
+		cancel()
 		if err != nil {
 			continue
 		}
 		for _, host := range unreachable {
-			absent := slices.ContainsFunc(report.Absences, func(a *kvdpb.Absence) bool { return a.MemberId == host })
+			absent := slices.ContainsFunc(report.Condition.GetAbsences(), func(a *kvdpb.Absence) bool { return a.MemberId == host })
 			if !absent && !slices.Contains(found, host) {
 				found = append(found, host)
 			}
@@ -173,13 +174,3 @@ func (m *Monitor) reachedByOthersOnly(ctx context.Context) (found []uint64) {
 // maxWitnesses limits how many members one check asks about the hosts that this member cannot
 // reach.
 const maxWitnesses = 3
-
-func (m *Monitor) askWitness(ctx context.Context, member uint64) (*kvdpb.MemberReport, error) {
-	conn, err := m.hostCluster.Conn(member)
-	if err != nil {
-		return nil, err
-	}
-	ctx, cancel := context.WithTimeout(ctx, timeutil.ScaleTimeout(cutCheckTimeout, m.hostCluster.Config.ElectionTimeout))
-	defer cancel()
-	return kvdpb.NewConditionsClient(conn).Report(ctx, &kvdpb.ReportRequest{})
-}

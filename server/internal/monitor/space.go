@@ -1,7 +1,6 @@
 package monitor
 
 import (
-	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -19,7 +18,6 @@ import (
 	"github.com/kvd-io/kvd/server/internal/cluster"
 	"github.com/kvd-io/kvd/server/internal/fitness"
 	"github.com/kvd-io/kvd/server/space"
-	"github.com/kvd-io/kvd/version"
 )
 
 const (
@@ -37,14 +35,12 @@ type spaceWatch struct {
 	started time.Time
 	// fullDir is a directory whose disk has fallen below its reserve and has not recovered.
 	fullDir string
-	peers   map[uint64]*peerReport
+	// peers holds the reports of the other hosts, which have been requested since requesting. Both
+	// are zero while nothing is short.
+	peers      map[uint64]*kvdpb.FitnessResponse
+	requesting time.Time
 	// alone tracks the groups that have no running quorum without this host.
 	alone debounce.Set[uint64]
-}
-
-type peerReport struct {
-	report *kvdpb.FitnessResponse
-	at     time.Time
 }
 
 func (m *Monitor) watchSpace(ctx context.Context) {
@@ -69,17 +65,14 @@ func (w *spaceWatch) check(ctx context.Context) {
 	w.checkInodes()
 	before, next := health.Shortage(), fitness.Shortage{Low: w.checkBytes()}
 	var alone []uint64
-	switch {
-	case w.fullDir != "" && w.hostCluster.Host.Dir.Level() < version.Level8:
-		next.Needed = true
-	case w.fullDir != "" || health.OutOfInodes() != "" || len(before.Replicas) > 0:
+	if w.fullDir != "" || health.OutOfInodes() != "" || len(before.Replicas) > 0 {
 		w.askPeers(ctx)
 		next.Replicas = map[uint64]fitness.Replica{}
 		for c := range w.all {
 			alone = append(alone, w.decide(c.Cluster, &next)...)
 		}
-	default:
-		w.peers = nil
+	} else {
+		w.peers, w.requesting = nil, time.Time{}
 	}
 	w.alone.Observe(time.Now(), alone)
 	health.SetShortage(next)
@@ -146,27 +139,27 @@ func aboveRecovery(d space.Disk, reserve int64) int64 { return d.Free - reserve 
 // a host counts as healthy until it has had reportLifetime to respond.
 func (w *spaceWatch) askPeers(ctx context.Context) {
 	c, lifetime := w.hostCluster, w.scaled(reportLifetime)
-	peers := map[uint64]*peerReport{}
+	if w.requesting.IsZero() {
+		w.requesting = time.Now()
+	}
+	others := slices.DeleteFunc(c.Placement.View().Everybody(), func(host uint64) bool { return host == c.Identity.Member })
 	var wg sync.WaitGroup
-	for _, host := range c.Placement.View().Everybody() {
-		if host == c.Identity.Member {
-			continue
+	for _, host := range others {
+		if c.Alive(host) {
+			wg.Go(func() { c.Fitness.Request(ctx, host) })
 		}
-		p := cmp.Or(w.peers[host], &peerReport{&kvdpb.FitnessResponse{}, time.Now()})
-		if peers[host] = p; !c.Alive(host) {
-			if time.Since(w.started) > lifetime {
-				p.report = nil
-			}
-			continue
-		}
-		wg.Go(func() {
-			if report := c.Fitness.Ask(ctx, host); report != nil || time.Since(p.at) > lifetime {
-				*p = peerReport{report, time.Now()}
-			}
-		})
 	}
 	wg.Wait()
-	w.peers = peers
+	w.peers = map[uint64]*kvdpb.FitnessResponse{}
+	for _, host := range others {
+		if !c.Alive(host) && time.Since(w.started) > lifetime {
+			continue
+		}
+		w.peers[host] = c.Fitness.Last(host, lifetime)
+		if w.peers[host] == nil && time.Since(w.requesting) <= lifetime {
+			w.peers[host] = &kvdpb.FitnessResponse{}
+		}
+	}
 }
 
 // decide adds one cluster's replicas to next. It returns the groups that have no running quorum
@@ -175,8 +168,8 @@ func (w *spaceWatch) decide(c *cluster.Cluster, next *fitness.Shortage) (alone [
 	health, self, full := &c.Host.Disks.Health, c.Identity.Member, w.fullDir != ""
 	judge := func(voters []uint64) support {
 		s := supportOf(voters, func(member uint64) *kvdpb.FitnessResponse {
-			if host, err := c.Groups.HostOf(member); err == nil && w.peers[host] != nil {
-				return w.peers[host].report
+			if host, err := c.Groups.HostOf(member); err == nil {
+				return w.peers[host]
 			}
 			return nil
 		})

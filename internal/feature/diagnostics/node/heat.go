@@ -47,9 +47,6 @@ func (i *Insight) Heat(ctx context.Context, req *kvdpb.HeatRequest) (*kvdpb.Heat
 		if err == nil && len(report.Columns) != len(columns) {
 			err = status.Error(codes.Internal, "it reported a different time range")
 		}
-		if err == nil && report.SecondsAgo != req.SecondsAgo {
-			err = status.Error(codes.Unimplemented, "it only reports current data")
-		}
 		return report, err
 	}, func(_ *kvdpb.Member, report *kvdpb.HeatReport) {
 		resp.ObservedSeconds = max(resp.ObservedSeconds, report.ObservedSeconds)

@@ -8,14 +8,9 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Limits returns the cluster's rate limits and their usage, summed over all members.
-func (i *Insight) Limits(ctx context.Context, req *kvdpb.LimitsRequest) (*kvdpb.LimitsResponse, error) {
-	return i.LimitsWith(ctx, req, nil)
-}
-
-// LimitsWith is like Limits, but includes imposed, the rate limit that the host cluster sets for a
-// tenant. It replaces a limit of the same name.
-func (i *Insight) LimitsWith(ctx context.Context, req *kvdpb.LimitsRequest, imposed *kvdpb.Limit) (*kvdpb.LimitsResponse, error) {
+// Limits returns the cluster's rate limits and their usage, summed over all members. imposed is the
+// rate limit that the host cluster sets for a tenant, or nil. It replaces a limit of the same name.
+func (i *Insight) Limits(ctx context.Context, req *kvdpb.LimitsRequest, imposed *kvdpb.Limit) (*kvdpb.LimitsResponse, error) {
 	view := i.cfg.View()
 	all := view.Limits()
 	if imposed != nil {

@@ -10,15 +10,12 @@ import (
 	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
 	"go.etcd.io/etcd/pkg/v3/cobrautl"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/internal/cli"
 	"github.com/kvd-io/kvd/internal/cli/exitcode"
 	"github.com/kvd-io/kvd/internal/cli/output"
 	"github.com/kvd-io/kvd/internal/cli/parse"
-	"github.com/kvd-io/kvd/internal/store/replication"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -127,37 +124,8 @@ func final(err error) bool {
 
 func (q *safeQuestion) ask(ctx context.Context) (*kvdpb.SafeToStopResponse, error) {
 	return firstWithMajority(ctx, q.statusQuery, func(ctx context.Context, conn *grpc.ClientConn) (*kvdpb.SafeToStopResponse, error) {
-		answer, err := kvdpb.NewShardAdminClient(conn).SafeToStop(ctx, q.req)
-		if status.Code(err) == codes.Unimplemented {
-			return q.askOlderRelease(ctx, conn)
-		}
-		return answer, err
+		return kvdpb.NewShardAdminClient(conn).SafeToStop(ctx, q.req)
 	}, func(r *kvdpb.SafeToStopResponse) (bool, uint32) { return r.Majority, 0 })
-}
-
-// askOlderRelease is the fallback for members of an older release without the SafeToStop RPC, as at
-// the start of a rolling upgrade. It decides from the cluster status: a single member is safe to
-// stop if the cluster is healthy and has at least three voters.
-func (q *safeQuestion) askOlderRelease(ctx context.Context, conn *grpc.ClientConn) (*kvdpb.SafeToStopResponse, error) {
-	s, err := kvdpb.NewShardAdminClient(conn).Status(ctx, &kvdpb.StatusRequest{})
-	if err != nil {
-		return nil, err
-	}
-	answer := &kvdpb.SafeToStopResponse{Majority: replication.IsQuorum(s.VotersUp, s.Voters)}
-	switch {
-	case len(q.req.Members) > 1 || q.req.ForGood:
-		return nil, status.Error(codes.InvalidArgument,
-			"kvd: members of this release can only check a temporary stop of a single member")
-	case len(s.Problems) > 0:
-		answer.Why = s.Problems[0].What
-	case s.Voters < 3:
-		answer.Why, answer.Hopeless = "the cluster has too few members to do without one", true
-	case s.VotersUp < s.Voters || s.Shards.GetUnderReplicated() > 0:
-		answer.Why = "a replica is missing"
-	default:
-		answer.Safe, answer.Why = true, "the cluster is healthy, as far as members of this release can check"
-	}
-	return answer, nil
 }
 
 func (q *safeQuestion) show(cmd *cobra.Command, answer *kvdpb.SafeToStopResponse, waited bool) error {

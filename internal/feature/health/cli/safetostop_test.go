@@ -1,35 +1,38 @@
 package cli
 
 import (
+	"context"
 	"testing"
 
 	"github.com/stretchr/testify/require"
-	"go.etcd.io/etcd/pkg/v3/cobrautl"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"github.com/kvd-io/kvd/internal/cli/clitest"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// At the start of a rolling upgrade, all members may run a release without the SafeToStop RPC.
-func TestSafeToStopWorksWithOlderRelease(t *testing.T) {
+type safetyServer struct {
+	kvdpb.UnimplementedShardAdminServer
+	response *kvdpb.SafeToStopResponse
+	err      error
+}
+
+func (s *safetyServer) SafeToStop(context.Context, *kvdpb.SafeToStopRequest) (*kvdpb.SafeToStopResponse, error) {
+	return s.response, s.err
+}
+
+func TestSafeToStopDoesNotWaitForAFinalResponse(t *testing.T) {
 	for _, row := range []struct {
-		change func(*kvdpb.StatusResponse)
-		args   []string
+		server *safetyServer
 		code   int
 		want   string
 	}{
-		{func(*kvdpb.StatusResponse) {}, []string{"m1"}, 0, "yes: the cluster is healthy"},
-		{func(s *kvdpb.StatusResponse) { s.Problems = []*kvdpb.Problem{{What: "m2 is down"}} }, []string{"m1"}, 1, "no: m2 is down"},
-		{func(s *kvdpb.StatusResponse) { s.Shards.UnderReplicated = 1 }, []string{"m1"}, 1, "no: a replica is missing"},
-		{func(s *kvdpb.StatusResponse) { s.Voters, s.VotersUp = 2, 2 }, []string{"m1"}, 1, "too few members"},
-		{func(*kvdpb.StatusResponse) {}, []string{"m1", "m2"}, cobrautl.ExitBadArgs,
-			"can only check a temporary stop of a single member"},
-		{func(*kvdpb.StatusResponse) {}, []string{"m1", "--for-good"}, cobrautl.ExitBadArgs,
-			"can only check a temporary stop of a single member"},
+		{&safetyServer{response: &kvdpb.SafeToStopResponse{Safe: true, Why: "m1 may stop"}}, 0, "yes: m1 may stop"},
+		{&safetyServer{response: &kvdpb.SafeToStopResponse{Hopeless: true, Why: "too few members"}}, 1, "no: too few members"},
+		{&safetyServer{err: status.Error(codes.Unimplemented, "kvd: not available in a tenant")}, 2, "not available in a tenant"},
 	} {
-		answer := clitest.HealthyStatus()
-		row.change(answer)
-		out, errs, code := kvctl(append([]string{"--endpoints", clitest.Serve(t, &clitest.StatusServer{Response: answer}), "safe-to-stop"}, row.args...)...)
+		out, errs, code := kvctl("--endpoints", clitest.Serve(t, row.server), "safe-to-stop", "--wait", "m1")
 		require.Equal(t, row.code, code, "%s%s", out, errs)
 		require.Contains(t, out+errs, row.want)
 	}

@@ -55,9 +55,6 @@ func runStatus(cmd *cobra.Command, global *command.GlobalFlags, watch bool, busi
 	default:
 		return exitcode.Wrap(cobrautl.ExitBadFeature, errors.New("unsupported output format: use simple or json"))
 	}
-	if cli.Relayed(global) {
-		show = forOlderMembers(cli.SelectedCluster(cmd), show)
-	}
 	if !watch {
 		s, err := a.status(cmd.Context(), busiest)
 		if err != nil {

@@ -51,16 +51,14 @@ type endpointResult[T any] struct {
 }
 
 // status returns the cluster status from the first member that has quorum, or else from the member
-// that reaches the most voters. Older releases report a cluster as healthy even if it tolerates no
-// failure. So their responses, which lack the field Groups, are used only if no other member
-// responds soon.
+// that reaches the most voters.
 func (a *StatusQuery) status(ctx context.Context, busiest int) (*kvdpb.StatusResponse, error) {
 	apart := make(chan error, 1)
 	go func() { apart <- a.OneCluster(ctx) }()
 	s, err := firstWithMajority(ctx, a, func(ctx context.Context, conn *grpc.ClientConn) (*kvdpb.StatusResponse, error) {
 		return kvdpb.NewShardAdminClient(conn).Status(ctx, &kvdpb.StatusRequest{Busiest: uint32(busiest)})
 	}, func(s *kvdpb.StatusResponse) (bool, uint32) {
-		return replication.IsQuorum(s.VotersUp, s.Voters) && s.Groups > 0, s.VotersUp
+		return replication.IsQuorum(s.VotersUp, s.Voters), s.VotersUp
 	})
 	if different := <-apart; different != nil {
 		return nil, different
@@ -129,22 +127,22 @@ type refusedError struct{ error }
 // user.
 func (a *StatusQuery) explain(ctx context.Context, failures []error) error {
 	bad := func(err error) error { return exitcode.Wrap(cobrautl.ExitBadConnection, err) }
-	older := false
+	notKvd := false
 	for _, err := range failures {
 		said := status.Convert(err).Message()
 		switch {
-		case status.Code(err) == codes.Unimplemented:
-			older = true
+		case status.Code(err) == codes.Unimplemented && !strings.HasPrefix(said, "kvd: "):
+			notKvd = true
 		case status.Code(err) == codes.InvalidArgument:
 			return exitcode.Wrap(cobrautl.ExitBadArgs, refusedError{errors.New(said)})
-		case status.Code(err) == codes.Unauthenticated, status.Code(err) == codes.PermissionDenied:
+		case status.Code(err) == codes.Unauthenticated, status.Code(err) == codes.PermissionDenied, status.Code(err) == codes.Unimplemented:
 			return bad(refusedError{errors.New(said)})
 		case strings.HasPrefix(said, "etcdserver: "), strings.HasPrefix(said, "kvd: "):
 			return bad(errors.New(said)) // a member's own error, not a connection error
 		}
 	}
-	if older {
-		return bad(refusedError{errors.New("cannot get the cluster status: the server is an older release of kvd, or is not kvd; " +
+	if notKvd {
+		return bad(refusedError{errors.New("cannot get the cluster status: the server is not kvd; " +
 			"try kvctl endpoint status and kvctl member list")})
 	}
 	config := a.Config

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"slices"
@@ -219,14 +220,7 @@ func showStates(w io.Writer, s *kvdpb.StatusResponse) {
 		if !slices.Contains(s.Members, m) {
 			state += ", being removed"
 		}
-		version, store := m.Version, "?"
-		switch {
-		case version != "":
-		case m.OlderRelease:
-			version = "older"
-		default:
-			version = "?"
-		}
+		version, store := cmp.Or(m.Version, "?"), "?"
 		if m.Report != nil {
 			store = output.Size(m.Report.StoreBytes + m.TenantBytes)
 		}
@@ -273,7 +267,7 @@ func showCertificates(r *kvdpb.MemberReport) string {
 	return output.Seconds(least.LeftSeconds) + " left"
 }
 
-// showTolerance writes the status rows about fault tolerance. Older members do not report it.
+// showTolerance writes the status rows about fault tolerance.
 func showTolerance(w io.Writer, s *kvdpb.StatusResponse) {
 	t := s.FaultTolerance
 	switch {

@@ -56,7 +56,7 @@ Doing   idle
 MEMBER  STATE           VERSION  OWNS  REPLICAS  STORE   DISK FREE    CERTIFICATES
 m\x1b2  down 30 s       ?        0     5         ?       ?            ?
 m1      up 2 h, leader  1.2      5     5         1.0 MB  50 GB (50%)  10 days left
-m3      up              older    0     0         ?       ?            ?
+m3      up              ?        0     0         ?       ?            ?
 `, "\n"+out)
 
 	well.StandbyFor = "http://old\n:2379"
@@ -83,15 +83,12 @@ m3      up              older    0     0         ?       ?            ?
 }
 
 // kvctl status uses the response of a healthy member even if other endpoints are partitioned,
-// frozen or on an older release.
+// frozen or not kvd.
 func TestStatusQueriesAllEndpoints(t *testing.T) {
 	cut := clitest.HealthyStatus()
 	cut.VotersUp, cut.Problems = 1, []*kvdpb.Problem{{What: "no majority"}}
-	blind, needy := clitest.HealthyStatus(), clitest.HealthyStatus()
-	blind.Groups, needy.Problems = 0, []*kvdpb.Problem{{What: "nobody may stop"}}
-	former, present := clitest.Serve(t, &clitest.StatusServer{Response: blind}), clitest.Serve(t, &clitest.StatusServer{Response: needy})
 	alone, silent := clitest.Serve(t, &clitest.StatusServer{Response: cut}), clitest.Serve(t, &clitest.StatusServer{Silent: true})
-	older, well := clitest.Serve(t, &clitest.ShardAdmin{}), clitest.Serve(t, &clitest.StatusServer{Response: clitest.HealthyStatus()})
+	etcd, well := clitest.Serve(t, &clitest.ShardAdmin{}), clitest.Serve(t, &clitest.StatusServer{Response: clitest.HealthyStatus()})
 	refused := clitest.Serve(t, &clitest.StatusServer{Err: status.Error(codes.PermissionDenied, "etcdserver: permission denied")})
 	leaderless := clitest.Serve(t, &clitest.StatusServer{Err: status.Error(codes.Unavailable, "etcdserver: no leader: this member reaches no majority")})
 	for _, row := range []struct {
@@ -99,12 +96,10 @@ func TestStatusQueriesAllEndpoints(t *testing.T) {
 		code      int
 		want      string
 	}{
-		{[]string{alone, silent, older, refused, "127.0.0.1:1", well}, 0, "The cluster is well"},
+		{[]string{alone, silent, etcd, refused, "127.0.0.1:1", well}, 0, "The cluster is well"},
 		{[]string{silent, alone, "127.0.0.1:1"}, 1, "no majority"},
-		{[]string{former, former, present}, 1, "nobody may stop"},
-		{[]string{former, silent}, 0, "The cluster is well"},
-		{[]string{older, "127.0.0.1:1"}, 2, "an older release"},
-		{[]string{refused, older}, 2, "permission denied"},
+		{[]string{etcd, "127.0.0.1:1"}, 2, "is not kvd"},
+		{[]string{refused, etcd}, 2, "permission denied"},
 		{[]string{"127.0.0.1:1", leaderless}, 2, "reaches no majority"},
 		{[]string{"127.0.0.1:1"}, 2, "connection refused"},
 	} {
@@ -182,18 +177,6 @@ west   78       nothing
 `)
 }
 
-func TestStatusAddsMissingTenantToCommandsThatOldMembersSuggest(t *testing.T) {
-	shown := func(s *kvdpb.StatusResponse) string {
-		var out strings.Builder
-		require.NoError(t, forOlderMembers("a", ShowStatus)(&out, s))
-		return out.String()
-	}
-	old := &kvdpb.StatusResponse{Problems: []*kvdpb.Problem{{Command: "kvctl compaction 7 && kvctl alarm disarm"}}}
-	require.Contains(t, shown(old), "(export ETCDCTL_TENANT=a; kvctl compaction 7 && kvctl alarm disarm)")
-	current := &kvdpb.StatusResponse{Tenant: "a", Problems: []*kvdpb.Problem{{Command: "kvctl --tenant a alarm disarm"}}}
-	require.NotContains(t, shown(current), "export")
-}
-
 func TestStatusShowsIncarnation(t *testing.T) {
 	var out strings.Builder
 	showCluster(&out, &kvdpb.StatusResponse{Incarnation: 0xabc})
@@ -213,7 +196,6 @@ func TestMemberTableShowsAMemberThatIsBeingRemoved(t *testing.T) {
 	s.LeaderMemberId = 4
 	s.Removals = []*kvdpb.MemberRemoval{
 		{MemberId: 4, Name: "m4", Status: &kvdpb.MemberStatus{MemberId: 4, Name: "m4", Up: true, Seconds: 15, Version: "1.2", Owned: 3, Replicas: 5}},
-		{MemberId: 5, Name: "m5"}, // from an older release
 	}
 	var out strings.Builder
 	require.NoError(t, ShowStatus(&out, s))

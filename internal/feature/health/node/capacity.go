@@ -16,7 +16,6 @@ import (
 	"github.com/kvd-io/kvd/internal/store/replication"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/version"
 )
 
 const (
@@ -101,7 +100,7 @@ func describeCapacity(status *kvdpb.StatusResponse, c *capacity.Cluster, replica
 			warning.MemberId = m.MemberId
 			warning.What = fmt.Sprintf("the removal of %s cannot finish: about %s of data fits on no other member",
 				m.Name, humanize.Bytes(uint64(missing)))
-			if !m.Down && version.Level(status.Level) >= version.Level10 {
+			if !m.Down {
 				warning.Command = suggest.Host.Command("member remove --cancel %x", m.MemberId)
 			}
 		}

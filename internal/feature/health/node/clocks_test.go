@@ -20,7 +20,7 @@ func TestStatusReportsMembersWithClockSkew(t *testing.T) {
 		{"one ahead", [3]time.Duration{0, 5*time.Minute - time.Second, 0}, []string{"m2 is 5 minutes ahead of the clocks of most members"}},
 		{"the member that was asked", [3]time.Duration{-3 * time.Hour, 0, 0}, []string{"m1 is 3 hours behind the clocks of most members"}},
 		{"two members", [3]time.Duration{0, unknown, 10 * time.Minute}, []string{"m3 is 10 minutes ahead of the clock of m1"}},
-		{"older releases", [3]time.Duration{unknown, time.Hour, unknown}, nil},
+		{"missing reports", [3]time.Duration{unknown, time.Hour, unknown}, nil},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			s := well()

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"go.uber.org/zap"
-	"google.golang.org/grpc"
 
+	"github.com/kvd-io/kvd/internal/net/poll"
 	"github.com/kvd-io/kvd/multiraft/peer"
 	"github.com/kvd-io/kvd/placement"
 	"github.com/kvd-io/kvd/placement/clusterstate"
@@ -33,7 +33,7 @@ type Space interface {
 	Quota() int64
 }
 
-// Config configures a Condition. All fields are required unless noted.
+// Config configures a Condition. All fields are required.
 type Config struct {
 	// Member is this member's id.
 	Member    uint64
@@ -52,15 +52,14 @@ type Config struct {
 	Ready func() error
 	// Alive reports whether a member is connected to this member.
 	Alive func(member uint64) bool
-	// Excluded, which may be nil, reports whether this member has no leader because it was removed.
+	// Excluded reports whether this member has no leader because it was removed.
 	Excluded func() bool
-	// Conn returns a connection to another member.
-	Conn func(member uint64) (grpc.ClientConnInterface, error)
+	Reports  *poll.Reports
 	// Size returns the size of the rows in this member's replicas, in bytes.
 	Size func() int64
-	// Surplus estimates the disk space that the replicas will free automatically. It may be nil.
+	// Surplus estimates the disk space that the replicas will free automatically.
 	Surplus func() int64
-	// HistoryShare estimates the fraction of Size that old key versions take up. It may be nil.
+	// HistoryShare estimates the fraction of Size that old key versions take up.
 	HistoryShare func(ctx context.Context) (float64, error)
 	// Certificates returns the validity of the certificates that this member uses.
 	Certificates func() []*kvdpb.CertificateLife
@@ -69,7 +68,7 @@ type Config struct {
 	// Decisions returns the decisions that the shard scheduler made while this member ran the
 	// sequencer.
 	Decisions func() []*kvdpb.SchedulerDecision
-	// Bottlenecks describes the overload that the scheduler cannot relieve. It may be nil.
+	// Bottlenecks describes the overload that the scheduler cannot relieve.
 	Bottlenecks func() []string
 	// Busiest names the prefixes and clients with the most requests to this member.
 	Busiest func(n int) ([]*kvdpb.PrefixTraffic, []*kvdpb.ClientTraffic)
@@ -80,18 +79,17 @@ type Config struct {
 	// Archiver returns this member's status report for the continuous backup, or nil if backup is
 	// disabled.
 	Archiver func() *kvdpb.ArchiverReport
-	// Tenant, which may be nil, returns the name of the tenant; empty for the host cluster.
+	// Tenant returns the name of the tenant; empty for the host cluster.
 	Tenant func() string
 	// Copying lists the shards whose data this member is copying and has recently made progress on.
-	// It may be nil.
 	Copying func() []uint64
-	// Unchecked lists the owned shards whose corruption checks do not finish. It may be nil.
+	// Unchecked lists the owned shards whose corruption checks do not finish.
 	Unchecked func() []uint64
-	// Hung returns how long the disk has been hanging, or 0 if it works. It may be nil.
+	// Hung returns how long the disk has been hanging, or 0 if it works.
 	Hung func() time.Duration
-	// Copies describes the unfinished replica copies to this member. It may be nil.
+	// Copies describes the unfinished replica copies to this member.
 	Copies func() []*kvdpb.ReplicaCopy
-	// SharedSettings holds the settings that should be equal on all members. It may be nil.
+	// SharedSettings holds the settings that should be equal on all members. It is nil in a tenant.
 	SharedSettings map[string]string
 	// DataDir is the member's data directory. It is empty in a tenant.
 	DataDir string
@@ -100,7 +98,6 @@ type Config struct {
 
 // Condition reports the cluster's health as one member sees it.
 type Condition struct {
-	kvdpb.UnimplementedConditionsServer
 	cfg   Config
 	began time.Time
 	// firstEpoch is the leader's epoch in which this process began to serve clients, or 0.
@@ -130,10 +127,7 @@ func (c *Condition) storeBytes() int64 {
 	return c.size.bytes
 }
 
-// New returns a Condition. Call Register so that other members can query it.
+// New returns a Condition. The caller makes its Report the section Condition of cfg.Reports.
 func New(cfg Config) *Condition {
 	return &Condition{cfg: cfg, began: time.Now(), asked: make(chan struct{}, 1), reporting: make(chan struct{}, maxReports)}
 }
-
-// Register registers the gRPC service through which other members request this member's report.
-func (c *Condition) Register(r grpc.ServiceRegistrar) { kvdpb.RegisterConditionsServer(r, c) }

@@ -12,7 +12,6 @@ import (
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/server/safety"
-	"github.com/kvd-io/kvd/version"
 )
 
 const (
@@ -28,9 +27,7 @@ func (c *Condition) describe(g *gathered, busiest int, addCapacity capacityDescr
 	out := &kvdpb.StatusResponse{
 		ClusterId: v.ClusterID, Incarnation: v.Incarnation, MemberId: c.cfg.Member, LeaderMemberId: c.cfg.Placement.SequencerMember(),
 		Level: uint32(g.levels.Level), HeldBack: g.levels.HeldBack, Alarms: v.Alarms, StandbyFor: migratenode.SourceName(v), HistoryFrom: historyFrom(v),
-	}
-	if c.cfg.Tenant != nil {
-		out.Tenant = c.cfg.Tenant()
+		Tenant: c.cfg.Tenant(),
 	}
 	to := suggest.Cluster(out.Tenant)
 	up := map[uint64]bool{}
@@ -39,7 +36,7 @@ func (c *Condition) describe(g *gathered, busiest int, addCapacity capacityDescr
 	}
 	out.Voters, out.VotersUp = countVoters(v, g.safety, up)
 	n := names{slices.Concat(v.Members, v.Departing)}
-	k := count(g.shards, up, safety.Wanted(v), n.of)
+	k := count(g.shards, up, v.WantedReplicas(), n.of)
 	k.shortage, k.loss = g.safety.Shortage(), lossOf(v, g.safety.Groups, up)
 	faults := g.safety.Faults(to)
 	k.hung = hungInLostGroups(g.safety.Groups, faults, n.of)
@@ -53,7 +50,7 @@ func (c *Condition) describe(g *gathered, busiest int, addCapacity capacityDescr
 	for _, m := range n.members {
 		s := &kvdpb.MemberStatus{
 			MemberId: m.Id, Name: m.Name, Learner: m.Learner, Up: up[m.Id], Seconds: unknownSeconds,
-			Report: g.reports[m.Id], NoReport: g.silent[m.Id], OlderRelease: g.silent[m.Id] == olderRelease, Replicas: k.replicas[m.Id], Owned: k.owned[m.Id],
+			Report: g.reports[m.Id], NoReport: g.silent[m.Id], Replicas: k.replicas[m.Id], Owned: k.owned[m.Id],
 		}
 		if c := costs[m.Id]; c != nil {
 			s.StopCosts, s.LossCosts = c.Stalled, c.Lost
@@ -100,7 +97,7 @@ func (c *Condition) describe(g *gathered, busiest int, addCapacity capacityDescr
 	out.FaultTolerance.Advice, out.FaultTolerance.Command = voters.advice(to, k.limits)
 	out.Problems = withImpairments(findProblems(out, k, n.of), g.safety.Impairments())
 	out.Problems = withFaults(out.Problems, faults)
-	if c.cfg.Excluded != nil && c.cfg.Excluded() { // the other problems follow from an outdated state
+	if c.cfg.Excluded() { // the other problems follow from an outdated state
 		out.Problems = []*kvdpb.Problem{{
 			Kind: kvdpb.Problem_NO_LEADER, MemberId: out.MemberId,
 			What:   n.of(out.MemberId) + " was removed from the cluster, so this status is outdated",
@@ -244,12 +241,8 @@ func busiestOf(reports map[uint64]*kvdpb.MemberReport, n int) ([]*kvdpb.PrefixTr
 	return keys, who
 }
 
-// historyFrom returns the oldest readable revision and its time. It returns nil below compatibility
-// level 3, which introduced history retention.
+// historyFrom returns the oldest readable revision and its time.
 func historyFrom(v *clusterstate.View) *kvdpb.HistoryMoment {
-	if v.Level() < version.Level3 {
-		return nil
-	}
 	from := &kvdpb.HistoryMoment{Revision: max(v.HistoryFloor(), clusterstate.FirstRevision)}
 	if m, ok := v.Times().Of(from.Revision); ok && !v.Copied(from.Revision) {
 		from.UnixMillis = m.UnixMillis

@@ -10,7 +10,9 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
 
+	"github.com/kvd-io/kvd/internal/net/poll"
 	"github.com/kvd-io/kvd/internal/testutil/testconn"
 	"github.com/kvd-io/kvd/multiraft/peer"
 	"github.com/kvd-io/kvd/placement"
@@ -35,34 +37,47 @@ func (fakeSpace) Rooms() ([]space.Reserved, error) {
 }
 func (fakeSpace) Quota() int64 { return 0 }
 
-// A member of an older release sends no report, which is not a problem. A removed member keeps
-// serving its replicas until they have moved.
-func TestStatusIsHealthyWithOldReleaseAndDepartingMembers(t *testing.T) {
+// newTestCondition returns the Condition of member 1 in a cluster whose other members send empty
+// reports. cfg needs only the functions that describe the shards.
+func newTestCondition(v *clusterstate.View, cfg Config) *Condition {
+	other := testconn.Func(func(context.Context, any) (proto.Message, error) {
+		return &kvdpb.Sections{Condition: &kvdpb.MemberReport{}}, nil
+	})
+	cfg.Member, cfg.Placement, cfg.Space, cfg.Dirs, cfg.Logger = 1, fakePlacement{v}, fakeSpace{}, []string{"/data"}, zap.NewNop()
+	cfg.Alive = func(uint64) bool { return true }
+	cfg.Reports = &poll.Reports{
+		Self: 1, Alive: cfg.Alive, OldCalls: func() bool { return false },
+		Conn: func(uint64) (grpc.ClientConnInterface, error) { return other, nil },
+	}
+	cfg.Ready, cfg.Excluded, cfg.Tenant, cfg.Hung = zero, zero, zero, zero
+	cfg.Size, cfg.Damaged, cfg.Certificates, cfg.Decisions, cfg.Bottlenecks = zero, zero, zero, zero, zero
+	cfg.Archiver, cfg.Copying, cfg.Copies, cfg.Unchecked = zero, zero, zero, zero
+	c := New(cfg)
+	cfg.Reports.Condition = c.Report
+	return c
+}
+
+func zero[T any]() (value T) { return value }
+
+// A removed member keeps serving its replicas until they have moved.
+func TestStatusIsHealthyWithADepartingMember(t *testing.T) {
 	v := &clusterstate.View{
 		Members:   []*kvdpb.Member{{Id: 1, Name: "m1", Votes: true}, {Id: 2, Name: "m2", Votes: true}},
 		Departing: []*kvdpb.Member{{Id: 3, Name: "m3"}}, Settings: &kvdpb.ClusterSettings{},
 	}
-	c := New(Config{
-		Member: 1, Placement: fakePlacement{v}, Space: fakeSpace{}, Dirs: []string{"/data"},
-		Alive: func(uint64) bool { return true },
+	c := newTestCondition(v, Config{
 		Safety: func(_ context.Context, infos []router.ShardInfo) *safety.Picture {
 			require.Len(t, infos, 1)
 			return &safety.Picture{View: v}
 		},
-		Ready: func() error { return nil },
-		Conn:  func(uint64) (grpc.ClientConnInterface, error) { return testconn.Func(nil), nil },
 		Shards: func(context.Context) ([]router.ShardInfo, uint64, error) {
 			d := &kvdpb.Descriptor{Shard: 2, Replicas: []*kvdpb.Replica{{Member: 1}, {Member: 2}, {Member: 3}}}
 			return []router.ShardInfo{{Descriptor: d, Status: &kvdpb.ReplicaStatus{Phase: "serving", OwnerMember: 3}}}, 1, nil
 		},
-		Size: func() int64 { return 7 }, Damaged: func() int { return 0 },
-		Certificates: func() []*kvdpb.CertificateLife { return nil }, Decisions: func() []*kvdpb.SchedulerDecision { return nil },
-		Busiest: func(int) ([]*kvdpb.PrefixTraffic, []*kvdpb.ClientTraffic) { return nil, nil },
-		Work:    func() *kvdpb.Work { return &kvdpb.Work{Requests: 3} },
+		Work: func() *kvdpb.Work { return &kvdpb.Work{Requests: 3} },
 		Peers: func() []peer.Status {
 			return []peer.Status{{Member: 2, Connected: true, RTT: time.Millisecond}, {Member: 3, RTT: time.Second}}
 		},
-		Logger: zap.NewNop(),
 	})
 	s, err := c.Status(t.Context(), &kvdpb.StatusRequest{})
 	require.NoError(t, err)
@@ -74,8 +89,7 @@ func TestStatusIsHealthyWithOldReleaseAndDepartingMembers(t *testing.T) {
 	require.Len(t, s.Members[0].Report.RoundTrips, 1, "who is not connected has none")
 	require.EqualValues(t, 2, s.Members[0].Report.RoundTrips[0].MemberId)
 	require.EqualValues(t, 1000, s.Members[0].Report.RoundTrips[0].Micros)
-	require.True(t, s.Members[1].OlderRelease)
-	require.Nil(t, s.Members[1].Report)
+	require.NotNil(t, s.Members[1].Report)
 	require.Len(t, s.Members, 2)
 	require.True(t, s.Removals[0].Status.Up)
 	require.EqualValues(t, 1, s.Removals[0].Status.Owned)

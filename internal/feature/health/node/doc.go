@@ -5,8 +5,7 @@
 // reports in parallel, with a timeout of one second each, adds its own view of the cluster, and
 // derives the list of problems. The response therefore arrives in time no matter which members are
 // down, even without a leader or a quorum. Information that no member reported is marked as
-// missing. Members of older releases do not report, so they are described by what the other members
-// know about them.
+// missing.
 //
 // The package must never change any state, and a status must never wait for the sequencer.
 package node

@@ -10,7 +10,6 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvd-io/kvd/internal/base/timeutil"
-	"github.com/kvd-io/kvd/internal/net/poll"
 	"github.com/kvd-io/kvd/placement"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/router"
@@ -85,25 +84,17 @@ func (c *Condition) gather(ctx context.Context, req *kvdpb.ReportRequest, look l
 	return g
 }
 
-const olderRelease = "it runs an older release that does not report its status"
-
 // reports queries all members, including those that are being removed. silent has the reason for
 // each missing report.
 func (c *Condition) reports(ctx context.Context, req *kvdpb.ReportRequest) (reports map[uint64]*kvdpb.MemberReport, silent map[uint64]string) {
 	reports, silent = map[uint64]*kvdpb.MemberReport{}, map[uint64]string{}
-	members := poll.Members[kvdpb.ConditionsClient]{
-		Self: c.cfg.Member, Alive: c.cfg.Alive, Conn: c.cfg.Conn, Client: kvdpb.NewConditionsClient,
-		Timeout: timeutil.ScaleTimeout(reportTimeout, c.cfg.Election),
+	v, timeout := c.cfg.Placement.View(), timeutil.ScaleTimeout(reportTimeout, c.cfg.Election)
+	received, missing := c.cfg.Reports.All(ctx, slices.Concat(v.Members, v.Departing), &kvdpb.SectionsRequest{Condition: req}, timeout)
+	for member, r := range received {
+		reports[member] = r.Condition
 	}
-	// After the timeout, use the responses that have arrived.
-	v := c.cfg.Placement.View()
-	missing, _ := poll.All(ctx, slices.Concat(v.Members, v.Departing), func(member uint64) (*kvdpb.MemberReport, error) {
-		return poll.Ask(ctx, members, member, req, c.Report, kvdpb.ConditionsClient.Report)
-	}, func(m *kvdpb.Member, report *kvdpb.MemberReport) { reports[m.Id] = report })
 	for _, m := range missing {
-		if silent[m.MemberId] = m.Why; m.OlderRelease {
-			silent[m.MemberId] = olderRelease
-		}
+		silent[m.MemberId] = m.Why
 	}
 	return reports, silent
 }

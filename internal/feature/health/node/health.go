@@ -80,7 +80,7 @@ type Health struct {
 }
 
 // NewHealth creates the health checks. It fills in the fields of both configurations that follow
-// from c. The caller registers the services of Safety and Condition.
+// from c. The caller registers the service of Safety, and serves the report of Condition.
 func NewHealth(c Cluster, quorum safety.Config, report Config) *Health {
 	h := &Health{c: c, hung: quorum.Hung, paused: quorum.Paused}
 	quorum.Member, quorum.Placement, quorum.Replicas, quorum.Alive = c.Member, c.Placement, c.Manager, c.Alive

@@ -194,9 +194,9 @@ func (o *outage) decide(h *Health, s *kvdpb.StatusResponse) {
 	for _, m := range s.Members {
 		switch r := m.Report; {
 		case !m.Up:
-		case r == nil && !m.OlderRelease:
+		case r == nil:
 			silent = true
-		case r == nil || r.FirstEpoch == nil || *r.FirstEpoch != 0 && *r.FirstEpoch < o.epoch:
+		case r.GetFirstEpoch() != 0 && r.GetFirstEpoch() < o.epoch:
 			o.open = false
 			return
 		default:

@@ -263,7 +263,7 @@ func (j *problemFinder) member(m *kvdpb.MemberStatus) {
 	}
 	p := &kvdpb.Problem{MemberId: m.MemberId}
 	switch {
-	case m.Up && (m.Report != nil || m.OlderRelease):
+	case m.Up && m.Report != nil:
 		return
 	case m.Up:
 		p.Kind, p.What = kvdpb.Problem_MEMBER_SILENT, fmt.Sprintf("%s is connected but does not respond", who)

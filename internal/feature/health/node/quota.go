@@ -22,7 +22,7 @@ const (
 // the member has a quota alarm. quotaAdvice needs both.
 func (c *Condition) reportQuota(ctx context.Context, r *kvdpb.MemberReport) {
 	exceeded := func(a *kvdpb.Alarm) bool { return a.Member == c.cfg.Member && a.Cause == kvdpb.Alarm_QUOTA }
-	if c.cfg.HistoryShare == nil || !slices.ContainsFunc(c.cfg.Placement.View().Alarms, exceeded) {
+	if !slices.ContainsFunc(c.cfg.Placement.View().Alarms, exceeded) {
 		return
 	}
 	r.StoreBytes = c.cfg.Size() // bypass the cache: the operator is freeing space right now

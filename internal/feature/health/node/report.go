@@ -25,7 +25,7 @@ const maxReports = 16
 
 var errReportLate = status.Error(codes.DeadlineExceeded, "kvd: the member could not read the state of its disk in time")
 
-// Report implements kvdpb.ConditionsServer. It returns in time even if the disk hangs.
+// Report returns this member's part of the status. It returns in time even if the disk hangs.
 func (c *Condition) Report(ctx context.Context, req *kvdpb.ReportRequest) (*kvdpb.MemberReport, error) {
 	if req.ForOperator {
 		notify.Wake(c.asked)
@@ -57,24 +57,10 @@ func (c *Condition) report(ctx context.Context, req *kvdpb.ReportRequest) *kvdpb
 		StoreBytes: c.storeBytes(), QuotaBytes: c.cfg.Space.Quota(),
 		Certificates: c.cfg.Certificates(), DamagedReplicas: uint32(c.cfg.Damaged()), Decisions: c.cfg.Decisions(),
 		SharedSettings: c.cfg.SharedSettings, KeptEtcdDir: keptEtcdDir(c.cfg.DataDir),
-		DiskHung: c.cfg.Hung != nil && c.cfg.Hung() > 0,
+		DiskHung: c.cfg.Hung() > 0, Bottlenecks: c.cfg.Bottlenecks(), Archiver: c.cfg.Archiver(),
+		CopyingShards: c.cfg.Copying(), Copies: c.cfg.Copies(), UncheckedShards: c.cfg.Unchecked(),
 	}
-	if c.cfg.Bottlenecks != nil {
-		r.Bottlenecks = c.cfg.Bottlenecks()
-	}
-	if c.cfg.Archiver != nil {
-		r.Archiver = c.cfg.Archiver()
-	}
-	if c.cfg.Copying != nil {
-		r.CopyingShards = c.cfg.Copying()
-	}
-	if c.cfg.Copies != nil {
-		r.Copies = c.cfg.Copies()
-	}
-	if c.cfg.Unchecked != nil {
-		r.UncheckedShards = c.cfg.Unchecked()
-	}
-	if req.WithSurplus && c.cfg.Surplus != nil {
+	if req.WithSurplus {
 		r.SurplusBytes = c.cfg.Surplus()
 	}
 	rooms, err := c.cfg.Space.Rooms()

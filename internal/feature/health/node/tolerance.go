@@ -120,7 +120,7 @@ func (l layout) advice(to suggest.Cluster, limits spaceLimits) (advice, command 
 
 func (l layout) hostAdvice(limits spaceLimits) (advice, command string) {
 	tolerates := replication.Tolerates
-	possible, wanted := tolerates(min(l.voters, replication.Large)), safety.Wanted(l.view)
+	possible, wanted := tolerates(min(l.voters, replication.Large)), l.view.WantedReplicas()
 	needed := 2*possible + 1
 	switch {
 	case l.view.ReplicasLimited && tolerates(wanted) < possible:

@@ -31,7 +31,7 @@ func viewOf(n int) *clusterstate.View {
 // describeThinShard returns the status of three members. Shard 2 has replicas on the first two, and
 // the third member is not ready.
 func describeThinShard(v *clusterstate.View, addCapacity capacityDescriber) *kvdpb.StatusResponse {
-	c := New(Config{Member: 1, Placement: fakePlacement{v}, Alive: func(uint64) bool { return true }})
+	c := newTestCondition(v, Config{})
 	all, thin := groupOf("", "ccc"), groupOf("", "cc")
 	all.ID, thin.ID, thin.Wanted = placement.Shard, 2, 3
 	return c.describe(&gathered{

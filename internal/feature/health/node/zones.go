@@ -80,7 +80,7 @@ func (r risk) advice(v *clusterstate.View, to suggest.Cluster, limits spaceLimit
 	}
 	// fits is how many replicas of a shard can be placed without any zone holding half or more of
 	// the wanted number.
-	wanted, fits := safety.Wanted(v), takers[""]
+	wanted, fits := v.WantedReplicas(), takers[""]
 	for zone, n := range takers {
 		if zone != "" {
 			fits += min(n, replication.Tolerates(wanted))
