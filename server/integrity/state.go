@@ -3,10 +3,10 @@ package integrity
 import (
 	"context"
 	"slices"
-	"sync"
 
 	"go.uber.org/zap"
 
+	"github.com/kvd-io/kvd/internal/net/poll"
 	"github.com/kvd-io/kvd/placement"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
@@ -57,27 +57,17 @@ type stateAnswer struct {
 
 // askStates queries all other members concurrently.
 func (c *Checker) askStates(ctx context.Context, members []*kvdpb.Member, indexes []uint64) (answers []stateAnswer) {
-	var mu sync.Mutex
-	var wg sync.WaitGroup
-	for _, m := range members {
-		if m.Id == c.cfg.Member {
-			continue
+	others := slices.DeleteFunc(slices.Clone(members), func(m *kvdpb.Member) bool { return m.Id == c.cfg.Member })
+	silent, _ := poll.All(ctx, others, func(member uint64) (*kvdpb.StateAnswer, error) {
+		conn, err := c.cfg.Conn(member)
+		if err != nil {
+			return nil, err
 		}
-		wg.Go(func() {
-			conn, err := c.cfg.Conn(m.Id)
-			var answer *kvdpb.StateAnswer
-			if err == nil {
-				answer, err = kvdpb.NewIntegrityClient(conn).State(ctx, &kvdpb.StateCall{Indexes: indexes, Scheme: placement.HashScheme})
-			}
-			if err != nil {
-				c.log.Debug("a member's replica of the placement group could not be compared", zap.String("member-id", hex(m.Id)), zap.Error(err))
-				return
-			}
-			mu.Lock()
-			defer mu.Unlock()
-			answers = append(answers, stateAnswer{m.Id, answer})
-		})
+		return kvdpb.NewIntegrityClient(conn).State(ctx, &kvdpb.StateCall{Indexes: indexes, Scheme: placement.HashScheme})
+	}, func(m *kvdpb.Member, answer *kvdpb.StateAnswer) { answers = append(answers, stateAnswer{m.Id, answer}) })
+	for _, m := range silent {
+		c.log.Debug("a member's replica of the placement group could not be compared",
+			zap.String("member-id", hex(m.MemberId)), zap.String("error", m.Why))
 	}
-	wg.Wait()
 	return answers
 }

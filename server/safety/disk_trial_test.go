@@ -29,7 +29,7 @@ func TestSafeToStopFindsTheHungDiskOfAnIdleMember(t *testing.T) {
 			return r
 		}
 		infos, _, _ := s.cfg.Shards(t.Context())
-		s.LookAt(t.Context(), infos)
+		s.LookAt(t.Context(), infos, Depth{Tenants: true, Routes: true})
 		require.Zero(t, writes.Load(), "a status writes nothing")
 
 		require.Contains(t, stop("m2").Why, "m4 has a slow disk")

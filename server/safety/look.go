@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"go.uber.org/zap"
+	"golang.org/x/sync/singleflight"
 	"google.golang.org/grpc"
 
 	"github.com/kvd-io/kvd/internal/base/timeutil"
@@ -107,7 +108,9 @@ type Safety struct {
 	kvdpb.UnimplementedSafetyServer
 	cfg   Config
 	ready readiness
-	disk  diskTrial
+	// disk shares one test write among concurrent requests, so that a hung disk blocks only one
+	// goroutine.
+	disk singleflight.Group
 	// fragile is the number of groups that cannot tolerate another failure, as last counted.
 	fragile atomic.Int64
 }
@@ -148,36 +151,32 @@ type answer struct {
 	slowSyncs bool
 }
 
-// depth selects the optional parts of a Picture.
-type depth struct{ tenants, routes, disks bool }
+// Depth selects the optional parts of a Picture.
+type Depth struct {
+	// Tenants includes the groups of the tenants, which wakes them.
+	Tenants bool
+	// Routes makes the members try their routes (see Picture.Faults), so that an idle sequencer
+	// renews its lease. Disks makes them sync a test write.
+	Routes, Disks bool
+}
 
 // Look queries all members and returns how up to date each voter of each Raft group is. It uses the
 // newest cluster state.
-func (s *Safety) Look(ctx context.Context) *Picture { return s.look(ctx, depth{tenants: true}) }
+func (s *Safety) Look(ctx context.Context) *Picture { return s.look(ctx, Depth{Tenants: true}) }
 
-func (s *Safety) look(ctx context.Context, d depth) *Picture {
+func (s *Safety) look(ctx context.Context, d Depth) *Picture {
 	fresh, cancel := context.WithTimeout(ctx, timeutil.ScaleTimeout(barrierTimeout, s.cfg.Election))
 	defer cancel()
 	// Without quorum the barrier fails, and the local state is the best available.
 	_ = s.cfg.Placement.Barrier(fresh)
 	// This fails if there is no range map yet, in which case there are no shards to report.
 	infos, _, _ := s.cfg.Shards(ctx)
-	return s.lookAt(ctx, infos, d)
+	return s.LookAt(ctx, infos, d)
 }
 
 // LookAt is like Look, but takes a list of shards that the caller has just fetched. It does not
-// wait for the newest cluster state. The members also try their routes (see Picture.Faults).
-func (s *Safety) LookAt(ctx context.Context, infos []router.ShardInfo) *Picture {
-	return s.lookAt(ctx, infos, depth{tenants: true, routes: true})
-}
-
-// LookPartly is like LookAt, but can omit the groups of the tenants, which then stay asleep, and
-// the trial of routes, which makes an idle sequencer renew its lease.
-func (s *Safety) LookPartly(ctx context.Context, infos []router.ShardInfo, tenants, routes bool) *Picture {
-	return s.lookAt(ctx, infos, depth{tenants: tenants, routes: routes})
-}
-
-func (s *Safety) lookAt(ctx context.Context, infos []router.ShardInfo, d depth) *Picture {
+// wait for the newest cluster state.
+func (s *Safety) LookAt(ctx context.Context, infos []router.ShardInfo, d Depth) *Picture {
 	v := s.cfg.Placement.View()
 	p := &Picture{View: v, answers: map[uint64]*answer{}, connected: Members{}}
 	for _, id := range v.Everybody() {
@@ -186,9 +185,9 @@ func (s *Safety) lookAt(ctx context.Context, infos []router.ShardInfo, d depth) 
 	questions := map[uint64]*kvdpb.ReachedRequest{}
 	for _, id := range v.Everybody() {
 		// Every member has a replica of the placement group.
-		questions[id] = &kvdpb.ReachedRequest{Groups: []uint64{placement.Shard}, Indexes: []uint64{v.Index}, TryDisk: d.disks}
+		questions[id] = &kvdpb.ReachedRequest{Groups: []uint64{placement.Shard}, Indexes: []uint64{v.Index}, TryDisk: d.Disks}
 	}
-	if d.routes {
+	if d.Routes {
 		p.owners = s.sample(infos)
 		for _, m := range v.Members {
 			questions[m.Id].TryShards = slices.Sorted(maps.Keys(p.owners))
@@ -219,12 +218,12 @@ func (s *Safety) lookAt(ctx context.Context, infos []router.ShardInfo, d depth) 
 	for _, i := range infos {
 		p.Groups = append(p.Groups, p.shard(i))
 	}
-	if s.cfg.Tenants != nil && d.tenants {
+	if s.cfg.Tenants != nil && d.Tenants {
 		p.Groups = append(p.Groups, s.cfg.Tenants.Groups(ctx, p.working())...)
 	}
 	p.discountDisks()
 	p.discountBrokenLinks()
-	if d.tenants {
+	if d.Tenants {
 		s.fragile.Store(int64(len(Fragile(p.Groups))))
 	}
 	return p

@@ -91,7 +91,7 @@ func TestFaultOfOneMemberIsNamedAndKeepsTheOthersRunning(t *testing.T) {
 		require.True(t, stop("m4").Safe, c.why)
 		require.Equal(t, c.ownerMayStop, stop("m2").Safe, c.why)
 		if infos, _, _ := s.cfg.Shards(t.Context()); c.problem != "" {
-			faults := s.LookAt(t.Context(), infos).Faults(suggest.Host)
+			faults := s.LookAt(t.Context(), infos, Depth{Tenants: true, Routes: true}).Faults(suggest.Host)
 			require.Len(t, faults, 1)
 			require.Contains(t, faults[0].What, c.problem)
 		}

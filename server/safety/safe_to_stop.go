@@ -35,7 +35,7 @@ func (s *Safety) SafeToStop(ctx context.Context, req *kvdpb.SafeToStopRequest) (
 			return nil, err
 		}
 	}
-	p := s.look(ctx, depth{tenants: true, routes: !req.ForGood, disks: !req.ForGood})
+	p := s.look(ctx, Depth{Tenants: true, Routes: !req.ForGood, Disks: !req.ForGood})
 	if err := ctx.Err(); err != nil {
 		return nil, status.FromContextError(err).Err()
 	}

@@ -77,7 +77,7 @@ func (s *Safety) stopCost(ctx context.Context, counts func(*Picture, *Group) boo
 	if err != nil {
 		return ""
 	}
-	p, gone := s.lookAt(ctx, infos, depth{tenants: true}), Of(s.cfg.Member)
+	p, gone := s.LookAt(ctx, infos, Depth{Tenants: true}), Of(s.cfg.Member)
 	stalled := slices.DeleteFunc(Judge(p.Groups, gone).Stalled, func(g *Group) bool { return !g.spares() || !counts(p, g) })
 	if len(stalled) == 0 {
 		return ""

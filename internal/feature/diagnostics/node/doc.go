@@ -2,8 +2,8 @@
 // clients, and watch lag.
 //
 // Any member can serve these reports. It inspects its own replicas, queries the other members for
-// data that only they have, and aggregates the results. Members that do not respond in time
-// are listed in the response, which then covers the remaining members.
+// data that only they have, and aggregates the results. Members that do not respond in time are
+// listed in the response, which then covers the remaining members.
 //
 // # What it must never do
 //

@@ -43,7 +43,7 @@ func (i *Insight) Heat(ctx context.Context, req *kvdpb.HeatRequest) (*kvdpb.Heat
 	columns := make([][]*kvdpb.HeatSpot, req.Columns)
 	clients := map[heat.Client]*kvdpb.HeatClient{}
 	silent, err := poll.All(ctx, view.Members, func(member uint64) (*kvdpb.HeatReport, error) {
-		report, err := poll.Ask(ctx, i.members, member, question, i.heatHere, kvdpb.InsightsClient.Heat)
+		report, err := poll.Ask(ctx, i.members, member, question, i.local.Heat, kvdpb.InsightsClient.Heat)
 		if err == nil && len(report.Columns) != len(columns) {
 			err = status.Error(codes.Internal, "it reported a different time range")
 		}
@@ -73,16 +73,12 @@ func (i *Insight) Heat(ctx context.Context, req *kvdpb.HeatRequest) (*kvdpb.Heat
 	return resp, nil
 }
 
-func (i *Insight) heatHere(_ context.Context, req *kvdpb.HeatReportRequest) (*kvdpb.HeatReport, error) {
-	return i.cfg.Heat(req), nil
-}
-
 // Heat implements kvdpb.InsightsServer.
-func (s *service) Heat(ctx context.Context, req *kvdpb.HeatReportRequest) (*kvdpb.HeatReport, error) {
+func (s *service) Heat(_ context.Context, req *kvdpb.HeatReportRequest) (*kvdpb.HeatReport, error) {
 	if req.Columns == 0 || req.Columns > maxHeatColumns || req.Spots == 0 || req.Spots > maxHeatSpots || req.Seconds == 0 || req.Clients > maxHeatClients {
 		return nil, status.Error(codes.InvalidArgument, "kvd: the heat map request exceeds the limit for requests between members")
 	}
-	return s.i.heatHere(ctx, req)
+	return s.cfg.Heat(req), nil
 }
 
 // border is where a shard begins.

@@ -46,21 +46,22 @@ type Config struct {
 type Insight struct {
 	cfg     Config
 	members poll.Members[kvdpb.InsightsClient]
-	// surveying is a semaphore that allows only one scan for disk space usage at a time.
-	surveying chan struct{}
+	local   *service
 }
 
 // New returns an Insight. Call Register so that other members can query it.
 func New(cfg Config) *Insight {
 	members := poll.Members[kvdpb.InsightsClient]{Self: cfg.Member, Alive: cfg.Alive, Conn: cfg.Conn, Client: kvdpb.NewInsightsClient, Timeout: queryTimeout}
-	return &Insight{cfg: cfg, members: members, surveying: make(chan struct{}, 1)}
+	return &Insight{cfg: cfg, members: members, local: &service{cfg: cfg, surveying: make(chan struct{}, 1)}}
 }
 
 // Register registers the service through which other members query this member.
-func (i *Insight) Register(r grpc.ServiceRegistrar) { kvdpb.RegisterInsightsServer(r, &service{i: i}) }
+func (i *Insight) Register(r grpc.ServiceRegistrar) { kvdpb.RegisterInsightsServer(r, i.local) }
 
-// service serves the queries of other members.
+// service serves the queries of all members, including this one.
 type service struct {
 	kvdpb.UnimplementedInsightsServer
-	i *Insight
+	cfg Config
+	// surveying is a semaphore that allows only one scan for disk space usage at a time.
+	surveying chan struct{}
 }

@@ -23,7 +23,7 @@ func (i *Insight) Limits(ctx context.Context, req *kvdpb.LimitsRequest, imposed 
 		resp.Limits = append(resp.Limits, sums[l.Name])
 	}
 	silent, err := poll.All(ctx, view.Members, func(member uint64) (*kvdpb.LimitsResponse, error) {
-		return poll.Ask(ctx, i.members, member, req, i.limits, kvdpb.InsightsClient.Limits)
+		return poll.Ask(ctx, i.members, member, req, i.local.Limits, kvdpb.InsightsClient.Limits)
 	}, func(_ *kvdpb.Member, part *kvdpb.LimitsResponse) {
 		for _, one := range part.Limits {
 			if sum := sums[one.GetLimit().GetName()]; sum != nil {
@@ -63,11 +63,7 @@ func addUses(sum *kvdpb.LimitState, uses []*kvdpb.LimitUse) {
 	}
 }
 
-func (i *Insight) limits(context.Context, *kvdpb.LimitsRequest) (*kvdpb.LimitsResponse, error) {
-	return &kvdpb.LimitsResponse{Limits: i.cfg.Limits()}, nil
-}
-
 // Limits implements kvdpb.InsightsServer.
-func (s *service) Limits(ctx context.Context, req *kvdpb.LimitsRequest) (*kvdpb.LimitsResponse, error) {
-	return s.i.limits(ctx, req)
+func (s *service) Limits(context.Context, *kvdpb.LimitsRequest) (*kvdpb.LimitsResponse, error) {
+	return &kvdpb.LimitsResponse{Limits: s.cfg.Limits()}, nil
 }

@@ -19,7 +19,7 @@ func (i *Insight) Pace(ctx context.Context, req *kvdpb.PaceRequest) (*kvdpb.Pace
 	question := &kvdpb.PaceReportRequest{Seconds: req.Seconds, Columns: req.Columns}
 	reports := map[uint64][]heat.Pace{}
 	silent, err := poll.All(ctx, view.Members, func(member uint64) (*kvdpb.PaceReport, error) {
-		report, err := poll.Ask(ctx, i.members, member, question, i.paceHere, kvdpb.InsightsClient.Pace)
+		report, err := poll.Ask(ctx, i.members, member, question, i.local.Pace, kvdpb.InsightsClient.Pace)
 		if err == nil && len(report.Steps) != int(req.Columns) {
 			err = status.Error(codes.Internal, "it reported a different time range")
 		}
@@ -77,14 +77,10 @@ func timeSeries(n int, members ...[]heat.Pace) *kvdpb.PaceLines {
 // small.
 func round2(n float64) float32 { return float32(math.Round(100*n) / 100) }
 
-func (i *Insight) paceHere(_ context.Context, req *kvdpb.PaceReportRequest) (*kvdpb.PaceReport, error) {
-	return i.cfg.Pace(req), nil
-}
-
 // Pace implements kvdpb.InsightsServer.
-func (s *service) Pace(ctx context.Context, req *kvdpb.PaceReportRequest) (*kvdpb.PaceReport, error) {
+func (s *service) Pace(_ context.Context, req *kvdpb.PaceReportRequest) (*kvdpb.PaceReport, error) {
 	if req.Columns == 0 || req.Columns > maxHeatColumns || req.Seconds == 0 {
 		return nil, status.Error(codes.InvalidArgument, "kvd: the time range exceeds the limit for requests between members")
 	}
-	return s.i.paceHere(ctx, req)
+	return s.cfg.Pace(req), nil
 }

@@ -35,7 +35,7 @@ func (i *Insight) Requests(ctx context.Context, req *kvdpb.RequestsRequest) (*kv
 	parts := map[write][]*kvdpb.RequestPart{}
 	question := &kvdpb.ActivityRequest{Limit: maxActivity}
 	silent, err := poll.All(ctx, view.Members, func(member uint64) (*kvdpb.ActivityResponse, error) {
-		return poll.Ask(ctx, i.members, member, question, i.activity, kvdpb.InsightsClient.Activity)
+		return poll.Ask(ctx, i.members, member, question, i.local.Activity, kvdpb.InsightsClient.Activity)
 	}, func(_ *kvdpb.Member, a *kvdpb.ActivityResponse) {
 		resp.Slowest = append(resp.Slowest, a.Slowest...)
 		for _, c := range a.Clients {
@@ -95,9 +95,13 @@ func sum(parts []*kvdpb.RequestPart) (seconds float64) {
 
 func name(v *clusterstate.View, member uint64) string { return v.Member(member).GetName() }
 
-func (i *Insight) activity(_ context.Context, req *kvdpb.ActivityRequest) (*kvdpb.ActivityResponse, error) {
-	a := i.cfg.Activity(int(req.Limit))
-	writes := i.cfg.Slowest(time.Now())
+// Activity implements kvdpb.InsightsServer.
+func (s *service) Activity(_ context.Context, req *kvdpb.ActivityRequest) (*kvdpb.ActivityResponse, error) {
+	if req.Limit == 0 || req.Limit > maxActivity {
+		return nil, errTooMuch
+	}
+	a := s.cfg.Activity(int(req.Limit))
+	writes := s.cfg.Slowest(time.Now())
 	slices.SortFunc(writes, func(a, b slowest.Entry[shard.SlowWrite]) int { return cmp.Compare(b.Took, a.Took) })
 	for _, w := range writes[:min(len(writes), int(req.Limit))] {
 		one := &kvdpb.SlowRequest{Shard: w.What.Shard, Revision: w.What.Revision}
@@ -112,14 +116,6 @@ func (i *Insight) activity(_ context.Context, req *kvdpb.ActivityRequest) (*kvdp
 	return a, nil
 }
 
-// Activity implements kvdpb.InsightsServer.
-func (s *service) Activity(ctx context.Context, req *kvdpb.ActivityRequest) (*kvdpb.ActivityResponse, error) {
-	if req.Limit == 0 || req.Limit > maxActivity {
-		return nil, errTooMuch
-	}
-	return s.i.activity(ctx, req)
-}
-
 var errTooMuch = status.Error(codes.InvalidArgument, "kvd: the activity request exceeds the limit for requests between members")
 
 // Watches returns the watches of all members, those that lag most first. The caller must fill in
@@ -128,7 +124,7 @@ func (i *Insight) Watches(ctx context.Context, req *kvdpb.WatchesRequest) (*kvdp
 	view := i.cfg.View()
 	resp := &kvdpb.WatchesResponse{}
 	silent, err := poll.All(ctx, view.Members, func(member uint64) (*kvdpb.WatchesResponse, error) {
-		return poll.Ask(ctx, i.members, member, req, i.watches, kvdpb.InsightsClient.Watches)
+		return poll.Ask(ctx, i.members, member, req, i.local.Watches, kvdpb.InsightsClient.Watches)
 	}, func(m *kvdpb.Member, part *kvdpb.WatchesResponse) {
 		for _, w := range part.Watches {
 			w.MemberId, w.MemberName = m.Id, m.Name
@@ -147,22 +143,18 @@ func (i *Insight) Watches(ctx context.Context, req *kvdpb.WatchesRequest) (*kvdp
 	return resp, nil
 }
 
-func (i *Insight) watches(_ context.Context, req *kvdpb.WatchesRequest) (*kvdpb.WatchesResponse, error) {
-	states, total := i.cfg.Watches(int(req.Limit))
-	resp := &kvdpb.WatchesResponse{Total: uint64(total)}
-	for _, s := range states {
-		resp.Watches = append(resp.Watches, &kvdpb.WatchState{
-			Client: s.Client, User: s.User, Id: s.ID, Key: s.Key, RangeEnd: s.RangeEnd, Phase: kvdpb.WatchState_Phase(s.Phase),
-			Behind: s.Behind, QueuedBytes: s.Queued, Seconds: s.Open.Seconds(),
-		})
-	}
-	return resp, nil
-}
-
 // Watches implements kvdpb.InsightsServer.
-func (s *service) Watches(ctx context.Context, req *kvdpb.WatchesRequest) (*kvdpb.WatchesResponse, error) {
+func (s *service) Watches(_ context.Context, req *kvdpb.WatchesRequest) (*kvdpb.WatchesResponse, error) {
 	if req.Limit == 0 || req.Limit > maxActivity {
 		return nil, errTooMuch
 	}
-	return s.i.watches(ctx, req)
+	states, total := s.cfg.Watches(int(req.Limit))
+	resp := &kvdpb.WatchesResponse{Total: uint64(total)}
+	for _, w := range states {
+		resp.Watches = append(resp.Watches, &kvdpb.WatchState{
+			Client: w.Client, User: w.User, Id: w.ID, Key: w.Key, RangeEnd: w.RangeEnd, Phase: kvdpb.WatchState_Phase(w.Phase),
+			Behind: w.Behind, QueuedBytes: w.Queued, Seconds: w.Open.Seconds(),
+		})
+	}
+	return resp, nil
 }

@@ -61,7 +61,7 @@ func (i *Insight) Space(ctx context.Context, req *kvdpb.SpaceRequest) (*kvdpb.Sp
 		silent, err := poll.All(ctx, asked, func(member uint64) (*kvdpb.SpaceResponse, error) {
 			q := questions[member]
 			q.Rows = surveyRows * uint64(len(q.Shards)) / shards
-			return poll.Ask(ctx, i.members, member, q, i.survey, kvdpb.InsightsClient.Space)
+			return poll.Ask(ctx, i.members, member, q, i.local.Space, kvdpb.InsightsClient.Space)
 		}, func(_ *kvdpb.Member, part *kvdpb.SpaceResponse) {
 			sum.merge(part)
 			resp.Estimated = resp.Estimated || part.Estimated
@@ -90,7 +90,7 @@ func (i *Insight) Space(ctx context.Context, req *kvdpb.SpaceRequest) (*kvdpb.Sp
 
 // holder returns the member to query about a shard, preferring this member, or 0 if there is none.
 func (i *Insight) holder(d *kvdpb.Descriptor, silent map[uint64]bool) uint64 {
-	if i.readable(d.Shard) != nil && !silent[i.cfg.Member] {
+	if i.local.readable(d.Shard) != nil && !silent[i.cfg.Member] {
 		return i.cfg.Member
 	}
 	for _, r := range d.Replicas {
@@ -101,34 +101,28 @@ func (i *Insight) holder(d *kvdpb.Descriptor, silent map[uint64]bool) uint64 {
 	return 0
 }
 
-func (i *Insight) readable(shard uint64) *mvcc.Store {
-	if i.cfg.Fenced(shard) {
+func (s *service) readable(shard uint64) *mvcc.Store {
+	if s.cfg.Fenced(shard) {
 		return nil
 	}
-	return i.cfg.Store(shard)
+	return s.cfg.Store(shard)
 }
 
-// Space implements kvdpb.InsightsServer. Other members call it to get the space usage of this
-// member's replicas.
+// Space implements kvdpb.InsightsServer. It estimates the space usage of this member's replicas of
+// the requested shards by sampling their keys. Only one survey runs at a time.
 func (s *service) Space(ctx context.Context, req *kvdpb.SpaceSurveyRequest) (*kvdpb.SpaceResponse, error) {
 	if req.Limit == 0 || req.Limit > maxUses || req.Rows > surveyRows {
 		return nil, status.Error(codes.InvalidArgument, "kvd: the survey exceeds the limit for requests between members")
 	}
-	return s.i.survey(ctx, req)
-}
-
-// survey estimates the space usage of this member's replicas of the requested shards by sampling
-// their keys. Only one survey runs at a time.
-func (i *Insight) survey(ctx context.Context, req *kvdpb.SpaceSurveyRequest) (*kvdpb.SpaceResponse, error) {
 	select {
-	case i.surveying <- struct{}{}:
-		defer func() { <-i.surveying }()
+	case s.surveying <- struct{}{}:
+		defer func() { <-s.surveying }()
 	case <-ctx.Done():
 		return nil, status.FromContextError(ctx.Err()).Err()
 	}
 	resp := &kvdpb.SpaceResponse{}
 	sum := newUsage(maxUses)
-	all := i.parts(req)
+	all := s.parts(req)
 	resp.MissingShards = uint32(len(req.Shards) - len(all))
 	var size int64
 	for _, p := range all {
@@ -142,8 +136,8 @@ func (i *Insight) survey(ctx context.Context, req *kvdpb.SpaceSurveyRequest) (*k
 		}
 		sum.next()
 		sn := p.store.NewSnapshot()
-		exact, err := sn.Survey(ctx, p.span, max(int(share*float64(req.Rows)), minRows), int(share*surveyBytes), func(s *mvcc.Surveyed, weight float64) {
-			sum.add(req.Prefix, s, weight)
+		exact, err := sn.Survey(ctx, p.span, max(int(share*float64(req.Rows)), minRows), int(share*surveyBytes), func(row *mvcc.Surveyed, weight float64) {
+			sum.add(req.Prefix, row, weight)
 		})
 		sn.Close()
 		if err != nil {
@@ -168,11 +162,11 @@ type part struct {
 	size int64
 }
 
-func (i *Insight) parts(req *kvdpb.SpaceSurveyRequest) (all []part) {
+func (s *service) parts(req *kvdpb.SpaceSurveyRequest) (all []part) {
 	below := keyspace.Below(keyspace.User(req.Prefix))
-	placed := i.cfg.View().Map
+	placed := s.cfg.View().Map
 	for _, id := range req.Shards {
-		d, store := placed.ByID(id), i.readable(id)
+		d, store := placed.ByID(id), s.readable(id)
 		if d == nil || store == nil {
 			continue
 		}

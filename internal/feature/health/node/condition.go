@@ -47,14 +47,15 @@ type Config struct {
 	// shard sizes.
 	Shards func(ctx context.Context) (infos []router.ShardInfo, version uint64, err error)
 	// Safety computes which members are safe to stop, from the result of Shards.
-	Safety func(ctx context.Context, infos []router.ShardInfo) *safety.Picture
+	Safety func(ctx context.Context, infos []router.ShardInfo, d safety.Depth) *safety.Picture
 	// Ready returns an error until this member's replicas have caught up.
 	Ready func() error
 	// Alive reports whether a member is connected to this member.
 	Alive func(member uint64) bool
 	// Excluded reports whether this member has no leader because it was removed.
 	Excluded func() bool
-	Reports  *poll.Reports
+	// Reports requests the reports of all members.
+	Reports *poll.Reports
 	// Size returns the size of the rows in this member's replicas, in bytes.
 	Size func() int64
 	// Surplus estimates the disk space that the replicas will free automatically.

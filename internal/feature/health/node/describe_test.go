@@ -66,7 +66,7 @@ func TestStatusIsHealthyWithADepartingMember(t *testing.T) {
 		Departing: []*kvdpb.Member{{Id: 3, Name: "m3"}}, Settings: &kvdpb.ClusterSettings{},
 	}
 	c := newTestCondition(v, Config{
-		Safety: func(_ context.Context, infos []router.ShardInfo) *safety.Picture {
+		Safety: func(_ context.Context, infos []router.ShardInfo, _ safety.Depth) *safety.Picture {
 			require.Len(t, infos, 1)
 			return &safety.Picture{View: v}
 		},

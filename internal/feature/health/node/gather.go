@@ -37,11 +37,8 @@ type gathered struct {
 
 // Status reports the cluster's health.
 func (c *Condition) Status(ctx context.Context, req *kvdpb.StatusRequest) (*kvdpb.StatusResponse, error) {
-	return c.status(ctx, &kvdpb.ReportRequest{Busiest: req.Busiest, ForOperator: true}, c.cfg.Safety, nil)
+	return c.status(ctx, &kvdpb.ReportRequest{Busiest: req.Busiest, ForOperator: true}, safety.Depth{Tenants: true, Routes: true}, nil)
 }
-
-// looker computes the state of the voters (see Config.Safety).
-type looker = func(ctx context.Context, infos []router.ShardInfo) *safety.Picture
 
 // capacityDescriber adds the capacity to a status that has its members, zones and fault tolerance,
 // but no advice yet.
@@ -49,20 +46,20 @@ type capacityDescriber = func(*kvdpb.StatusResponse) spaceLimits
 
 // status omits the capacity if addCapacity is nil.
 func (c *Condition) status(
-	ctx context.Context, req *kvdpb.ReportRequest, look looker, addCapacity capacityDescriber,
+	ctx context.Context, req *kvdpb.ReportRequest, depth safety.Depth, addCapacity capacityDescriber,
 ) (*kvdpb.StatusResponse, error) {
 	if req.Busiest > maxBusiest {
 		return nil, status.Errorf(codes.InvalidArgument, "kvd: cannot list the %d busiest entries: the maximum is %d",
 			req.Busiest, maxBusiest)
 	}
-	g := c.gather(ctx, req, look)
+	g := c.gather(ctx, req, depth)
 	if err := ctx.Err(); err != nil {
 		return nil, status.FromContextError(err).Err()
 	}
 	return c.describe(g, int(req.Busiest), addCapacity), nil
 }
 
-func (c *Condition) gather(ctx context.Context, req *kvdpb.ReportRequest, look looker) *gathered {
+func (c *Condition) gather(ctx context.Context, req *kvdpb.ReportRequest, depth safety.Depth) *gathered {
 	ctx, cancel := context.WithTimeout(ctx, gatherTimeout)
 	defer cancel()
 	g := &gathered{}
@@ -78,7 +75,7 @@ func (c *Condition) gather(ctx context.Context, req *kvdpb.ReportRequest, look l
 		// Ignore the error: Shards fails until the cluster has its first shard map, and the status
 		// then lists no shards.
 		g.shards, _, _ = c.cfg.Shards(ctx)
-		g.safety = look(ctx, g.shards)
+		g.safety = c.cfg.Safety(ctx, g.shards, depth)
 	})
 	wg.Wait()
 	return g

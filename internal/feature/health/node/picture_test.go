@@ -38,5 +38,6 @@ func lookAtThree(t *testing.T, links map[uint64]*kvdpb.FitnessResponse, hung saf
 				return &kvdpb.ReachedResponse{}, nil
 			}), nil
 		},
-	}).LookAt(t.Context(), []router.ShardInfo{{Descriptor: d, Status: &kvdpb.ReplicaStatus{Phase: "serving", OwnerMember: 1}}})
+	}).LookAt(t.Context(), []router.ShardInfo{{Descriptor: d, Status: &kvdpb.ReplicaStatus{Phase: "serving", OwnerMember: 1}}},
+		safety.Depth{Tenants: true, Routes: true})
 }

@@ -12,7 +12,6 @@ import (
 	"github.com/kvd-io/kvd/internal/request/remote"
 	"github.com/kvd-io/kvd/internal/store/replication"
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/router"
 	"github.com/kvd-io/kvd/server/safety"
 )
 
@@ -35,16 +34,14 @@ func (h *Health) hostStatusOf(ctx context.Context, req *kvdpb.StatusRequest, of 
 	var copies map[uint64]bool
 	var asking sync.WaitGroup
 	asking.Go(func() { ofTenants, warnings, copies = h.c.Tenants.Problems(ctx) })
-	look := func(ctx context.Context, infos []router.ShardInfo) *safety.Picture {
-		return h.Safety.LookPartly(ctx, infos, !of.quick, !of.idle)
-	}
+	depth := safety.Depth{Tenants: !of.quick, Routes: !of.idle}
 	var addCapacity capacityDescriber
 	if !of.quick {
 		measured := sync.OnceValue(func() *replication.Space { return h.measureData(ctx) })
 		asking.Go(func() { measured() })
 		addCapacity = func(status *kvdpb.StatusResponse) spaceLimits { return h.addCapacity(status, measured()) }
 	}
-	resp, err := h.Condition.status(ctx, &kvdpb.ReportRequest{Busiest: req.Busiest, ForOperator: !of.background}, look, addCapacity)
+	resp, err := h.Condition.status(ctx, &kvdpb.ReportRequest{Busiest: req.Busiest, ForOperator: !of.background}, depth, addCapacity)
 	asking.Wait()
 	if err != nil {
 		return nil, err
