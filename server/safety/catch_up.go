@@ -7,6 +7,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/placement"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard"
@@ -80,4 +81,21 @@ func (s *Safety) placementReaches(ctx context.Context, index uint64) Standing {
 		return Current
 	}
 	return Behind
+}
+
+// diskResponds reports whether a test write finishes in time. Nothing else reveals that the disk
+// of an idle member hangs, until an election needs the member's vote.
+func (s *Safety) diskResponds(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, catchUpTimeout+timeutil.ScaleTimeout(responseTimeout/2, s.cfg.Election))
+	defer cancel()
+	written := s.disk.DoChan("", func() (any, error) {
+		s.cfg.TryDisk()
+		return nil, nil
+	})
+	select {
+	case <-written:
+		return true
+	case <-ctx.Done():
+		return false
+	}
 }

@@ -3,11 +3,14 @@ package events
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/kvd-io/kvd/internal/store/eventlog"
+	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
@@ -180,4 +183,134 @@ func (d *diff) limits() {
 			d.add(kvdpb.ClusterEvent_SETTING, "the rate limit %s was removed", l.Name)
 		}
 	}
+}
+
+// shards describes the shard operations that have ended.
+func (d *diff) shards() {
+	add := func(first, second uint64, format string) *kvdpb.ClusterEvent {
+		e := d.add(kvdpb.ClusterEvent_SHARD, format, first, second)
+		e.Shards = []uint64{first, second}
+		return e
+	}
+	for _, s := range d.now.Map.Live() {
+		switch old := d.old.Map.ByID(s.Shard); {
+		case old == s:
+		case old == nil || old.Phase != s.Phase:
+			add(s.Parent, s.Shard, "shard %d was split, and shard %d begins at ").Message += keyspace.Format(s.Start)
+		default:
+			d.replicas(old, s)
+			if m := old.Merge; m.GetLeft() == s.Shard && s.Merge.GetAttempt() != m.Attempt && d.now.Map.ByID(m.Right) != nil {
+				e := add(m.Right, m.Left, "the merge of shard %d into shard %d was aborted")
+				e.Error, e.Warning = cmp.Or(m.Reason, s.MergeFailure.GetReason()), true
+			}
+		}
+	}
+	for _, s := range d.old.Map.Live() {
+		if d.now.Map.ByID(s.Shard) == nil {
+			add(s.Shard, d.now.Map.Lookup(s.Start).GetShard(), "shard %d was merged into shard %d")
+		}
+	}
+	for _, s := range d.old.Map.Seeding() {
+		if d.now.Map.ByID(s.Shard) == nil {
+			add(s.Parent, s.Shard, "the split of shard %d into the new shard %d was aborted").Warning = true
+		}
+	}
+}
+
+func (d *diff) replicas(old, now *kvdpb.Descriptor) {
+	add := func(r *kvdpb.Replica, what string) *kvdpb.ClusterEvent {
+		e := d.add(kvdpb.ClusterEvent_SHARD, "the replica of shard %d on %s %s", now.Shard, d.name(r.Member), what)
+		e.Shards, e.MemberId = []uint64{now.Shard}, r.Member
+		return e
+	}
+	for _, r := range now.Replicas {
+		switch before := old.ReplicaByID(r.Replica); {
+		case r.Leaving && before.GetJoining() && !before.Leaving:
+			add(r, "was canceled before it was complete").Warning = true
+		case !r.Leaving && !r.Joining && (before == nil || before.Joining):
+			add(r, "is complete")
+		}
+	}
+	for _, r := range old.Replicas {
+		if now.ReplicaByID(r.Replica) == nil {
+			add(r, "was removed")
+		}
+	}
+}
+
+// tenants describes the changes of the tenants' records, which only the host cluster has.
+func (d *diff) tenants() {
+	if slices.Equal(d.old.Tenants(), d.now.Tenants()) {
+		return
+	}
+	before := map[uint32]*kvdpb.Tenant{}
+	for _, t := range d.old.Tenants() {
+		before[t.Number] = t
+	}
+	for _, t := range d.now.Tenants() {
+		if old := before[t.Number]; old != t {
+			d.tenant(old, t)
+		}
+		delete(before, t.Number)
+	}
+	for _, number := range slices.Sorted(maps.Keys(before)) {
+		d.add(kvdpb.ClusterEvent_TENANT, "%s was purged", eventlog.Tenant(before[number]))
+	}
+}
+
+func (d *diff) tenant(old, t *kvdpb.Tenant) {
+	add := func(what string) *kvdpb.ClusterEvent {
+		return d.add(kvdpb.ClusterEvent_TENANT, "%s %s", eventlog.Tenant(t), what)
+	}
+	if what := stateChange(old, t); what != "" {
+		d.add(kvdpb.ClusterEvent_TENANT, "tenant %s (number %d) %s", t.Name, t.Number, what)
+	}
+	if old == nil {
+		return
+	}
+	if old.Name != t.Name {
+		add("was renamed from " + old.Name)
+	}
+	if !proto.Equal(old.Limits, t.Limits) {
+		add("has new limits")
+	}
+	if old.Port != t.Port {
+		add("changed its port")
+	}
+	if !slices.Equal(old.ClientCa, t.ClientCa) {
+		add("changed its client CA")
+	}
+	if t.Open && !old.Open {
+		add("was marked as open")
+	} else if old.Open && !t.Open {
+		add("is no longer marked as open")
+	}
+	for i, seat := range t.Seats {
+		switch {
+		case i < len(old.Seats) && old.Seats[i].State == seat.State:
+		case d.explained(t.ClusterId + uint64(i) + 1):
+		case seat.State == kvdpb.Seat_SEATED:
+			add("has a new member on " + d.name(seat.Host)).MemberId = seat.Host
+		case seat.State == kvdpb.Seat_GONE:
+			add("has left " + d.name(seat.Host)).MemberId = seat.Host
+		}
+	}
+}
+
+// stateChange describes how a tenant has reached its state, or returns "" if that has not changed.
+// old is nil for a new tenant.
+func stateChange(old, t *kvdpb.Tenant) string {
+	switch {
+	case old != nil && old.State == t.State:
+		return ""
+	case t.State == kvdpb.Tenant_RESTORING:
+		return "is being restored"
+	case old == nil:
+		return "was created"
+	case t.State == kvdpb.Tenant_DELETED:
+		return "was deleted"
+	case old.State == kvdpb.Tenant_DELETED:
+		return "was undeleted"
+	}
+	return "was restored"
 }

@@ -4,9 +4,12 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"sync"
+	"time"
 
 	"github.com/kvd-io/kvd/api"
 	"github.com/kvd-io/kvd/api/usage"
+	"github.com/kvd-io/kvd/internal/base/histogram"
 	"github.com/kvd-io/kvd/internal/base/timeutil"
 	healthnode "github.com/kvd-io/kvd/internal/feature/health/node"
 	tenantnode "github.com/kvd-io/kvd/internal/feature/tenant/node"
@@ -101,4 +104,95 @@ func (h *Health) askFitness(ctx context.Context) map[uint64]*kvdpb.FitnessRespon
 		reports[member] = r.Fitness
 	}
 	return reports
+}
+
+// hungAfter is how long a write must be blocked before the disk counts as hung.
+const hungAfter = 3 * time.Second
+
+// hung implements safety.Config.Hung. A full disk also blocks writes, but is a different problem.
+func (h *Health) hung() time.Duration {
+	long := h.c.Host.Raft.DiskStall()
+	if long < timeutil.ScaleTimeout(hungAfter, h.c.Config.ElectionTimeout) || h.c.Host.Disks.Waiting() {
+		return 0
+	}
+	return long
+}
+
+// tryDisk implements safety.Config.TryDisk. It leaves a full disk alone, which is reported anyway.
+func (h *Health) tryDisk() {
+	if disks := h.c.Host.Disks; !disks.Waiting() && disks.Health.Shortage().PausedDir == "" {
+		h.c.Host.Raft.ProbeLog()
+	}
+}
+
+// slowSyncs implements safety.Config.SlowSyncs. An election needs a sync of the candidate and then
+// one of a voter, so a slow disk endangers it from half an election timeout on. The host cluster's
+// result also covers the tenants.
+func (h *Health) slowSyncs() bool {
+	if h.c.Tenant != nil {
+		return false
+	}
+	exceeded := h.syncs.mostlyExceed(h.c.Host.Raft.LogLatency(), h.c.Config.ElectionTimeout/2)
+	slow, _ := h.c.Host.Disks.Health.State()
+	return slow && exceeded
+}
+
+// recentSyncs judges the writes to the Raft log between two calls.
+type recentSyncs struct {
+	mu             sync.Mutex
+	writes, longer uint64
+	exceeded       bool
+}
+
+// mostlyExceed reports whether at least half of the writes since the last call took longer than
+// limit. Without new writes, it returns the previous result.
+func (r *recentSyncs) mostlyExceed(s histogram.Snapshot, limit time.Duration) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if len(s.Bounds) > 0 && s.Count > r.writes {
+		bucket, _ := slices.BinarySearch(s.Bounds, limit)
+		longer := s.Count - s.Cumulative[min(bucket, len(s.Bounds)-1)]
+		r.exceeded = longer > r.longer && 2*(longer-r.longer) >= s.Count-r.writes
+		r.writes, r.longer = s.Count, longer
+	}
+	return r.exceeded
+}
+
+// spaceTimeout limits the wait for one member's report on its disk.
+const spaceTimeout = 2 * time.Second
+
+// measureSpace implements placement.Config.Space for the host cluster.
+func (h *Health) measureSpace(ctx context.Context) *replication.Space {
+	v := h.c.Placement.View()
+	s := replication.NewSpace()
+	timeout := timeutil.ScaleTimeout(spaceTimeout, h.c.Config.ElectionTimeout)
+	var tenants sync.WaitGroup
+	defer tenants.Wait()
+	if s.Records = v.Tenants(); len(s.Records) > 0 && v.TenantsNeedSpace() {
+		tenants.Go(func() {
+			ctx, cancel := context.WithTimeout(ctx, timeout)
+			defer cancel()
+			s.Tenants = h.sources.Tenants.Sizes(ctx)
+		})
+	}
+	complete := h.MeasureShards(ctx, s)
+	reports, silent := h.c.Reports.All(ctx, v.Members, &kvdpb.SectionsRequest{Condition: &kvdpb.ReportRequest{WithSurplus: true}}, timeout)
+	for _, m := range v.Members {
+		if r, ok := reports[m.Id]; ok {
+			s.AddReport(m.Id, r.Condition)
+		}
+	}
+	for _, m := range silent {
+		if h.c.Alive(m.MemberId) {
+			s.Unresponsive[m.MemberId] = 0
+		}
+	}
+	for key, held := range s.Held {
+		if disk, ok := s.Disks[key.Member]; ok && complete {
+			disk.Shards += held
+			s.Disks[key.Member] = disk
+		}
+	}
+	h.failures.Observe(s, time.Now())
+	return s
 }

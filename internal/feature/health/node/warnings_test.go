@@ -1,6 +1,8 @@
 package node
 
 import (
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -9,6 +11,17 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/server/config"
 )
+
+func TestStatusNamesTheMembersThatKeepEtcdsFiles(t *testing.T) {
+	dir := t.TempDir()
+	warnings := func() []*kvdpb.Problem {
+		return keptEtcdFiles([]*kvdpb.MemberStatus{{Name: "down"}, {Name: "m2", Report: &kvdpb.MemberReport{KeptEtcdDir: keptEtcdDir(dir)}}})
+	}
+	require.Empty(t, warnings())
+	require.NoError(t, os.Mkdir(filepath.Join(dir, "etcd-member"), 0o700))
+	require.Len(t, warnings(), 1)
+	require.Contains(t, warnings()[0].What, "on m2 ("+dir+")")
+}
 
 func TestStatusWarnsOnlyAboutSharedSettingsThatReallyDiffer(t *testing.T) {
 	member := func(name, flags string) *kvdpb.MemberStatus {
@@ -38,4 +51,12 @@ func TestStatusWarnsOnlyAboutSharedSettingsThatReallyDiffer(t *testing.T) {
 		require.Len(t, warnings, 1, row)
 		require.Contains(t, warnings[0].What, row.want)
 	}
+}
+
+func TestUnfinishedCorruptionCheckIsAWarning(t *testing.T) {
+	warnings := uncheckedShards(&kvdpb.StatusResponse{Members: []*kvdpb.MemberStatus{
+		{Name: "down"}, {Name: "m2", Report: &kvdpb.MemberReport{UncheckedShards: []uint64{4, 7}}},
+	}})
+	require.Len(t, warnings, 1)
+	require.Equal(t, "the corruption check of 2 shards (4, 7) on m2 did not finish", warnings[0].What)
 }
