@@ -12,7 +12,4 @@
 // a member while it waits for its disk, which may hang.
 //
 // Correctness never depends on this package. It only chooses among safe owners.
-//
-// [Cuts] finds the members that are running but that this member reaches neither directly nor
-// through a relay.
 package fitness

@@ -227,11 +227,3 @@ func TestSilentMemberGetsNoShardsButKeepsItsLastReport(t *testing.T) {
 		require.Nil(t, m.Last(2, time.Second))
 	})
 }
-
-func TestOnlyPersistentPartitionsAreReported(t *testing.T) {
-	var c Cuts
-	began := time.Now()
-	require.Empty(t, c.Observe([]uint64{2, 3}, began))
-	require.Empty(t, c.Observe([]uint64{2}, began.Add(time.Second)))
-	require.Equal(t, []uint64{2}, c.Observe([]uint64{2, 3}, began.Add(cutAfter)))
-}

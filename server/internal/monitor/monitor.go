@@ -10,11 +10,11 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/kvd-io/kvd/internal/base/debounce"
 	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/placement"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/server/internal/cluster"
-	"github.com/kvd-io/kvd/server/internal/fitness"
 	"github.com/kvd-io/kvd/server/internal/serving"
 	"github.com/kvd-io/kvd/shard"
 )
@@ -33,6 +33,10 @@ const (
 	// other members whether they can reach the members that this member cannot.
 	cutCheckInterval = 2 * time.Second
 	cutCheckTimeout  = time.Second
+	// cutAfter is how long a running member must stay unreachable to count as partitioned from this
+	// member. That is long enough to find a relay if there is one, and for the other members to
+	// notice if the member is down.
+	cutAfter = 5 * time.Second
 )
 
 // Monitor watches the running clusters of one host.
@@ -134,13 +138,19 @@ func (m *Monitor) linksAreDirect() bool {
 // reach it, even through a relay. If such a host owns one of a cluster's shards, this member fails
 // its health checks for that cluster and closes that cluster's watch streams.
 func (m *Monitor) watchCuts(ctx context.Context) {
-	cuts := fitness.Cuts{Election: m.hostCluster.Config.ElectionTimeout}
+	var unreachable debounce.Set[uint64]
 	for timeutil.Sleep(ctx, cutCheckInterval) {
-		cut := cuts.Observe(m.reachedByOthersOnly(ctx), time.Now())
+		cut := lasting(&unreachable, m.reachedByOthersOnly(ctx), time.Now(), m.scaled(cutAfter))
 		for c := range m.all {
 			c.API.SetCutOff(cutOff(ctx, c.Cluster, cut))
 		}
 	}
+}
+
+// lasting replaces the hosts in set, and returns those that have been in it for at least minAge.
+func lasting(set *debounce.Set[uint64], hosts []uint64, now time.Time, minAge time.Duration) []uint64 {
+	set.Observe(now, hosts)
+	return slices.DeleteFunc(hosts, func(host uint64) bool { return set.Age(now, host) < minAge })
 }
 
 // reachedByOthersOnly returns the hosts that are connected to another host but not to this one. It

@@ -76,14 +76,13 @@ func TestStatusReportsDataThatFitsOnNoOtherMember(t *testing.T) {
 }
 
 func TestStatusAdvisesCancelingARemovalOnlyIfThatWorks(t *testing.T) {
-	command := func(level uint32, down bool) string {
+	command := func(down bool) string {
 		removal := &kvdpb.MemberRemoval{MemberId: 9, Name: "m9", Replicas: 1, Down: down}
 		large, small := [2]int64{700, 5000}, [2]int64{0, 100}
-		return describeDisks(&kvdpb.StatusResponse{Level: level, Removals: []*kvdpb.MemberRemoval{removal}}, large, large, small).Warnings[0].Command
+		return describeDisks(&kvdpb.StatusResponse{Removals: []*kvdpb.MemberRemoval{removal}}, large, large, small).Warnings[0].Command
 	}
-	require.Equal(t, "kvctl member remove --cancel 9", command(10, false))
-	require.Empty(t, command(9, false))
-	require.Empty(t, command(10, true))
+	require.Equal(t, "kvctl member remove --cancel 9", command(false))
+	require.Empty(t, command(true))
 }
 
 func TestCapacityWarningAllowsForTheFailuresThatTheClusterSurvives(t *testing.T) {

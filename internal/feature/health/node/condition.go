@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -216,4 +217,20 @@ func (c *Condition) report(ctx context.Context, req *kvdpb.ReportRequest) *kvdpb
 	c.reportQuota(ctx, r)
 	r.ClockUnixMillis = time.Now().UnixMilli()
 	return r
+}
+
+// reportQuota adds the current store size and the size of the history to this member's report if
+// the member has a quota alarm. quotaAdvice needs both.
+func (c *Condition) reportQuota(ctx context.Context, r *kvdpb.MemberReport) {
+	exceeded := func(a *kvdpb.Alarm) bool { return a.Member == c.cfg.Member && a.Cause == kvdpb.Alarm_QUOTA }
+	if !slices.ContainsFunc(c.cfg.Placement.View().Alarms, exceeded) {
+		return
+	}
+	r.StoreBytes = c.cfg.Size() // bypass the cache: the operator is freeing space right now
+	ctx, cancel := context.WithTimeout(ctx, reportTimeout/2)
+	defer cancel()
+	if share, err := c.cfg.HistoryShare(ctx); err == nil {
+		bytes := int64(share * float64(r.StoreBytes))
+		r.HistoryBytes = &bytes
+	}
 }

@@ -415,8 +415,6 @@ func (j *problemFinder) certificate(member uint64, who string, c *kvdpb.Certific
 	effect := "new connections fail"
 	if c.CaSubject != "" {
 		whose = fmt.Sprintf("the CA %.80q of %s (--%s)", c.CaSubject, who, c.Setting)
-	}
-	if c.CaSubject != "" || strings.HasSuffix(c.Setting, "ca-file") { // older members send no subject
 		effect = "certificates that depend on this CA are rejected"
 		p.Advice = "renew this CA in the file, or remove it if another CA has replaced it; no restart is needed. " +
 			"To inspect the file, run this on that member's host"
@@ -439,3 +437,47 @@ func (j *problemFinder) certificate(member uint64, who string, c *kvdpb.Certific
 
 // selfMade lists the settings that make a member generate self-signed certificates.
 var selfMade = map[string]bool{"auto-tls": true, "peer-auto-tls": true}
+
+const (
+	// If a store uses less than the fraction clearShare of its quota, the status advises simply
+	// disarming the quota alarm.
+	clearShare = 0.75
+	// The status advises a compaction only if that would free at least the fraction worthShare of
+	// the quota, and leave at least that fraction unused.
+	worthShare = 0.05
+)
+
+// quotaSetting returns the name of the setting that limits the store size, and advice on how to
+// raise it.
+func (j *problemFinder) quotaSetting() (name, raise string) {
+	if j.to == suggest.Host {
+		return "--quota-backend-bytes", "raise the quota (--quota-backend-bytes)"
+	}
+	return "the tenant's limit --bytes", "raise the quota (`" + suggest.Host.Command("tenant set %s --bytes SIZE", j.to) + "` in the host cluster)"
+}
+
+// quotaAdvice says how to get a member's store below its quota. It advises compaction, which
+// destroys history, only if that can help.
+func (j *problemFinder) quotaAdvice(member uint64) (advice, command string) {
+	_, raiseQuota := j.quotaSetting()
+	advice = "compact the history, then disarm the alarm; if that frees too little, delete keys first or " +
+		raiseQuota + ". To compact, run"
+	command = j.to.Command("compaction --physical %d", j.k.revision) + " && " + j.to.Command("alarm disarm")
+	i := slices.IndexFunc(j.s.Members, func(m *kvdpb.MemberStatus) bool { return m.MemberId == member })
+	if i < 0 || j.s.Members[i].Report == nil || j.s.Members[i].Report.HistoryBytes == nil {
+		return advice, command
+	}
+	r := j.s.Members[i].Report
+	size, history, quota := float64(r.StoreBytes), float64(r.GetHistoryBytes()), float64(r.QuotaBytes)
+	switch {
+	case size < clearShare*quota:
+		return fmt.Sprintf("the store now takes %.0f%% of its quota, so disarm the alarm; "+
+			"if the alarm returns, delete keys or %s. To disarm it, run",
+			100*size/quota, raiseQuota), j.to.Command("alarm disarm")
+	case history < worthShare*quota || size-history > (1-worthShare)*quota:
+		return "live keys fill the quota, so compaction alone does not help: " + raiseQuota +
+				", or delete keys and run `" + j.to.Command("status") + "` again for the next step. To see which keys take the space, run",
+			j.to.Command("space")
+	}
+	return advice, command
+}

@@ -127,9 +127,6 @@ func TestEachFaultIsReportedWithAdvice(t *testing.T) {
 			certificate(s).CaSubject, certificate(s).LeftSeconds = "CN=old", -3*hour
 		},
 			kvdpb.Problem_CERTIFICATE_ENDS, `"CN=old" of m2 (--cert-file) expired 3 hours ago: certificates that depend on this CA`, "openssl storeutl"},
-		{"an older member's expired CA", func(s *kvdpb.StatusResponse, _ *census) {
-			certificate(s).Setting, certificate(s).LeftSeconds = "peer-trusted-ca-file", -hour
-		}, kvdpb.Problem_CERTIFICATE_ENDS, "certificates that depend on this CA", "openssl storeutl"},
 		{"own certificate", func(s *kvdpb.StatusResponse, _ *census) {
 			certificate(s).LeftSeconds, certificate(s).Setting, certificate(s).Path = daily, "auto-tls", "/data/fixtures/client/cert.pem"
 		}, kvdpb.Problem_CERTIFICATE_ENDS, "(--auto-tls)", "rm -r /data/fixtures/client"},
@@ -269,5 +266,30 @@ func TestFailingRoutesAreNoProblemOfTheirOwnWithoutALeader(t *testing.T) {
 		problems := withFaults([]*kvdpb.Problem{{Kind: kind}}, []*kvdpb.Problem{route, disk})
 		require.Equal(t, listed, slices.Contains(problems, route), kind)
 		require.Contains(t, problems, disk)
+	}
+}
+
+func TestQuotaAlarmAdvisesCompactionOnlyIfItFreesSpace(t *testing.T) {
+	const quota, compact = 1000, "kvctl compaction --physical 99 && kvctl alarm disarm"
+	for _, row := range []struct {
+		name          string
+		size, history int64
+		command       string
+	}{
+		{"live keys only", 1000, 0, "kvctl space"},
+		{"too little history for a lowered quota", 3000, 1000, "kvctl space"},
+		{"history", 1000, 400, compact},
+		{"space was freed", 100, 0, "kvctl alarm disarm"},
+	} {
+		t.Run(row.name, func(t *testing.T) {
+			s := well()
+			s.Alarms = []*kvdpb.Alarm{{Member: 2, Type: kvdpb.Alarm_NO_SPACE, Cause: kvdpb.Alarm_QUOTA}}
+			r := s.Members[1].Report
+			r.QuotaBytes, r.StoreBytes, r.HistoryBytes = quota, row.size, &row.history
+			problems := findProblems(s, &census{revision: 99}, name)
+			require.Len(t, problems, 1)
+			require.Equal(t, row.command, problems[0].Command)
+			require.Contains(t, problems[0].Advice, "raise the quota")
+		})
 	}
 }
