@@ -2,6 +2,7 @@ package integrity
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -11,6 +12,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/kvd-io/kvd/internal/admission/pacer"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard"
 )
@@ -64,11 +66,10 @@ type Config struct {
 	// Conn connects to a member's peer port.
 	Conn   func(member uint64) (grpc.ClientConnInterface, error)
 	Alarms Alarms
-	// Compacted returns the revision from which all replicas hash their history. If it is nil or
-	// returns 0, each replica starts at its own compaction revision.
+	// Compacted returns the revision from which all replicas hash their history. If it returns 0,
+	// each replica starts at its own compaction revision.
 	Compacted func() int64
-	// Placement is this member's replica of the placement group. If it is nil, that group is not
-	// checked.
+	// Placement is this member's replica of the placement group.
 	Placement Placement
 	// Period is how often each shard is compared. 0 means DefaultPeriod, with additional pauses in
 	// proportion to the duration of each comparison.
@@ -97,9 +98,6 @@ type Checker struct {
 func New(cfg Config) *Checker {
 	c := &Checker{cfg: cfg, log: cfg.Logger, paced: cfg.Period <= 0}
 	c.open, c.failures.shards = c.openReplica, map[uint64]streak{}
-	if c.log == nil {
-		c.log = zap.NewNop()
-	}
 	if c.paced {
 		c.cfg.Period = DefaultPeriod
 	}
@@ -130,12 +128,12 @@ func (c *Checker) Stats() Stats {
 
 func (c *Checker) run() {
 	// Delay the first round, because members are busy right after a start.
-	if !c.sleep(c.cfg.Period / 10) {
+	if !timeutil.Sleep(c.ctx, c.cfg.Period/10) {
 		return
 	}
 	for {
 		began := time.Now()
-		if p := c.cfg.Placement; p != nil && p.Serving() {
+		if c.cfg.Placement.Serving() {
 			c.checkState()
 			if c.paced && !checkPace.Wait(c.ctx, time.Since(began)) {
 				return
@@ -148,21 +146,9 @@ func (c *Checker) run() {
 				return
 			}
 		}
-		if !c.sleep(max(c.cfg.Period-time.Since(began), c.cfg.Period/10)) {
+		if !timeutil.Sleep(c.ctx, max(c.cfg.Period-time.Since(began), c.cfg.Period/10)) {
 			return
 		}
-	}
-}
-
-// sleep sleeps for d. It returns false if the checker is closed first.
-func (c *Checker) sleep(d time.Duration) bool {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return true
-	case <-c.ctx.Done():
-		return false
 	}
 }
 
@@ -261,4 +247,56 @@ func (c *Checker) raise(member uint64, found *comparison) {
 		// The next periodic check tries again.
 		c.log.Warn("could not raise the alarm CORRUPT", zap.Error(err))
 	}
+}
+
+// uncheckedAfter is how long a shard's checks must keep failing before that is reported. A single
+// failure is normal during a restart, a split or a move.
+const uncheckedAfter = 30 * time.Minute
+
+// failures tracks the shards whose latest checks did not cover every part of every replica.
+type failures struct {
+	mu     sync.Mutex
+	shards map[uint64]streak
+}
+
+// streak holds the times of the first and the last of consecutive failed checks.
+type streak struct{ first, last time.Time }
+
+func (s streak) lasting() bool { return s.last.Sub(s.first) >= uncheckedAfter }
+
+// record notes the result of a shard's check, and reports whether its checks keep failing.
+func (f *failures) record(shard uint64, err error, now time.Time) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if err == nil {
+		delete(f.shards, shard)
+		return false
+	}
+	s, ok := f.shards[shard]
+	if s.last = now; !ok {
+		s.first = now
+	}
+	f.shards[shard] = s
+	return s.lasting()
+}
+
+// keep forgets all shards but the given ones.
+func (f *failures) keep(shards []uint64) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	maps.DeleteFunc(f.shards, func(id uint64, _ streak) bool { return !slices.Contains(shards, id) })
+}
+
+// Unchecked returns the shards whose checks on this member have failed to finish for at least 30
+// minutes, in ascending order. The log has the reasons.
+func (c *Checker) Unchecked() (shards []uint64) {
+	c.failures.mu.Lock()
+	defer c.failures.mu.Unlock()
+	for id, s := range c.failures.shards {
+		if s.lasting() {
+			shards = append(shards, id)
+		}
+	}
+	slices.Sort(shards)
+	return shards
 }

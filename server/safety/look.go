@@ -10,9 +10,8 @@ import (
 	"time"
 
 	"go.uber.org/zap"
+	"golang.org/x/sync/singleflight"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/placement"
@@ -33,8 +32,6 @@ const (
 	// syncTimeout replaces these two timeouts in a member's check of its own replicas, which takes
 	// several round trips and has no result unless all of them succeed.
 	syncTimeout = 4 * time.Second
-	// describeInterval is how often a member of an older release is polled for its progress.
-	describeInterval = 100 * time.Millisecond
 )
 
 // Placement provides this member's view of the cluster state. *placement.Node implements it.
@@ -58,8 +55,8 @@ type Tenants interface {
 	Lacks() error
 }
 
-// Config configures a Safety. Tenants, MissingTenants, Receiving, Paused, PeerPaused, Fitness,
-// TryRoutes, TryDisk, Hung, SlowSyncs and Election are optional.
+// Config configures a Safety. All fields are required, but a tenant has no Tenants and no
+// MissingTenants.
 type Config struct {
 	Tenants Tenants
 	// TryRoutes sends requests that write nothing to the given shards, in the ways that clients'
@@ -98,8 +95,7 @@ type Config struct {
 	Conn func(member uint64) (grpc.ClientConnInterface, error)
 	// Leads reports whether this member is the sequencer.
 	Leads func() bool
-	// Fitness returns each member's report on the health of its disk and network links. The field
-	// may be nil.
+	// Fitness returns each member's report on the health of its disk and network links.
 	Fitness func(ctx context.Context) map[uint64]*kvdpb.FitnessResponse
 	// Election is Raft's election timeout, with which the protocol's timeouts are scaled. Zero
 	// means the default.
@@ -112,7 +108,9 @@ type Safety struct {
 	kvdpb.UnimplementedSafetyServer
 	cfg   Config
 	ready readiness
-	disk  diskTrial
+	// disk shares one test write among concurrent requests, so that a hung disk blocks only one
+	// goroutine.
+	disk singleflight.Group
 	// fragile is the number of groups that cannot tolerate another failure, as last counted.
 	fragile atomic.Int64
 }
@@ -153,36 +151,32 @@ type answer struct {
 	slowSyncs bool
 }
 
-// depth selects the optional parts of a Picture.
-type depth struct{ tenants, routes, disks bool }
+// Depth selects the optional parts of a Picture.
+type Depth struct {
+	// Tenants includes the groups of the tenants, which wakes them.
+	Tenants bool
+	// Routes makes the members try their routes (see Picture.Faults), so that an idle sequencer
+	// renews its lease. Disks makes them sync a test write.
+	Routes, Disks bool
+}
 
 // Look queries all members and returns how up to date each voter of each Raft group is. It uses the
 // newest cluster state.
-func (s *Safety) Look(ctx context.Context) *Picture { return s.look(ctx, depth{tenants: true}) }
+func (s *Safety) Look(ctx context.Context) *Picture { return s.look(ctx, Depth{Tenants: true}) }
 
-func (s *Safety) look(ctx context.Context, d depth) *Picture {
+func (s *Safety) look(ctx context.Context, d Depth) *Picture {
 	fresh, cancel := context.WithTimeout(ctx, timeutil.ScaleTimeout(barrierTimeout, s.cfg.Election))
 	defer cancel()
 	// Without quorum the barrier fails, and the local state is the best available.
 	_ = s.cfg.Placement.Barrier(fresh)
 	// This fails if there is no range map yet, in which case there are no shards to report.
 	infos, _, _ := s.cfg.Shards(ctx)
-	return s.lookAt(ctx, infos, d)
+	return s.LookAt(ctx, infos, d)
 }
 
 // LookAt is like Look, but takes a list of shards that the caller has just fetched. It does not
-// wait for the newest cluster state. The members also try their routes (see Picture.Faults).
-func (s *Safety) LookAt(ctx context.Context, infos []router.ShardInfo) *Picture {
-	return s.lookAt(ctx, infos, depth{tenants: true, routes: true})
-}
-
-// LookPartly is like LookAt, but can omit the groups of the tenants, which then stay asleep, and
-// the trial of routes, which makes an idle sequencer renew its lease.
-func (s *Safety) LookPartly(ctx context.Context, infos []router.ShardInfo, tenants, routes bool) *Picture {
-	return s.lookAt(ctx, infos, depth{tenants: tenants, routes: routes})
-}
-
-func (s *Safety) lookAt(ctx context.Context, infos []router.ShardInfo, d depth) *Picture {
+// wait for the newest cluster state.
+func (s *Safety) LookAt(ctx context.Context, infos []router.ShardInfo, d Depth) *Picture {
 	v := s.cfg.Placement.View()
 	p := &Picture{View: v, answers: map[uint64]*answer{}, connected: Members{}}
 	for _, id := range v.Everybody() {
@@ -191,9 +185,9 @@ func (s *Safety) lookAt(ctx context.Context, infos []router.ShardInfo, d depth) 
 	questions := map[uint64]*kvdpb.ReachedRequest{}
 	for _, id := range v.Everybody() {
 		// Every member has a replica of the placement group.
-		questions[id] = &kvdpb.ReachedRequest{Groups: []uint64{placement.Shard}, Indexes: []uint64{v.Index}, TryDisk: d.disks}
+		questions[id] = &kvdpb.ReachedRequest{Groups: []uint64{placement.Shard}, Indexes: []uint64{v.Index}, TryDisk: d.Disks}
 	}
-	if d.routes {
+	if d.Routes {
 		p.owners = s.sample(infos)
 		for _, m := range v.Members {
 			questions[m.Id].TryShards = slices.Sorted(maps.Keys(p.owners))
@@ -208,9 +202,7 @@ func (s *Safety) lookAt(ctx context.Context, infos []router.ShardInfo, d depth) 
 	}
 	var mu sync.Mutex
 	var wg sync.WaitGroup
-	if s.cfg.Fitness != nil {
-		wg.Go(func() { p.fitness = s.cfg.Fitness(ctx) })
-	}
+	wg.Go(func() { p.fitness = s.cfg.Fitness(ctx) })
 	for id, q := range questions {
 		wg.Go(func() {
 			a, err := s.ask(ctx, id, q)
@@ -226,13 +218,12 @@ func (s *Safety) lookAt(ctx context.Context, infos []router.ShardInfo, d depth) 
 	for _, i := range infos {
 		p.Groups = append(p.Groups, p.shard(i))
 	}
-	if s.cfg.Tenants != nil && d.tenants {
+	if s.cfg.Tenants != nil && d.Tenants {
 		p.Groups = append(p.Groups, s.cfg.Tenants.Groups(ctx, p.working())...)
 	}
-	p.discountSlowSyncs()
-	p.discountFullDisks()
+	p.discountDisks()
 	p.discountBrokenLinks()
-	if d.tenants {
+	if d.Tenants {
 		s.fragile.Store(int64(len(Fragile(p.Groups))))
 	}
 	return p
@@ -245,21 +236,6 @@ func (s *Safety) Fragile() int {
 		return 0
 	}
 	return int(s.fragile.Load())
-}
-
-// discountSlowSyncs keeps members with very slow syncs from counting toward a quorum. Such a member
-// keeps up with an idle shard, but an election that needs its vote times out.
-func (p *Picture) discountSlowSyncs() {
-	for member, a := range p.answers {
-		if !a.slowSyncs {
-			continue
-		}
-		for i := range p.Groups {
-			if v := p.Groups[i].voter(member); v != nil && v.Standing == Current {
-				v.Standing = Behind
-			}
-		}
-	}
 }
 
 // working returns the members that have responded and whose disks do not hang.
@@ -308,7 +284,7 @@ func (s *Safety) placementGroup(p *Picture) Group {
 
 func (p *Picture) shard(i router.ShardInfo) Group {
 	d := i.Descriptor
-	g := Group{ID: d.Shard, Wanted: Wanted(p.View)}
+	g := Group{ID: d.Shard, Wanted: p.View.WantedReplicas()}
 	for _, r := range d.Replicas {
 		v := Voter{Member: r.Member, Standing: p.standing(d.Shard, r.Member), Moving: r.Joining || r.Leaving}
 		if v.Standing == Current && !owned(i.Status) {
@@ -330,9 +306,6 @@ func (p *Picture) shard(i router.ShardInfo) Group {
 // owned reports whether a status comes from a shard's owner, or from a replica that is becoming the
 // owner.
 func owned(s *kvdpb.ReplicaStatus) bool { return shard.Phase(s.GetPhase()).Owns() }
-
-// Wanted returns how many replicas a shard should have.
-func Wanted(v *clusterstate.View) int { return v.WantedReplicas() }
 
 var errDown = errors.New("it is down")
 
@@ -356,9 +329,6 @@ func (s *Safety) ask(ctx context.Context, member uint64, q *kvdpb.ReachedRequest
 		return nil, err
 	}
 	r, err := kvdpb.NewSafetyClient(conn).Reached(ctx, q)
-	if status.Code(err) == codes.Unimplemented {
-		return askOlderRelease(ctx, conn, q)
-	}
 	return answerOf(q, r), err
 }
 
@@ -377,50 +347,3 @@ func answerOf(q *kvdpb.ReachedRequest, r *kvdpb.ReachedResponse) *answer {
 	}
 	return a
 }
-
-// askOlderRelease polls a member of an older release, which reports only its applied indexes. Such
-// a member counts as ready.
-func askOlderRelease(ctx context.Context, conn grpc.ClientConnInterface, q *kvdpb.ReachedRequest) (*answer, error) {
-	a := &answer{standings: make(map[uint64]Standing, len(q.Groups)), ready: true}
-	indexes := make(map[uint64]uint64, len(q.Groups))
-	var open []uint64
-	for i, id := range q.Groups {
-		if id == placement.Shard {
-			a.standings[id] = Current // assume that the placement group is current, because Describe covers only shards
-			continue
-		}
-		indexes[id] = q.Indexes[i]
-		open = append(open, id)
-	}
-	answered := false
-	for ends := time.Now().Add(catchUpTimeout); ; {
-		var left []uint64
-		for part := range slices.Chunk(open, maxDescribed) {
-			r, err := kvdpb.NewShardsClient(conn).Describe(ctx, &kvdpb.DescribeRequest{Shards: part, Brief: true})
-			if err != nil && !answered {
-				return nil, err
-			}
-			for _, st := range r.GetReplicas() {
-				switch phase := shard.Phase(st.Phase); {
-				case phase == shard.PhaseBroken || phase == shard.PhaseUnfed:
-					a.standings[st.Shard] = Absent
-				case st.AppliedIndex >= indexes[st.Shard]:
-					a.standings[st.Shard] = Current
-				default:
-					a.standings[st.Shard] = Behind
-					left = append(left, st.Shard)
-				}
-			}
-		}
-		open, answered = left, true
-		if len(open) == 0 || time.Now().After(ends) {
-			return a, nil
-		}
-		if !timeutil.Sleep(ctx, describeInterval) {
-			return a, nil
-		}
-	}
-}
-
-// maxDescribed limits the shards in one Describe request to a member of an older release.
-const maxDescribed = 1000

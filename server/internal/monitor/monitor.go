@@ -2,15 +2,21 @@ package monitor
 
 import (
 	"context"
+	"fmt"
+	"maps"
 	"slices"
 	"sync"
 	"time"
 
+	"go.uber.org/zap"
+
+	"github.com/kvd-io/kvd/internal/base/debounce"
 	"github.com/kvd-io/kvd/internal/base/timeutil"
+	"github.com/kvd-io/kvd/placement"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/server/internal/cluster"
-	"github.com/kvd-io/kvd/server/internal/fitness"
 	"github.com/kvd-io/kvd/server/internal/serving"
+	"github.com/kvd-io/kvd/shard"
 )
 
 const (
@@ -27,6 +33,10 @@ const (
 	// other members whether they can reach the members that this member cannot.
 	cutCheckInterval = 2 * time.Second
 	cutCheckTimeout  = time.Second
+	// cutAfter is how long a running member must stay unreachable to count as partitioned from this
+	// member. That is long enough to find a relay if there is one, and for the other members to
+	// notice if the member is down.
+	cutAfter = 5 * time.Second
 )
 
 // Monitor watches the running clusters of one host.
@@ -128,18 +138,23 @@ func (m *Monitor) linksAreDirect() bool {
 // reach it, even through a relay. If such a host owns one of a cluster's shards, this member fails
 // its health checks for that cluster and closes that cluster's watch streams.
 func (m *Monitor) watchCuts(ctx context.Context) {
-	cuts := fitness.Cuts{Election: m.hostCluster.Config.ElectionTimeout}
+	var unreachable debounce.Set[uint64]
 	for timeutil.Sleep(ctx, cutCheckInterval) {
-		cut := cuts.Observe(m.reachedByOthersOnly(ctx), time.Now())
+		cut := lasting(&unreachable, m.reachedByOthersOnly(ctx), time.Now(), m.scaled(cutAfter))
 		for c := range m.all {
 			c.API.SetCutOff(cutOff(ctx, c.Cluster, cut))
 		}
 	}
 }
 
+// lasting replaces the hosts in set, and returns those that have been in it for at least minAge.
+func lasting(set *debounce.Set[uint64], hosts []uint64, now time.Time, minAge time.Duration) []uint64 {
+	set.Observe(now, hosts)
+	return slices.DeleteFunc(hosts, func(host uint64) bool { return set.Age(now, host) < minAge })
+}
+
 // reachedByOthersOnly returns the hosts that are connected to another host but not to this one. It
-// gets that information from the other hosts' status reports, because even releases that do not
-// support relays provide these reports.
+// gets that information from the other hosts' status reports.
 func (m *Monitor) reachedByOthersOnly(ctx context.Context) (found []uint64) {
 	c := m.hostCluster
 	var witnesses, unreachable []uint64
@@ -156,12 +171,14 @@ func (m *Monitor) reachedByOthersOnly(ctx context.Context) (found []uint64) {
 		return nil
 	}
 	for _, witness := range witnesses[:min(len(witnesses), maxWitnesses)] {
-		report, err := m.askWitness(ctx, witness)
+		limited, cancel := context.WithTimeout(ctx, m.scaled(cutCheckTimeout))
+		report, err := c.Reports.Request(limited, witness, &kvdpb.SectionsRequest{Condition: &kvdpb.ReportRequest{}})
+		cancel()
 		if err != nil {
 			continue
 		}
 		for _, host := range unreachable {
-			absent := slices.ContainsFunc(report.Absences, func(a *kvdpb.Absence) bool { return a.MemberId == host })
+			absent := slices.ContainsFunc(report.Condition.GetAbsences(), func(a *kvdpb.Absence) bool { return a.MemberId == host })
 			if !absent && !slices.Contains(found, host) {
 				found = append(found, host)
 			}
@@ -174,12 +191,61 @@ func (m *Monitor) reachedByOthersOnly(ctx context.Context) (found []uint64) {
 // reach.
 const maxWitnesses = 3
 
-func (m *Monitor) askWitness(ctx context.Context, member uint64) (*kvdpb.MemberReport, error) {
-	conn, err := m.hostCluster.Conn(member)
-	if err != nil {
-		return nil, err
+// leadsShards reports whether this member leads the raft group of any shard.
+func leadsShards(c *cluster.Cluster) (leads bool) {
+	c.Manager.Each(func(r *shard.Replica) bool {
+		leads = r.Leads()
+		return !leads
+	})
+	return leads
+}
+
+// sequencerSuccessor chooses the member that should take over the sequencer from this unhealthy
+// member: the voter with the lowest ID that is healthier (see fitness.Member.Relieves). It returns
+// 0 if there is none.
+func sequencerSuccessor(c *cluster.Cluster) uint64 {
+	voters, _ := c.Groups.KnownVoters(placement.Shard) // on error, the list is empty
+	for _, id := range slices.Sorted(maps.Values(voters)) {
+		stays := c.Placement.View().Member(id) != nil && !c.Placement.Leaves(id)
+		if id != c.Identity.Member && stays && c.Alive(id) && c.Fitness.Relieves(id) {
+			return id
+		}
 	}
-	ctx, cancel := context.WithTimeout(ctx, timeutil.ScaleTimeout(cutCheckTimeout, m.hostCluster.Config.ElectionTimeout))
+	return 0
+}
+
+// giveUpSequencer hands the sequencer to another member, if that member has caught up.
+func giveUpSequencer(ctx context.Context, c *cluster.Cluster, to uint64) {
+	ctx, cancel := context.WithTimeout(ctx, c.Config.RequestTimeout())
 	defer cancel()
-	return kvdpb.NewConditionsClient(conn).Report(ctx, &kvdpb.ReportRequest{})
+	// Ask the successor directly whether it has caught up. Do not use placement.Ready: it needs a
+	// response from a quorum, and would wait for this member's slow disk.
+	question := &kvdpb.ReachedRequest{Groups: []uint64{placement.Shard}, Indexes: []uint64{c.Placement.View().Index}}
+	if reached, err := kvdpb.NewSafetyClient(c.Calls.To(to)).Reached(ctx, question); err != nil || len(reached.Behind) > 0 {
+		return
+	}
+	successor := zap.String("member", fmt.Sprintf("%016x", to))
+	if err := c.Placement.HandOver(ctx, to); err != nil {
+		c.Log.Warn("could not hand over the sequencer from this member, whose disk is slow", successor, zap.Error(err))
+		return
+	}
+	c.Log.Warn("handed over the sequencer because this member's disk is slow, full or out of inodes", successor)
+}
+
+// cutOff returns an error if a shard's owner is on one of the given hosts, which are running but
+// unreachable from this member.
+func cutOff(ctx context.Context, c *cluster.Cluster, hosts []uint64) error {
+	if len(hosts) == 0 {
+		return nil
+	}
+	infos, _, _ := c.Router.ShardsBriefly(ctx) // without a range map there are no owners
+	for _, i := range infos {
+		owner := i.Status.GetOwnerMember()
+		if host, err := c.Groups.HostOf(owner); err == nil && slices.Contains(hosts, host) {
+			return fmt.Errorf("this member cannot reach %s, which is running and owns shard %d; use another member, "+
+				"and check the network between the two",
+				c.Operations.Name(owner), i.Descriptor.Shard)
+		}
+	}
+	return nil
 }

@@ -8,14 +8,9 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Limits returns the cluster's rate limits and their usage, summed over all members.
-func (i *Insight) Limits(ctx context.Context, req *kvdpb.LimitsRequest) (*kvdpb.LimitsResponse, error) {
-	return i.LimitsWith(ctx, req, nil)
-}
-
-// LimitsWith is like Limits, but includes imposed, the rate limit that the host cluster sets for a
-// tenant. It replaces a limit of the same name.
-func (i *Insight) LimitsWith(ctx context.Context, req *kvdpb.LimitsRequest, imposed *kvdpb.Limit) (*kvdpb.LimitsResponse, error) {
+// Limits returns the cluster's rate limits and their usage, summed over all members. imposed is the
+// rate limit that the host cluster sets for a tenant, or nil. It replaces a limit of the same name.
+func (i *Insight) Limits(ctx context.Context, req *kvdpb.LimitsRequest, imposed *kvdpb.Limit) (*kvdpb.LimitsResponse, error) {
 	view := i.cfg.View()
 	all := view.Limits()
 	if imposed != nil {
@@ -28,7 +23,7 @@ func (i *Insight) LimitsWith(ctx context.Context, req *kvdpb.LimitsRequest, impo
 		resp.Limits = append(resp.Limits, sums[l.Name])
 	}
 	silent, err := poll.All(ctx, view.Members, func(member uint64) (*kvdpb.LimitsResponse, error) {
-		return poll.Ask(ctx, i.members, member, req, i.limits, kvdpb.InsightsClient.Limits)
+		return poll.Ask(ctx, i.members, member, req, i.local.Limits, kvdpb.InsightsClient.Limits)
 	}, func(_ *kvdpb.Member, part *kvdpb.LimitsResponse) {
 		for _, one := range part.Limits {
 			if sum := sums[one.GetLimit().GetName()]; sum != nil {
@@ -68,11 +63,7 @@ func addUses(sum *kvdpb.LimitState, uses []*kvdpb.LimitUse) {
 	}
 }
 
-func (i *Insight) limits(context.Context, *kvdpb.LimitsRequest) (*kvdpb.LimitsResponse, error) {
-	return &kvdpb.LimitsResponse{Limits: i.cfg.Limits()}, nil
-}
-
 // Limits implements kvdpb.InsightsServer.
-func (s *service) Limits(ctx context.Context, req *kvdpb.LimitsRequest) (*kvdpb.LimitsResponse, error) {
-	return s.i.limits(ctx, req)
+func (s *service) Limits(context.Context, *kvdpb.LimitsRequest) (*kvdpb.LimitsResponse, error) {
+	return &kvdpb.LimitsResponse{Limits: s.cfg.Limits()}, nil
 }

@@ -3,10 +3,15 @@ package cli
 import (
 	"context"
 	"errors"
+	"fmt"
+	"maps"
+	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/spf13/cobra"
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
 	"go.etcd.io/etcd/pkg/v3/cobrautl"
@@ -51,16 +56,14 @@ type endpointResult[T any] struct {
 }
 
 // status returns the cluster status from the first member that has quorum, or else from the member
-// that reaches the most voters. Older releases report a cluster as healthy even if it tolerates no
-// failure. So their responses, which lack the field Groups, are used only if no other member
-// responds soon.
+// that reaches the most voters.
 func (a *StatusQuery) status(ctx context.Context, busiest int) (*kvdpb.StatusResponse, error) {
 	apart := make(chan error, 1)
 	go func() { apart <- a.OneCluster(ctx) }()
 	s, err := firstWithMajority(ctx, a, func(ctx context.Context, conn *grpc.ClientConn) (*kvdpb.StatusResponse, error) {
 		return kvdpb.NewShardAdminClient(conn).Status(ctx, &kvdpb.StatusRequest{Busiest: uint32(busiest)})
 	}, func(s *kvdpb.StatusResponse) (bool, uint32) {
-		return replication.IsQuorum(s.VotersUp, s.Voters) && s.Groups > 0, s.VotersUp
+		return replication.IsQuorum(s.VotersUp, s.Voters), s.VotersUp
 	})
 	if different := <-apart; different != nil {
 		return nil, different
@@ -129,22 +132,22 @@ type refusedError struct{ error }
 // user.
 func (a *StatusQuery) explain(ctx context.Context, failures []error) error {
 	bad := func(err error) error { return exitcode.Wrap(cobrautl.ExitBadConnection, err) }
-	older := false
+	notKvd := false
 	for _, err := range failures {
 		said := status.Convert(err).Message()
 		switch {
-		case status.Code(err) == codes.Unimplemented:
-			older = true
+		case status.Code(err) == codes.Unimplemented && !strings.HasPrefix(said, "kvd: "):
+			notKvd = true
 		case status.Code(err) == codes.InvalidArgument:
 			return exitcode.Wrap(cobrautl.ExitBadArgs, refusedError{errors.New(said)})
-		case status.Code(err) == codes.Unauthenticated, status.Code(err) == codes.PermissionDenied:
+		case status.Code(err) == codes.Unauthenticated, status.Code(err) == codes.PermissionDenied, status.Code(err) == codes.Unimplemented:
 			return bad(refusedError{errors.New(said)})
 		case strings.HasPrefix(said, "etcdserver: "), strings.HasPrefix(said, "kvd: "):
 			return bad(errors.New(said)) // a member's own error, not a connection error
 		}
 	}
-	if older {
-		return bad(refusedError{errors.New("cannot get the cluster status: the server is an older release of kvd, or is not kvd; " +
+	if notKvd {
+		return bad(refusedError{errors.New("cannot get the cluster status: the server is not kvd; " +
 			"try kvctl endpoint status and kvctl member list")})
 	}
 	config := a.Config
@@ -157,4 +160,42 @@ func (a *StatusQuery) explain(ctx context.Context, failures []error) error {
 			"may just have lost quorum: try again, with a longer --dial-timeout and --command-timeout"))
 	}
 	return bad(errors.New(status.Convert(failures[0]).Message()))
+}
+
+// OneCluster returns an error if the endpoints belong to different clusters. It ignores endpoints
+// that do not respond within a second.
+func (a *StatusQuery) OneCluster(ctx context.Context) error {
+	if len(a.Config.Endpoints) < 2 {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, min(a.Timeout, otherMembersTimeout))
+	defer cancel()
+	var mu sync.Mutex
+	var wg sync.WaitGroup
+	clusters := map[uint64][]string{}
+	for _, endpoint := range a.Config.Endpoints {
+		wg.Go(func() {
+			said, err := askOne(ctx, a.Config, endpoint, func(ctx context.Context, conn *grpc.ClientConn) (*etcdserverpb.StatusResponse, error) {
+				return etcdserverpb.NewMaintenanceClient(conn).Status(ctx, &etcdserverpb.StatusRequest{})
+			})
+			if err != nil {
+				return
+			}
+			mu.Lock()
+			defer mu.Unlock()
+			id := said.Header.GetClusterId()
+			clusters[id] = append(clusters[id], endpoint)
+		})
+	}
+	wg.Wait()
+	if len(clusters) < 2 {
+		return nil
+	}
+	var text strings.Builder
+	fmt.Fprintf(&text, "the endpoints belong to %d different clusters; query one cluster at a time:", len(clusters))
+	for _, id := range slices.Sorted(maps.Keys(clusters)) {
+		slices.Sort(clusters[id])
+		fmt.Fprintf(&text, "\n  cluster %x: --endpoints %s", id, strings.Join(clusters[id], ","))
+	}
+	return exitcode.Wrap(cobrautl.ExitBadConnection, fmt.Errorf("%s", text.String()))
 }

@@ -2,13 +2,21 @@ package node
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
-	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
+	"github.com/kvd-io/kvd/internal/admission/pressure"
+	"github.com/kvd-io/kvd/internal/base/notify"
+	"github.com/kvd-io/kvd/internal/base/process"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
+	"github.com/kvd-io/kvd/internal/disk/fsid"
+	"github.com/kvd-io/kvd/internal/net/poll"
 	"github.com/kvd-io/kvd/multiraft/peer"
 	"github.com/kvd-io/kvd/placement"
 	"github.com/kvd-io/kvd/placement/clusterstate"
@@ -16,6 +24,7 @@ import (
 	"github.com/kvd-io/kvd/router"
 	"github.com/kvd-io/kvd/server/safety"
 	"github.com/kvd-io/kvd/server/space"
+	"github.com/kvd-io/kvd/version"
 )
 
 // Placement provides this member's view of the cluster. *placement.Node implements it.
@@ -33,7 +42,7 @@ type Space interface {
 	Quota() int64
 }
 
-// Config configures a Condition. All fields are required unless noted.
+// Config configures a Condition. All fields are required.
 type Config struct {
 	// Member is this member's id.
 	Member    uint64
@@ -47,20 +56,20 @@ type Config struct {
 	// shard sizes.
 	Shards func(ctx context.Context) (infos []router.ShardInfo, version uint64, err error)
 	// Safety computes which members are safe to stop, from the result of Shards.
-	Safety func(ctx context.Context, infos []router.ShardInfo) *safety.Picture
+	Safety func(ctx context.Context, infos []router.ShardInfo, d safety.Depth) *safety.Picture
 	// Ready returns an error until this member's replicas have caught up.
 	Ready func() error
 	// Alive reports whether a member is connected to this member.
 	Alive func(member uint64) bool
-	// Excluded, which may be nil, reports whether this member has no leader because it was removed.
+	// Excluded reports whether this member has no leader because it was removed.
 	Excluded func() bool
-	// Conn returns a connection to another member.
-	Conn func(member uint64) (grpc.ClientConnInterface, error)
+	// Reports requests the reports of all members.
+	Reports *poll.Reports
 	// Size returns the size of the rows in this member's replicas, in bytes.
 	Size func() int64
-	// Surplus estimates the disk space that the replicas will free automatically. It may be nil.
+	// Surplus estimates the disk space that the replicas will free automatically.
 	Surplus func() int64
-	// HistoryShare estimates the fraction of Size that old key versions take up. It may be nil.
+	// HistoryShare estimates the fraction of Size that old key versions take up.
 	HistoryShare func(ctx context.Context) (float64, error)
 	// Certificates returns the validity of the certificates that this member uses.
 	Certificates func() []*kvdpb.CertificateLife
@@ -69,7 +78,7 @@ type Config struct {
 	// Decisions returns the decisions that the shard scheduler made while this member ran the
 	// sequencer.
 	Decisions func() []*kvdpb.SchedulerDecision
-	// Bottlenecks describes the overload that the scheduler cannot relieve. It may be nil.
+	// Bottlenecks describes the overload that the scheduler cannot relieve.
 	Bottlenecks func() []string
 	// Busiest names the prefixes and clients with the most requests to this member.
 	Busiest func(n int) ([]*kvdpb.PrefixTraffic, []*kvdpb.ClientTraffic)
@@ -80,18 +89,17 @@ type Config struct {
 	// Archiver returns this member's status report for the continuous backup, or nil if backup is
 	// disabled.
 	Archiver func() *kvdpb.ArchiverReport
-	// Tenant, which may be nil, returns the name of the tenant; empty for the host cluster.
+	// Tenant returns the name of the tenant; empty for the host cluster.
 	Tenant func() string
 	// Copying lists the shards whose data this member is copying and has recently made progress on.
-	// It may be nil.
 	Copying func() []uint64
-	// Unchecked lists the owned shards whose corruption checks do not finish. It may be nil.
+	// Unchecked lists the owned shards whose corruption checks do not finish.
 	Unchecked func() []uint64
-	// Hung returns how long the disk has been hanging, or 0 if it works. It may be nil.
+	// Hung returns how long the disk has been hanging, or 0 if it works.
 	Hung func() time.Duration
-	// Copies describes the unfinished replica copies to this member. It may be nil.
+	// Copies describes the unfinished replica copies to this member.
 	Copies func() []*kvdpb.ReplicaCopy
-	// SharedSettings holds the settings that should be equal on all members. It may be nil.
+	// SharedSettings holds the settings that should be equal on all members. It is nil in a tenant.
 	SharedSettings map[string]string
 	// DataDir is the member's data directory. It is empty in a tenant.
 	DataDir string
@@ -100,7 +108,6 @@ type Config struct {
 
 // Condition reports the cluster's health as one member sees it.
 type Condition struct {
-	kvdpb.UnimplementedConditionsServer
 	cfg   Config
 	began time.Time
 	// firstEpoch is the leader's epoch in which this process began to serve clients, or 0.
@@ -130,10 +137,100 @@ func (c *Condition) storeBytes() int64 {
 	return c.size.bytes
 }
 
-// New returns a Condition. Call Register so that other members can query it.
+// New returns a Condition. The caller makes its Report the section Condition of cfg.Reports.
 func New(cfg Config) *Condition {
 	return &Condition{cfg: cfg, began: time.Now(), asked: make(chan struct{}, 1), reporting: make(chan struct{}, maxReports)}
 }
 
-// Register registers the gRPC service through which other members request this member's report.
-func (c *Condition) Register(r grpc.ServiceRegistrar) { kvdpb.RegisterConditionsServer(r, c) }
+// maxBusiest limits the prefixes, clients and shards that a report lists.
+const maxBusiest = 1000
+
+// maxReports limits the reports in progress, each of which can block a thread on a hung disk.
+const maxReports = 16
+
+var errReportLate = status.Error(codes.DeadlineExceeded, "kvd: the member could not read the state of its disk in time")
+
+// Report returns this member's part of the status. It returns in time even if the disk hangs.
+func (c *Condition) Report(ctx context.Context, req *kvdpb.ReportRequest) (*kvdpb.MemberReport, error) {
+	if req.ForOperator {
+		notify.Wake(c.asked)
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeutil.ScaleTimeout(2*reportTimeout, c.cfg.Election))
+	defer cancel()
+	select {
+	case c.reporting <- struct{}{}:
+	case <-ctx.Done():
+		return nil, errReportLate
+	}
+	done := make(chan *kvdpb.MemberReport, 1)
+	go func() {
+		defer func() { <-c.reporting }()
+		done <- c.report(ctx, req)
+	}()
+	select {
+	case r := <-done:
+		return r, nil
+	case <-ctx.Done():
+		return nil, errReportLate
+	}
+}
+
+func (c *Condition) report(ctx context.Context, req *kvdpb.ReportRequest) *kvdpb.MemberReport {
+	r := &kvdpb.MemberReport{
+		FirstEpoch: new(c.firstEpoch.Load()),
+		Version:    version.Version, UptimeSeconds: int64(time.Since(c.began).Seconds()),
+		StoreBytes: c.storeBytes(), QuotaBytes: c.cfg.Space.Quota(),
+		Certificates: c.cfg.Certificates(), DamagedReplicas: uint32(c.cfg.Damaged()), Decisions: c.cfg.Decisions(),
+		SharedSettings: c.cfg.SharedSettings, KeptEtcdDir: keptEtcdDir(c.cfg.DataDir),
+		DiskHung: c.cfg.Hung() > 0, Bottlenecks: c.cfg.Bottlenecks(), Archiver: c.cfg.Archiver(),
+		CopyingShards: c.cfg.Copying(), Copies: c.cfg.Copies(), UncheckedShards: c.cfg.Unchecked(),
+	}
+	if req.WithSurplus {
+		r.SurplusBytes = c.cfg.Surplus()
+	}
+	rooms, err := c.cfg.Space.Rooms()
+	if err != nil {
+		c.cfg.Logger.Warn("failed to check free disk space", zap.Error(err))
+	}
+	for i, room := range rooms {
+		r.Disks = append(r.Disks, &kvdpb.DiskRoom{
+			Path: c.cfg.Dirs[i], Total: room.Total, Free: room.Free, Reserve: room.Reserve, FileSystem: fsid.Of(c.cfg.Dirs[i]),
+		})
+	}
+	for id, since := range c.cfg.Placement.Absences() {
+		r.Absences = append(r.Absences, &kvdpb.Absence{MemberId: id, Seconds: int64(time.Since(since).Seconds())})
+	}
+	r.Work = c.cfg.Work()
+	r.Work.AtMicros = time.Since(c.began).Microseconds()
+	r.Work.CpuMicros, r.Work.Cpus, r.Work.MemoryBytes = process.CPUTime().Microseconds(), uint32(pressure.WholeCPUs()), process.Memory()
+	for _, p := range c.cfg.Peers() {
+		if p.RTT > 0 && p.Connected {
+			r.RoundTrips = append(r.RoundTrips, &kvdpb.RoundTrip{MemberId: p.Member, Micros: p.RTT.Microseconds()})
+		}
+	}
+	if err := c.cfg.Ready(); err != nil {
+		r.NotReady = err.Error()
+	}
+	if n := min(int(req.Busiest), maxBusiest); n > 0 {
+		r.Prefixes, r.Clients = c.cfg.Busiest(n)
+	}
+	c.reportQuota(ctx, r)
+	r.ClockUnixMillis = time.Now().UnixMilli()
+	return r
+}
+
+// reportQuota adds the current store size and the size of the history to this member's report if
+// the member has a quota alarm. quotaAdvice needs both.
+func (c *Condition) reportQuota(ctx context.Context, r *kvdpb.MemberReport) {
+	exceeded := func(a *kvdpb.Alarm) bool { return a.Member == c.cfg.Member && a.Cause == kvdpb.Alarm_QUOTA }
+	if !slices.ContainsFunc(c.cfg.Placement.View().Alarms, exceeded) {
+		return
+	}
+	r.StoreBytes = c.cfg.Size() // bypass the cache: the operator is freeing space right now
+	ctx, cancel := context.WithTimeout(ctx, reportTimeout/2)
+	defer cancel()
+	if share, err := c.cfg.HistoryShare(ctx); err == nil {
+		bytes := int64(share * float64(r.StoreBytes))
+		r.HistoryBytes = &bytes
+	}
+}

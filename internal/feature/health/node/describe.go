@@ -1,18 +1,24 @@
 package node
 
 import (
+	"context"
 	"fmt"
 	"slices"
+	"sync"
 	"time"
 
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
 	"github.com/kvd-io/kvd/internal/base/suggest"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	migratenode "github.com/kvd-io/kvd/internal/feature/migrate/node"
 	"github.com/kvd-io/kvd/internal/net/poll"
 	"github.com/kvd-io/kvd/placement"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/router"
 	"github.com/kvd-io/kvd/server/safety"
-	"github.com/kvd-io/kvd/version"
 )
 
 const (
@@ -28,9 +34,7 @@ func (c *Condition) describe(g *gathered, busiest int, addCapacity capacityDescr
 	out := &kvdpb.StatusResponse{
 		ClusterId: v.ClusterID, Incarnation: v.Incarnation, MemberId: c.cfg.Member, LeaderMemberId: c.cfg.Placement.SequencerMember(),
 		Level: uint32(g.levels.Level), HeldBack: g.levels.HeldBack, Alarms: v.Alarms, StandbyFor: migratenode.SourceName(v), HistoryFrom: historyFrom(v),
-	}
-	if c.cfg.Tenant != nil {
-		out.Tenant = c.cfg.Tenant()
+		Tenant: c.cfg.Tenant(),
 	}
 	to := suggest.Cluster(out.Tenant)
 	up := map[uint64]bool{}
@@ -39,7 +43,7 @@ func (c *Condition) describe(g *gathered, busiest int, addCapacity capacityDescr
 	}
 	out.Voters, out.VotersUp = countVoters(v, g.safety, up)
 	n := names{slices.Concat(v.Members, v.Departing)}
-	k := count(g.shards, up, safety.Wanted(v), n.of)
+	k := count(g.shards, up, v.WantedReplicas(), n.of)
 	k.shortage, k.loss = g.safety.Shortage(), lossOf(v, g.safety.Groups, up)
 	faults := g.safety.Faults(to)
 	k.hung = hungInLostGroups(g.safety.Groups, faults, n.of)
@@ -53,7 +57,7 @@ func (c *Condition) describe(g *gathered, busiest int, addCapacity capacityDescr
 	for _, m := range n.members {
 		s := &kvdpb.MemberStatus{
 			MemberId: m.Id, Name: m.Name, Learner: m.Learner, Up: up[m.Id], Seconds: unknownSeconds,
-			Report: g.reports[m.Id], NoReport: g.silent[m.Id], OlderRelease: g.silent[m.Id] == olderRelease, Replicas: k.replicas[m.Id], Owned: k.owned[m.Id],
+			Report: g.reports[m.Id], NoReport: g.silent[m.Id], Replicas: k.replicas[m.Id], Owned: k.owned[m.Id],
 		}
 		if c := costs[m.Id]; c != nil {
 			s.StopCosts, s.LossCosts = c.Stalled, c.Lost
@@ -100,7 +104,7 @@ func (c *Condition) describe(g *gathered, busiest int, addCapacity capacityDescr
 	out.FaultTolerance.Advice, out.FaultTolerance.Command = voters.advice(to, k.limits)
 	out.Problems = withImpairments(findProblems(out, k, n.of), g.safety.Impairments())
 	out.Problems = withFaults(out.Problems, faults)
-	if c.cfg.Excluded != nil && c.cfg.Excluded() { // the other problems follow from an outdated state
+	if c.cfg.Excluded() { // the other problems follow from an outdated state
 		out.Problems = []*kvdpb.Problem{{
 			Kind: kvdpb.Problem_NO_LEADER, MemberId: out.MemberId,
 			What:   n.of(out.MemberId) + " was removed from the cluster, so this status is outdated",
@@ -244,15 +248,91 @@ func busiestOf(reports map[uint64]*kvdpb.MemberReport, n int) ([]*kvdpb.PrefixTr
 	return keys, who
 }
 
-// historyFrom returns the oldest readable revision and its time. It returns nil below compatibility
-// level 3, which introduced history retention.
+// historyFrom returns the oldest readable revision and its time.
 func historyFrom(v *clusterstate.View) *kvdpb.HistoryMoment {
-	if v.Level() < version.Level3 {
-		return nil
-	}
 	from := &kvdpb.HistoryMoment{Revision: max(v.HistoryFloor(), clusterstate.FirstRevision)}
 	if m, ok := v.Times().Of(from.Revision); ok && !v.Copied(from.Revision) {
 		from.UnixMillis = m.UnixMillis
 	}
 	return from
+}
+
+const (
+	// reportTimeout limits the request for one member's report.
+	reportTimeout = time.Second
+	// gatherTimeout limits the collection of all reports.
+	gatherTimeout = 4 * time.Second
+	// unknownSeconds stands for an unknown duration.
+	unknownSeconds = -1
+)
+
+// gathered holds the data that one status request has collected from the members.
+type gathered struct {
+	reports map[uint64]*kvdpb.MemberReport
+	// silent maps the ID of each member that sent no report to the reason why.
+	silent map[uint64]string
+	levels placement.Levels
+	shards []router.ShardInfo
+	safety *safety.Picture
+}
+
+// Status reports the cluster's health.
+func (c *Condition) Status(ctx context.Context, req *kvdpb.StatusRequest) (*kvdpb.StatusResponse, error) {
+	return c.status(ctx, &kvdpb.ReportRequest{Busiest: req.Busiest, ForOperator: true}, safety.Depth{Tenants: true, Routes: true}, nil)
+}
+
+// capacityDescriber adds the capacity to a status that has its members, zones and fault tolerance,
+// but no advice yet.
+type capacityDescriber = func(*kvdpb.StatusResponse) spaceLimits
+
+// status omits the capacity if addCapacity is nil.
+func (c *Condition) status(
+	ctx context.Context, req *kvdpb.ReportRequest, depth safety.Depth, addCapacity capacityDescriber,
+) (*kvdpb.StatusResponse, error) {
+	if req.Busiest > maxBusiest {
+		return nil, status.Errorf(codes.InvalidArgument, "kvd: cannot list the %d busiest entries: the maximum is %d",
+			req.Busiest, maxBusiest)
+	}
+	g := c.gather(ctx, req, depth)
+	if err := ctx.Err(); err != nil {
+		return nil, status.FromContextError(err).Err()
+	}
+	return c.describe(g, int(req.Busiest), addCapacity), nil
+}
+
+func (c *Condition) gather(ctx context.Context, req *kvdpb.ReportRequest, depth safety.Depth) *gathered {
+	ctx, cancel := context.WithTimeout(ctx, gatherTimeout)
+	defer cancel()
+	g := &gathered{}
+	timeout := timeutil.ScaleTimeout(reportTimeout, c.cfg.Election)
+	var wg sync.WaitGroup
+	wg.Go(func() { g.reports, g.silent = c.reports(ctx, req) })
+	wg.Go(func() {
+		limited, cancel := context.WithTimeout(ctx, timeout)
+		defer cancel()
+		g.levels = c.cfg.Placement.Levels(limited)
+	})
+	wg.Go(func() {
+		// Ignore the error: Shards fails until the cluster has its first shard map, and the status
+		// then lists no shards.
+		g.shards, _, _ = c.cfg.Shards(ctx)
+		g.safety = c.cfg.Safety(ctx, g.shards, depth)
+	})
+	wg.Wait()
+	return g
+}
+
+// reports queries all members, including those that are being removed. silent has the reason for
+// each missing report.
+func (c *Condition) reports(ctx context.Context, req *kvdpb.ReportRequest) (reports map[uint64]*kvdpb.MemberReport, silent map[uint64]string) {
+	reports, silent = map[uint64]*kvdpb.MemberReport{}, map[uint64]string{}
+	v, timeout := c.cfg.Placement.View(), timeutil.ScaleTimeout(reportTimeout, c.cfg.Election)
+	received, missing := c.cfg.Reports.All(ctx, slices.Concat(v.Members, v.Departing), &kvdpb.SectionsRequest{Condition: req}, timeout)
+	for member, r := range received {
+		reports[member] = r.Condition
+	}
+	for _, m := range missing {
+		silent[m.MemberId] = m.Why
+	}
+	return reports, silent
 }
