@@ -35,16 +35,10 @@ const (
 	maxListedShards, maxListedKey = 16, 96
 )
 
-// hasQuorum returns false if this member cannot reach a quorum of a shard's voters.
-func (s *Saver) hasQuorum(d *kvdpb.Descriptor) bool {
-	member, ok := s.cfg.Replicas.(crossshard.Member)
-	return !ok || member.HasQuorum(d.Shard)
-}
-
 // shardLacksQuorum reports whether a shard has lost its quorum. That can happen while the placement
 // group still has one, if the shard has fewer replicas.
 func (s *Saver) shardLacksQuorum() bool {
-	return slices.ContainsFunc(s.cfg.Cluster.View().Map.Live(), func(d *kvdpb.Descriptor) bool { return !s.hasQuorum(d) })
+	return slices.ContainsFunc(s.cfg.Cluster.View().Map.Live(), func(d *kvdpb.Descriptor) bool { return !s.cfg.Replicas.HasQuorum(d.Shard) })
 }
 
 // pinSurvivors pins the best surviving replica of each shard, for a snapshot without quorum. These
@@ -121,14 +115,14 @@ func (v *salvage) pin(ctx context.Context) error {
 func (v *salvage) confirm(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
 	defer cancel()
-	if (v.cfg.Alone == nil || !v.cfg.Alone()) && v.cfg.Cluster.Barrier(ctx) == nil {
+	if !v.cfg.Alone() && v.cfg.Cluster.Barrier(ctx) == nil {
 		if g, err := v.cfg.Cluster.Current(ctx); err == nil {
 			v.current = g.First
 		}
 	}
 	v.view = v.cfg.Cluster.View()
 	if v.current > 0 {
-		serving := slices.DeleteFunc(slices.Clone(v.view.Map.Live()), func(d *kvdpb.Descriptor) bool { return !v.hasQuorum(d) })
+		serving := slices.DeleteFunc(slices.Clone(v.view.Map.Live()), func(d *kvdpb.Descriptor) bool { return !v.cfg.Replicas.HasQuorum(d.Shard) })
 		v.confirmed = v.askOwners(ctx, v.current, serving)
 	}
 }

@@ -4,12 +4,15 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"math"
 	"os"
 	"path/filepath"
 	"testing"
 	"testing/synctest"
 
 	"github.com/stretchr/testify/require"
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.uber.org/zap"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/kvd-io/kvd/backup/etcdfile"
@@ -180,10 +183,20 @@ func (s *survivor) commitAnchor() {
 	s.write(right, command.Txn{Revision: 5, Effects: []mvcc.Effect{creation("z")}, Subs: []int64{4}, Record: record})
 }
 
+// newSaver returns a saver with unlimited disk space and no alarms.
+func newSaver(t *testing.T, member uint64, c Cluster, r Replicas, alone bool) *Saver {
+	saver, err := New(Config{
+		Member: member, Dir: t.TempDir(), Cluster: c, Replicas: r, Logger: zap.NewNop(),
+		Alone:      func() bool { return alone },
+		SpareBytes: func() int64 { return math.MaxInt64 },
+		Alarms:     func() []*etcdserverpb.AlarmMember { return nil },
+	})
+	require.NoError(t, err)
+	return saver
+}
+
 func (s *survivor) save() (*File, error) {
-	saver, err := New(Config{Member: 1, Dir: s.t.TempDir(), Cluster: s, Replicas: s, Alone: func() bool { return true }})
-	require.NoError(s.t, err)
-	return saver.Save(s.t.Context())
+	return newSaver(s.t, 1, s, s, true).Save(s.t.Context())
 }
 
 // saved saves a snapshot and lists its rows and leases.
@@ -339,8 +352,7 @@ func TestSnapshotWithoutQuorumOmitsIncompleteTxnAndLaterWrites(t *testing.T) {
 // With more members than replicas, a shard can lose quorum while the placement group keeps it.
 func TestSnapshotUsesLocalReplicasIfOneShardLacksQuorum(t *testing.T) {
 	s := newSurvivor(t)
-	saver, err := New(Config{Member: 1, Dir: t.TempDir(), Cluster: s, Replicas: s, Alone: func() bool { return false }})
-	require.NoError(t, err)
+	saver := newSaver(t, 1, s, s, false)
 	synctest.Test(t, func(t *testing.T) {
 		p, err := saver.pinAll(t.Context())
 		require.NoError(t, err)

@@ -30,7 +30,7 @@ func TestAuthConversionRoundTrip(t *testing.T) {
 			{Name: []byte("root")},
 		},
 	}
-	state, err := authOf(&in)
+	state, err := AuthState(&in)
 	require.NoError(t, err)
 	s, err := authstate.FromProto(state)
 	require.NoError(t, err)
@@ -46,6 +46,6 @@ func TestAuthConversionRoundTrip(t *testing.T) {
 		require.True(t, proto.Equal(in.Roles[i], out.Roles[i]), "%v, not %v", out.Roles[i], in.Roles[i])
 	}
 	in.Users[2].Roles = nil
-	_, err = authOf(&in)
+	_, err = AuthState(&in)
 	require.ErrorIs(t, err, etcdfile.ErrCorrupt, "auth is on and nobody is root")
 }

@@ -1,14 +1,13 @@
 package backup
 
 import (
-	"cmp"
 	"context"
-	"errors"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
 
+	"github.com/kvd-io/kvd/internal/store/crossshard"
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/shard"
@@ -35,12 +34,7 @@ type Cluster interface {
 type Replicas interface {
 	// Replica returns the running replica of a shard; ok is false if there is none.
 	Replica(shard uint64) (r *shard.Replica, ok bool)
-}
-
-// RaftLogs is an optional extension of Replicas, for snapshots without quorum.
-//
-// Without it, such a snapshot has only the Raft entries that the replicas have applied.
-type RaftLogs interface {
+	crossshard.Member
 	// LogEnd and Unapplied are the methods of multiraft.Host, for the shards of this cluster.
 	LogEnd(shard, replica, applied uint64) (term, index uint64, _ error)
 	Unapplied(shard, replica, applied uint64, fn func(cmd []byte) error) error
@@ -57,29 +51,11 @@ type Config struct {
 	Cluster  Cluster
 	Replicas Replicas
 	// Alone reports whether this member has lost the quorum, in which case it saves the best
-	// surviving replicas. It may be nil.
+	// surviving replicas.
 	Alone func() bool
-	// SpareBytes returns the disk space that temporary files may still use. Nil means no limit.
+	// SpareBytes returns the disk space that temporary files may still use.
 	SpareBytes func() int64
-	// Alarms returns the active alarms. It may be nil.
+	// Alarms returns the active alarms.
 	Alarms func() []*etcdserverpb.AlarmMember
-	// ClusterVersion is the etcd cluster version to record in the file. It is normally empty, which
-	// records a version that etcd 3.4 to 3.7 accept.
-	ClusterVersion string
-	Logger         *zap.Logger
-}
-
-func (c *Config) fill() error {
-	var errs []error
-	if c.Member == 0 {
-		errs = append(errs, errors.New("backup: member id is zero"))
-	}
-	if c.Dir == "" {
-		errs = append(errs, errors.New("backup: no directory for temporary files"))
-	}
-	if c.Cluster == nil || c.Replicas == nil {
-		errs = append(errs, errors.New("backup: Cluster and Replicas are needed"))
-	}
-	c.Logger = cmp.Or(c.Logger, zap.NewNop())
-	return errors.Join(errs...)
+	Logger *zap.Logger
 }

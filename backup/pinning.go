@@ -66,7 +66,7 @@ func (p *pinned) close() {
 func (s *Saver) pinAll(ctx context.Context) (*pinned, error) {
 	deadline := time.Now().Add(pinTimeout)
 	for delays := backoff.New(retryFirst, retryMax); ; {
-		if s.cfg.Alone != nil && s.cfg.Alone() {
+		if s.cfg.Alone() {
 			return s.pinSurvivors(ctx)
 		}
 		p, err := s.tryPin(ctx)

@@ -41,8 +41,7 @@ func remoteSaver(t *testing.T, s *survivor) *Saver {
 	conn, err := grpc.NewClient("passthrough:member", grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return listener.DialContext(ctx) }))
 	require.NoError(t, err)
-	saver, err := New(Config{Member: 1, Dir: t.TempDir(), Cluster: remoteCluster{s, conn}, Replicas: s})
-	require.NoError(t, err)
+	saver := newSaver(t, 1, remoteCluster{s, conn}, s, false)
 	saver.Register(server)
 	go func() { _ = server.Serve(listener) }()
 	t.Cleanup(func() {
@@ -95,11 +94,8 @@ func TestReadContinuesAfterItsShardWasSplitOrMergedAndMoved(t *testing.T) {
 
 func TestWithoutDiskSpaceSaveFailsAndScanWorks(t *testing.T) {
 	s := newSurvivor(t)
-	saver, err := New(Config{
-		Member: 1, Dir: t.TempDir(), Cluster: remoteCluster{survivor: s}, Replicas: s,
-		Alone: func() bool { return true }, SpareBytes: func() int64 { return 0 },
-	})
-	require.NoError(t, err)
+	saver := newSaver(t, 1, remoteCluster{survivor: s}, s, true)
+	saver.cfg.SpareBytes = func() int64 { return 0 }
 	f, err := saver.Save(t.Context())
 	require.NoError(t, err, "a small store is sorted in memory")
 	require.NoError(t, f.Close())

@@ -3,7 +3,6 @@ package backup
 import (
 	"cmp"
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"math"
@@ -15,7 +14,6 @@ import (
 
 	"github.com/kvd-io/kvd/backup/etcdfile"
 	"github.com/kvd-io/kvd/internal/base/activity"
-	"github.com/kvd-io/kvd/placement/authstate"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
@@ -112,26 +110,46 @@ func Restore(ctx context.Context, cfg RestoreConfig) (*Restored, error) {
 // SkipHashCheck, BumpRevision and Logger of cfg.
 func RestoreSeat(ctx context.Context, cfg RestoreConfig, tenant *kvdpb.Tenant, member uint64) (*Restored, error) {
 	cfg.ShardBytes = legacyShardBytes
-	r, err := etcdfile.Open(cfg.File)
+	return cfg.restoreMember(ctx, member, func(s *survey) (*clusterstate.Cluster, error) {
+		return clusterstate.TenantBirth(tenant, s.splits)
+	})
+}
+
+// RestoreInPlace is like Restore, but for a cluster that keeps the IDs of the etcd cluster that it
+// replaces. init has the cluster's ID, members and level, and RestoreInPlace adds the rest. The
+// caller locks the data directory, and writes its identity file afterward. RestoreInPlace uses the
+// fields File, DataDir, WALDir and Logger of cfg.
+func RestoreInPlace(ctx context.Context, cfg RestoreConfig, init *kvdpb.PlacementInit, member uint64) (*Restored, error) {
+	cfg.Logger, cfg.ShardBytes = cmp.Or(cfg.Logger, zap.NewNop()), DefaultShardBytes
+	return cfg.restoreMember(ctx, member, func(s *survey) (_ *clusterstate.Cluster, err error) {
+		init.Shards, err = clusterstate.FirstShards(init.Members, s.splits)
+		return &clusterstate.Cluster{ID: init.ClusterId, Members: init.Members, Init: init}, err
+	})
+}
+
+// restoreMember fills the existing data directory of one member. bootstrap returns the new
+// cluster's members and shards.
+func (c *RestoreConfig) restoreMember(ctx context.Context, member uint64, bootstrap func(*survey) (*clusterstate.Cluster, error)) (*Restored, error) {
+	r, err := etcdfile.Open(c.File)
 	if err != nil {
 		return nil, err
 	}
 	defer func() { _ = r.Close() }() // ignore the error: the file was only read
-	s, err := cfg.survey(ctx, r)
+	s, err := c.survey(ctx, r)
 	if err != nil {
 		return nil, err
 	}
-	c, err := clusterstate.TenantBirth(tenant, s.splits)
+	cluster, err := bootstrap(s)
 	if err != nil {
 		return nil, err
 	}
-	if err := cfg.initFromSnapshot(c, s); err != nil {
+	if err := c.initFromSnapshot(cluster, s); err != nil {
 		return nil, err
 	}
-	if err := (&builder{cfg: &cfg, reader: r, survey: s, cluster: c, member: member}).fill(ctx, cfg.DataDir); err != nil {
+	if err := (&builder{cfg: c, reader: r, survey: s, cluster: cluster, member: member}).fill(ctx, c.DataDir); err != nil {
 		return nil, err
 	}
-	return s.restored(c, member), nil
+	return s.restored(cluster, member), nil
 }
 
 // survey validates the file and determines the new cluster's revision and shard boundaries.
@@ -230,47 +248,8 @@ func (c *RestoreConfig) initFromSnapshot(cluster *clusterstate.Cluster, s *surve
 		init.Revision += BumpFor(s.revision)
 		init.CompactRevision = init.Revision
 	}
-	if init.Auth, err = authOf(&s.Auth); err != nil {
+	if init.Auth, err = AuthState(&s.Auth); err != nil {
 		return fmt.Errorf("%s: users and roles: %w", c.File, err)
 	}
 	return nil
-}
-
-// AuthState converts a snapshot file's users and roles to kvd's auth state.
-func AuthState(a *etcdfile.Auth) (*kvdpb.AuthState, error) { return authOf(a) }
-
-// authOf implements AuthState. If authentication is enabled, it generates a new token secret.
-func authOf(a *etcdfile.Auth) (*kvdpb.AuthState, error) {
-	p := &kvdpb.AuthState{Enabled: a.Enabled, Revision: max(a.Revision, 1)}
-	if a.Enabled {
-		p.Secret = make([]byte, authstate.SecretBytes)
-		if _, err := rand.Read(p.Secret); err != nil {
-			return nil, fmt.Errorf("generate a secret: %w", err)
-		}
-	}
-	for _, u := range a.Users {
-		roles := slices.Sorted(slices.Values(u.Roles))
-		p.Users = append(p.Users, &kvdpb.AuthUser{
-			Name: string(u.Name), PasswordHash: u.Password, NoPassword: u.Options.GetNoPassword(), Roles: roles, Generation: p.Revision,
-		})
-	}
-	for _, r := range a.Roles {
-		role := &kvdpb.AuthRole{Name: string(r.Name)}
-		for _, perm := range r.KeyPermission {
-			role.Permissions = append(role.Permissions, &kvdpb.AuthPermission{
-				Type: kvdpb.AuthPermission_Type(perm.PermType), Key: perm.Key, RangeEnd: perm.RangeEnd,
-			})
-		}
-		slices.SortFunc(role.Permissions, func(a, b *kvdpb.AuthPermission) int { return slices.Compare(a.Key, b.Key) })
-		p.Roles = append(p.Roles, role)
-	}
-	if _, err := authstate.FromProto(p); err != nil {
-		return nil, fmt.Errorf("%w: %w", etcdfile.ErrCorrupt, err)
-	}
-	return p, nil
-}
-
-// AuthContents converts kvd's auth state to a snapshot file's form. It is the inverse of AuthState.
-func AuthContents(s *authstate.State) etcdfile.Auth {
-	return etcdfile.Auth{Enabled: s.Enabled(), Revision: s.Revision(), Users: usersOf(s), Roles: rolesOf(s)}
 }

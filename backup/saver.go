@@ -30,9 +30,6 @@ type Saver struct {
 
 // New returns a saver. It deletes the temporary files that an earlier process left in cfg.Dir.
 func New(cfg Config) (*Saver, error) {
-	if err := cfg.fill(); err != nil {
-		return nil, err
-	}
 	if err := os.RemoveAll(cfg.Dir); err != nil {
 		return nil, fmt.Errorf("backup: remove the files of an unfinished snapshot: %w", err)
 	}
@@ -181,14 +178,11 @@ func (s *Saver) contents(p *pinned) *etcdfile.Contents {
 	c := &etcdfile.Contents{
 		CompactRevision: p.compact,
 		ConsistentIndex: uint64(p.revision), Term: 1,
-		ClusterVersion: s.cfg.ClusterVersion,
-		Auth:           AuthContents(p.auth),
+		Alarms: s.cfg.Alarms(),
+		Auth:   AuthContents(p.auth),
 	}
 	for _, m := range p.view.Members {
 		c.Members = append(c.Members, etcdfile.Member{ID: m.Id, Name: m.Name, PeerURLs: m.PeerUrls, ClientURLs: m.ClientUrls, IsLearner: m.Learner})
-	}
-	if s.cfg.Alarms != nil {
-		c.Alarms = s.cfg.Alarms()
 	}
 	return c
 }

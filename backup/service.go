@@ -78,7 +78,7 @@ func (r *rowServer) Rows(req *kvdpb.RowsRequest, stream grpc.ServerStreamingServ
 	if req.Survivor != nil {
 		head.Survivor = src.transactions().proto()
 	}
-	resumed, err := r.sendHead(head, req.Pause || req.Survivor != nil, stream)
+	resumed, err := r.sendHead(head, stream)
 	if err != nil {
 		return err
 	}
@@ -88,7 +88,7 @@ func (r *rowServer) Rows(req *kvdpb.RowsRequest, stream grpc.ServerStreamingServ
 		src.settle(resumed.Revision, resumed.CompactRevision, resumed.Committed)
 	}
 	return sendAll(ctx, src, req.Start, max(src.compacted(), min(history.CompactRevision, history.Revision)), func(c *kvdpb.RowsChunk) error {
-		if req.Compress && len(c.Rows) <= maxCompressedChunk {
+		if len(c.Rows) <= maxCompressedChunk {
 			//lint:ignore SA1019 members of earlier releases expect S2
 			c.CompressedRows, c.Rows = s2.Encode(nil, c.Rows), nil
 		}
@@ -96,12 +96,9 @@ func (r *rowServer) Rows(req *kvdpb.RowsRequest, stream grpc.ServerStreamingServ
 	})
 }
 
-// sendHead sends the first chunk. If pause is set, it then waits until the stream is resumed, and
-// returns the request that has resumed it.
-func (r *rowServer) sendHead(head *kvdpb.RowsChunk, pause bool, stream grpc.ServerStreamingServer[kvdpb.RowsChunk]) (*kvdpb.RowsRequest, error) {
-	if !pause {
-		return nil, stream.Send(head)
-	}
+// sendHead sends the first chunk. It then waits until the stream is resumed, and returns the
+// request that has resumed it.
+func (r *rowServer) sendHead(head *kvdpb.RowsChunk, stream grpc.ServerStreamingServer[kvdpb.RowsChunk]) (*kvdpb.RowsRequest, error) {
 	resume := make(chan *kvdpb.RowsRequest, 1)
 	head.Ticket = r.tickets.Add(1)
 	r.paused.Store(head.Ticket, resume)

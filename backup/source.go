@@ -323,11 +323,8 @@ func (r *remoteSource) read(ctx context.Context, _ []byte, _ int64, to *sink) er
 	}
 }
 
-// resume makes the other member start sending, unless it runs an older release that never paused.
+// resume makes the other member start sending.
 func (r *remoteSource) resume(ctx context.Context) error {
-	if r.head.Ticket == 0 {
-		return nil
-	}
 	ctx, cancel := context.WithTimeout(ctx, pinTimeout)
 	defer cancel()
 	call, err := r.client.Rows(ctx, r.resumption)

@@ -41,9 +41,6 @@ func (e noSpaceError) GRPCStatus() *status.Status {
 // checkSpace rejects a snapshot before anything is written if the current versions in this member's
 // own replicas clearly do not fit. Their size is an estimate, so only half of it counts.
 func (s *Saver) checkSpace(ctx context.Context, p *pinned) error {
-	if s.cfg.SpareBytes == nil {
-		return nil
-	}
 	limit := max(s.cfg.SpareBytes(), extsort.DefaultBytes)
 	var size int64
 	// Load leaves out old versions only above the given size, because that requires a sample.

@@ -11,7 +11,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/kvd-io/kvd/backup/internal/rafttail"
-	"github.com/kvd-io/kvd/internal/store/crossshard"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard"
@@ -33,12 +32,10 @@ func (s survivorServer) List(ctx context.Context, req *kvdpb.SurvivorsRequest) (
 		resp.Shards, resp.Auth = v.Map.Live(), v.Auth.Proto()
 	}
 	// Read the replicas' positions last, so that they cover everything that is reported here.
-	if member, ok := cfg.Replicas.(crossshard.Member); ok && req.Transactions {
-		resp.ResolvedRevision = member.ResolvedRevision(ctx)
-		commits, forgotten := member.Ledger().Observe(func() {})
+	if req.Transactions {
+		resp.ResolvedRevision = cfg.Replicas.ResolvedRevision(ctx)
+		commits, forgotten := cfg.Replicas.Ledger().Observe(func() {})
 		resp.Commits, resp.ForgottenRevision = encodeCommits(commits), forgotten
-	} else if req.Transactions {
-		cfg.Logger.Warn("the replicas do not report their cross-shard commits: the snapshot may contain only a part of a transaction")
 	}
 	for _, id := range slices.Sorted(maps.Keys(v.Map.All())) {
 		r, ok := cfg.Replicas.Replica(id)
@@ -56,10 +53,8 @@ func (s survivorServer) describe(r *shard.Replica, d *kvdpb.Descriptor) *kvdpb.S
 	keys := storedKeys(d, r.Pending())
 	out := &kvdpb.SurvivingReplica{Shard: r.Shard(), Generation: d.Generation, Keys: &kvdpb.KeySpan{Start: keys.Start, End: keys.End}}
 	out.Applied, out.Revision = r.Applied()
-	if logs, ok := s.saver.cfg.Replicas.(RaftLogs); ok {
-		if term, index, err := logs.LogEnd(r.Shard(), r.ID(), out.Applied); err == nil {
-			out.LastTerm, out.LastIndex = term, index
-		}
+	if term, index, err := s.saver.cfg.Replicas.LogEnd(r.Shard(), r.ID(), out.Applied); err == nil {
+		out.LastTerm, out.LastIndex = term, index
 	}
 	return out
 }
@@ -67,14 +62,10 @@ func (s survivorServer) describe(r *shard.Replica, d *kvdpb.Descriptor) *kvdpb.S
 // openWholeLog pins a temporary copy of a replica that has applied the replica's whole log. It
 // returns nil if the replica itself has done so.
 func (s *Saver) openWholeLog(ctx context.Context, r *shard.Replica, w pinRequest) (*localSource, error) {
-	logs, ok := s.cfg.Replicas.(RaftLogs)
-	if !ok {
-		return nil, nil
-	}
 	if err := s.makeDir(); err != nil {
 		return nil, err
 	}
-	tail, err := rafttail.Apply(ctx, logs, r, s.cfg.Dir)
+	tail, err := rafttail.Apply(ctx, s.cfg.Replicas, r, s.cfg.Dir)
 	if tail == nil {
 		return nil, err
 	}
@@ -105,7 +96,7 @@ func spanOf(keys *kvdpb.KeySpan) keyspace.Span {
 type survivors map[uint64]*kvdpb.SurvivorsResponse
 
 // listSurvivors asks this member and the given members for their replicas. It omits the members
-// that do not respond, or that run a release without the call.
+// that do not respond.
 func (s *Saver) listSurvivors(ctx context.Context, members []uint64, req *kvdpb.SurvivorsRequest) survivors {
 	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
 	defer cancel()

@@ -39,8 +39,8 @@ func connect(t *testing.T, first *survivor, others ...*survivor) *remains {
 	first.view.Members = []*kvdpb.Member{{Id: 1}, {Id: 99}}
 	for i, s := range others {
 		id := uint64(i) + 2
-		saver, err := New(Config{Member: id, Dir: t.TempDir(), Cluster: s, Replicas: s})
-		require.NoError(t, err)
+		saver := newSaver(t, id, s, s, false)
+		var err error
 		listener, server := bufconn.Listen(1<<16), grpc.NewServer()
 		saver.Register(server)
 		go func() { _ = server.Serve(listener) }()
@@ -78,9 +78,7 @@ func (c *remains) Resolve(_ context.Context, rev int64, shards []uint64, answer 
 }
 
 func (c *remains) saver() *Saver {
-	saver, err := New(Config{Member: 1, Dir: c.t.TempDir(), Cluster: c, Replicas: c, Alone: func() bool { return c.current == 0 }})
-	require.NoError(c.t, err)
-	return saver
+	return newSaver(c.t, 1, c, c, c.current == 0)
 }
 
 // mustSave saves a snapshot without waiting for quorum first.

@@ -64,6 +64,15 @@ func list(ctx context.Context, s store.Store, prefix string) ([]*Catalog, error)
 	return found.catalogs(), nil
 }
 
+// LinesIn is like [Lines], but for the given files, whose names are relative to the backup target.
+func LinesIn(files []store.File) []*Catalog {
+	found := listing{}
+	for _, f := range files {
+		found.add(f)
+	}
+	return found.catalogs()
+}
+
 // listing collects files by timeline.
 type listing map[Line]*Catalog
 

@@ -118,7 +118,7 @@ func ReadConfig(ctx context.Context, w Wanted) (found *kvdpb.ArchiveConfig, err 
 	}
 	tolerate := func(err error) error {
 		if _, bad := errors.AsType[*FileError](err); bad {
-			return w.From.lostState(err)
+			return w.From.Tolerate(err)
 		}
 		return err
 	}

@@ -60,7 +60,8 @@ func (r *Replay) CompactedAt(ctx context.Context, revision int64) (*Replay, erro
 }
 
 // current selects the rows that are current at the compaction revision, and all later ones. A nil
-// *current selects all.
+// *current selects all. CompactedAt first passes the rows to record, which notes each key's newest
+// version. Each later pass over the rows calls restart, and then passes them to filter.
 //
 // The source's hash is usually of an earlier revision, which the restored cluster cannot compute
 // without history. So current computes it from the rows that pass by.
@@ -72,12 +73,14 @@ type current struct {
 	// and also those of the base snapshot unless keyOrder is set.
 	changes  *etcdfile.KeyMap[change]
 	keyOrder bool
-	hashAt   int64
+	// hashAt is the revision of the source's hash.
+	hashAt int64
 
 	// The remaining fields describe one pass. sum is the hash of the state at hashAt, and sums has
 	// the terms that a later row can replace.
-	sum            uint32
-	sums           *etcdfile.KeyMap[uint32]
+	sum  uint32
+	sums *etcdfile.KeyMap[uint32]
+	// read and selected count the bytes of all rows and of the selected ones.
 	read, selected int64
 }
 
@@ -90,21 +93,26 @@ type change struct {
 
 const notInBase = math.MaxInt64
 
+// record notes a row that comes in revision order.
 func (c *current) record(rev etcdfile.Revision, kv *etcdfile.KeyValue) error {
 	if rev.Main > c.at {
 		return nil
 	}
 	ch, known := c.changes.Get(kv.Key)
 	if !known {
-		if ch.first = rev.Main; !c.keyOrder || !rev.Tombstone && kv.Version == 1 {
-			ch.first = notInBase
+		ch.first = notInBase
+		created := !rev.Tombstone && kv.Version == 1
+		if c.keyOrder && !created {
+			ch.first = rev.Main
 		}
 	}
-	switch ch.last = rev.Main; {
-	case rev.Tombstone && ch.first == notInBase:
+	switch {
+	case !rev.Tombstone:
+		ch.last = rev.Main
+	case ch.first == notInBase:
 		c.changes.Delete(kv.Key) // short-lived keys take no memory
 		return nil
-	case rev.Tombstone:
+	default:
 		ch.last = 0
 	}
 	c.changes.Set(kv.Key, ch)
@@ -124,44 +132,60 @@ func (c *current) filter(keyOrder bool, row rowFunc) rowFunc {
 	if c == nil {
 		return row
 	}
-	var key []byte
-	hashed := false
+	isNewest := c.visitInRevisionOrder
+	if keyOrder {
+		isNewest = c.keyOrderVisitor()
+	}
 	return func(rev etcdfile.Revision, kv *etcdfile.KeyValue) error {
 		size := int64(len(kv.Key) + len(kv.Value))
 		c.read += size
-		if rev.Main > c.at {
-			c.selected += size
-			return row(rev, kv)
-		}
-		ch, changed := c.changes.Get(kv.Key)
-		newest := ch.last == rev.Main
-		if keyOrder {
-			first := !bytes.Equal(key, kv.Key)
-			if newest = first && !changed; first {
-				key, hashed = append(key[:0], kv.Key...), false
+		if rev.Main <= c.at {
+			live := isNewest(rev, kv) && !rev.Tombstone
+			// A watch may start at the compaction revision, and needs the deletions of that revision.
+			watchable := rev.Tombstone && rev.Main == c.at && c.partial
+			if !live && !watchable {
+				return nil
 			}
-			if !hashed && rev.Main <= c.hashAt && (!changed || ch.first > c.hashAt) {
-				c.sum, hashed = c.sum+stateSum(rev, kv), true
-			}
-		} else if rev.Main <= c.hashAt {
-			c.replaceSum(kv.Key, stateSum(rev, kv))
-		}
-		// A watch may start at the compaction revision, and needs the deletions of that revision.
-		watchable := rev.Tombstone && rev.Main == c.at && c.partial
-		if !watchable && (!newest || rev.Tombstone) {
-			return nil
 		}
 		c.selected += size
 		return row(rev, kv)
 	}
 }
 
-func (c *current) replaceSum(key []byte, sum uint32) {
-	old, _ := c.sums.Get(key)
-	if c.sum += sum - old; sum == 0 {
-		c.sums.Delete(key)
-	} else {
-		c.sums.Set(key, sum)
+// visitInRevisionOrder adds a row to the hash, in place of the key's previous version. It reports
+// whether the row is the key's newest version at the compaction revision.
+func (c *current) visitInRevisionOrder(rev etcdfile.Revision, kv *etcdfile.KeyValue) (newest bool) {
+	if rev.Main <= c.hashAt {
+		old, _ := c.sums.Get(kv.Key)
+		sum := stateSum(rev, kv)
+		c.sum += sum - old
+		if sum == 0 {
+			c.sums.Delete(kv.Key)
+		} else {
+			c.sums.Set(kv.Key, sum)
+		}
+	}
+	ch, _ := c.changes.Get(kv.Key)
+	return ch.last == rev.Main
+}
+
+// keyOrderVisitor returns the equivalent of visitInRevisionOrder for a base snapshot in key order.
+// It hashes a key's newest version up to hashAt, unless the log files have replaced it by then.
+func (c *current) keyOrderVisitor() func(etcdfile.Revision, *etcdfile.KeyValue) (newest bool) {
+	var key []byte
+	hashed := false
+	return func(rev etcdfile.Revision, kv *etcdfile.KeyValue) bool {
+		newestInBase := !bytes.Equal(key, kv.Key)
+		if newestInBase {
+			key, hashed = append(key[:0], kv.Key...), false
+		}
+		ch, changed := c.changes.Get(kv.Key)
+		replaced := changed && ch.first <= c.hashAt
+		if !hashed && !replaced && rev.Main <= c.hashAt {
+			c.sum += stateSum(rev, kv)
+			hashed = true
+		}
+		return newestInBase && !changed
 	}
 }
 

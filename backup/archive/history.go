@@ -12,7 +12,6 @@ import (
 	"github.com/kvd-io/kvd/backup/etcdfile"
 	"github.com/kvd-io/kvd/internal/base/activity"
 	"github.com/kvd-io/kvd/internal/disk/scratch"
-	"github.com/kvd-io/kvd/internal/store/extension"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -21,16 +20,17 @@ type Place struct {
 	store.Store
 	// Keys decrypt encrypted files. It is nil if no private key was given.
 	Keys *seal.Identities
+	// LostState, if not nil, is called if all keys are readable, but some changes to users, roles,
+	// leases or the configuration are not. If it returns nil, reading continues without them.
+	LostState func(error) error
 }
 
-// lostState decides whether to tolerate err. The error means that all keys are readable, but some
-// changes to users, roles, leases or the configuration are not. The store's optional LostState
-// method makes the decision. A nil result means that reading continues without those changes.
-func (p Place) lostState(err error) error {
-	if s, ok := p.Store.(extension.LenientStore); ok && err != nil {
-		return s.LostState(err)
+// Tolerate returns nil if reading may continue without the changes that err describes.
+func (p Place) Tolerate(err error) error {
+	if err == nil || p.LostState == nil {
+		return err
 	}
-	return err
+	return p.LostState(err)
 }
 
 // listener holds the callbacks that receive the backup's history in revision order. The arguments
@@ -149,7 +149,7 @@ func follow(ctx context.Context, from Place, line Line, chain []Log, after, to i
 		f.log = l
 		err := readLog(ctx, from, line, l, f.frame)
 		if _, bad := errors.AsType[*FileError](err); bad && l.Empty() {
-			err = from.lostState(err)
+			err = from.Tolerate(err)
 		}
 		if err != nil {
 			return err

@@ -108,7 +108,7 @@ func (r *Replay) ReadLog(ctx context.Context, row func(etcdfile.Revision, *etcdf
 		done.DiscardedSum = c.sum
 		done.CompressedBytes = int64(float64(done.CompressedBytes) * float64(c.selected) / float64(max(c.read, 1)))
 	}
-	if err := w.From.lostState(observed.check()); err != nil {
+	if err := w.From.Tolerate(observed.check()); err != nil {
 		return nil, err
 	}
 	warnings, err := observed.apply(&done.Auth, r.leases)

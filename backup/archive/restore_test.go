@@ -115,7 +115,7 @@ func TestEncryptedBackupNeedsPrivateKeyToReadButNotToMerge(t *testing.T) {
 	}
 	m.base(t, s, line, 1, 45)
 	_, err = Restore(t.Context(),
-		Restoring{Wanted: Wanted{From: Place{s, others}, Catalog: only(t, s), Revision: 45}, Output: filepath.Join(t.TempDir(), "out.db")})
+		Restoring{Wanted: Wanted{From: Place{Store: s, Keys: others}, Catalog: only(t, s), Revision: 45}, Output: filepath.Join(t.TempDir(), "out.db")})
 	require.ErrorIs(t, err, seal.ErrOtherKey)
 }
 

@@ -14,7 +14,7 @@ import (
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
-// Logs is the part of backup.RaftLogs that a copy needs.
+// Logs is the part of backup.Replicas that a copy needs.
 type Logs interface {
 	Unapplied(shard, replica, applied uint64, fn func(cmd []byte) error) error
 	Engine() *mvcc.Engine

@@ -62,39 +62,50 @@ func Decide(self *Report, round Round) Decision {
 			newest = r
 		}
 	}
-	d := Decision{Ask: newest.Voters}
-	absent := without(newest.Voters, func(id uint64) bool { return reports[id] != nil })
+	voters := newest.Voters
+	absent := without(voters, func(id uint64) bool { return reports[id] != nil })
 	// A voter with a plan is either ahead of this member, or about to discard that plan.
-	unready := without(newest.Voters, func(id uint64) bool { return reports[id] != nil && reports[id].Fence != 0 && reports[id].Plan == nil })
+	unready := without(voters, func(id uint64) bool { return reports[id] != nil && reports[id].Fence != 0 && reports[id].Plan == nil })
+	source := without(voters, func(id uint64) bool { return id != newest.Member })
 	offered := offeredPlan(self, reports)
+	// If the newest log cannot be replayed, a voter that is absent may have a better one.
+	// Otherwise, only etcd can help, so do not fence.
+	unfit := newest.Unfit != "" && offered == nil
+
+	d := Decision{Ask: voters}
 	switch {
-	case newest.Unfit != "" && offered == nil:
-		// A voter that is absent may have a better log. Otherwise, only etcd can help, so do not
-		// fence.
-		if d.Missing = absent; len(absent) == 0 && newest == self {
-			d.Action = Refuse
-		} else if len(absent) == 0 {
-			d.Missing = without(newest.Voters, func(id uint64) bool { return id != newest.Member })
-		}
-	case !includes(newest.Voters, self.Member), offered != nil && !includes(offered.Members, self.Member):
-		d.Action = Leave
-	case self.Fence == 0 && len(absent) == 0:
-		d.Action = Fence
-	case self.Fence == 0:
+	case unfit && len(absent) > 0:
 		d.Missing = absent
+	case unfit && newest != self:
+		d.Missing = source
+	case unfit:
+		d.Action = Refuse
+	case !includes(voters, self.Member), offered != nil && !includes(offered.Members, self.Member):
+		d.Action = Leave
+	case self.Fence == 0 && len(absent) > 0:
+		d.Missing = absent
+	case self.Fence == 0:
+		d.Action = Fence
 	case offered != nil:
 		d.Action, d.Plan, d.Ask = Fetch, offered, offered.Members
 	case len(unready) > 0:
 		d.Missing = unready
 	case newest != self:
-		d.Missing = without(newest.Voters, func(id uint64) bool { return id != newest.Member })
+		d.Missing = source
 	default:
-		d.Action, d.Plan = Replay, &Plan{Source: self.Member, Members: self.Members, Fences: map[uint64]uint64{}}
-		for _, m := range self.Voters {
-			d.Plan.Fences[m.ID], d.Plan.Term = reports[m.ID].Fence, max(d.Plan.Term, reports[m.ID].Term)
-		}
+		d.Action, d.Plan = Replay, newPlan(self, reports)
 	}
 	return d
+}
+
+// newPlan returns the plan for replaying the log of source. reports must include all its voters.
+func newPlan(source *Report, reports map[uint64]*Report) *Plan {
+	p := &Plan{Source: source.Member, Members: source.Members, Fences: map[uint64]uint64{}}
+	for _, m := range source.Voters {
+		p.Fences[m.ID] = reports[m.ID].Fence
+		p.Term = max(p.Term, reports[m.ID].Term)
+	}
+	return p
 }
 
 func decideWithPlan(plan *Plan, reports map[uint64]*Report, converted map[uint64]bool) Decision {

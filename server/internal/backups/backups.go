@@ -14,6 +14,7 @@ import (
 	backupnode "github.com/kvd-io/kvd/internal/feature/backup/node"
 	backupservice "github.com/kvd-io/kvd/internal/feature/backup/service"
 	"github.com/kvd-io/kvd/internal/store/crossshard"
+	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/placement"
 	"github.com/kvd-io/kvd/server/internal/cluster"
 	"github.com/kvd-io/kvd/shard"
@@ -31,7 +32,6 @@ type Backups struct {
 func Open(c *cluster.Cluster) (*Backups, error) {
 	b := &Backups{c: c}
 	from := source{Node: c.Placement, Member: c, c: c}
-	var _ crossshard.Member = from
 	saver, err := backup.New(backup.Config{
 		Member: c.Identity.Member, Dir: filepath.Join(c.Dir, "backup"), Cluster: from, Replicas: from,
 		Alarms: func() []*pb.AlarmMember { return api.AlarmMembers(c.Placement.StandingAlarms()) },
@@ -93,3 +93,16 @@ func (s source) Resolve(ctx context.Context, rev int64, shards []uint64, answer 
 }
 
 func (s source) Conn(member uint64) (grpc.ClientConnInterface, error) { return s.c.Conn(member) }
+
+// LogEnd implements backup.Replicas.
+func (s source) LogEnd(shard, replica, applied uint64) (term, index uint64, _ error) {
+	return s.c.Groups.Raft.LogEnd(s.c.Groups.ID(shard), replica, applied)
+}
+
+// Unapplied implements backup.Replicas.
+func (s source) Unapplied(shard, replica, applied uint64, fn func(cmd []byte) error) error {
+	return s.c.Groups.Raft.Unapplied(s.c.Groups.ID(shard), replica, applied, fn)
+}
+
+// Engine implements backup.Replicas.
+func (s source) Engine() *mvcc.Engine { return s.c.Host.Engine }

@@ -20,19 +20,18 @@ import (
 // etcd cluster, as it would if its volume is not mounted. An unreachable peer may have etcd's data,
 // so the member waits until all initial members are empty too, or one of them already runs kvd.
 func awaitEmptyPeers(ctx context.Context, cfg *config.Config, log *zap.Logger) error {
-	stamp, err := datadir.Look(cfg.DataDir)
-	if starts := stamp == nil && err == nil; !starts || cfg.JoinsByItself() || cfg.InitialClusterState != config.StateNew {
-		return nil // the member does not bootstrap, or opening the directory reports what is wrong
+	if !wouldBootstrap(cfg) {
+		return nil
 	}
 	initial, err := cfg.Bootstrap(ctx)
 	if err != nil {
 		return err
 	}
-	birth, err := clusterstate.Bootstrap(initial.Members.String(), initial.Token, cfg.InitialSplitKeys)
-	if err != nil || len(birth.Members) == 1 {
+	cluster, err := clusterstate.Bootstrap(initial.Members.String(), initial.Token, cfg.InitialSplitKeys)
+	if err != nil || len(cluster.Members) == 1 {
 		return err
 	}
-	p, err := newPeers(cfg, birth.ID, birth.Member(cfg.Name).Id)
+	p, err := newPeers(cfg, cluster.ID, cluster.Member(cfg.Name).Id)
 	if err != nil {
 		return err
 	}
@@ -42,14 +41,15 @@ func awaitEmptyPeers(ctx context.Context, cfg *config.Config, log *zap.Logger) e
 		return err
 	}
 	defer stopProbes()
-	stopServing, err := servePeers(cfg, func() *adopt.Report { return nil }, "")
+	noReport := func() *adopt.Report { return nil } // tells the peers that this member is empty
+	stopServing, err := servePeers(cfg, noReport, "")
 	if err != nil {
 		return err
 	}
 	defer stopServing()
 	var waiting waitLog
 	for delay := backoff.New(pollFirst, pollMax); ctx.Err() == nil; delay.Wait(ctx) {
-		blocking := p.mayHaveData(ctx, birth.Members)
+		blocking := p.mayHaveData(ctx, cluster.Members)
 		if blocking == "" {
 			return nil
 		}
@@ -62,29 +62,37 @@ func awaitEmptyPeers(ctx context.Context, cfg *config.Config, log *zap.Logger) e
 	return context.Cause(ctx)
 }
 
+// wouldBootstrap reports whether the member would create a new cluster. It returns false for an
+// unreadable data directory, because opening the directory reports what is wrong.
+func wouldBootstrap(cfg *config.Config) bool {
+	identity, err := datadir.Look(cfg.DataDir)
+	return err == nil && identity == nil && !cfg.JoinsByItself() && cfg.InitialClusterState == config.StateNew
+}
+
 // mayHaveData describes the members that keep a new cluster from starting, or returns "".
-func (p *peers) mayHaveData(ctx context.Context, members []*kvdpb.Member) string {
-	var ask []adopt.Member
-	for _, m := range members {
-		ask = append(ask, adopt.Member{ID: m.Id, Name: m.Name, PeerURLs: m.PeerUrls})
+func (p *peers) mayHaveData(ctx context.Context, initial []*kvdpb.Member) string {
+	var members []adopt.Member
+	for _, m := range initial {
+		members = append(members, adopt.Member{ID: m.Id, Name: m.Name, PeerURLs: m.PeerUrls})
 	}
-	round, silent := p.ask(ctx, ask)
-	var known, unknown []string
-	runsKvd := false
-	for _, m := range ask {
-		switch err := silent[m.ID]; {
+	round, failures := p.ask(ctx, members)
+	var withData, unreachable []string
+	kvdRuns := false
+	for _, m := range members {
+		switch err := failures[m.ID]; {
 		case round.Reports[m.ID] != nil, errors.Is(err, errOtherMember):
-			known = append(known, m.Name+" (waits to convert etcd's data)")
+			withData = append(withData, m.Name+" (waits to convert etcd's data)")
 		case errors.Is(err, errRunsEtcd):
-			known = append(known, fmt.Sprintf("%s (%s)", m.Name, errRunsEtcd))
+			withData = append(withData, fmt.Sprintf("%s (%s)", m.Name, errRunsEtcd))
 		case errors.Is(err, errConverted), errors.Is(err, errRejects):
-			runsKvd = true
-		case err != nil && !errors.Is(err, errEmpty):
-			unknown = append(unknown, fmt.Sprintf("%s (%s)", m.Name, oneLine(err)))
+			kvdRuns = true
+		case err == nil, errors.Is(err, errEmpty): // this member, or another one without data
+		default:
+			unreachable = append(unreachable, fmt.Sprintf("%s (%s)", m.Name, oneLine(err)))
 		}
 	}
-	if runsKvd {
-		unknown = nil
+	if kvdRuns { // the cluster is already kvd, so an unreachable member does not matter
+		return strings.Join(withData, ", ")
 	}
-	return strings.Join(append(known, unknown...), ", ")
+	return strings.Join(append(withData, unreachable...), ", ")
 }

@@ -38,7 +38,6 @@ type ReadFlags struct {
 // Add registers the flags.
 func (f *ReadFlags) Add(set *pflag.FlagSet) {
 	set.StringVar(&f.Line, "timeline", "", "the timeline to read, if the target holds several")
-	set.StringVar(&f.Line, "line", "", "same as --timeline")
 	set.StringArrayVar(&f.Identities, "identity", nil, "a file with an age or SSH private key that decrypts the backup; repeatable")
 }
 

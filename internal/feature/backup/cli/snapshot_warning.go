@@ -30,11 +30,11 @@ func describeDefect(version string) string {
 	return ""
 }
 
-// describeGaps lists the key ranges in which a snapshot may lack writes. gaps is nil if the server
-// runs an older release.
+// describeGaps lists the key ranges in which a snapshot may lack writes. gaps is nil if a proxy
+// has dropped the response's trailer.
 func describeGaps(gaps *kvdpb.SnapshotGaps) string {
 	if gaps == nil {
-		return "The snapshot has only this member's replicas. Save one from each surviving member, and prefer the former leader's.\n"
+		return ""
 	}
 	var text strings.Builder
 	fmt.Fprintf(&text, "Shards that may lack acknowledged writes: %d of %d\n", gaps.Total, gaps.Shards)

@@ -34,5 +34,5 @@ func TestSnapshotWarningListsRangesThatMayLackWrites(t *testing.T) {
   shard 5, "b\x1b" to (end): writes after revision 8
   and 1 more, which the member's log lists
 `, describeGaps(crossshard.ParseGaps(crossshard.GapsTrailer(sent))))
-	require.Contains(t, describeGaps(crossshard.ParseGaps(nil)), "only this member's replicas")
+	require.Empty(t, describeGaps(crossshard.ParseGaps(nil)))
 }

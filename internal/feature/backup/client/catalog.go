@@ -34,6 +34,8 @@ type Printer func(format string, args ...any)
 type Backup struct {
 	archive.Place
 	Where target.Target
+	// dir is the directory of a tenant's files within the host cluster's backup, or empty.
+	dir string
 	// Lines are the cluster's timelines, newest first.
 	Lines []*archive.Catalog
 	// chosen is set if the operator has chosen one timeline.
@@ -65,8 +67,7 @@ type Selection struct {
 	Own       uint64
 	PreferOwn bool
 	Keys      *seal.Identities
-	// LostState, if not nil, is called when changes to users, roles, leases or the configuration
-	// cannot be read. If it returns nil, reading continues without them.
+	// LostState becomes archive.Place.LostState.
 	LostState func(error) error
 	// Note prints a message each time that opening the storage is retried.
 	Note Printer
@@ -99,13 +100,13 @@ func Open(ctx context.Context, where target.Target, s Selection) (*Backup, error
 			return nil, err
 		}
 		dir := path.Join(path.Base(path.Dir(where.Prefix)), path.Base(where.Prefix))
-		b.Store = view{shared.Extend(ctx, dir, b.Lines, files, ""), "", s.LostState}
+		b.Store = view{shared.Extend(ctx, dir, b.Lines, files, ""), ""}
 	}
 	return b, nil
 }
 
 func (s Selection) open(ctx context.Context, files store.Store, where target.Target) (*Backup, error) {
-	b := &Backup{Place: archive.Place{Store: view{files, "", s.LostState}, Keys: s.Keys}, Where: where}
+	b := &Backup{Place: archive.Place{Store: view{files, ""}, Keys: s.Keys, LostState: s.LostState}, Where: where}
 	lines, err := s.list(ctx, files)
 	if err != nil && s.Line != "" {
 		b.unlisted = err // an unreadable timeline must not block the restore of another
@@ -126,12 +127,10 @@ func (s Selection) open(ctx context.Context, files store.Store, where target.Tar
 	return nil, fmt.Errorf("there is no backup in %s", where)
 }
 
-// view is a store.Store whose Get reads files relative to the subdirectory dir. It also carries the
-// Selection.LostState callback.
+// view is a store.Store whose Get reads files relative to the subdirectory dir.
 type view struct {
 	store.Store
-	dir       string
-	lostState func(error) error
+	dir string
 }
 
 // Get implements store.Store.
@@ -147,15 +146,6 @@ func (v view) Get(ctx context.Context, name string) (io.ReadCloser, error) {
 type readError struct{ error }
 
 func (e readError) Unwrap() error { return e.error }
-
-// LostState decides whether to continue after changes to users, roles, leases or the configuration
-// could not be read. It returns nil to continue. Package archive calls it.
-func (v view) LostState(err error) error {
-	if v.lostState == nil {
-		return err
-	}
-	return v.lostState(err)
-}
 
 func openStore(ctx context.Context, where target.Target, note Printer) (store.Store, error) {
 	var outage error

@@ -206,8 +206,8 @@ func (b *Backup) Prefer(ctx context.Context, say Printer) error {
 	for _, t := range tenants {
 		if err := t.unambiguous(); err != nil {
 			undecided = append(undecided, fmt.Errorf("tenant %s needs a choice of its own: %w", t.Name, err))
-		} else if files, ok := t.Store.(view); ok && len(t.tree.All()) > 1 {
-			markers = append(markers, files.dir+t.tree.Preference(t.Lines[0]))
+		} else if len(t.tree.All()) > 1 {
+			markers = append(markers, t.dir+t.tree.Preference(t.Lines[0]))
 		}
 	}
 	for _, name := range slices.Backward(markers) { // the host cluster's warning ends last

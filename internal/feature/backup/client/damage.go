@@ -49,11 +49,10 @@ func (b *Backup) markedFiles(ctx context.Context) (markers, error) {
 // corrupt, and lists those files.
 func (b *Backup) part(marked markers) Part {
 	part := Part{URL: b.Where.String(), Periods: []Period{}}
-	own, _ := b.Store.(view)
 	for _, c := range slices.Backward(b.Lines) {
 		corrupt := map[string]bool{}
 		check := func(name string, size int64) {
-			if damage.Truncated(name, size) || marked[markedFile{own.dir + c.Line.Prefix() + name, size}] {
+			if damage.Truncated(name, size) || marked[markedFile{b.dir + c.Line.Prefix() + name, size}] {
 				corrupt[name], part.Corrupt = true, append(part.Corrupt, c.Line.Prefix()+name)
 			}
 		}

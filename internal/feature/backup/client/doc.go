@@ -8,7 +8,7 @@
 // # Guarantees
 //
 //   - [Start] changes all settings of the backup at once, after the members have checked the
-//     target. Only members of older releases get them one at a time.
+//     target.
 //   - [Rebuild] stores no progress. It compares the backup with the cluster and applies the
 //     difference, so it can be repeated after any failure. It restarts the backup last, and never
 //     discards a tenant's data: a tenant that it replaces can be undeleted.

@@ -72,21 +72,15 @@ type world struct {
 	retired       []uint32
 	calls, failAt int
 	loseResponse  bool
-	// down names a tenant that is unreachable. old simulates members of an older release, which
-	// lack the BackupAdmin service.
+	// down names a tenant that is unreachable.
 	down string
-	old  bool
 	said []string
-	// level is the cluster compatibility level. It rises with each status request, unless heldBack
-	// is set.
-	level    uint32
-	heldBack string
 }
 
 func newWorld(t *testing.T) *world {
 	host := newCluster("")
 	host.revision = tenantclient.RestoreBump
-	return &world{dir: t.TempDir(), level: 5, clusters: map[string]*fakeCluster{"": host}}
+	return &world{dir: t.TempDir(), clusters: map[string]*fakeCluster{"": host}}
 }
 
 func (w *world) say(format string, args ...any) {
@@ -169,11 +163,9 @@ func (c fakeConn) serve(own *fakeCluster, req any) (proto.Message, error) {
 		own.limits[req.Name] = &kvdpb.Limit{Name: req.Name, Writes: req.GetWrites()}
 	case *kvdpb.StatusRequest:
 		r := &kvdpb.ArchiverReport{Target: own.settings[targetSetting], Writing: true, Revision: own.revision, BaseRevision: 1}
-		if c.heldBack == "" {
-			c.level = min(c.level+1, 5)
-		}
+		r.Line, r.StoredMs = archive.Line{Cluster: 9}.String(), 1
 		members := []*kvdpb.MemberStatus{{Name: "m1", Report: &kvdpb.MemberReport{Archiver: r}}}
-		return &kvdpb.StatusResponse{Members: members, Level: c.level, HeldBack: c.heldBack}, nil
+		return &kvdpb.StatusResponse{Members: members}, nil
 	case *kvdpb.BackupChangeRequest:
 		return nil, c.changeBackup(own, req)
 	case *kvdpb.BackupFlushRequest:
@@ -200,9 +192,6 @@ func (c fakeConn) serve(own *fakeCluster, req any) (proto.Message, error) {
 }
 
 func (c fakeConn) changeBackup(own *fakeCluster, req *kvdpb.BackupChangeRequest) error {
-	if c.old {
-		return status.Error(codes.Unimplemented, "unknown service")
-	}
 	if own.settings[targetSetting] = req.Target; req.EncryptTo != nil {
 		own.settings[keysSetting] = *req.EncryptTo
 	}
@@ -232,9 +221,7 @@ func (c fakeConn) serveTenants(req any) (proto.Message, error) {
 	case *kvdpb.TenantChangeRequest:
 		return nil, c.setRecord(c.clusters[req.Name].record, req.Settings)
 	case *kvdpb.TenantRetirePortsRequest:
-		if c.level >= 5 {
-			c.retired = req.Positions
-		}
+		c.retired = req.Positions
 		return nil, nil
 	case *kvdpb.TenantRestoreRequest:
 		return nil, c.restore(req)

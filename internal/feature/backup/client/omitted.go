@@ -21,8 +21,7 @@ const maxNamed = 10
 // IncludeTenants is the advice for a continuous backup that omits tenants.
 const IncludeTenants = "To include all tenants, run: kvctl cluster settings set " + tenantsSetting + " on"
 
-// ServingTenants returns a cluster's tenants. It returns none for a tenant, and for a release
-// without tenants.
+// ServingTenants returns a cluster's tenants. It returns none for a tenant.
 func ServingTenants(ctx context.Context, f tenantclient.Fleet) ([]*kvdpb.TenantStatus, error) {
 	tenants, _, err := f.List(ctx)
 	if err != nil && status.Code(err) != codes.Unimplemented {

@@ -10,15 +10,11 @@ import (
 	"time"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	"github.com/kvd-io/kvd/backup/archive"
 	"github.com/kvd-io/kvd/internal/base/suggest"
-	"github.com/kvd-io/kvd/internal/base/timeutil"
 	tenantclient "github.com/kvd-io/kvd/internal/feature/tenant/client"
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/version"
 )
 
 // Rebuild restores a cluster's settings, rate limits and tenants from a continuous backup.
@@ -83,11 +79,6 @@ func (r *Rebuild) Run(ctx context.Context) error {
 		return inService
 	case p.backup.GetTarget() != now.Target || p.backup.GetEncryptTo() != now.Keys:
 		return fmt.Errorf("%w. To change the backup's target or keys, use %s", inService, r.Name.Command("backup start"))
-	}
-	// Retire the ports even though the rebuild is otherwise complete. An earlier run could not
-	// retire them if the cluster was below compatibility level 5.
-	if err := r.retire(ctx, p.retired); err != nil {
-		return err
 	}
 	for _, t := range p.tenants {
 		if len(t.warnings) > 0 {
@@ -193,10 +184,7 @@ const uncertainConfig = "settings or tenants may have changed near that time, bu
 // returns config together with the error.
 func (r *Rebuild) newestConfig(ctx context.Context, b *Backup, config *kvdpb.ArchiveConfig) (*kvdpb.ArchiveConfig, error) {
 	all := *b
-	if v, ok := b.Store.(view); ok {
-		v.lostState = nil // fail if a file is lost, because that file may record that an encryption key was retired
-		all.Store = v
-	}
+	all.LostState = nil // fail if a file is lost, because that file may record that an encryption key was retired
 	var err error
 	if all.Lines, err = b.withSuccessors(); err == nil { // a later timeline may have replaced the keys
 		var newest *kvdpb.ArchiveConfig
@@ -250,11 +238,6 @@ func (r *Rebuild) retiredPorts(ctx context.Context, config, newest *kvdpb.Archiv
 }
 
 func (r *Rebuild) apply(ctx context.Context, p *plan) error {
-	if len(p.retired) > 0 && !r.DryRun {
-		if err := r.awaitLevel(ctx); err != nil {
-			return err
-		}
-	}
 	var failures []error
 	if r.DryRun {
 		r.Say("Cluster: %s", cmp.Or(strings.Join(describeConfig(p.config), "; "), "the settings and rate limits match"))
@@ -290,31 +273,6 @@ func (r *Rebuild) apply(ctx context.Context, p *plan) error {
 	return nil
 }
 
-// levelTimeout is how long a restored cluster may take to raise its compatibility level.
-const levelTimeout = 20 * time.Second
-
-// awaitLevel waits until the cluster reaches compatibility level 5, at which it stores the retired
-// ports of former tenants. Below that level, RetirePorts succeeds but has no effect.
-func (r *Rebuild) awaitLevel(ctx context.Context) error {
-	for began := time.Now(); ; {
-		var now *kvdpb.StatusResponse
-		err := r.Fleet.In(ctx, "", func(ctx context.Context, conn tenantclient.Conn) (err error) {
-			now, err = kvdpb.NewShardAdminClient(conn).Status(ctx, &kvdpb.StatusRequest{})
-			return err
-		})
-		switch {
-		case err != nil || version.Level(now.Level) >= version.Level5:
-			return err
-		case now.HeldBack != "" || time.Since(began) > levelTimeout:
-			r.Say("Warning: the cluster is at level %d (%s), so the ports of former tenants may be assigned to new ones. "+
-				"Run this command again at level 5.", now.Level, cmp.Or(now.HeldBack, "see "+r.Name.Command("cluster versions")))
-			return nil
-		case !timeutil.Sleep(ctx, time.Second/4):
-			return ctx.Err()
-		}
-	}
-}
-
 func (r *Rebuild) retire(ctx context.Context, positions []uint32) error {
 	if len(positions) == 0 || r.DryRun {
 		return nil
@@ -323,9 +281,7 @@ func (r *Rebuild) retire(ctx context.Context, positions []uint32) error {
 		_, err := r.Fleet.Admin().RetirePorts(ctx, &kvdpb.TenantRetirePortsRequest{Positions: positions})
 		return err
 	})
-	if status.Code(err) == codes.Unimplemented {
-		r.Say("Warning: the member runs an older release, so the ports of former tenants may be assigned to new ones.")
-	} else if err != nil {
+	if err != nil {
 		return fmt.Errorf("cannot reserve the ports of former tenants: %w", err)
 	}
 	return nil

@@ -10,9 +10,8 @@ import (
 	"slices"
 	"strings"
 
-	"google.golang.org/protobuf/proto"
-
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/kvd-io/kvd/backup"
 	"github.com/kvd-io/kvd/backup/archive"
@@ -265,8 +264,8 @@ func (r *Rebuild) readTenant(ctx context.Context, p *tenantPlan) (config *kvdpb.
 	if config, err = archive.ReadConfig(ctx, p.wanted); config.GetUncertain() {
 		p.warn(uncertainConfig)
 	}
-	if files, ok := p.from.Store.(view); ok && errors.Is(err, archive.ErrNoConfig) {
-		if err := files.LostState(err); err != nil {
+	if errors.Is(err, archive.ErrNoConfig) {
+		if err := p.from.Tolerate(err); err != nil {
 			return nil, err
 		}
 		p.warn("the backup has no record of its settings, rate limits and own backup, so they are not restored; check them")

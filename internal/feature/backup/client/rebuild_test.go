@@ -275,17 +275,8 @@ func TestRebuildFromOldBackupReservesPortsOfFormerTenants(t *testing.T) {
 	require.Equal(t, []uint32{5}, w.retired)
 }
 
-func TestRebuildWaitsForCompatibilityLevelBeforeReservingPorts(t *testing.T) {
-	f, w := newFiles(t), newWorld(t)
-	w.level = 2
-	require.NoError(t, w.rebuild(f, Rebuild{}))
-	require.Equal(t, []uint32{1, 2, 3, 4}, w.retired)
-
-	w = newWorld(t)
-	w.level, w.heldBack = 4, "member m2 does not answer"
-	require.NoError(t, w.rebuild(f, Rebuild{}))
-	require.Contains(t, w.said[0], "Warning: the cluster is at level 4 (member m2 does not answer)")
-	w.heldBack = ""
-	require.NoError(t, w.rebuild(f, Rebuild{}))
+func TestRebuildReservesPorts(t *testing.T) {
+	w := newWorld(t)
+	require.NoError(t, w.rebuild(newFiles(t), Rebuild{}))
 	require.Equal(t, []uint32{1, 2, 3, 4}, w.retired)
 }

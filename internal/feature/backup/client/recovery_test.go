@@ -156,22 +156,16 @@ func TestInterruptedBackupStartNeverMixesOldAndNewSettings(t *testing.T) {
 		req := &kvdpb.BackupChangeRequest{Target: "file:///b", EncryptTo: new("key"), KeepDays: new(uint32(1)), Tenants: new(true)}
 		return Start(t.Context(), w.fleet(), suggest.Host, req, w.say)
 	}
-	for _, old := range []bool{false, true} {
-		interrupt(t, func() *world {
-			w := newWorld(t)
-			w.old, w.clusters[""].settings = old, maps.Clone(before)
-			return w
-		}, run, func(w *world) {
-			now := w.clusters[""].settings
-			if !old {
-				require.Contains(t, []map[string]string{before, after}, now)
-			}
-			// Even an older member never writes a target with the keys or retention of another.
-			require.Regexp(t, `^(file:///a  30|file:///b key 1| .*)$`, now[targetSetting]+" "+now[keysSetting]+" "+now[keepSetting])
-			require.NoError(t, run(w))
-			require.Equal(t, "file:///b", now[targetSetting])
-		})
-	}
+	interrupt(t, func() *world {
+		w := newWorld(t)
+		w.clusters[""].settings = maps.Clone(before)
+		return w
+	}, run, func(w *world) {
+		now := w.clusters[""].settings
+		require.Contains(t, []map[string]string{before, after}, now)
+		require.NoError(t, run(w))
+		require.Equal(t, "file:///b", now[targetSetting])
+	})
 }
 
 func TestBackupStopFlushesEveryReachableTenant(t *testing.T) {

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strconv"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -93,40 +92,8 @@ func changeBackup(ctx context.Context, f tenantclient.Fleet, tenant string, req 
 		for _, warning := range resp.GetWarnings() {
 			say("Warning: %s", warning)
 		}
-		if status.Code(err) != codes.Unimplemented {
-			return err
-		}
-		now, err := ReadState(ctx, conn)
-		if err != nil {
-			return err
-		}
-		for _, change := range now.changesTo(req) {
-			if _, err := kvdpb.NewShardAdminClient(conn).ChangeSetting(ctx, change); err != nil {
-				return fmt.Errorf("cannot set %s; check the backup, which may be stopped: %s", change.Name, status.Convert(err).Message())
-			}
-		}
-		return nil
+		return err
 	})
-}
-
-// changesTo converts req to single-setting changes, for a member of an older release that cannot
-// change all backup settings at once. The changes are ordered so that no backup target is ever
-// written with the encryption keys or the retention period of another target.
-func (s *State) changesTo(req *kvdpb.BackupChangeRequest) (changes []*kvdpb.ChangeSettingRequest) {
-	if req.Tenants != nil && (*req.Tenants != s.Tenants || s.offByDefault) {
-		changes = append(changes, &kvdpb.ChangeSettingRequest{Name: tenantsSetting, Value: strconv.FormatBool(*req.Tenants)})
-	}
-	days := cmp.Or(int(req.GetKeepDays()), s.Days)
-	if s.Target != "" && s.Target != req.Target && (req.EncryptTo != nil && *req.EncryptTo != s.Keys || days != s.Days) {
-		changes = append(changes, &kvdpb.ChangeSettingRequest{Name: targetSetting, Reset_: true})
-	}
-	if days != s.Days {
-		changes = append(changes, &kvdpb.ChangeSettingRequest{Name: keepSetting, Value: strconv.Itoa(days)})
-	}
-	if req.EncryptTo != nil {
-		changes = append(changes, &kvdpb.ChangeSettingRequest{Name: keysSetting, Value: *req.EncryptTo})
-	}
-	return append(changes, &kvdpb.ChangeSettingRequest{Name: targetSetting, Value: req.Target})
 }
 
 // notWorking wraps an error that means that the members cannot write to the backup target.
@@ -142,9 +109,7 @@ func awaitBackup(ctx context.Context, f tenantclient.Fleet, name suggest.Cluster
 		}
 		w := s.writer(false)
 		// The backup works once its writer reports the time of its last stored file (StoredMs).
-		// Older releases report neither that time nor a timeline name (Line), so do not require the
-		// time if the name is empty.
-		stores := w.GetTarget() == where && w.Error == "" && w.Revision > 0 && (w.StoredMs > 0 || w.Line == "")
+		stores := w.GetTarget() == where && w.Error == "" && w.Revision > 0 && w.StoredMs > 0
 		switch late := time.Now().After(until); {
 		case stores && w.BaseRevision > 0:
 			from := w.BaseRevision

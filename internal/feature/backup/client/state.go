@@ -6,7 +6,6 @@ import (
 
 	tenantclient "github.com/kvd-io/kvd/internal/feature/tenant/client"
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/version"
 )
 
 // The names of the cluster settings that configure the continuous backup.
@@ -66,7 +65,7 @@ func ReadState(ctx context.Context, conn tenantclient.Conn) (*State, error) {
 	status, err := admin.Status(ctx, &kvdpb.StatusRequest{})
 	s.Members, s.Standby = status.GetMembers(), status.GetStandbyFor() != ""
 	s.IsTenant = status.GetTenant() != ""
-	s.offByDefault = s.offByDefault && !s.IsTenant && version.Level(status.GetLevel()) >= version.Level5
+	s.offByDefault = s.offByDefault && !s.IsTenant
 	return s, err
 }
 
@@ -86,8 +85,8 @@ type writer struct {
 }
 
 // unlisted reports whether the member has yet to list the storage, so that its report says nothing
-// about the stored files. Older releases report a revision but no timeline.
-func (w *writer) unlisted() bool { return w.GetLine() == "" && w.GetRevision() == 0 }
+// about the stored files.
+func (w *writer) unlisted() bool { return w.GetLine() == "" }
 
 // consider sets w to the given member if that member is writing the backup and lags less than w's
 // current member. The parameter "included" selects the backup: true means a tenant's backup within

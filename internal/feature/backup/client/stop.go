@@ -7,10 +7,7 @@ import (
 	"time"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
-	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/internal/feature/backup/timelines"
 	tenantclient "github.com/kvd-io/kvd/internal/feature/tenant/client"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -101,23 +98,15 @@ func flush(ctx context.Context, f tenantclient.Fleet, tenant string) (revision i
 		waiting, cancel := context.WithTimeout(ctx, stopTimeout)
 		defer cancel()
 		resp, failure := kvdpb.NewBackupAdminClient(conn).Flush(waiting, &kvdpb.BackupFlushRequest{Included: included})
-		// A member of an older release has no Flush call. In that case, poll until the member's
-		// next regular backup file includes the current revision.
-		old := status.Code(failure) == codes.Unimplemented
-		for revision = resp.GetRevision(); failure != nil; {
-			s, err := ReadState(ctx, conn)
-			if err != nil {
-				return err
-			}
-			w := s.writer(included)
-			if revision = w.GetRevision(); old && revision >= current && w.BaseRevision > 0 {
-				break
-			}
-			if !old || w.GetError() != "" || !timeutil.Sleep(waiting, time.Second/2) {
-				missing = describeMissing(w, current)
-				break
-			}
+		if failure == nil {
+			revision = resp.Revision
+			return nil
 		}
+		s, err := ReadState(ctx, conn)
+		if err != nil {
+			return err
+		}
+		missing = describeMissing(s.writer(included), current)
 		return nil
 	})
 	if err != nil {

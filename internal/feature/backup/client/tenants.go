@@ -42,8 +42,7 @@ var errNotIncluded = errors.New("it is not in this backup: its files are missing
 // Tenants returns the backups of all present and former tenants with the given name, or of all
 // tenants if name is empty. They are sorted by name, and then newest first.
 func (b *Backup) Tenants(ctx context.Context, name string) (all []*Tenant, err error) {
-	host, _ := b.Store.(view)
-	if host.dir != "" {
+	if b.dir != "" {
 		return nil, nil // b is itself a tenant's backup
 	}
 	marked := markers{}
@@ -54,10 +53,10 @@ func (b *Backup) Tenants(ctx context.Context, name string) (all []*Tenant, err e
 	}
 	for dir, lines := range dirs {
 		if found, id, ok := parseTenantDir(dir); ok && cmp.Or(name, found) == found {
-			place := archive.Place{Store: view{b.Store, dir + "/", host.lostState}, Keys: b.Keys}
-			t := &Tenant{Backup{Place: place, Where: archive.TenantTarget(b.Where, found, id)}, found, id, b, marked}
+			place := archive.Place{Store: view{b.Store, dir + "/"}, Keys: b.Keys, LostState: b.LostState}
+			t := &Tenant{Backup{Place: place, dir: dir + "/", Where: archive.TenantTarget(b.Where, found, id)}, found, id, b, marked}
 			if t.followHost(lines); len(t.Lines) > 0 {
-				t.Store = view{shared.Extend(ctx, dir, t.Lines, b.Store, dir+"/"), dir + "/", host.lostState}
+				t.Store = view{shared.Extend(ctx, dir, t.Lines, b.Store, dir+"/"), dir + "/"}
 				all = append(all, t)
 			}
 		}

@@ -9,7 +9,7 @@ import (
 
 const (
 	// Dir is the subdirectory of a backup timeline that holds the markers of corrupt files (see
-	// Marker). Older releases ignore it.
+	// Marker).
 	Dir = "damaged/"
 	// MinBaseBytes is the minimum size of a base snapshot file in a continuous backup, because the
 	// file's meta pages alone take that much. The size of such a file, without its trailing

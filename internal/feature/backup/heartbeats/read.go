@@ -2,6 +2,7 @@ package heartbeats
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -39,29 +40,34 @@ func Read(ctx context.Context, host store.Store, id uint64) (Shared, error) {
 			contents, err := readFile(ctx, host, f.Name)
 			mu.Lock()
 			defer mu.Unlock()
-			for name, content := range contents {
-				if parts := strings.SplitN(name, "/", 3); len(parts) == 3 {
-					dir := parts[0] + "/" + parts[1]
-					if shared[dir] == nil {
-						shared[dir] = map[string][]byte{}
-					}
-					shared[dir][parts[2]] = content
-				}
-			}
-			return outage(err)
+			shared.add(contents)
+			return onlyOutage(err)
 		})
 		return nil
 	})
-	if failure := reading.Wait(); failure != nil {
-		err = failure
-	}
-	if err = outage(err); err != nil {
+	if err := cmp.Or(reading.Wait(), onlyOutage(err)); err != nil {
 		return nil, fmt.Errorf("read the heartbeats of idle tenants: %w", err)
 	}
 	return shared, ctx.Err()
 }
 
-func outage(err error) error {
+// add adds the content of one shared file. Its paths have the form kvd-tenants/TENANT/PATH.
+func (s Shared) add(contents map[string][]byte) {
+	for name, content := range contents {
+		parts := strings.SplitN(name, "/", 3)
+		if len(parts) < 3 {
+			continue
+		}
+		dir, path := parts[0]+"/"+parts[1], parts[2]
+		if s[dir] == nil {
+			s[dir] = map[string][]byte{}
+		}
+		s[dir][path] = content
+	}
+}
+
+// onlyOutage returns err if it means that the storage is unavailable, and otherwise nil.
+func onlyOutage(err error) error {
 	if store.IsOutage(err) {
 		return err
 	}
@@ -87,21 +93,28 @@ func (s Shared) Extend(ctx context.Context, dir string, lines []*archive.Catalog
 	if len(s[dir]) == 0 {
 		return files
 	}
-	extended := overlay{files, prefix, s[dir]}
-	found, _ := archive.Lines(ctx, listed{overlay: extended}) // listing a map cannot fail
-	for _, c := range lines {
-		i := slices.IndexFunc(found, func(other *archive.Catalog) bool { return other.Line == c.Line })
-		if i < 0 {
-			continue
-		}
-		for _, l := range slices.Backward(found[i].Logs) {
-			if l.Empty() && l.To == c.Last() && l.Time.After(c.Latest()) {
-				c.Logs = c.With([]archive.Log{l}, nil).Logs
-				break
+	var heartbeats []store.File
+	for name, content := range s[dir] {
+		heartbeats = append(heartbeats, store.File{Name: name, Size: int64(len(content))})
+	}
+	for _, shared := range archive.LinesIn(heartbeats) {
+		for _, c := range lines {
+			if c.Line == shared.Line {
+				appendNewest(c, shared.Logs)
 			}
 		}
 	}
-	return extended
+	return overlay{files, prefix, s[dir]}
+}
+
+// appendNewest adds to c the newest of the heartbeats that follow its last file, if there is one.
+func appendNewest(c *archive.Catalog, heartbeats []archive.Log) {
+	for _, l := range slices.Backward(heartbeats) {
+		if l.Empty() && l.To == c.Last() && l.Time.After(c.Latest()) {
+			c.Logs = c.With([]archive.Log{l}, nil).Logs
+			return
+		}
+	}
 }
 
 // overlay is a store.Store whose Get also finds one tenant's shared heartbeats.
@@ -117,17 +130,4 @@ func (o overlay) Get(ctx context.Context, name string) (io.ReadCloser, error) {
 		return io.NopCloser(bytes.NewReader(content)), nil
 	}
 	return o.Store.Get(ctx, name)
-}
-
-// listed is a store.Store whose List returns only the shared heartbeats.
-type listed struct{ overlay }
-
-// List implements store.Store.
-func (l listed) List(_ context.Context, _ string, fn func(store.File) error) error {
-	for name, content := range l.contents {
-		if err := fn(store.File{Name: name, Size: int64(len(content))}); err != nil {
-			return err
-		}
-	}
-	return nil
 }

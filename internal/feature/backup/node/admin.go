@@ -112,7 +112,7 @@ func (a admin) checkTarget(ctx context.Context, s *kvdpb.ClusterSettings) (warni
 		switch {
 		case r.err != nil:
 			warnings = append(warnings, fmt.Sprintf("%s could not check the target: %s", r.member, status.Convert(r.err).Message()))
-		case !r.GetUnderstood(): // an older release
+		case r.ArchiverReport == nil: // a learner, or a member that is down
 		case r.Error != "":
 			warnings = append(warnings, fmt.Sprintf("%s cannot write the backup: %s", r.member, r.Error))
 		default:
@@ -144,9 +144,6 @@ func (a admin) flush(ctx context.Context, included bool, grace time.Duration) (*
 // flush, it does not wait for a base snapshot, which a tenant does not need from the host cluster.
 func (b *Backups) FlushForTenant(ctx context.Context) error {
 	_, err := admin{Backups: b}.awaitWriter(ctx, &kvdpb.ArchiverReportRequest{Flush: true}, snapshotGrace, (*kvdpb.ArchiverReport).GetFlushed)
-	if status.Code(err) == codes.Unimplemented {
-		return nil // an older release cannot flush on request, but stores the changes within seconds anyway
-	}
 	return err
 }
 
@@ -228,8 +225,6 @@ func (a admin) awaitWriter(
 		}
 		switch {
 		case !writer.GetWriting():
-		case (req.Flush || req.Snapshot) && !writer.Understood:
-			return nil, status.Errorf(codes.Unimplemented, "kvd: %s writes the backup, and runs an older release", writer.member)
 		case done(writer.ArchiverReport):
 			return writer.ArchiverReport, nil
 		case writer.Error != "" && time.Since(began) >= grace:

@@ -1,7 +1,6 @@
 package node
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -52,8 +51,7 @@ type intervals struct {
 // ErrCompacted means that the history that a watch needs is gone.
 var ErrCompacted = errors.New("the history was compacted")
 
-// Config configures an Archiver. AwaitBase, Changed, Claim, Register, HostIncarnation,
-// Configuration, Included and Logger are optional.
+// Config configures an Archiver. AwaitBase, HostIncarnation and Included are set only in a tenant.
 type Config struct {
 	Member uint64
 	View   func() *clusterstate.View
@@ -68,17 +66,11 @@ type Config struct {
 	// replicas still have.
 	Current func(ctx context.Context) (int64, error)
 	Oldest  func() int64
-	// Note records the backup's progress in the cluster state: stored is the last revision that is
-	// in the backup, and storing is the last revision that is about to be written. 0 leaves a value
-	// unchanged. Note returns the highest revision ever recorded.
-	Note func(ctx context.Context, stored, storing int64) (most int64, err error)
-	// Claim records the backup ID and the number of timelines in the cluster state, and returns the
-	// recorded values. An argument of 0 leaves its value unchanged. Claim returns nil below cluster
-	// compatibility level 5.
-	Claim func(ctx context.Context, id uint64, lines uint32) (*kvdpb.NoteBackup, error)
-	// Register records StartedMs and MarkedLines in the cluster state, and returns all that is
-	// recorded. It first brings View up to date, and returns nil below level 7.
-	Register func(context.Context, *kvdpb.NoteBackup) (*kvdpb.NoteBackup, error)
+	// Barrier brings View up to date.
+	Barrier func(context.Context) error
+	// Record records the backup's progress in the cluster state, and returns all that is recorded.
+	// A field that is 0 leaves its recorded value unchanged.
+	Record func(context.Context, *kvdpb.NoteBackup) (*kvdpb.NoteBackup, error)
 	// HostIncarnation returns the incarnation ID of a tenant's host cluster.
 	HostIncarnation func() uint64
 	// Watch watches all keys, starting at revision from. It calls fn with the events of whole
@@ -107,8 +99,8 @@ type Config struct {
 	Open   func(ctx context.Context, t target.Target) (store.Store, error)
 	Logger *zap.Logger
 
-	// scan takes a view of the store for a compressed base snapshot. If it is nil, Save is used.
-	scan func(context.Context) (*backup.Scan, error)
+	// Scan takes a view of the store for a compressed base snapshot.
+	Scan func(context.Context) (*backup.Scan, error)
 }
 
 // Included configures the backup of a tenant that is written as part of the host cluster's backup.
@@ -117,15 +109,12 @@ type Included struct {
 	// Settings returns the backup target, the encryption keys and the retention period. The target
 	// is empty while the host cluster's backup does not include the tenant.
 	Settings func() *kvdpb.ClusterSettings
-	// Note records the progress of this backup in the cluster state. Claim records its backup ID
-	// and its number of timelines. They take the place of Config.Note and Config.Claim, which serve
-	// the tenant's own backup.
-	Note  func(ctx context.Context, stored, storing int64) (most int64, err error)
-	Claim func(ctx context.Context, id uint64, lines uint32) (*kvdpb.NoteBackup, error)
-	// Register takes the place of Config.Register.
-	Register func(context.Context, *kvdpb.NoteBackup) (*kvdpb.NoteBackup, error)
-	// Share is [heartbeats.Sharer.Share] of the member, or nil. HostLines, which Share needs,
-	// returns the number of timelines that the host cluster has recorded.
+	// Record takes the place of Config.Record, which serves the tenant's own backup.
+	Record func(context.Context, *kvdpb.NoteBackup) (*kvdpb.NoteBackup, error)
+	// HostID returns the host cluster's backup ID, which also names the tenant's directories.
+	HostID func(context.Context) (uint64, error)
+	// Share is [heartbeats.Sharer.Share] of the member. HostLines, which Share needs, returns the
+	// number of timelines that the host cluster has recorded.
 	Share     func(hostTarget, name string, content []byte, stored func()) bool
 	HostLines func() uint32
 }
@@ -145,7 +134,6 @@ type Snapshot struct {
 // Archiver writes the continuous backup. It runs on every member, but writes only while its member
 // is the chosen writer.
 type Archiver struct {
-	kvdpb.UnimplementedArchiversServer
 	cfg       Config
 	log       *zap.Logger
 	intervals intervals
@@ -161,9 +149,8 @@ type Archiver struct {
 	settings func() *kvdpb.ClusterSettings
 	// included writes a tenant's part of its host cluster's backup; nil in other clusters.
 	included *Archiver
-	// share and hostLines are Included.Share and Included.HostLines, in the included archiver only.
-	share     func(hostTarget, name string, content []byte, stored func()) bool
-	hostLines func() uint32
+	// host is Config.Included in the included archiver, and nil in the others.
+	host *Included
 	// leaseNews is signaled by LeasesChanged when a lease was granted or has ended on this member.
 	leaseNews chan struct{}
 
@@ -175,17 +162,14 @@ type Archiver struct {
 
 // New returns an archiver that does nothing until Run is called.
 func New(cfg Config) *Archiver {
-	cfg.Logger = cmp.Or(cfg.Logger, zap.NewNop())
 	a := &Archiver{cfg: cfg, log: cfg.Logger}
 	a.intervals = intervals{look: time.Second, leases: fileAfter, heartbeat: time.Minute, survey: time.Minute, copies: fileAfter}
 	a.turn.cfg, a.auth.observing, a.leaseNews = &a.cfg, make(ctxMutex, 1), make(chan struct{}, 1)
 	a.settings = func() *kvdpb.ClusterSettings { return a.cfg.View().Settings }
 	if in := cfg.Included; in != nil {
-		cfg.Included, cfg.Note, cfg.Claim, cfg.Logger = nil, in.Note, in.Claim, cfg.Logger.Named("included")
-		cfg.Register = in.Register
+		cfg.Included, cfg.Record, cfg.Logger = nil, in.Record, cfg.Logger.Named("included")
 		a.included = New(cfg)
-		a.included.settings, a.included.turn.included = in.Settings, true
-		a.included.share, a.included.hostLines = in.Share, in.HostLines
+		a.included.host, a.included.settings, a.included.turn.included = in, in.Settings, true
 	}
 	return a
 }
@@ -200,9 +184,6 @@ func (a *Archiver) each(fn func(*Archiver)) {
 	}
 	fn(a)
 }
-
-// Register registers the service through which other members query this archiver.
-func (a *Archiver) Register(r grpc.ServiceRegistrar) { kvdpb.RegisterArchiversServer(r, a) }
 
 // Run writes the backup whenever this member is the chosen writer, until ctx is canceled.
 func (a *Archiver) Run(ctx context.Context) { a.each(func(a *Archiver) { a.run(ctx) }) }

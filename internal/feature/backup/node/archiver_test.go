@@ -2,6 +2,7 @@ package node
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -17,7 +18,9 @@ import (
 	"filippo.io/age"
 	"github.com/stretchr/testify/require"
 	"go.etcd.io/etcd/api/v3/mvccpb"
+	"go.uber.org/zap"
 	"google.golang.org/grpc"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/kvd-io/kvd/backup/archive"
 	"github.com/kvd-io/kvd/backup/archive/seal"
@@ -68,11 +71,14 @@ type fake struct {
 	// archiver has recorded as its progress.
 	moments []archive.Moment
 	noted   int64
+	// recorded holds the rest of what the archiver has recorded.
+	recorded *kvdpb.NoteBackup
 }
 
 func newFake(t *testing.T) *fake {
 	return &fake{moments: []archive.Moment{{Revision: 1, Time: time.Now()}}, dir: t.TempDir(), revision: 1, salt: "a",
-		news: make(chan struct{}), members: []*kvdpb.Member{{Id: 1, Name: "m1"}}, where: "file:///backup", days: 30}
+		news: make(chan struct{}), members: []*kvdpb.Member{{Id: 1, Name: "m1"}}, where: "file:///backup", days: 30,
+		recorded: &kvdpb.NoteBackup{Id: 7}}
 }
 
 func (f *fake) change(fn func()) {
@@ -142,14 +148,43 @@ func (f *fake) save(ctx context.Context) (*Snapshot, error) {
 		WriteTo: func(ctx context.Context, to io.Writer) error { return w.WriteTo(ctx, to) }}, errors.Join(err, serr)
 }
 
+func (f *fake) record(_ context.Context, c *kvdpb.NoteBackup) (*kvdpb.NoteBackup, error) {
+	f.Lock()
+	defer f.Unlock()
+	f.recorded.Storing = f.noted
+	advance(f.recorded, c)
+	f.noted = f.recorded.Storing
+	return proto.CloneOf(f.recorded), nil
+}
+
+// advance applies a progress report as the cluster state does.
+func advance(noted, c *kvdpb.NoteBackup) {
+	noted.Id, noted.Storing, noted.Lines = cmp.Or(noted.Id, c.Id), max(noted.Storing, c.Storing), max(noted.Lines, c.Lines)
+	noted.Stored = cmp.Or(c.Stored, noted.Stored)
+	noted.StartedMs, noted.MarkedLines = max(noted.StartedMs, c.StartedMs), max(noted.MarkedLines, c.MarkedLines)
+}
+
+func noBarrier(context.Context) error { return nil }
+
+// uncompressed is the value of backup-format in the fake clusters, which have no Config.Scan.
+var uncompressed = new("prefer-etcd")
+
 func (f *fake) config(s store.Store) Config {
+	configuration := &kvdpb.ArchiveConfig{}
 	return Config{
+		Barrier: noBarrier, Record: f.record, Logger: zap.NewNop(),
+		Configuration: func() *kvdpb.ArchiveConfig { return configuration },
+		Changed: func() <-chan struct{} {
+			changed := make(chan struct{})
+			time.AfterFunc(time.Second, func() { close(changed) })
+			return changed
+		},
 		Member: 1, Sequencer: func() uint64 { return 1 }, Alive: func(uint64) bool { return false },
 		View: func() *clusterstate.View {
 			f.Lock()
 			defer f.Unlock()
-			return &clusterstate.View{ClusterID: 7, CompactRevision: f.compacted, Members: f.members, Auth: &authstate.State{},
-				Settings: &kvdpb.ClusterSettings{BackupTarget: &f.where, BackupKeepDays: &f.days, BackupEncryptTo: &f.keys}}
+			return &clusterstate.View{ClusterID: 7, Incarnation: 1, CompactRevision: f.compacted, Members: f.members, Auth: &authstate.State{},
+				Settings: &kvdpb.ClusterSettings{BackupTarget: &f.where, BackupKeepDays: &f.days, BackupEncryptTo: &f.keys, BackupFormat: uncompressed}}
 		},
 		Conn: func(uint64) (grpc.ClientConnInterface, error) { return nil, errors.New("nobody") },
 		Current: func(context.Context) (int64, error) {
@@ -161,12 +196,6 @@ func (f *fake) config(s store.Store) Config {
 			f.Lock()
 			defer f.Unlock()
 			return f.compacted
-		},
-		Note: func(_ context.Context, _, storing int64) (int64, error) {
-			f.Lock()
-			defer f.Unlock()
-			f.noted = max(f.noted, storing)
-			return f.noted, nil
 		},
 		Watch: f.watch, Save: f.save,
 		Hash: func(context.Context, int64) (uint32, error) { return 0, errors.New("not today") },

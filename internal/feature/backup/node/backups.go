@@ -28,7 +28,6 @@ import (
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/router"
-	"github.com/kvd-io/kvd/version"
 	"github.com/kvd-io/kvd/watch"
 )
 
@@ -80,7 +79,7 @@ func Open(c Cluster) *Backups {
 	if b.c.Tenant != nil {
 		awaitBase = b.c.AwaitBase
 		included = &Included{
-			Settings: b.includedSettings, Note: b.noteIncluded, Claim: b.claimIncluded, Register: b.fromLevel7(b.updateIncluded),
+			Settings: b.includedSettings, Record: b.recordIncluded, HostID: b.hostBackupID,
 			Share: c.ShareHeartbeat, HostLines: func() uint32 { return b.c.HostCluster.View().BackupTimelines() },
 		}
 		hostIncarnation = func() uint64 { return b.c.HostCluster.View().Incarnation }
@@ -95,9 +94,8 @@ func Open(c Cluster) *Backups {
 			g, err := b.c.Placement.Current(ctx)
 			return g.First, err
 		},
-		Oldest: b.oldestKept, Note: b.c.Placement.NoteBackup, Claim: b.claimBackup,
-		Register: b.fromLevel7(b.update), HostIncarnation: hostIncarnation,
-		Watch: FromHub(b.c.Hub, b.oldestKept), Save: b.saveBase, scan: c.Saver.Scan, AwaitBase: awaitBase, Hash: b.stateHash,
+		Oldest: b.oldestKept, Barrier: b.c.Placement.Barrier, Record: b.record, HostIncarnation: hostIncarnation,
+		Watch: fromHub(b.c.Hub, b.oldestKept), Save: b.saveBase, Scan: c.Saver.Scan, AwaitBase: awaitBase, Hash: b.stateHash,
 		Moments: b.momentsOf, Newest: b.newestMoment,
 		Leases: func(ctx context.Context) ([]lease.Info, error) {
 			all, _, err := b.c.Leases.List(ctx)
@@ -112,33 +110,10 @@ func Open(c Cluster) *Backups {
 // Admin returns the API of the continuous backup.
 func (b *Backups) Admin() kvdpb.BackupAdminServer { return admin{Backups: b} }
 
-// claimBackup records the backup's ID and its number of timelines in the cluster state. It
-// implements Config.Claim.
-func (b *Backups) claimBackup(ctx context.Context, id uint64, lines uint32) (*kvdpb.NoteBackup, error) {
-	if b.c.Placement.View().Level() < version.Level5 {
-		return nil, nil
-	}
-	return b.update(ctx, &kvdpb.NoteBackup{Id: id, Lines: lines})
-}
-
-// recorder records a backup's progress in the cluster state, and returns all that is recorded.
-type recorder = func(context.Context, *kvdpb.NoteBackup) (*kvdpb.NoteBackup, error)
-
-// update is the recorder of the cluster's own backup.
-func (b *Backups) update(ctx context.Context, progress *kvdpb.NoteBackup) (*kvdpb.NoteBackup, error) {
+// record implements Config.Record.
+func (b *Backups) record(ctx context.Context, progress *kvdpb.NoteBackup) (*kvdpb.NoteBackup, error) {
 	res, err := b.c.Placement.Update(ctx, clusterstate.Command(progress))
 	return cmp.Or(res.GetBackup(), &kvdpb.NoteBackup{}), err
-}
-
-// fromLevel7 turns a recorder into a Config.Register.
-func (b *Backups) fromLevel7(record recorder) recorder {
-	return func(ctx context.Context, progress *kvdpb.NoteBackup) (*kvdpb.NoteBackup, error) {
-		if err := b.c.Placement.Barrier(ctx); err != nil || b.c.Placement.View().Incarnation == 0 {
-			return nil, err
-		}
-		noted, err := record(ctx, progress)
-		return cmp.Or(noted, &kvdpb.NoteBackup{}), err
-	}
 }
 
 // ArchiveHistory waits until the continuous backup has stored the history below a revision. It runs

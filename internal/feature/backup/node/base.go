@@ -109,7 +109,7 @@ func (w *writer) makeBase(ctx context.Context) error {
 		return err
 	}
 	b := archive.Base{Revision: f.Revision, Time: nameTime(began), Run: w.token, Sealed: w.to != nil}
-	if _, err := w.a.cfg.Note(ctx, 0, b.Revision); err != nil {
+	if _, err := w.a.note(ctx, 0, b.Revision); err != nil {
 		return fmt.Errorf("note the snapshot: %w", err)
 	}
 	if b.Size, err = w.storeBase(ctx, b.Name(), f); err != nil {

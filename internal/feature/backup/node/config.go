@@ -48,9 +48,6 @@ type configEntry struct {
 // previous entry with a tenant that neither neighboring entry has. That entry is kept, so that the
 // backup records even a short-lived tenant.
 func (j *configJournal) observe(current func() *kvdpb.ArchiveConfig) *kvdpb.ArchiveConfig {
-	if current == nil {
-		return nil
-	}
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	config, now, n := current(), nameTime(time.Now()), len(j.entries)

@@ -26,14 +26,6 @@ import (
 // markersTimeout limits how long the check for copies delays a log file.
 const markersTimeout = 2 * time.Second
 
-// register calls Config.Register. It returns nil, nil if Config.Register is not set.
-func (a *Archiver) register(ctx context.Context, n *kvdpb.NoteBackup) (*kvdpb.NoteBackup, error) {
-	if a.cfg.Register == nil {
-		return nil, nil
-	}
-	return a.cfg.Register(ctx, n)
-}
-
 // foreign reports whether another cluster has stored one of the markers. startedMs is the start of
 // this cluster's newest writer.
 func (a *Archiver) foreign(markers []string, startedMs int64) bool {
@@ -50,10 +42,10 @@ func (w *writer) listMarkers(ctx context.Context, line archive.Line) (names []st
 	return names, err
 }
 
-// mark stores this writer's marker, and removes the earlier ones. It does nothing below level 7.
+// mark stores this writer's marker, and removes the earlier ones.
 func (w *writer) mark(ctx context.Context, earlier []timelines.Writer) error {
-	noted, err := w.a.register(ctx, &kvdpb.NoteBackup{})
-	if err != nil || noted == nil {
+	noted, err := w.a.recorded(ctx)
+	if err != nil {
 		return err
 	}
 	m := &w.marker
@@ -64,7 +56,7 @@ func (w *writer) mark(ctx context.Context, earlier []timelines.Writer) error {
 	if previous := int(noted.MarkedLines); previous <= w.line.Number {
 		m.Parent = cmp.Or(m.Parent, previous)
 	}
-	if _, err := w.a.register(ctx, &kvdpb.NoteBackup{StartedMs: m.StartedMs}); err != nil {
+	if _, err := w.a.cfg.Record(ctx, &kvdpb.NoteBackup{StartedMs: m.StartedMs}); err != nil {
 		return fmt.Errorf("note the writer's start: %w", err)
 	}
 	w.startedMs = m.StartedMs
@@ -80,7 +72,7 @@ func (w *writer) mark(ctx context.Context, earlier []timelines.Writer) error {
 		w.unmark(ctx, *m)
 		return errForeign
 	}
-	if _, err := w.a.register(ctx, &kvdpb.NoteBackup{MarkedLines: uint32(w.line.Number + 1)}); err != nil {
+	if _, err := w.a.cfg.Record(ctx, &kvdpb.NoteBackup{MarkedLines: uint32(w.line.Number + 1)}); err != nil {
 		return fmt.Errorf("note the backup's timeline: %w", err)
 	}
 	w.unmark(ctx, earlier...)
@@ -99,17 +91,14 @@ func (w *writer) unmark(ctx context.Context, markers ...timelines.Writer) {
 // copiesDue reports whether an idle writer should call checkCopies. A tenant in its host cluster's
 // backup saves these requests, because the host cluster's writer notices the same copies.
 func (w *writer) copiesDue() bool {
-	unmarked := w.startedMs == 0 && w.a.cfg.View().Incarnation != 0
-	return w.file == nil && (unmarked || !w.a.turn.included) && time.Since(w.checkedCopies) >= w.a.intervals.copies
+	return w.file == nil && !w.a.turn.included && time.Since(w.checkedCopies) >= w.a.intervals.copies
 }
 
 // checkCopies returns errForeign if a copy of the cluster has taken over the timeline. It marks a
-// timeline that has no marker, as after the rise to level 7. It requests a survey if another
-// timeline has begun or the markers have changed.
+// timeline that has lost its marker. It requests a survey if another timeline has begun or the
+// markers have changed.
 func (w *writer) checkCopies(ctx context.Context) error {
-	if w.checkedCopies = time.Now(); w.a.cfg.Register == nil {
-		return nil
-	}
+	w.checkedCopies = time.Now()
 	short, cancel := context.WithTimeout(ctx, markersTimeout)
 	defer cancel()
 	own, err := w.listMarkers(short, w.line)
@@ -124,7 +113,7 @@ func (w *writer) checkCopies(ctx context.Context) error {
 		notify.Wake(w.surveyNews)
 	}
 	if w.a.foreign(own, w.startedMs) {
-		noted, err := w.a.register(ctx, &kvdpb.NoteBackup{}) // another member may have started a writer
+		noted, err := w.a.recorded(ctx) // another member may have started a writer
 		if err != nil {
 			return fmt.Errorf("get the backup's progress from the cluster: %w", err)
 		}
@@ -132,7 +121,7 @@ func (w *writer) checkCopies(ctx context.Context) error {
 			return errForeign
 		}
 	}
-	if len(timelines.Writers(own)) == 0 && w.a.cfg.View().Incarnation != 0 {
+	if len(timelines.Writers(own)) == 0 {
 		return w.mark(ctx, nil)
 	}
 	return nil

@@ -95,20 +95,28 @@ func TestClusterThatIsForcedAtEveryStartKeepsItsBackup(t *testing.T) {
 	})
 }
 
-func TestRiseToLevel7KeepsTheTimeline(t *testing.T) {
+// A release below level 5 has named its timeline after the cluster ID. It has recorded neither that
+// ID nor the timeline, and has stored no marker.
+func TestBackupOfEarlierReleaseContinuesInItsTimeline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t.TempDir(), &storetest.Memory{}, 5)
-		for range 2 {
-			w.start(1)
-			time.Sleep(settled)
-			w.incarnation.Store(9)
-			time.Sleep(time.Hour)
-			report, lines := w.report(), catalogs(t, w.storage)
-			w.crash(1)
-			require.Empty(t, report.Problem+report.Error)
-			require.Len(t, lines, 1)
-			require.Len(t, lines[0].Markers, 1)
-			require.EqualValues(t, 9, timelines.WriterOf(lines[0]).Incarnation)
-		}
+		f, s := newFake(t), &storetest.Memory{}
+		run(t, f, s, func(*Archiver) {
+			f.write(5)
+			time.Sleep(10 * time.Second)
+		})
+		old := catalogs(t, s)[0]
+		require.NoError(t, s.Remove(t.Context(), old.Line.Prefix()+old.Markers[0]))
+		f.recorded = &kvdpb.NoteBackup{}
+		run(t, f, s, func(a *Archiver) {
+			f.write(5)
+			time.Sleep(10 * time.Second)
+			require.Empty(t, a.Describe().Problem+a.Describe().Error)
+		})
+		lines := catalogs(t, s)
+		require.Len(t, lines, 1)
+		require.Equal(t, old.Bases, lines[0].Bases)
+		require.Len(t, lines[0].Markers, 1)
+		require.EqualValues(t, 7, f.recorded.Id, "the tenants' backups need the ID")
+		requireValue(t, s, lines[0], 11, "a11")
 	})
 }

@@ -28,8 +28,8 @@
 //
 // A base snapshot is a copy of the whole store. A new one is stored each day, and whenever the end
 // of the log cannot be restored. The writer also records the cluster's hash of its state
-// periodically, for archive.Verify. From level 8, the base of all but the smallest stores is
-// compressed and streamed to the storage while the shards are read (format.go).
+// periodically, for archive.Verify. By default, the base of all but the smallest stores is
+// compressed and streamed to the storage while the shards are read (base.go).
 //
 // # Copies of the cluster
 //

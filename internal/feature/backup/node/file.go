@@ -96,8 +96,8 @@ func (w *writer) addObserved(f *file) error {
 	auth, leases := w.a.auth.due(w.auth.number, w.from, w.upto), w.job.leases.due(w.upto, f.leases)
 	f.state = f.log.Empty() && len(auth)+len(leases) > 0
 	if len(auth) == 0 && w.stateMs != 0 && !f.log.Empty() && w.auth.auth != nil {
-		// Repeat the latest users and roles in this file, because older releases skip files without
-		// revisions.
+		// Repeat the latest users and roles in this file, so that a restore still has them if the
+		// preceding state file is lost.
 		auth = append(auth, w.auth)
 	}
 	for _, e := range auth {

@@ -10,34 +10,30 @@ import (
 	"github.com/kvd-io/kvd/backup/archive/seal"
 	"github.com/kvd-io/kvd/backup/etcdfile"
 	"github.com/kvd-io/kvd/internal/disk/scratch"
-	"github.com/kvd-io/kvd/version"
 )
 
 const (
 	// smallStoreBytes is the size up to which a base snapshot has etcd's format by default. Such a
-	// store is sorted in memory, so little would be gained by a format that etcdutl and older
-	// releases of kvctl cannot read. rowBytes is what a row counts in addition to its key and
-	// value.
+	// store is sorted in memory, so little would be gained by a format that etcdutl cannot read.
+	// rowBytes is what a row counts in addition to its key and value.
 	smallStoreBytes = 4 << 20
 	rowBytes        = 100
 )
 
 var errLargeStore = errors.New("the store is too large for a snapshot in memory")
 
-// snapshot takes a base snapshot in the format that the level and the settings call for.
+// snapshot takes a base snapshot in the format that the setting backup-format selects.
 func (a *Archiver) snapshot(ctx context.Context) (*Snapshot, error) {
-	format := a.settings().GetBackupFormat()
-	if a.cfg.scan == nil || a.cfg.View().Level() < version.Level8 || format == "etcd" {
+	switch a.settings().GetBackupFormat() {
+	case "etcd":
 		return a.cfg.Save(ctx)
-	}
-	switch format {
 	case "prefer-etcd":
 		f, err := a.cfg.Save(ctx)
 		if !scratch.IsFull(err) {
 			return f, err
 		}
 		a.log.Warn("a base snapshot in etcd's format does not fit on this member's disk; using the compressed format, " +
-			"which etcdutl and older releases of kvctl cannot read. Add disk space, or set backup-format to compressed")
+			"which etcdutl cannot read. Add disk space, or set backup-format to compressed")
 	case "":
 		if err := a.checkSmall(ctx); err == nil {
 			return a.cfg.Save(ctx)
@@ -45,7 +41,7 @@ func (a *Archiver) snapshot(ctx context.Context) (*Snapshot, error) {
 			return nil, err
 		}
 	}
-	scan, err := a.cfg.scan(ctx)
+	scan, err := a.cfg.Scan(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -57,7 +53,7 @@ func (a *Archiver) snapshot(ctx context.Context) (*Snapshot, error) {
 
 // checkSmall reads the start of the store, and returns errLargeStore after smallStoreBytes.
 func (a *Archiver) checkSmall(ctx context.Context) error {
-	scan, err := a.cfg.scan(ctx)
+	scan, err := a.cfg.Scan(ctx)
 	if err != nil {
 		return err
 	}

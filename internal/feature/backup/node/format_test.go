@@ -12,12 +12,9 @@ import (
 	"github.com/kvd-io/kvd/internal/disk/scratch"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/version"
 )
 
 func TestPreferEtcdCompressesOnlyWithoutSpace(t *testing.T) {
-	state, err := clusterstate.StateFromProto(&kvdpb.PlacementState{Level: uint32(version.Level8)})
-	require.NoError(t, err)
 	for _, c := range []struct {
 		format        string
 		saveErr, want error
@@ -28,11 +25,11 @@ func TestPreferEtcdCompressesOnlyWithoutSpace(t *testing.T) {
 		{"prefer-etcd", io.ErrClosedPipe, io.ErrClosedPipe, false},
 		{"etcd", scratch.ErrNoSpace, scratch.ErrNoSpace, false},
 	} {
-		view, cfg := state.View(nil, 1), newFake(t).config(&storetest.Memory{})
+		view, cfg := &clusterstate.View{}, newFake(t).config(&storetest.Memory{})
 		view.Settings = &kvdpb.ClusterSettings{BackupFormat: &c.format}
 		cfg.View = func() *clusterstate.View { return view }
 		cfg.Save = func(context.Context) (*Snapshot, error) { return &Snapshot{}, c.saveErr }
-		cfg.scan = func(context.Context) (*backup.Scan, error) { return &backup.Scan{}, nil }
+		cfg.Scan = func(context.Context) (*backup.Scan, error) { return &backup.Scan{}, nil }
 		f, err := New(cfg).snapshot(t.Context())
 		require.Equal(t, c.want, err, c)
 		require.Equal(t, c.compressed, f.scan != nil, c)

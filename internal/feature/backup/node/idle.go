@@ -39,11 +39,11 @@ type sharing struct {
 // beginSharing lets the writer share its heartbeats if it writes a tenant's part of a backup in a
 // bucket.
 func (w *writer) beginSharing(where target.Target) {
-	if w.a.share == nil || where.Bucket == "" {
+	if w.a.host == nil || where.Bucket == "" {
 		return
 	}
 	s, tenants := &w.sharing, path.Dir(where.Prefix)
-	s.dir, s.hostLines = path.Join(path.Base(tenants), path.Base(where.Prefix))+"/", w.a.hostLines()
+	s.dir, s.hostLines = path.Join(path.Base(tenants), path.Base(where.Prefix))+"/", w.a.host.HostLines()
 	if where.Prefix = path.Dir(tenants); where.Prefix == "." {
 		where.Prefix = ""
 	}
@@ -67,12 +67,12 @@ func (w *writer) mayShare(f *file) bool {
 	if s.dir == "" {
 		return false
 	}
-	if lines := w.a.hostLines(); lines != s.hostLines {
+	if lines := w.a.host.HostLines(); lines != s.hostLines {
 		s.hostLines, s.alerted = lines, time.Now()
 	}
 	return f.log.Empty() && !f.state && w.a.cfg.Newest().Revision <= f.log.To &&
 		time.Since(s.ownFile) < idleEvery && time.Since(s.alerted) >= alertFor &&
-		w.a.settings().GetBackupFormat() != "etcd" // which asks for a backup that older releases can read
+		w.a.settings().GetBackupFormat() != "etcd" // which promises that each tenant has all its files
 }
 
 // shareHeartbeat passes heartbeat f to the member's shared file, and reports whether it did.
@@ -81,7 +81,7 @@ func (w *writer) shareHeartbeat(ctx context.Context, f *file) (bool, error) {
 	if err := w.noteProgress(ctx, heartbeat); err != nil {
 		return false, err
 	}
-	shared := w.a.share(s.hostTarget, s.dir+w.line.Prefix()+heartbeat.Name(), f.content, func() {
+	shared := w.a.host.Share(s.hostTarget, s.dir+w.line.Prefix()+heartbeat.Name(), f.content, func() {
 		if ctx.Err() == nil {
 			w.record(func(v *inventory) { v.shared = heartbeat })
 			w.a.update(func(p *progress) { p.storedAt = time.Now() })
@@ -101,6 +101,6 @@ func (w *writer) storedOwn(l archive.Log) {
 		if !l.Empty() {
 			s.idle.Store(false)
 		}
-		w.a.share(s.hostTarget, s.dir+w.line.Prefix()+l.Name(), nil, nil)
+		w.a.host.Share(s.hostTarget, s.dir+w.line.Prefix()+l.Name(), nil, nil)
 	}
 }

@@ -83,7 +83,7 @@ func startIdleTenants(t *testing.T, count int) *idleTenants {
 	for i := range count {
 		w := newWorld(t.TempDir(), m.root, 5)
 		w.host, w.settings = m.host, &kvdpb.ClusterSettings{}
-		w.included = &kvdpb.ClusterSettings{BackupTarget: new("s3://bucket/" + idleDir(i))}
+		w.included = &kvdpb.ClusterSettings{BackupTarget: new("s3://bucket/" + idleDir(i)), BackupFormat: uncompressed}
 		w.incarnation.Store(1)
 		cfg := w.config(1)
 		cfg.Open = func(_ context.Context, where target.Target) (store.Store, error) {

@@ -105,7 +105,7 @@ func (w *writer) survey(ctx context.Context) ([]*archive.Catalog, error) {
 	}
 	listed := catalogOf(lines, w.line)
 	if listed.Last() > w.job.catalog().Last() {
-		if most, err := w.a.cfg.Note(ctx, 0, 0); err == nil && listed.Last() > most {
+		if most, err := w.a.note(ctx, 0, 0); err == nil && listed.Last() > most {
 			return nil, errForeign
 		}
 	}

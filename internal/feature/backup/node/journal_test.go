@@ -131,46 +131,17 @@ func TestDelayedBaseSnapshotIsTimestampedWhenTaken(t *testing.T) {
 	})
 }
 
-func TestBackupIDIsRecordedWhenCompatibilityLevelRises(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		f, s := newFake(t), &storetest.Memory{}
-		var raised atomic.Bool
-		var noted atomic.Uint64
-		cfg := f.config(s)
-		cfg.Claim = func(_ context.Context, id uint64, lines uint32) (*kvdpb.NoteBackup, error) {
-			if !raised.Load() {
-				return nil, nil
-			}
-			noted.CompareAndSwap(0, id)
-			return &kvdpb.NoteBackup{Id: noted.Load(), Lines: lines}, nil
-		}
-		runWith(t, cfg, func(*Archiver) {
-			time.Sleep(10 * time.Second)
-			raised.Store(true)
-			f.write(1)
-			time.Sleep(10 * time.Second)
-			require.Equal(t, catalogs(t, s)[0].Line.Cluster, noted.Load())
-		})
-	})
-}
-
 func TestMigrationStartsNewBackupTimeline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, s := newFake(t), &storetest.Memory{}
 		state, err := clusterstate.StateFromProto(&kvdpb.PlacementState{Standby: &kvdpb.Standby{Source: 5}})
 		require.NoError(t, err)
-		cfg, noted := f.config(s), &kvdpb.NoteBackup{Id: 7}
+		cfg := f.config(s)
 		var migrating atomic.Bool
 		normal, standby := cfg.View(), state.View(nil, 1)
 		standby.Settings = normal.Settings
 		cfg.View = func() *clusterstate.View {
 			return map[bool]*clusterstate.View{false: normal, true: standby}[migrating.Load()]
-		}
-		cfg.Claim = func(_ context.Context, _ uint64, lines uint32) (*kvdpb.NoteBackup, error) {
-			f.Lock()
-			defer f.Unlock()
-			noted = &kvdpb.NoteBackup{Id: 7, Lines: max(lines, noted.Lines)}
-			return noted, nil
 		}
 		runWith(t, cfg, func(a *Archiver) {
 			time.Sleep(10 * time.Second)
@@ -191,10 +162,6 @@ func TestMigrationStartsNewBackupTimeline(t *testing.T) {
 	})
 }
 
-type lenient struct{ *storetest.Memory }
-
-func (lenient) LostState(error) error { return nil }
-
 func TestRestoreSkipsCorruptFileWithoutRevisionsOnlyIfAllowed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, s := newFake(t), &storetest.Memory{}
@@ -209,7 +176,7 @@ func TestRestoreSkipsCorruptFileWithoutRevisionsOnlyIfAllowed(t *testing.T) {
 		r := archive.Restoring{Wanted: archive.Wanted{From: archive.Place{Store: s}, Catalog: c, Revision: 6}, Output: t.TempDir() + "/out.db"}
 		_, err := archive.Restore(t.Context(), r)
 		require.ErrorIs(t, err, archive.ErrDamaged)
-		r.From.Store = lenient{s}
+		r.From.LostState = func(error) error { return nil }
 		done, err := archive.Restore(t.Context(), r)
 		require.NoError(t, err)
 		require.EqualValues(t, 5, done.Versions)

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"go.uber.org/zap"
+
+	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
 // A migration replaces a cluster's history with that of its source. The backup pauses while the
@@ -40,9 +42,9 @@ func (a *Archiver) observeStandby(ctx context.Context) {
 }
 
 func (a *Archiver) endTimeline(ctx context.Context) error {
-	noted, err := a.claim(ctx, 0, 0)
+	noted, err := a.cfg.Record(ctx, &kvdpb.NoteBackup{})
 	if err == nil && noted.GetLines() > 0 {
-		_, err = a.claim(ctx, 0, noted.Lines+1)
+		_, err = a.cfg.Record(ctx, &kvdpb.NoteBackup{Lines: noted.Lines + 1})
 	}
 	return err
 }

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
+	"go.uber.org/zap"
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
@@ -48,9 +49,8 @@ type world struct {
 	settings *kvdpb.ClusterSettings
 	// host and included are set only for a tenant. host is its host cluster, and included holds the
 	// settings for the tenant's part of the host cluster's backup.
-	host     *world
-	included *kvdpb.ClusterSettings
-	// incarnation is 0 below level 7.
+	host        *world
+	included    *kvdpb.ClusterSettings
 	incarnation atomic.Uint64
 
 	mu     sync.Mutex
@@ -75,7 +75,7 @@ type runningMember struct {
 func newWorld(dir string, s store.Store, keepDays uint32) *world {
 	return &world{
 		dir: dir, storage: s, changed: make(chan struct{}), running: map[uint64]*runningMember{},
-		settings: &kvdpb.ClusterSettings{BackupTarget: proto.String("file:///backup"), BackupKeepDays: &keepDays},
+		settings: &kvdpb.ClusterSettings{BackupTarget: proto.String("file:///backup"), BackupKeepDays: &keepDays, BackupFormat: uncompressed},
 		states:   []state{{time.Now(), 1, map[string]*mvccpb.KeyValue{}, map[int64]int64{}, authstate.New(), &kvdpb.ArchiveConfig{}}},
 		moments:  []archive.Moment{{Revision: 1, Time: time.Now()}},
 	}
@@ -170,18 +170,13 @@ func (w *world) save(context.Context) (*Snapshot, error) {
 
 func (w *world) note(noted, c *kvdpb.NoteBackup) *kvdpb.NoteBackup {
 	return locked(w, func() *kvdpb.NoteBackup {
-		noted.Id, noted.Storing, noted.Lines = cmp.Or(noted.Id, c.Id), max(noted.Storing, c.Storing), max(noted.Lines, c.Lines)
-		noted.Stored = cmp.Or(c.Stored, noted.Stored)
-		noted.StartedMs, noted.MarkedLines = max(noted.StartedMs, c.StartedMs), max(noted.MarkedLines, c.MarkedLines)
+		advance(noted, c)
 		return proto.CloneOf(noted)
 	})
 }
 
-func (w *world) register(noted *kvdpb.NoteBackup) func(context.Context, *kvdpb.NoteBackup) (*kvdpb.NoteBackup, error) {
+func (w *world) recorder(noted *kvdpb.NoteBackup) func(context.Context, *kvdpb.NoteBackup) (*kvdpb.NoteBackup, error) {
 	return func(_ context.Context, c *kvdpb.NoteBackup) (*kvdpb.NoteBackup, error) {
-		if w.incarnation.Load() == 0 {
-			return nil, nil
-		}
 		return w.note(noted, c), nil
 	}
 }
@@ -193,14 +188,9 @@ func (w *world) includedConfig() *Included {
 		return nil
 	}
 	return &Included{
-		Register: w.register(&w.notedIncluded),
+		Record:   w.recorder(&w.notedIncluded),
 		Settings: func() *kvdpb.ClusterSettings { return w.included },
-		Note: func(_ context.Context, stored, storing int64) (int64, error) {
-			return w.note(&w.notedIncluded, &kvdpb.NoteBackup{Stored: stored, Storing: storing}).Storing, nil
-		},
-		Claim: func(_ context.Context, _ uint64, lines uint32) (*kvdpb.NoteBackup, error) {
-			return w.note(&w.notedIncluded, &kvdpb.NoteBackup{Id: w.host.backupID(), Lines: lines}), nil
-		},
+		HostID:   func(context.Context) (uint64, error) { return w.host.backupID(), nil },
 	}
 }
 
@@ -238,7 +228,8 @@ func (w *world) member(id uint64) *runningMember {
 func (w *world) config(id uint64) Config {
 	members := []*kvdpb.Member{{Id: 1, Name: "m1"}, {Id: 2, Name: "m2"}}
 	return Config{
-		Member: id, Sequencer: func() uint64 { return 2 }, Watch: w.watch, Save: w.save, Register: w.register(&w.noted),
+		Member: id, Sequencer: func() uint64 { return 2 }, Watch: w.watch, Save: w.save,
+		Barrier: noBarrier, Record: w.recorder(&w.noted), Logger: zap.NewNop(),
 		View: func() *clusterstate.View {
 			return &clusterstate.View{ClusterID: 7, Incarnation: w.incarnation.Load(), Members: members, Auth: w.now().auth, Settings: w.settings}
 		},
@@ -254,13 +245,7 @@ func (w *world) config(id uint64) Config {
 		},
 		Current: func(context.Context) (int64, error) { return w.now().revision, nil },
 		Oldest:  func() int64 { return locked(w, func() int64 { return w.oldest }) },
-		Note: func(_ context.Context, stored, storing int64) (int64, error) {
-			return w.note(&w.noted, &kvdpb.NoteBackup{Stored: stored, Storing: storing}).Storing, nil
-		},
-		Claim: func(_ context.Context, id uint64, lines uint32) (*kvdpb.NoteBackup, error) {
-			return w.note(&w.noted, &kvdpb.NoteBackup{Id: id, Lines: lines}), nil
-		},
-		Hash: func(context.Context, int64) (uint32, error) { return 0, errors.ErrUnsupported },
+		Hash:    func(context.Context, int64) (uint32, error) { return 0, errors.ErrUnsupported },
 		Moments: func(first, last int64) []archive.Moment {
 			all := locked(w, func() []archive.Moment { return slices.Clone(w.moments) })
 			return slices.DeleteFunc(all, func(m archive.Moment) bool { return m.Revision < first || m.Revision > last })

@@ -83,19 +83,12 @@ type authEntry struct {
 // and records the configuration, users and roles for the backup.
 func (a *Archiver) watchState(ctx context.Context) {
 	for {
-		var changed <-chan struct{}
-		var tick <-chan time.Time
-		if a.cfg.Changed != nil {
-			changed = a.cfg.Changed()
-		} else {
-			tick = time.After(a.intervals.look)
-		}
+		changed := a.cfg.Changed()
 		a.observeStandby(ctx)
 		a.observeConfig()
 		a.observeAuth(ctx)
 		select {
 		case <-changed:
-		case <-tick:
 		case <-ctx.Done():
 			return
 		}

@@ -101,7 +101,7 @@ func (a *Archiver) awaitStored(ctx context.Context, revision int64) error {
 			// that only with its next file. If history beyond the recorded revision were discarded
 			// before then, the cluster would assume that the backup has a gap, and would stop
 			// retaining history for the backup.
-			if _, err := a.cfg.Note(ctx, writer.GetRevision(), 0); err != nil {
+			if _, err := a.note(ctx, writer.GetRevision(), 0); err != nil {
 				return fmt.Errorf("the continuous backup cannot record its progress (%w)", err)
 			}
 			return nil

@@ -35,7 +35,7 @@ func (a *Archiver) resume(ctx context.Context, j *job, s store.Store) (*writer, 
 	// List the files first, and only then read the backup's progress from the cluster state.
 	// Another member may still be writing files. In the opposite order, its newest file could
 	// appear to have revisions that the cluster never recorded.
-	most, err := a.cfg.Note(ctx, 0, 0)
+	most, err := a.note(ctx, 0, 0)
 	if err != nil {
 		return nil, fmt.Errorf("get the backup's progress from the cluster: %w", err)
 	}
@@ -64,7 +64,6 @@ func (a *Archiver) resume(ctx context.Context, j *job, s store.Store) (*writer, 
 	if w.resumedAt = c.Latest(); w.resumedAt.IsZero() {
 		w.resumedAt = time.Now()
 	}
-	w.claimed = a.turn.included || a.cfg.View().BackupID() != 0
 	w.inspect(j.catalog(), c)
 	if err := w.loadMarkers(ctx); err != nil {
 		a.log.Info("cannot list the files of the continuous backup that are known to be corrupt", zap.Error(err))
@@ -82,20 +81,6 @@ func (a *Archiver) resume(ctx context.Context, j *job, s store.Store) (*writer, 
 	return w, nil
 }
 
-// claimLate records the backup ID and the timeline in the cluster state, unless that is already
-// done. A writer that starts below compatibility level 5 cannot record them at its start, so it
-// does so here once the level has been raised. The tenants' backups need the ID.
-func (w *writer) claimLate(ctx context.Context) error {
-	if w.claimed {
-		return nil
-	}
-	noted, err := w.a.claim(ctx, w.line.Cluster, uint32(w.line.Number+1))
-	if w.claimed = err == nil && noted != nil; w.claimed && noted.Id != w.line.Cluster {
-		return errors.New("another member has chosen the backup id")
-	}
-	return err
-}
-
 var errPlainText = errors.New("the target holds an encrypted backup, and this one would not be encrypted: " +
 	"start the backup with --encrypt-to KEY, or with --encrypt-to none to store plain text")
 
@@ -111,28 +96,36 @@ func followsEncrypted(ctx context.Context, s store.Store, own []*archive.Catalog
 	return slices.ContainsFunc(others, func(c *archive.Catalog) bool { return len(c.Bases) > 0 && c.Bases[len(c.Bases)-1].Sealed })
 }
 
-// claim calls Config.Claim. It returns nil, nil if Config.Claim is not set.
-func (a *Archiver) claim(ctx context.Context, id uint64, lines uint32) (*kvdpb.NoteBackup, error) {
-	if a.cfg.Claim == nil {
-		return nil, nil
+// note records that the backup has all revisions up to stored, and is about to write those up to
+// storing. 0 leaves a value unchanged. note returns the highest revision ever recorded.
+func (a *Archiver) note(ctx context.Context, stored, storing int64) (most int64, err error) {
+	noted, err := a.cfg.Record(ctx, &kvdpb.NoteBackup{Stored: stored, Storing: storing})
+	return noted.GetStoring(), err
+}
+
+// recorded brings the view of the cluster state up to date, and returns the backup's progress.
+func (a *Archiver) recorded(ctx context.Context) (*kvdpb.NoteBackup, error) {
+	if err := a.cfg.Barrier(ctx); err != nil {
+		return nil, err
 	}
-	return a.cfg.Claim(ctx, id, lines)
+	return a.cfg.Record(ctx, &kvdpb.NoteBackup{})
 }
 
 // backupID returns the ID that names this cluster's directories in the backup storage. A backup
 // that began below compatibility level 5 keeps using the cluster ID.
 func (a *Archiver) backupID(ctx context.Context) (uint64, error) {
-	noted, err := a.claim(ctx, 0, 0)
+	if a.host != nil {
+		return a.host.HostID(ctx)
+	}
+	noted, err := a.recorded(ctx)
+	if err != nil || noted.Id != 0 {
+		return noted.GetId(), err
+	}
 	id := a.cfg.View().ClusterID
-	if err != nil || noted == nil {
-		return id, err
+	if noted.Storing == 0 {
+		id = 1 + rand.Uint64N(math.MaxUint64)
 	}
-	if noted.Id == 0 {
-		if noted.Storing == 0 {
-			id = 1 + rand.Uint64N(math.MaxUint64)
-		}
-		noted, err = a.claim(ctx, id, 0)
-	}
+	noted, err = a.cfg.Record(ctx, &kvdpb.NoteBackup{Id: id})
 	return noted.GetId(), err
 }
 
@@ -143,10 +136,7 @@ func (a *Archiver) backupID(ctx context.Context) (uint64, error) {
 // chosen timeline has higher revisions, this cluster never wrote them, so chooseLine starts a new
 // timeline instead. It does the same if another cluster has marked the timeline.
 func (a *Archiver) chooseLine(ctx context.Context, id uint64, lines []*archive.Catalog, most int64) (*archive.Catalog, error) {
-	noted, err := a.register(ctx, &kvdpb.NoteBackup{})
-	if err == nil && noted == nil {
-		noted, err = a.claim(ctx, 0, 0)
-	}
+	noted, err := a.recorded(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -165,8 +155,8 @@ func (a *Archiver) chooseLine(ctx context.Context, id uint64, lines []*archive.C
 			"or with --force-new-cluster; starting a new timeline",
 			zap.Stringer("line", c.Line), zap.Int64("stored", last), zap.Int64("known", most))
 	}
-	if noted != nil && int(noted.Lines) != c.Line.Number+1 {
-		_, err = a.claim(ctx, 0, uint32(c.Line.Number+1))
+	if int(noted.Lines) != c.Line.Number+1 {
+		_, err = a.cfg.Record(ctx, &kvdpb.NoteBackup{Lines: uint32(c.Line.Number + 1)})
 	}
 	return c, err
 }

@@ -165,7 +165,7 @@ func (w *writer) prune(ctx context.Context, lines []*archive.Catalog, now time.T
 func (w *writer) pruneFormerTenants(
 	ctx context.Context, lines []*archive.Catalog, since time.Time, expired func(*archive.Catalog, time.Time) bool,
 ) error {
-	if w.a.cfg.Configuration == nil || w.a.included != nil || w.a.turn.included {
+	if w.a.included != nil || w.a.turn.included {
 		return nil
 	}
 	for _, c := range lines {

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,7 +15,6 @@ import (
 	"github.com/kvd-io/kvd/backup/archive/target"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/version"
 )
 
 // The host cluster's backup includes the tenants unless the backup-tenants setting is off. That
@@ -70,7 +70,7 @@ func (b *Backups) configurationOf(v *clusterstate.View, own *kvdpb.Tenant) *kvdp
 	for _, t := range v.Tenants() {
 		if holders[t.Port] = t; t.State == kvdpb.Tenant_SERVING {
 			record := b.recordOf(t)
-			record.BehindHostAuth = v.Auth.Enabled() && len(t.ClientCa) == 0 && !t.Open
+			record.BehindHostAuth = v.BehindHostAuth(t)
 			config.Tenants = append(config.Tenants, record)
 		}
 	}
@@ -85,15 +85,7 @@ func (b *Backups) configurationOf(v *clusterstate.View, own *kvdpb.Tenant) *kvdp
 // includedSettings returns the settings for this tenant's part of the host cluster's backup. It
 // implements Included.Settings.
 func (b *Backups) includedSettings() *kvdpb.ClusterSettings {
-	host := b.c.HostCluster.View()
-	settings := tenantBackupSettings(host.Settings, b.c.Tenant())
-	if host.Level() < version.Level5 { // the host cluster has no backup ID yet
-		settings.BackupTarget = nil
-	}
-	if host.Level() < version.Level8 { // the tenant must not change the format before its host does
-		settings.BackupFormat = new("etcd")
-	}
-	return settings
+	return tenantBackupSettings(b.c.HostCluster.View().Settings, b.c.Tenant())
 }
 
 // tenantBackupSettings returns the settings with which the host cluster's backup stores a tenant's
@@ -115,49 +107,27 @@ func (b *Backups) Enabled() bool {
 	return b.c.Placement.View().Settings.GetBackupTarget() != "" || b.includedSettings().GetBackupTarget() != ""
 }
 
-// updateIncluded records the progress of the tenant's part of the host cluster's backup in the
-// tenant's cluster state.
-func (b *Backups) updateIncluded(ctx context.Context, progress *kvdpb.NoteBackup) (*kvdpb.NoteBackup, error) {
-	if level := b.c.Placement.View().Level(); level < version.Level5 {
-		return nil, fmt.Errorf("the tenant is still at level %d, and needs level %d", level, version.Level5)
-	}
-	res, err := b.c.Placement.Update(ctx, clusterstate.Command(&kvdpb.NoteBackup{Included: progress}))
-	return res.GetBackup().GetIncluded(), err
+// recordIncluded implements Included.Record. The progress is part of the tenant's cluster state.
+func (b *Backups) recordIncluded(ctx context.Context, progress *kvdpb.NoteBackup) (*kvdpb.NoteBackup, error) {
+	noted, err := b.record(ctx, &kvdpb.NoteBackup{Included: progress})
+	return cmp.Or(noted.Included, &kvdpb.NoteBackup{}), err
 }
 
-// noteIncluded records the progress of this tenant's part of the host cluster's backup. It
-// implements Included.Note.
-func (b *Backups) noteIncluded(ctx context.Context, stored, storing int64) (int64, error) {
-	noted, err := b.updateIncluded(ctx, &kvdpb.NoteBackup{Stored: stored, Storing: storing})
-	return noted.GetStoring(), err
-}
+// hostIDTimeout limits how long hostBackupID waits.
+const hostIDTimeout = 10 * time.Second
 
-// claimIncluded implements Included.Claim. It ignores the requested backup ID and always
-// returns the host cluster's.
-func (b *Backups) claimIncluded(ctx context.Context, _ uint64, lines uint32) (*kvdpb.NoteBackup, error) {
-	b.awaitInclusion(ctx)
-	id := b.c.HostCluster.View().BackupID()
-	if id == 0 {
-		return nil, errors.New("the host cluster's backup has not started yet")
-	}
-	noted, err := b.updateIncluded(ctx, &kvdpb.NoteBackup{Lines: lines})
-	return &kvdpb.NoteBackup{Id: id, Lines: noted.GetLines(), Storing: noted.GetStoring()}, err
-}
-
-// inclusionTimeout limits how long awaitInclusion waits until a tenant can be included in the host
-// cluster's backup.
-const inclusionTimeout = 10 * time.Second
-
-// awaitInclusion waits until the tenant can be included in the host cluster's backup. That requires
-// the host cluster to have a backup ID, and the tenant to be at compatibility level 5. Both take a
-// moment for a new backup or a new tenant, and that delay must not be reported as a failure.
-func (b *Backups) awaitInclusion(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, inclusionTimeout)
+// hostBackupID implements Included.HostID. A new backup takes a moment to choose its ID, and that
+// delay must not be reported as a failure.
+func (b *Backups) hostBackupID(ctx context.Context) (uint64, error) {
+	ctx, cancel := context.WithTimeout(ctx, hostIDTimeout)
 	defer cancel()
-	for ctx.Err() == nil && b.includedSettings().GetBackupTarget() != "" {
+	for {
 		host, own := b.c.HostCluster.Changed(), b.c.Placement.Changed()
-		if b.c.HostCluster.View().BackupID() != 0 && b.c.Placement.View().Level() >= version.Level5 {
-			return
+		if id := b.c.HostCluster.View().BackupID(); id != 0 {
+			return id, nil
+		}
+		if ctx.Err() != nil || b.includedSettings().GetBackupTarget() == "" {
+			return 0, errors.New("the host cluster's backup has not started yet")
 		}
 		select {
 		case <-host:

@@ -18,10 +18,10 @@ import (
 // them because revisions without changes produce no events.
 const progressEvery = 2 * time.Second
 
-// FromHub implements Config.Watch with a member's watch hub. oldest returns the first revision that
+// fromHub implements Config.Watch with a member's watch hub. oldest returns the first revision that
 // replicas retain, which may already be compacted for clients. A slow consumer catches up from
 // disk.
-func FromHub(hub *watch.Hub, oldest func() int64) func(context.Context, int64, func([]*mvccpb.Event, int64) error) error {
+func fromHub(hub *watch.Hub, oldest func() int64) func(context.Context, int64, func([]*mvccpb.Event, int64) error) error {
 	return func(ctx context.Context, from int64, fn func([]*mvccpb.Event, int64) error) error {
 		stream := hub.NewInnerStream()
 		defer stream.Close()

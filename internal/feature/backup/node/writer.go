@@ -2,7 +2,6 @@ package node
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -51,9 +50,6 @@ type writer struct {
 	began int64
 	// resumedAt is the latest time that the stored timeline covered when this writer started.
 	resumedAt time.Time
-	// claimed is set once the backup ID and the timeline are recorded in the cluster state.
-	claimed bool
-
 	// marker identifies this writer in the storage. startedMs is the start of the newest writer
 	// that is known to be this cluster's.
 	marker    timelines.Writer
@@ -109,7 +105,7 @@ func (w *writer) run(ctx context.Context) error {
 	// Record the starting revision right away, because the cluster retains history only for a
 	// backup that has recorded its position. A base snapshot may be stored long before the first
 	// log file.
-	if _, err := w.a.cfg.Note(ctx, w.upto, 0); err != nil {
+	if _, err := w.a.note(ctx, w.upto, 0); err != nil {
 		return fmt.Errorf("note the backup's position: %w", err)
 	}
 	w.a.log.Info("writing the continuous backup", zap.Stringer("line", w.line), zap.Int64("from", w.from))
@@ -247,7 +243,7 @@ func (w *writer) flush(ctx context.Context, requested bool) error {
 	if err := w.finish(ctx, f); err != nil {
 		return err
 	}
-	if err := cmp.Or(w.checkHistory(), w.claimLate(ctx)); err != nil {
+	if err := w.checkHistory(); err != nil {
 		return err
 	}
 	if !requested && w.mayShare(f) {
@@ -301,7 +297,7 @@ func (w *writer) flush(ctx context.Context, requested bool) error {
 // the file's timestamp. Second, the call updates the time of the last Raft log write. After a
 // crash, the cluster uses that time as the timestamp of its last revisions.
 func (w *writer) noteProgress(ctx context.Context, l archive.Log) error {
-	if _, err := w.a.cfg.Note(ctx, w.from-1, l.To); err != nil {
+	if _, err := w.a.note(ctx, w.from-1, l.To); err != nil {
 		return fmt.Errorf("note the backup's progress: %w", err)
 	}
 	return nil

@@ -132,12 +132,8 @@ func (u *undoRun) plan(ctx context.Context) (*kvdpb.UndoPlan, error) {
 		return nil, older("does not support ranges: use an upgraded member")
 	case len(req.RangeStart) > 0 && !plan.GetHasRange():
 		return nil, older("can free held locks: use an upgraded member, or add --with-leased")
-	case len(req.Key) > 0 && !plan.GetOneKey():
-		return nil, older("cannot undo a single key")
 	case err != nil:
 		return nil, u.explain(err)
-	case req.WrittenByUndo && !plan.WrittenByUndo:
-		return nil, older("does not support --written-by-undo")
 	case plan.NoKeys && len(u.req.Key) > 0 && !u.exact:
 		return plan, u.checkNoLongerKeys(ctx)
 	}
@@ -168,7 +164,7 @@ func (u *undoRun) sent() *kvdpb.UndoRequest {
 		req.RangeStart, req.RangeEnd = selectedRange(req)
 		req.Key = nil
 	}
-	if len(req.Key) > 0 || len(req.RangeStart) > 0 {
+	if len(req.RangeStart) > 0 {
 		req.Prefix = append(commonPrefix(u.req), "\x00"+rand.Text()...)
 	}
 	return req

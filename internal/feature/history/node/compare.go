@@ -117,7 +117,7 @@ func (c *comparison) leftForLease(ctx context.Context, d *Difference) (string, e
 		return "", nil
 	case c.req.Past == nil && c.req.Until == c.req.To+1:
 		// This may reverse an undo of one revision, which has attached the key to its lease.
-		v, err := lastVersion(ctx, c.store, d.Key, c.req.Until)
+		v, err := c.store.LastVersion(ctx, d.Key, c.req.Until)
 		if err != nil || v.GetWriter().GetCause() == kvdpb.HistoryWriter_UNDO {
 			return "", err
 		}
@@ -163,7 +163,7 @@ func (c *comparison) inScope(ctx context.Context, d *Difference) (bool, error) {
 		return false, nil
 	}
 	if c.req.WrittenByUndo {
-		v, err := lastVersion(ctx, c.store, d.Key, c.req.Until)
+		v, err := c.store.LastVersion(ctx, d.Key, c.req.Until)
 		if err == nil && v.GetWriter() == nil {
 			d.Left = leftUnknown
 			return true, nil

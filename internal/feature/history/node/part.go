@@ -70,7 +70,7 @@ func (w *writer) notDeletedSince(ctx context.Context, part []*Difference) (rest 
 	for _, d := range part {
 		var v *kvdpb.HistoryVersion
 		for try := 0; d.Now == nil; try++ {
-			if v, err = lastVersion(ctx, w.store, d.Key, 0); err == nil {
+			if v, err = w.store.LastVersion(ctx, d.Key, 0); err == nil {
 				break
 			}
 			if ctx.Err() != nil || !isTransient(err) || try == maxTries {

@@ -34,7 +34,7 @@ type Request struct {
 	// Namespace, if set, limits the undo to this Kubernetes namespace and its objects.
 	Namespace string
 	// WrittenByUndo limits the undo to the keys whose last change up to Until was made by an
-	// earlier undo. It needs a Store that also implements History.
+	// earlier undo.
 	WrittenByUndo bool
 	// oneKey and hasRange report which fields the API's request had. The plan echoes them.
 	oneKey, hasRange bool
@@ -73,25 +73,9 @@ type Store interface {
 	Txn(ctx context.Context, req *pb.TxnRequest) (*pb.TxnResponse, error)
 	// Leases returns the IDs of all live leases.
 	Leases(ctx context.Context) (map[int64]struct{}, error)
-}
-
-// History is implemented by a Store that knows the versions of keys.
-//
-// Without it, reading a key's last version fails.
-type History interface {
 	// LastVersion returns the newest version of a key up to a revision, or up to now for 0. It
 	// returns nil if the key has none.
 	LastVersion(ctx context.Context, key []byte, revision int64) (*kvdpb.HistoryVersion, error)
-}
-
-var errNoHistory = errors.New("the store does not report the versions of keys")
-
-func lastVersion(ctx context.Context, store Store, key []byte, revision int64) (*kvdpb.HistoryVersion, error) {
-	history, ok := store.(History)
-	if !ok {
-		return nil, errNoHistory
-	}
-	return history.LastVersion(ctx, key, revision)
 }
 
 // ErrRevisions means that To and Until do not form a valid revision range.

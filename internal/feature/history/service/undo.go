@@ -31,6 +31,7 @@ const (
 // Router reads history and writes keys. *router.Router implements it.
 type Router interface {
 	ReadPast(ctx context.Context, q router.PastQuery) (*router.PastPage, error)
+	Versions(ctx context.Context, req *kvdpb.HistoryVersionsRequest) (*kvdpb.HistoryVersionsResponse, error)
 	Txn(ctx context.Context, req *pb.TxnRequest) (*pb.TxnResponse, error)
 }
 

@@ -2,7 +2,6 @@ package service
 
 import (
 	"context"
-	"errors"
 	"iter"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -11,7 +10,6 @@ import (
 
 	"github.com/kvd-io/kvd/auth"
 	"github.com/kvd-io/kvd/internal/admission"
-	historynode "github.com/kvd-io/kvd/internal/feature/history/node"
 	"github.com/kvd-io/kvd/mvcc/writers"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/router"
@@ -73,30 +71,14 @@ func (s *callerStore) Read(ctx context.Context, start, end []byte, revision int6
 	}
 }
 
-// versionReader is implemented by a Router that can list the versions of a key.
-//
-// Without it, LastVersion fails with errors.ErrUnsupported.
-type versionReader interface {
-	Versions(context.Context, *kvdpb.HistoryVersionsRequest) (*kvdpb.HistoryVersionsResponse, error)
-}
-
-var (
-	_ versionReader       = (*router.Router)(nil)
-	_ historynode.History = (*callerStore)(nil)
-)
-
-// LastVersion implements historynode.History.
+// LastVersion implements historynode.Store.
 func (s *callerStore) LastVersion(ctx context.Context, key []byte, revision int64) (last *kvdpb.HistoryVersion, err error) {
-	reader, ok := s.router.(versionReader)
-	if !ok {
-		return nil, errors.ErrUnsupported
-	}
 	req := &kvdpb.HistoryVersionsRequest{Key: key, Limit: 1}
 	if revision > 0 {
 		req.Before = revision + 1
 	}
 	err = s.permitted(ctx, nil, func(ctx context.Context) error {
-		resp, err := reader.Versions(s.admit.ForHistory(ctx), req)
+		resp, err := s.router.Versions(s.admit.ForHistory(ctx), req)
 		if len(resp.GetVersions()) > 0 {
 			last = resp.Versions[0]
 		}

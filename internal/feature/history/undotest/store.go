@@ -130,7 +130,7 @@ func (m *Store) Txn(ctx context.Context, req *pb.TxnRequest) (*pb.TxnResponse, e
 	return resp, ctx.Err()
 }
 
-// LastVersion implements historynode.History.
+// LastVersion implements historynode.Store.
 func (m *Store) LastVersion(_ context.Context, key []byte, revision int64) (*kvdpb.HistoryVersion, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

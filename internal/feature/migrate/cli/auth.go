@@ -14,7 +14,6 @@ import (
 	"github.com/kvd-io/kvd/internal/base/suggest"
 	"github.com/kvd-io/kvd/internal/cli"
 	"github.com/kvd-io/kvd/internal/feature/migrate/client/preflight"
-	"github.com/kvd-io/kvd/version"
 )
 
 // openDestination connects to the migration's destination cluster. Without --user or a token, it
@@ -69,9 +68,6 @@ func (p *movePlan) judgeAuth(differs func(format string, args ...any)) {
 		}
 	case b.Auth:
 		differs("%s; create the users with `%s`", usersNeeded, p.cluster.Command("auth apply --file FILE"))
-		if b.Level < uint32(version.Level7) {
-			differs("below level %d, a standby rejects changes to users: create them before you start the migration", version.Level7)
-		}
 		p.judgeAccess(differs)
 		return
 	}

@@ -21,7 +21,7 @@ func goodPlan() movePlan {
 	return movePlan{
 		Source: preflight.Source{Endpoints: "http://old:2379", Cluster: "5", Versions: []string{"3.5.1", "3.5.1"},
 			Revision: 1000, Beginning: 1, Keys: 40_000, Bytes: 50 << 20, InUse: 40 << 20},
-		Standby: preflight.Destination{Level: 2, Members: 3, Free: 1 << 30}, Dir: "/tmp", DirFree: 1 << 30,
+		Standby: preflight.Destination{Level: 10, Members: 3, Free: 1 << 30}, Dir: "/tmp", DirFree: 1 << 30,
 	}
 }
 
@@ -35,7 +35,6 @@ func TestMigrationPlanReportsBlockers(t *testing.T) {
 		"another source":  {func(p *movePlan) { p.Standby.Standby, p.Standby.OtherSource = true, "http://x" }, "already a standby of http://x"},
 		"written to":      {func(p *movePlan) { p.Standby.Written = true }, "use a new cluster"},
 		"moved already":   {func(p *movePlan) { p.Standby.Succeeded, p.Standby.Written, p.Source.Closed = "5", true, true }, "kvctl migrate back"},
-		"old level":       {func(p *movePlan) { p.Standby.Level = 1 }, "kvctl cluster versions"},
 		"small members":   {func(p *movePlan) { p.Standby.Free = 100 << 20 }, "larger disk"},
 		"small directory": {func(p *movePlan) { p.DirFree = 49 << 20 }, "--dir"},
 		"full source":     {func(p *movePlan) { p.Source.Alarms = []string{"NOSPACE"} }, "alarm disarm"},

@@ -1,14 +1,12 @@
 package cli
 
 import (
-	"cmp"
 	"fmt"
 
 	"github.com/kvd-io/kvd/internal/base/suggest"
 	"github.com/kvd-io/kvd/internal/cli/output"
 	"github.com/kvd-io/kvd/internal/feature/migrate/client/fence"
 	tenantcli "github.com/kvd-io/kvd/internal/feature/tenant/cli"
-	"github.com/kvd-io/kvd/version"
 )
 
 // These constants estimate the duration and size of a migration's initial copy. The throughput was
@@ -42,11 +40,6 @@ func (p *movePlan) judge() {
 		against("the destination is already a standby of %s: use a new cluster", b.OtherSource)
 	case b.Written:
 		against("the destination has been written to: use a new cluster")
-	}
-	if b.Level < uint32(version.Level2) {
-		why := cmp.Or(b.HeldBack, "the level will be raised within seconds")
-		against("the destination is at level %d, and a standby needs level %d (%s): see `%s`",
-			b.Level, version.Level2, why, p.cluster.Command("cluster versions"))
 	}
 	for _, problem := range b.Problems {
 		against("the destination is unhealthy: %s: see `%s`", problem, p.cluster.Command("status"))

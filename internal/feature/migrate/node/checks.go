@@ -127,7 +127,7 @@ func (s *Service) admitUsers(ctx context.Context, users *kvdpb.AuthState) (err e
 		slices.Sort(u.Roles)
 		u.Roles, u.Generation = slices.Compact(u.Roles), min(u.Generation, users.Revision)
 	}
-	if limited && s.cfg.AdmitUsers != nil {
+	if limited {
 		if err := s.cfg.AdmitUsers(users); err != nil {
 			return err
 		}

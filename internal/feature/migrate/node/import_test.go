@@ -25,7 +25,6 @@ import (
 	"github.com/kvd-io/kvd/lease"
 	"github.com/kvd-io/kvd/placement/authstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/version"
 )
 
 // requestPool is the memory that all tenants of a test share for their requests.
@@ -49,7 +48,7 @@ func bothImports(t *testing.T, test func(*testing.T, *tenant)) {
 }
 
 func newTenant(t *testing.T, restoring bool) *tenant {
-	f := newFakeAt(t, version.Level8)
+	f := newFake(t)
 	n := &tenant{fake: f, restoring: restoring, budget: memlimit.NewPools(8 * requestPool).Open(), Restorer: &Restorer{
 		Standby: f.service(),
 		Send: func(context.Context, *kvdpb.HistoryRequest) ([]*kvdpb.HistoryAnswer, error) {

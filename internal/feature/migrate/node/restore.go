@@ -19,7 +19,6 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/version"
 )
 
 // Restorer implements kvdpb.RestoreAdminServer.
@@ -58,9 +57,6 @@ func (r *Restorer) checkEmpty(ctx context.Context) error {
 		return status.Errorf(codes.FailedPrecondition, "kvd: the destination %s: restore into a new cluster or a new tenant", why)
 	}
 	switch v := r.Standby.cfg.Placement.View(); {
-	case v.Level() < version.Level8:
-		return status.Errorf(codes.FailedPrecondition, "kvd: the cluster is at level %d, and a restore needs level %d: "+
-			"start and upgrade all members, and see `kvctl cluster versions`", v.Level(), version.Level8)
 	case v.Standby().GetRestore() != nil:
 		return nil
 	case v.Standby() != nil:
@@ -77,8 +73,7 @@ func (r *Restorer) checkEmpty(ctx context.Context) error {
 	return err
 }
 
-// checkSession returns an error unless session is the current session of a restore. That also
-// proves that all members understand the requests of level 8.
+// checkSession returns an error unless session is the current session of a restore.
 func (r *Restorer) checkSession(ctx context.Context, session uint64) error {
 	if err := r.Standby.checkSession(ctx, session); err != nil {
 		return err

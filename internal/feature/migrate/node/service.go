@@ -2,7 +2,6 @@ package node
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"errors"
 	"sync"
@@ -12,7 +11,6 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/kvd-io/kvd/auth"
 	"github.com/kvd-io/kvd/internal/admission"
@@ -22,7 +20,6 @@ import (
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/router"
-	"github.com/kvd-io/kvd/version"
 )
 
 // Placement is the part of the placement node that Service needs.
@@ -35,7 +32,6 @@ type Placement interface {
 // Router is the part of the router that Service needs.
 type Router interface {
 	WriteHistory(ctx context.Context, h *router.History) (newest int64, err error)
-	Range(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error)
 }
 
 // Config configures a Service.
@@ -50,15 +46,15 @@ type Config struct {
 	CaughtUp func(ctx context.Context)
 	// Secret generates a secret for signing simple tokens.
 	Secret func() ([]byte, error)
-	// CheckAuthDisable, if set, returns an error if the cluster must keep authentication enabled.
+	// CheckAuthDisable returns an error if the cluster must keep authentication enabled.
 	CheckAuthDisable func() error
 	// Admission has a tenant's memory budget and concurrency limits. AdmitUsers returns an error if
-	// users and roles exceed a tenant's limits. Both may be nil.
+	// users and roles exceed a tenant's limits.
 	Admission  *admission.Control
 	AdmitUsers func(*kvdpb.AuthState) error
 	// BcryptCost is the member's --bcrypt-cost.
 	BcryptCost int
-	// StreamRange reads a range in chunks. The default is one call of Router.Range.
+	// StreamRange reads a range in chunks.
 	StreamRange admission.RangeReader
 	Logger      *zap.Logger
 }
@@ -74,17 +70,6 @@ type Service struct {
 
 // New returns a service.
 func New(cfg Config) *Service {
-	cfg.Logger = cmp.Or(cfg.Logger, zap.NewNop())
-	cfg.Admission = cmp.Or(cfg.Admission, &admission.Control{})
-	if cfg.StreamRange == nil {
-		cfg.StreamRange = func(ctx context.Context, req *pb.RangeRequest, send func(*pb.RangeResponse) error) error {
-			resp, err := cfg.Router.Range(ctx, req)
-			if err != nil {
-				return err
-			}
-			return send(resp)
-		}
-	}
 	return &Service{cfg: cfg, trustedMemory: sync.OnceValue(func() *memlimit.Share { return memlimit.New(0).Share() })}
 }
 
@@ -100,12 +85,6 @@ const (
 
 // change applies a standby command in the placement group, and returns the resulting status.
 func (s *Service) change(ctx context.Context, cmd *kvdpb.StandbyCommand) (*kvdpb.StandbyStatus, error) {
-	// Standby commands need compatibility level 2. Below that level, a member may run an older
-	// release, which would exit when it applied the unknown command.
-	if level := s.cfg.Placement.View().Level(); level < version.Level2 {
-		return nil, status.Errorf(codes.FailedPrecondition, "kvd: the cluster is at level %d, and a standby needs level %d: "+
-			"upgrade all members, and see `kvctl cluster versions`", level, version.Level2)
-	}
 	// The command contains parts of the request, and an unknown field would stop every member.
 	if protocheck.Check(cmd) != nil {
 		return nil, status.Error(codes.InvalidArgument, "kvd: the request has a field that this release does not know: upgrade the members")
@@ -159,15 +138,6 @@ func (s *Service) Follow(ctx context.Context, req *kvdpb.StandbyFollow) (*kvdpb.
 	if req.Restore != nil || req.RestoreOptions != nil {
 		return nil, status.Error(codes.InvalidArgument, "kvd: a restore begins with RestoreAdmin.Begin")
 	}
-	// Below level 7, a member may run an older release, which would exit at a newer field.
-	if old := (&kvdpb.StandbyFollow{Source: req.Source, Name: req.Name, Feeder: req.Feeder, Again: req.Again}); !proto.Equal(req, old) {
-		if _, err := s.Status(ctx, nil); err != nil { // the view must have the current level
-			return nil, err
-		}
-		if s.cfg.Placement.View().Level() < version.Level7 {
-			req = old
-		}
-	}
 	return s.change(ctx, &kvdpb.StandbyCommand{Step: &kvdpb.StandbyCommand_Follow{Follow: req}})
 }
 
@@ -217,11 +187,11 @@ func (s *Service) keepsUsers(ctx context.Context, req *kvdpb.StandbyUsersRequest
 	var denied error
 	if v.Standby().OwnUsers {
 		denied = status.Error(codes.FailedPrecondition,
-			"kvd: cannot copy the source's users: that would disable authentication on a standby with its own users. Upgrade kvctl")
-	} else if s.cfg.CheckAuthDisable != nil {
+			"kvd: cannot copy the source's users: that would disable authentication on a standby with its own users. Set keep_auth")
+	} else {
 		denied = s.cfg.CheckAuthDisable()
 	}
-	if req.KeepAuth && v.Level() >= version.Level7 {
+	if req.KeepAuth {
 		return denied != nil || !v.Standby().BeganWithoutAuth, nil
 	}
 	return false, denied

@@ -9,7 +9,6 @@ import (
 
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/version"
 )
 
 // laggingMember applies the placement state only at a barrier, before which it calls onBarrier.
@@ -71,14 +70,8 @@ func TestCutoverFailsIfANewerReplicationSessionHasBegun(t *testing.T) {
 
 func TestSessionProposesOnlyFieldsThatAllMembersKnow(t *testing.T) {
 	req := &kvdpb.StandbyFollow{Source: 5, RecordsClaims: true}
-	for _, level := range []version.Level{version.Level6, version.Level7} {
-		f := newFakeAt(t, level)
-		_, err := f.service().Follow(t.Context(), req)
-		require.NoError(t, err)
-		require.Equal(t, level == version.Level7, f.proposed.GetStandby().GetFollow().RecordsClaims)
-	}
 	req.ProtoReflect().SetUnknown(append(protowire.AppendTag(nil, 999, protowire.VarintType), 1))
-	f := newFakeAt(t, version.Level7)
+	f := newFake(t)
 	_, err := f.service().Follow(t.Context(), req)
 	require.ErrorContains(t, err, "upgrade the members")
 	require.Nil(t, f.proposed.GetStandby())

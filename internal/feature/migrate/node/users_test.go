@@ -8,28 +8,22 @@ import (
 
 	"github.com/kvd-io/kvd/placement/authstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/version"
 )
 
 func TestSourceWithoutAuthCannotOpenSecuredStandby(t *testing.T) {
 	for name, c := range map[string]struct {
 		// secured means that the destination had authentication before the migration. exposes means
 		// that disabling it would expose a tenant.
-		secured, exposes, oldKvctl, oldLevel bool
-		keeps, fails                         bool
+		secured, exposes, withoutKeepAuth bool
+		keeps, fails                      bool
 	}{
-		"secured":                   {secured: true, keeps: true},
-		"open":                      {},
-		"open with a tenant":        {exposes: true, keeps: true},
-		"older kvctl":               {secured: true, oldKvctl: true},
-		"older kvctl with a tenant": {secured: true, exposes: true, oldKvctl: true, fails: true},
-		"level 6 with a tenant":     {secured: true, exposes: true, oldLevel: true, fails: true},
+		"secured":                    {secured: true, keeps: true},
+		"open":                       {},
+		"open with a tenant":         {exposes: true, keeps: true},
+		"no keep_auth":               {secured: true, withoutKeepAuth: true},
+		"no keep_auth with a tenant": {secured: true, exposes: true, withoutKeepAuth: true, fails: true},
 	} {
-		level := version.Level7
-		if c.oldLevel {
-			level = version.Level6
-		}
-		f := newFakeAt(t, level)
+		f := newFake(t)
 		users := &kvdpb.AuthState{Enabled: true, Revision: 3, Secret: make([]byte, authstate.SecretBytes),
 			Users: []*kvdpb.AuthUser{{Name: authstate.Root, Roles: []string{authstate.Root}}}}
 		enabled, err := authstate.FromProto(users)
@@ -43,7 +37,7 @@ func TestSourceWithoutAuthCannotOpenSecuredStandby(t *testing.T) {
 			s.cfg.CheckAuthDisable = func() error { return errors.New("a tenant has no client CA") }
 		}
 		// The source disables authentication while the standby follows it.
-		req := &kvdpb.StandbyUsersRequest{Session: beginSession(t, s, 1), Users: users, KeepAuth: !c.oldKvctl}
+		req := &kvdpb.StandbyUsersRequest{Session: beginSession(t, s, 1), Users: users, KeepAuth: !c.withoutKeepAuth}
 		_, err = s.Users(t.Context(), req)
 		require.NoError(t, err, name)
 		req.Users = &kvdpb.AuthState{Revision: 4}

@@ -10,11 +10,13 @@ import (
 
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.uber.org/zap"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/kvd-io/kvd/internal/admission"
 	"github.com/kvd-io/kvd/placement"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/placement/clustertest"
@@ -36,12 +38,10 @@ type fake struct {
 	proposed *kvdpb.PlacementCommand
 }
 
-func newFake(t *testing.T) *fake { return newFakeAt(t, version.Level2) }
-
-func newFakeAt(t *testing.T, level version.Level) *fake {
+func newFake(t *testing.T) *fake {
 	f := &fake{state: clusterstate.NewState(), fails: func(string) error { return nil }}
 	for _, c := range []any{clustertest.Init(t, clusterstate.FirstShards, 1), &kvdpb.Claim{Member: 1, Replica: 1, Incarnation: 1},
-		&kvdpb.PlacementServing{Epoch: 1, WindowEnd: 2}, &kvdpb.RaiseLevel{Level: uint32(level), Members: []uint64{1}}} {
+		&kvdpb.PlacementServing{Epoch: 1, WindowEnd: 2}, &kvdpb.RaiseLevel{Level: uint32(version.Settled), Members: []uint64{1}}} {
 		_, err := f.Update(t.Context(), clusterstate.Command(c))
 		require.NoError(t, err)
 	}
@@ -81,12 +81,13 @@ func (f *fake) WriteHistory(_ context.Context, h *router.History) (int64, error)
 	return 0, f.step("write")
 }
 
-func (f *fake) Range(context.Context, *pb.RangeRequest) (*pb.RangeResponse, error) {
-	return &pb.RangeResponse{}, nil
-}
-
 func (f *fake) service() *Service {
 	return New(Config{Placement: f, Router: f, CaughtUp: func(context.Context) {}, Room: func(context.Context, int) error { return nil },
+		Admission: &admission.Control{}, AdmitUsers: func(*kvdpb.AuthState) error { return nil }, Logger: zap.NewNop(),
+		CheckAuthDisable: func() error { return nil },
+		StreamRange: func(_ context.Context, _ *pb.RangeRequest, send func(*pb.RangeResponse) error) error {
+			return send(&pb.RangeResponse{})
+		},
 		Take: func(_ context.Context, _, ttl int64, auth uint64) error {
 			switch {
 			case auth != f.state.Auth.Version():
@@ -223,17 +224,6 @@ func TestCutoverInvalidatesPreviousSessionEvenIfItFails(t *testing.T) {
 	opened, err := s.Open(t.Context(), &kvdpb.StandbyOpenRequest{Session: 2, Revision: 1})
 	require.NoError(t, err)
 	require.Nil(t, opened.Standby)
-}
-
-// No standby command is proposed while older members may be running, because they would stop at the
-// unknown command.
-func TestClusterCannotBecomeStandbyBelowCompatibilityLevel2(t *testing.T) {
-	f := newFakeAt(t, version.Level1)
-	before := f.state.View(nil, 1)
-	_, err := f.service().Follow(t.Context(), &kvdpb.StandbyFollow{Source: 5})
-	require.Equal(t, codes.FailedPrecondition, status.Code(err))
-	require.ErrorContains(t, err, "level 1, and a standby needs level 2")
-	require.True(t, f.state.View(before, 1).SameNews(before))
 }
 
 func TestStandbyProgressReportsAreValidated(t *testing.T) {

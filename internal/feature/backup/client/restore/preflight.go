@@ -3,29 +3,14 @@ package restore
 import (
 	"context"
 	"fmt"
-	"time"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/version"
 )
-
-// levelTimeout is how long a new cluster may take to raise its compatibility level.
-const levelTimeout = 20 * time.Second
 
 // checkDestination rejects a destination with data before the backup is read.
 func (j *job) checkDestination(ctx context.Context) error {
-	for began := time.Now(); time.Since(began) < levelTimeout; timeutil.Sleep(ctx, time.Second/4) {
-		now, err := j.status(ctx)
-		if err != nil {
-			return err
-		}
-		if version.Level(now.Level) >= version.Level8 {
-			break
-		}
-	}
 	return j.retry(ctx, func() error {
 		auth, err := etcdserverpb.NewAuthClient(j.Conn).AuthStatus(ctx, &etcdserverpb.AuthStatusRequest{})
 		if err != nil {

@@ -63,7 +63,6 @@ func TestKilledCutoverNeverLeavesBothClustersWritable(t *testing.T) {
 	old := start(ctx, t, cluster.Options{Binary: binaries.etcd})
 	fresh := start(ctx, t, cluster.Options{Binary: binaries.kvd})
 	from, to := connect(t, old.Endpoints()...), connect(t, fresh.Endpoints()...)
-	awaitStandbys(ctx, t, to)
 	var lease clientv3.LeaseID
 	var acknowledged *clientv3.PutResponse
 	write := func() {
@@ -135,7 +134,6 @@ func TestCutoverDoesNotQueryEveryLeaseWhileWritesArePaused(t *testing.T) {
 	old := start(ctx, t, cluster.Options{Binary: binaries.etcd})
 	fresh := start(ctx, t, cluster.Options{Binary: binaries.kvd})
 	from, to := connect(t, old.Endpoints()...), connect(t, fresh.Endpoints()...)
-	awaitStandbys(ctx, t, to)
 	grant := func(id, ttl int64) error {
 		return last(etcdserverpb.NewLeaseClient(from.ActiveConnection()).LeaseGrant(ctx, &etcdserverpb.LeaseGrantRequest{ID: id, TTL: ttl}))
 	}

@@ -35,7 +35,6 @@ func TestStandbyReportsDivergenceIfSourceLosesWrites(t *testing.T) {
 	old := start(ctx, t, cluster.Options{Binary: binaries.etcd})
 	fresh := start(ctx, t, cluster.Options{Binary: binaries.kvd})
 	from, to, member := connect(t, old.Endpoints()...), connect(t, fresh.Endpoints()...), old.Members[0]
-	awaitStandbys(ctx, t, to)
 	put := func(value string, times int) (revision int64) {
 		for range times {
 			revision = must(from.Put(ctx, "k", value)).Header.Revision
@@ -85,7 +84,6 @@ func TestStandbyReportsDivergenceIfCompactedSourceLostWrites(t *testing.T) {
 	old := start(ctx, t, cluster.Options{Binary: binaries.etcd})
 	fresh := start(ctx, t, cluster.Options{Binary: binaries.kvd})
 	from, to, member := connect(t, old.Endpoints()...), connect(t, fresh.Endpoints()...), old.Members[0]
-	awaitStandbys(ctx, t, to)
 	put := func(key, value string) int64 { return must(from.Put(ctx, key, value)).Header.Revision }
 	compactAhead := func(times int) (revision int64) {
 		for range times {
@@ -136,7 +134,6 @@ func TestStandbyReportsIncompleteInitialCopy(t *testing.T) {
 	ctx := testContext(t)
 	fresh := start(ctx, t, cluster.Options{Binary: binaries.kvd})
 	to := connect(t, fresh.Endpoints()...)
-	awaitStandbys(ctx, t, to)
 	admin := kvdpb.NewStandbyAdminClient(to.ActiveConnection())
 	session := must(admin.Follow(ctx, &kvdpb.StandbyFollow{Source: 7, Name: "old"})).Standby.Session
 	save := exec.CommandContext(ctx, binaries.kvctl, "--endpoints", fresh.Endpoints()[0], "snapshot", "save", "--allow-partial", t.TempDir())
@@ -162,7 +159,6 @@ func TestMigrateCheckReportsLowQuotaAndOversizedValues(t *testing.T) {
 	ctx := testContext(t)
 	old := start(ctx, t, cluster.Options{Binary: binaries.etcd, Args: []string{"--backend-batch-limit=1"}})
 	fresh := start(ctx, t, cluster.Options{Binary: binaries.kvd, Args: []string{"--max-request-bytes=100000", "--quota-backend-bytes=500000"}})
-	awaitStandbys(ctx, t, connect(t, fresh.Endpoints()...))
 	must(connect(t, old.Endpoints()...).Put(ctx, "large", strings.Repeat("v", 1_000_000)))
 	m := newMover(ctx, t, old, fresh)
 	out := m.refused("check")

@@ -31,7 +31,6 @@ func TestReplicatorAvoidsRepeatedLoginsAfterUsersChange(t *testing.T) {
 	must(plain.UserAdd(ctx, "root", "secret"))
 	must(plain.UserGrantRole(ctx, "root", "root"))
 	must(plain.AuthEnable(ctx))
-	awaitStandbys(ctx, t, connect(t, fresh.Endpoints()...))
 	from, observer := as(t, old, "root:secret"), as(t, fresh, "root:secret")
 	first := carry(ctx, t, from, observer)
 	waitFor(ctx, t, "the standby has the keys", func() bool { return reached(ctx, observer) == revision })

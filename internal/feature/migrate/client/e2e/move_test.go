@@ -123,7 +123,6 @@ func TestMigrateCommandsResumeAfterKillOrAbort(t *testing.T) {
 	forgotten, err := from.Grant(ctx, 300)
 	require.NoError(t, err)
 	stop := writer(ctx, from, "app")
-	awaitStandbys(ctx, t, connect(t, fresh.Endpoints()...))
 
 	m := newMover(ctx, t, old, fresh, "--from-user", "root:secret")
 	require.Contains(t, m.run("check"), "No blockers found")
@@ -212,7 +211,6 @@ func TestMigrationFromKvdKeepsLeasesAliveDuringCutover(t *testing.T) {
 	old := start(ctx, t, cluster.Options{Binary: binaries.kvd})
 	fresh := start(ctx, t, cluster.Options{Binary: binaries.kvd})
 	from, to := connect(t, old.Endpoints()...), connect(t, fresh.Endpoints()...)
-	awaitStandbys(ctx, t, to)
 	short, err := from.Grant(ctx, 5)
 	require.NoError(t, err)
 	_, err = from.Put(ctx, "short", "v", clientv3.WithLease(short.ID))
@@ -278,7 +276,6 @@ func TestClientsBehindProxySeeNoErrorsDuringMigration(t *testing.T) {
 	old := start(ctx, t, cluster.Options{Binary: binaries.etcd})
 	fresh := start(ctx, t, cluster.Options{Binary: binaries.kvd})
 	from, to := connect(t, old.Endpoints()...), connect(t, fresh.Endpoints()...)
-	awaitStandbys(ctx, t, to)
 	url := startProxy(t, old.Endpoints(), fresh.Endpoints())
 	tr := &traffic{recorder: history.NewRecorder(), stop: make(chan struct{})}
 	watch := tr.recorder.Watch(ctx, connect(t, url), 100, "watcher", history.WatchRequest{Key: "\x00", End: "\x00", Revision: 1, PrevKV: true})

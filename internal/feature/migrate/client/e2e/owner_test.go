@@ -55,8 +55,6 @@ func TestFinishedCutoversAreFinalAndDestinationStaysSecured(t *testing.T) {
 	old := start(ctx, t, cluster.Options{Binary: binaries.etcd, Members: 3})
 	fresh, spare := start(ctx, t, cluster.Options{Binary: binaries.kvd}), start(ctx, t, cluster.Options{Binary: binaries.kvd})
 	from, to, rehearsed := connect(t, old.Endpoints()...), protect(ctx, t, fresh), connect(t, spare.Endpoints()...)
-	awaitStandbys(ctx, t, to)
-	awaitStandbys(ctx, t, rehearsed)
 	must(from.Put(ctx, "/app/a", "v", clientv3.WithLease(must(from.Grant(ctx, 600)).ID)))
 	m, rehearsal := newMover(ctx, t, old, fresh, "--user", "root:secret"), newMover(ctx, t, old, spare)
 	require.Contains(t, m.run("check"), `the clients of "/app/" need a user`)

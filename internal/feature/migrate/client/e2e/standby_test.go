@@ -17,7 +17,6 @@ import (
 	"github.com/kvd-io/kvd/internal/feature/migrate/client/standby"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/tests/cluster"
-	"github.com/kvd-io/kvd/version"
 )
 
 // replicator is a running replication to a standby.
@@ -99,7 +98,6 @@ func takesPlace(t *testing.T) {
 		through = append(through, links[len(links)-1].URL)
 	}
 	line := connect(t, through...)
-	awaitStandbys(ctx, t, to)
 
 	lease, err := from.Grant(ctx, 300)
 	require.NoError(t, err)
@@ -204,16 +202,6 @@ func takesPlace(t *testing.T) {
 	require.Len(t, leases.Leases, 1)
 }
 
-// awaitStandbys waits until a new cluster has reached the compatibility level at which a standby
-// records its fences.
-func awaitStandbys(ctx context.Context, t *testing.T, client *clientv3.Client) {
-	t.Helper()
-	waitFor(ctx, t, "the cluster's level rises", func() bool {
-		now, err := kvdpb.NewShardAdminClient(client.ActiveConnection()).Versions(ctx, &kvdpb.VersionsRequest{})
-		return err == nil && now.Level >= uint32(version.Level7)
-	})
-}
-
 func must[T any](v T, err error) T {
 	if err != nil {
 		panic(err)
@@ -227,7 +215,6 @@ func keepsUp(t *testing.T) {
 	old := start(ctx, t, cluster.Options{Binary: binaries.etcd})
 	fresh := start(ctx, t, cluster.Options{Binary: binaries.kvd})
 	from, to := connect(t, old.Endpoints()...), connect(t, fresh.Endpoints()...)
-	awaitStandbys(ctx, t, to)
 	_, err := from.Put(ctx, "a", "b")
 	require.NoError(t, err)
 	carry(ctx, t, from, to)

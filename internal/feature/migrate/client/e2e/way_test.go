@@ -173,7 +173,6 @@ func (w *way) destination(tenant string) (endpoints, flags []string) {
 		o.TenantPorts = 1
 	}
 	w.fresh = start(w.ctx, w.t, o)
-	awaitStandbys(w.ctx, w.t, connect(w.t, w.fresh.Endpoints()...))
 	flags = []string{"--endpoints", strings.Join(w.fresh.Endpoints(), ",")}
 	if tenant == "" {
 		return w.fresh.Endpoints(), flags

@@ -79,8 +79,6 @@ type Destination struct {
 	// Auth is true if the destination has authentication enabled.
 	Auth bool `json:"auth"`
 
-	// Tolerance and Capabilities are nil if the destination runs an older kvd release that does not
-	// report them.
 	Tolerance    *kvdpb.FaultTolerance        `json:"-"`
 	Capabilities *kvdpb.MigrationCapabilities `json:"-"`
 }

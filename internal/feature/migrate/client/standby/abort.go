@@ -63,7 +63,7 @@ func recordLifted(ctx context.Context, admin kvdpb.StandbyAdminClient, session *
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
 	session.Again, session.RecordsClaims, session.Lifted = true, true, true
-	_, _ = beginSession(ctx, admin, session)
+	_, _ = admin.Follow(ctx, session)
 }
 
 // Abort stops any running replicator or cutover, and lifts the standby's fence on the source. The
@@ -91,7 +91,7 @@ func Abort(ctx context.Context, client, standby *clientv3.Client) error {
 	admin := kvdpb.NewStandbyAdminClient(standby.ActiveConnection())
 	session := &kvdpb.StandbyFollow{Source: b.Source, Name: b.Name, Feeder: rand.Uint64(), RecordsClaims: true}
 	if !b.Incomplete {
-		if id.Status, err = beginSession(ctx, admin, session); err != nil {
+		if id.Status, err = admin.Follow(ctx, session); err != nil {
 			return err
 		}
 	}

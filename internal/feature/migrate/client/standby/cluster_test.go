@@ -28,9 +28,9 @@ import (
 )
 
 // startCluster starts n members in this process, so that the race detector and the invariant checks
-// cover them. It waits until all members have reached the given compatibility level, and returns
+// cover them. It waits until all members have reached the settled compatibility level, and returns
 // one client per member.
-func startCluster(t *testing.T, n int, level version.Level) []*clientv3.Client {
+func startCluster(t *testing.T, n int) []*clientv3.Client {
 	peers, initial := make([]string, n), make([]string, n)
 	for i := range n {
 		peers[i] = "http://" + loopback.Address(t)
@@ -50,7 +50,7 @@ func startCluster(t *testing.T, n int, level version.Level) []*clientv3.Client {
 			"--election-timeout=5000", // an election on a busy machine would skip revisions
 		}, nil)
 		require.NoError(t, err)
-		inv.Config.Logger, inv.Config.RaiseTo = zaptest.NewLogger(t, zaptest.Level(zap.WarnLevel)), level
+		inv.Config.Logger = zaptest.NewLogger(t, zaptest.Level(zap.WarnLevel))
 		clients[i], err = clientv3.New(clientv3.Config{Endpoints: []string{url}, Logger: zap.NewNop()})
 		require.NoError(t, err)
 		wg.Go(func() { members[i], errs[i] = server.Start(ctx, inv.Config) })
@@ -68,7 +68,7 @@ func startCluster(t *testing.T, n int, level version.Level) []*clientv3.Client {
 	for _, cli := range clients {
 		require.Eventually(t, func() bool {
 			now, err := kvdpb.NewShardAdminClient(cli.ActiveConnection()).Versions(ctx, &kvdpb.VersionsRequest{})
-			return err == nil && now.Level >= uint32(level)
+			return err == nil && now.Level >= uint32(version.Settled)
 		}, time.Minute, 10*time.Millisecond)
 	}
 	return clients
@@ -131,7 +131,7 @@ func everything(t *testing.T, cli *clientv3.Client, revision int64) (lines []str
 // source's next revision.
 func TestStandbyReplicatesSourceAndContinuesAfterCutover(t *testing.T) {
 	t.Parallel()
-	from, fresh := startCluster(t, 1, version.Level2)[0], startCluster(t, 3, version.Level2)
+	from, fresh := startCluster(t, 1)[0], startCluster(t, 3)
 	to := fresh[1]
 	ctx := t.Context()
 	lease, err := from.Grant(ctx, 600)
@@ -277,7 +277,7 @@ func changesOf(t *testing.T, resp clientv3.WatchResponse) (lines []string) {
 // shards.
 func TestStandbyReplicatesBulkDeletes(t *testing.T) {
 	t.Parallel()
-	from, to, ctx := startCluster(t, 1, version.Level5)[0], startCluster(t, 1, version.Level5)[0], t.Context()
+	from, to, ctx := startCluster(t, 1)[0], startCluster(t, 1)[0], t.Context()
 	for cli, key := range map[*clientv3.Client]string{from: "b/460", to: "c/300"} {
 		_, err := kvdpb.NewShardAdminClient(cli.ActiveConnection()).Split(ctx, &kvdpb.ShardSplitRequest{Key: []byte(key)})
 		require.NoError(t, err)

@@ -36,17 +36,12 @@ func Identify(ctx context.Context, client *clientv3.Client) (id Identity, err er
 	return id, err
 }
 
-// newClaim returns the claim for a cutover attempt. Below level 7, there is no incarnation ID and
-// the standby cannot record the claim, so the claim names the cluster ID.
-func (id Identity) newClaim() uint64 {
-	return alarmid.Forward.Claim(cmp.Or(id.Status.GetIncarnation(), id.ClusterID), uint16(rand.Uint32()))
-}
-
 // Owner describes the fences that the cluster may have raised on its source.
 func (id Identity) Owner() fence.Owner {
 	origin := Replaced(id.Status)
 	record := cmp.Or(id.Status.GetStandby().GetFences(), origin.GetFences())
 	recorded := func(claim uint64) bool { return slices.Contains(record.GetClaims(), claim) }
+	// A fence from below level 7 names the cluster ID, because there was no incarnation ID.
 	byClusterID := func(claim uint64) bool { return alarmid.Forward.Names(claim, id.ClusterID) }
 	return fence.Owner{
 		Earlier: func(claim uint64) bool {
@@ -75,6 +70,6 @@ func (c *Replicator) chooseClaim(ctx context.Context, source *clientv3.Client) e
 	if err := cmp.Or(c.owner.Check(state), fence.CheckUnreserved(ctx, source)); err != nil {
 		return fmt.Errorf("cannot cut over: %w", err)
 	}
-	c.owner.Claim = id.newClaim()
+	c.owner.Claim = alarmid.Forward.Claim(id.Status.Incarnation, uint16(rand.Uint32()))
 	return nil
 }

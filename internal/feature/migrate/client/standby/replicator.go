@@ -134,9 +134,6 @@ func (c *Replicator) setUsersAt(version source.AuthVersion) {
 
 // New returns a Replicator. It does nothing before Run.
 func New(cfg Config) (*Replicator, error) {
-	if cfg.Source == nil || cfg.Standby == nil {
-		return nil, errors.New("standby: a source and a standby are needed")
-	}
 	standby, err := source.Open(source.Config{Client: cfg.Standby})
 	if err != nil {
 		return nil, err
@@ -274,7 +271,7 @@ func (c *Replicator) awaitSpace(ctx context.Context) error {
 // another replicator's. Each write stream uses its own session, so the standby rejects late
 // messages from an earlier stream.
 func (c *Replicator) enter(ctx context.Context, again bool) (*kvdpb.StandbyStatus, error) {
-	now, err := beginSession(ctx, c.admin(), &kvdpb.StandbyFollow{Source: c.source, Name: c.cfg.Name, Feeder: c.number, Again: again,
+	now, err := c.admin().Follow(ctx, &kvdpb.StandbyFollow{Source: c.source, Name: c.cfg.Name, Feeder: c.number, Again: again,
 		RecordsClaims: true, Claim: c.owner.Claim, KeepAuth: true})
 	if err != nil {
 		return nil, err

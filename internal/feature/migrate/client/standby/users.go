@@ -20,15 +20,8 @@ func (c *Replicator) users(ctx context.Context, users *etcdfile.Auth) error {
 	}
 	c.replacingUsers.Lock()
 	defer c.replacingUsers.Unlock()
-	now, there, err := c.standbyAuth(ctx)
-	if err != nil {
+	if _, err := c.admin().Users(ctx, &kvdpb.StandbyUsersRequest{Session: c.feeding(), Users: state, KeepAuth: true}); err != nil {
 		return err
-	}
-	// A standby below level 7, which has no incarnation ID, would ignore KeepAuth.
-	if users.Enabled || !there.Enabled || now.Incarnation != 0 {
-		if _, err = c.admin().Users(ctx, &kvdpb.StandbyUsersRequest{Session: c.feeding(), Users: state, KeepAuth: true}); err != nil {
-			return err
-		}
 	}
 	c.setUsersAt(source.AuthVersion{Revision: users.Revision, Enabled: users.Enabled})
 	return nil
@@ -36,7 +29,11 @@ func (c *Replicator) users(ctx context.Context, users *etcdfile.Auth) error {
 
 // readUsers determines which version of the source's users and roles an earlier run has handled.
 func (c *Replicator) readUsers(ctx context.Context) error {
-	now, there, err := c.standbyAuth(ctx)
+	now, err := c.admin().Status(ctx, &kvdpb.StandbyStatusRequest{})
+	if err != nil {
+		return err
+	}
+	there, err := c.standby.AuthVersion(ctx)
 	if err != nil {
 		return err
 	}
@@ -52,13 +49,4 @@ func (c *Replicator) readUsers(ctx context.Context) error {
 	}
 	c.setUsersAt(there)
 	return nil
-}
-
-func (c *Replicator) standbyAuth(ctx context.Context) (*kvdpb.StandbyStatus, source.AuthVersion, error) {
-	now, err := c.admin().Status(ctx, &kvdpb.StandbyStatusRequest{})
-	if err != nil {
-		return nil, source.AuthVersion{}, err
-	}
-	version, err := c.standby.AuthVersion(ctx)
-	return now, version, err
 }
