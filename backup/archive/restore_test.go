@@ -110,7 +110,7 @@ func TestEncryptedBackupNeedsPrivateKeyToReadButNotToMerge(t *testing.T) {
 		keys *seal.Identities
 		want error
 	}{{nil, seal.ErrNoKey}, {others, seal.ErrOtherKey}, {keys, nil}} {
-		_, err := Verify(t.Context(), Place{s, test.keys}, c, t.TempDir())
+		_, err := Verify(t.Context(), Place{Store: s, Keys: test.keys}, c, t.TempDir())
 		require.ErrorIs(t, err, test.want)
 	}
 	m.base(t, s, line, 1, 45)

@@ -276,7 +276,7 @@ func (m *backupMember) show(w io.Writer) {
 		fmt.Fprintln(w, "Encrypted\tno")
 	}
 	fmt.Fprintf(w, "Written by\t%s\n", output.OneLine(m.Member))
-	unlisted := m.Line == "" && m.Revision == 0
+	unlisted := m.Line == ""
 	if unlisted {
 		fmt.Fprint(w, "Stored\tunknown")
 	} else {

@@ -1,16 +1,12 @@
 package cli
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
-	"time"
 
 	"github.com/spf13/cobra"
 	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
 
-	"github.com/kvd-io/kvd/internal/base/activity"
 	"github.com/kvd-io/kvd/internal/cli"
 	"github.com/kvd-io/kvd/internal/feature/migrate/client/back"
 )
@@ -46,9 +42,8 @@ func newMigrateBackCommand(global *command.GlobalFlags) *cobra.Command {
 				return err
 			}
 			defer kvd.Close()
-			reporter := &backReporter{out: cmd.OutOrStdout(), tracker: activity.From(cmd.Context()), json: global.OutputFormat == "json"}
-			settings := back.Config{From: kvd, To: etcd, MaxTxnOps: ops, OnProgress: reporter.tell,
-				Force: force, OnTrouble: newMoveTeller(cmd, global).trouble}
+			reporter := &backReporter{moveReporter: newMoveTeller(cmd, global)}
+			settings := back.Config{From: kvd, To: etcd, MaxTxnOps: ops, OnProgress: reporter.tell, Force: force, OnTrouble: reporter.trouble}
 			if !turn {
 				return back.Run(cmd.Context(), settings)
 			}
@@ -57,8 +52,8 @@ func newMigrateBackCommand(global *command.GlobalFlags) *cobra.Command {
 				return &alwaysPrintedError{fmt.Errorf("%w\nnext: run this command again to finish the rollback, or `%s` for the alternatives",
 					err, cli.SelectedCluster(cmd).Command("migrate status"))}
 			}
-			if err == nil && !reporter.json {
-				fmt.Fprintf(reporter.out, "The etcd has taken over after revision %d. kvd no longer accepts writes.\n", last)
+			if err == nil {
+				reporter.say("The etcd has taken over after revision %d. kvd no longer accepts writes.", last)
 			}
 			return err
 		},
@@ -72,25 +67,15 @@ func newMigrateBackCommand(global *command.GlobalFlags) *cobra.Command {
 
 // backReporter prints the progress of `migrate back`.
 type backReporter struct {
-	out          io.Writer
-	tracker      *activity.Tracker
-	json, caught bool
-	told         time.Time
+	*moveReporter
+	caught bool
 }
 
 func (t *backReporter) tell(p back.Progress) {
 	t.tracker.Phase(fmt.Sprintf("Revision %d of %d", p.Reached, p.Current))
 	if !t.caught && p.Reached >= p.Current {
 		t.caught = true
-		if !t.json {
-			fmt.Fprintf(t.out, "The etcd has caught up to revision %d.\n", p.Reached)
-		}
+		t.say("The etcd has caught up to revision %d.", p.Reached)
 	}
-	if time.Since(t.told) < reportInterval {
-		return
-	}
-	t.told = time.Now()
-	if t.json {
-		_ = json.NewEncoder(t.out).Encode(p) // ignore the error: a closed output must not stop the replication
-	}
+	t.writeProgress(p, false)
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"text/tabwriter"
 
@@ -117,7 +118,7 @@ func (p *movePlan) show(out io.Writer) error {
 	if s.Kvd {
 		kind = "kvd, compatible with etcd"
 	}
-	line("Source", "%s %s at %s", kind, strings.Join(distinct(s.Versions), " and "), s.Endpoints)
+	line("Source", "%s %s at %s", kind, strings.Join(slices.Compact(slices.Sorted(slices.Values(s.Versions))), " and "), s.Endpoints)
 	line("", "%s, %s (%s with free pages), %s, auth %s",
 		output.Count(s.Keys, "key"), output.Size(s.InUse), output.Size(s.Bytes), output.Count(s.Leases, "lease"), onOff(s.Auth))
 	line("", "revision %d, history from revision %d, %s writes per second", s.Revision, s.Beginning, output.Rate(s.WritesPerSecond))
@@ -162,15 +163,4 @@ func pauseWords(kvd bool) string {
 		return "about 10 s"
 	}
 	return "1 to 3 s"
-}
-
-func distinct(all []string) (some []string) {
-	seen := map[string]bool{}
-	for _, one := range all {
-		if !seen[one] {
-			some = append(some, one)
-		}
-		seen[one] = true
-	}
-	return some
 }

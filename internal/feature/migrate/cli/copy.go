@@ -1,17 +1,13 @@
 package cli
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
-	"time"
 
 	"github.com/spf13/cobra"
 	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
 	"go.etcd.io/etcd/pkg/v3/cobrautl"
 
-	"github.com/kvd-io/kvd/internal/base/activity"
 	"github.com/kvd-io/kvd/internal/cli"
 	"github.com/kvd-io/kvd/internal/cli/exitcode"
 	"github.com/kvd-io/kvd/internal/feature/migrate/client/prefix"
@@ -51,9 +47,9 @@ func newMigrateCopyCommand(global *command.GlobalFlags) *cobra.Command {
 				return err
 			}
 			defer settings.To.Close()
-			reporter := &copyReporter{out: cmd.OutOrStdout(), tracker: activity.From(cmd.Context()), json: global.OutputFormat == "json"}
+			reporter := &copyReporter{moveReporter: newMoveTeller(cmd, global)}
 			settings.OnProgress = reporter.tell
-			settings.OnTrouble = newMoveTeller(cmd, global).trouble
+			settings.OnTrouble = reporter.trouble
 			err = prefix.Run(cmd.Context(), settings)
 			reporter.end(err == nil)
 			return err
@@ -71,16 +67,10 @@ func newMigrateCopyCommand(global *command.GlobalFlags) *cobra.Command {
 
 // copyReporter prints the progress of `migrate copy`.
 type copyReporter struct {
-	out     io.Writer
-	tracker *activity.Tracker
-	json    bool
-	last    prefix.Progress
-	told    time.Time
-	copied  bool
+	*moveReporter
+	last   prefix.Progress
+	copied bool
 }
-
-// reportInterval is how often progress is printed while changes are replicated.
-const reportInterval = time.Second
 
 func (t *copyReporter) tell(p prefix.Progress) {
 	t.last = p
@@ -91,29 +81,16 @@ func (t *copyReporter) tell(p prefix.Progress) {
 	}
 	if !p.Copying && !t.copied {
 		t.copied = true
-		if !t.json {
-			fmt.Fprintf(t.out, "Copied all keys as of revision %d. Now replicating changes.\n", p.Reached)
-		}
+		t.say("Copied all keys as of revision %d. Now replicating changes.", p.Reached)
 	}
-	if time.Since(t.told) < reportInterval {
-		return
-	}
-	t.told = time.Now()
-	t.now()
-}
-
-// now prints the current progress, if the output format is JSON.
-func (t *copyReporter) now() {
-	if t.json {
-		_ = json.NewEncoder(t.out).Encode(t.last) // ignore the error: a closed output must not stop the copy
-	}
+	t.writeProgress(p, false)
 }
 
 func (t *copyReporter) end(done bool) {
 	if t.copied {
-		t.now()
+		t.write(t.last)
 	}
-	if done && !t.json {
-		fmt.Fprintf(t.out, "Copied everything up to revision %d of the source.\n", t.last.Reached)
+	if done {
+		t.say("Copied everything up to revision %d of the source.", t.last.Reached)
 	}
 }

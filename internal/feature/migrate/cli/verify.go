@@ -63,10 +63,7 @@ const verifyPause = 10 * time.Second
 
 // verify compares both clusters once, and records the result on the standby.
 func (m *move) verify(ctx context.Context, share float64, reporter *moveReporter) error {
-	from, err := standby.OpenSource(m.source, m.now, reporter.trouble)
-	if err != nil {
-		return err
-	}
+	from := standby.OpenSource(m.source, m.now, reporter.trouble)
 	done, err := standby.Verify(ctx, from, m.to, share, reporter.compared)
 	result := comparedJSON{Keys: done.Keys, First: done.First, Last: done.Last}
 	switch {

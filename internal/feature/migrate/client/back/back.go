@@ -12,7 +12,6 @@ import (
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"go.uber.org/zap"
 	"golang.org/x/sync/errgroup"
 
 	"github.com/kvd-io/kvd/internal/feature/migrate/client/internal/replay"
@@ -37,8 +36,7 @@ type Config struct {
 	// OnTrouble, if set, is called for each failure that is retried. Calls may be concurrent.
 	OnTrouble func(error)
 	// Force takes over the etcd's fence and reservation even if they belong to another cluster.
-	Force  bool
-	Logger *zap.Logger
+	Force bool
 }
 
 // Progress reports how far the etcd has caught up.
@@ -92,12 +90,9 @@ var errAhead = errors.New("the etcd is ahead of the expected revision")
 func Run(ctx context.Context, cfg Config) error {
 	cfg.MaxTxnOps = cmp.Or(cfg.MaxTxnOps, defaultTxnOps)
 	for skipped := int64(0); ; {
-		c, err := newReplicator(cfg)
-		if err != nil {
-			return err
-		}
+		c := newReplicator(cfg)
 		c.skipped = skipped
-		err = c.run(ctx)
+		err := c.run(ctx)
 		if compacted, ok := errors.AsType[*source.CompactedError](err); ok {
 			return fmt.Errorf("revision %d, which the etcd needs, is no longer in kvd's history; "+
 				"to be able to roll back, restore a new etcd from a snapshot of kvd", compacted.Needed)
@@ -109,13 +104,12 @@ func Run(ctx context.Context, cfg Config) error {
 	}
 }
 
-func newReplicator(cfg Config) (c *replicator, err error) {
-	c = &replicator{Config: cfg, queue: newSendQueue(), retrier: retry.Retrier{Server: "the etcd", Logger: cfg.Logger, OnTrouble: cfg.OnTrouble}}
-	if c.from, err = source.Open(source.Config{Client: cfg.From, Retained: true, OnTrouble: cfg.OnTrouble}); err != nil {
-		return nil, err
+func newReplicator(cfg Config) *replicator {
+	return &replicator{
+		Config: cfg, queue: newSendQueue(), retrier: retry.Retrier{OnTrouble: cfg.OnTrouble},
+		from:  source.Open(source.Config{Client: cfg.From, Retained: true, OnTrouble: cfg.OnTrouble}),
+		there: source.Open(source.Config{Client: cfg.To, OnTrouble: cfg.OnTrouble}),
 	}
-	c.there, err = source.Open(source.Config{Client: cfg.To, OnTrouble: cfg.OnTrouble})
-	return c, err
 }
 
 func (c *replicator) run(ctx context.Context) error {
@@ -329,10 +323,7 @@ func (c *replicator) deletions(ctx context.Context, events []*mvccpb.Event, puts
 	first, end := events[0].Kv.Key, append(bytes.Clone(events[len(events)-1].Kv.Key), 0)
 	put, _ := slices.BinarySearch(puts, string(first))
 	if put == len(puts) || puts[put] >= string(end) {
-		span, err := source.Open(source.Config{Client: c.To, Key: first, RangeEnd: end})
-		if err != nil {
-			return nil, err
-		}
+		span := source.Open(source.Config{Client: c.To, Key: first, RangeEnd: end})
 		state, err := span.State(ctx)
 		if err != nil {
 			return nil, err

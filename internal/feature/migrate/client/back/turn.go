@@ -29,10 +29,7 @@ var errTurned = errors.New("the etcd has taken over")
 // switch, the fence is lifted, unless an earlier attempt may have switched. Turn changes nothing if
 // the rollback is already complete.
 func Turn(ctx context.Context, cfg Config) (revision int64, err error) {
-	c, err := newReplicator(cfg)
-	if err != nil {
-		return 0, err
-	}
+	c := newReplicator(cfg)
 	f, err := c.checkFences(ctx)
 	if finished, ok := errors.AsType[*FinishedError](err); ok {
 		return finished.Revision, nil

@@ -29,8 +29,7 @@ func TestRollbackReplicationSurvivesFaults(t *testing.T) {
 	from := start(ctx, t, cluster.Options{Binary: binaries.kvd, Members: 3})
 	to := start(ctx, t, cluster.Options{Binary: binaries.etcd})
 	client, copied := connect(t, from.Endpoints()...), connect(t, to.Endpoints()...)
-	src, err := source.Open(source.Config{Client: client})
-	require.NoError(t, err)
+	src := source.Open(source.Config{Client: client})
 
 	var reached, skipped atomic.Int64
 	killed := errors.New("killed")

@@ -364,8 +364,7 @@ func (tr *traffic) lock(ctx context.Context, t *testing.T, id int, url string) (
 // restore creates a cluster's first member from a snapshot of the source.
 func restore(ctx context.Context, t *testing.T, from *clientv3.Client, to *cluster.Cluster) {
 	t.Helper()
-	src, err := source.Open(source.Config{Client: from})
-	require.NoError(t, err)
+	src := source.Open(source.Config{Client: from})
 	file := filepath.Join(t.TempDir(), "snapshot")
 	require.NoError(t, src.Save(ctx, file, nil))
 	m := to.Members[0]

@@ -136,8 +136,7 @@ func TestSourceReaderGetsAllKeysAndEventsDespiteFaults(t *testing.T) {
 			}
 			stop := writer(ctx, writes, "steady")
 
-			src, err := source.Open(source.Config{Client: connect(t, through...)})
-			require.NoError(t, err)
+			src := source.Open(source.Config{Client: connect(t, through...)})
 			state, err := src.State(ctx)
 			require.NoError(t, err)
 			require.GreaterOrEqual(t, state.Keys, int64(12_000))
@@ -219,8 +218,7 @@ func TestSourceReaderReadsLeasesAndFollowsUserChanges(t *testing.T) {
 			defer cancel()
 			c := start(ctx, t, cluster.Options{Binary: binary})
 			client := connect(t, c.Endpoints()...)
-			src, err := source.Open(source.Config{Client: client})
-			require.NoError(t, err)
+			src := source.Open(source.Config{Client: client})
 
 			first, err := client.Grant(ctx, 600)
 			require.NoError(t, err)
@@ -265,8 +263,7 @@ func TestSourceReaderReadsLeasesAndFollowsUserChanges(t *testing.T) {
 			stop(ending)
 			require.ErrorIs(t, <-seen, ending)
 
-			other, err := source.Open(source.Config{Client: client, ClusterID: 7})
-			require.NoError(t, err)
+			other := source.Open(source.Config{Client: client, ClusterID: 7})
 			var stranger *source.OtherClusterError
 			_, err = other.State(ctx)
 			require.ErrorAs(t, err, &stranger)

@@ -27,11 +27,9 @@ type replicator struct {
 
 func open(t *testing.T, from, to *clientv3.Client) *standby.Replicator {
 	t.Helper()
-	src, err := source.Open(source.Config{Client: from})
-	require.NoError(t, err)
-	run, err := standby.New(standby.Config{Source: src, Name: "the old one", Standby: to, Dir: t.TempDir(),
+	src := source.Open(source.Config{Client: from})
+	run := standby.New(standby.Config{Source: src, Name: "the old one", Standby: to, Dir: t.TempDir(),
 		OnTrouble: func(err error) { t.Logf("tried again: %v", err) }})
-	require.NoError(t, err)
 	return run
 }
 
@@ -178,8 +176,7 @@ func takesPlace(t *testing.T) {
 	require.Equal(t, end, last.Header.Revision)
 	sides := [2]*source.Source{}
 	for i, client := range []*clientv3.Client{from, to} {
-		sides[i], err = source.Open(source.Config{Client: client})
-		require.NoError(t, err)
+		sides[i] = source.Open(source.Config{Client: client})
 	}
 	compared, err := standby.Compare(ctx, sides[0], sides[1], 1, nil)
 	require.NoError(t, err)

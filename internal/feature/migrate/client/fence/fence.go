@@ -60,7 +60,7 @@ func (o *Owner) Raise(ctx context.Context, client *clientv3.Client) (*Held, erro
 
 // last reads the last revision of a source whose writes are stopped.
 func (f *fence) last(ctx context.Context) (held *Held, err error) {
-	err = f.retrier().Do(ctx, "reading the last revision", func(ctx context.Context) error {
+	err = retrier.Do(ctx, "reading the last revision", func(ctx context.Context) error {
 		resp, err := etcdserverpb.NewKVClient(f.client.ActiveConnection()).
 			Range(ctx, &etcdserverpb.RangeRequest{Key: scratch, CountOnly: true})
 		if err == nil {
@@ -73,14 +73,15 @@ func (f *fence) last(ctx context.Context) (held *Held, err error) {
 
 type fence struct{ client *clientv3.Client }
 
-func (f *fence) retrier() *retry.Retrier { return &retry.Retrier{Server: "the source"} }
+// retrier repeats requests without reporting their failures.
+var retrier retry.Retrier
 
 func (f *fence) maintenance() etcdserverpb.MaintenanceClient {
 	return etcdserverpb.NewMaintenanceClient(f.client.ActiveConnection())
 }
 
 func (f *fence) refuseKvd(ctx context.Context) error {
-	return f.retrier().Do(ctx, "detecting whether the source is etcd or kvd", func(ctx context.Context) error {
+	return retrier.Do(ctx, "detecting whether the source is etcd or kvd", func(ctx context.Context) error {
 		_, err := kvdpb.NewShardAdminClient(f.client.ActiveConnection()).List(ctx, &kvdpb.ShardListRequest{})
 		if retry.CodeOf(err) == codes.Unimplemented {
 			return nil
@@ -93,7 +94,7 @@ func (f *fence) refuseKvd(ctx context.Context) error {
 }
 
 func (f *fence) alarms(ctx context.Context) (alarms []*etcdserverpb.AlarmMember, err error) {
-	err = f.retrier().Do(ctx, "reading alarms", func(ctx context.Context) error {
+	err = retrier.Do(ctx, "reading alarms", func(ctx context.Context) error {
 		resp, err := f.maintenance().Alarm(ctx, &etcdserverpb.AlarmRequest{Action: etcdserverpb.AlarmRequest_GET})
 		if err == nil {
 			alarms = resp.Alarms
@@ -106,7 +107,7 @@ func (f *fence) alarms(ctx context.Context) (alarms []*etcdserverpb.AlarmMember,
 // change activates or deactivates CORRUPT alarms, in the given order.
 func (f *fence) change(ctx context.Context, action etcdserverpb.AlarmRequest_AlarmAction, members ...uint64) error {
 	for _, member := range members {
-		err := f.retrier().Do(ctx, "changing the fence alarm", func(ctx context.Context) error {
+		err := retrier.Do(ctx, "changing the fence alarm", func(ctx context.Context) error {
 			_, err := f.maintenance().Alarm(ctx, &etcdserverpb.AlarmRequest{Action: action, MemberID: member, Alarm: etcdserverpb.AlarmType_CORRUPT})
 			return err
 		})
@@ -123,7 +124,7 @@ var scratch = []byte("\x00kvd/fence")
 // prove sends a probe write and checks that the source rejects it. This detects a server that
 // ignores the fence alarm.
 func (f *fence) prove(ctx context.Context) error {
-	return f.retrier().Do(ctx, "testing the fence", func(ctx context.Context) error {
+	return retrier.Do(ctx, "testing the fence", func(ctx context.Context) error {
 		_, err := Writable(ctx, f.client)
 		switch {
 		case retry.Is(err, rpctypes.ErrGRPCCorrupt):

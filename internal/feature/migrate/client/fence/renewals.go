@@ -18,7 +18,7 @@ import (
 // CanStopRenewals reports whether the cluster rejects lease keep-alives after Seal. etcd and older
 // kvd releases do not.
 func CanStopRenewals(ctx context.Context, client *clientv3.Client) (can bool, err error) {
-	err = (&fence{}).retrier().Do(ctx, "reading the capabilities", func(ctx context.Context) error {
+	err = retrier.Do(ctx, "reading the capabilities", func(ctx context.Context) error {
 		now, err := kvdpb.NewStandbyAdminClient(client.ActiveConnection()).Status(ctx, &kvdpb.StandbyStatusRequest{})
 		if can = now.GetCapabilities().GetStopsRenewals(); retry.CodeOf(err) == codes.Unimplemented {
 			return nil

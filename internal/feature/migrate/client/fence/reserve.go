@@ -32,7 +32,7 @@ type Reservation struct {
 
 // ReadReservation returns a cluster's reservation.
 func ReadReservation(ctx context.Context, client *clientv3.Client) (r Reservation, err error) {
-	err = (&fence{}).retrier().Do(ctx, "reading the roles", func(ctx context.Context) error {
+	err = retrier.Do(ctx, "reading the roles", func(ctx context.Context) error {
 		resp, err := client.RoleList(ctx)
 		if err == nil {
 			r.Active = slices.Contains(resp.Roles, reserved)
@@ -79,7 +79,7 @@ func Release(ctx context.Context, client *clientv3.Client) error {
 }
 
 func addRole(ctx context.Context, client *clientv3.Client, role string) error {
-	return (&fence{}).retrier().Do(ctx, "adding the role "+role, func(ctx context.Context) error {
+	return retrier.Do(ctx, "adding the role "+role, func(ctx context.Context) error {
 		_, err := client.RoleAdd(ctx, role)
 		if errors.Is(err, rpctypes.ErrRoleAlreadyExist) {
 			return nil
@@ -90,7 +90,7 @@ func addRole(ctx context.Context, client *clientv3.Client, role string) error {
 
 func deleteRoles(ctx context.Context, client *clientv3.Client, roles ...string) error {
 	for _, role := range roles {
-		err := (&fence{}).retrier().Do(ctx, "deleting the role "+role, func(ctx context.Context) error {
+		err := retrier.Do(ctx, "deleting the role "+role, func(ctx context.Context) error {
 			_, err := client.RoleDelete(ctx, role)
 			return err
 		})

@@ -7,11 +7,11 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"go.uber.org/zap"
 	"golang.org/x/sync/errgroup"
 
 	"github.com/kvd-io/kvd/internal/feature/migrate/client/internal/replay"
@@ -37,7 +37,6 @@ type Config struct {
 	OnProgress func(Progress)
 	// OnTrouble, if set, is called for each failure that is retried. Calls may be concurrent.
 	OnTrouble func(error)
-	Logger    *zap.Logger
 }
 
 // Progress is the progress of a copy.
@@ -106,7 +105,7 @@ var errDone = errors.New("all is copied")
 // It resumes an earlier run's copy.
 func Run(ctx context.Context, cfg Config) error {
 	cfg.MaxTxnOps = cmp.Or(cfg.MaxTxnOps, defaultTxnOps)
-	c := &copier{Config: cfg, run: newRun(), retrier: retry.Retrier{Server: "the destination", Logger: cfg.Logger, OnTrouble: cfg.OnTrouble}}
+	c := &copier{Config: cfg, run: newRun(), retrier: retry.Retrier{OnTrouble: cfg.OnTrouble}}
 	if err := c.begin(ctx); err != nil {
 		return err
 	}
@@ -133,11 +132,8 @@ func (c *copier) kv() etcdserverpb.KVClient {
 // begin checks both clusters, and loads or creates the checkpoint.
 func (c *copier) begin(ctx context.Context) (err error) {
 	span := func(client *clientv3.Client, prefix string) (*source.Source, *source.State, error) {
-		s, err := source.Open(source.Config{Client: client, Key: []byte(prefix), RangeEnd: []byte(clientv3.GetPrefixRangeEnd(prefix)),
-			Logger: c.Logger, OnTrouble: c.OnTrouble})
-		if err != nil {
-			return nil, nil, err
-		}
+		s := source.Open(source.Config{Client: client, Key: []byte(prefix), RangeEnd: []byte(clientv3.GetPrefixRangeEnd(prefix)),
+			OnTrouble: c.OnTrouble})
 		state, err := s.State(ctx)
 		return s, state, err
 	}
@@ -207,7 +203,7 @@ func (c *copier) again(ctx context.Context) error {
 
 // overlap reports whether one prefix begins with the other.
 func overlap(a, b string) bool {
-	return len(a) <= len(b) && b[:len(a)] == a || len(b) < len(a) && a[:len(b)] == b
+	return strings.HasPrefix(a, b) || strings.HasPrefix(b, a)
 }
 
 // copy completes the initial copy and then follows the changes. If the source has compacted changes

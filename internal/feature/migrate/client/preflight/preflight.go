@@ -86,10 +86,7 @@ type Destination struct {
 // Read queries the source cluster and fills in s. It takes at least RateSample, because it measures
 // the write rate.
 func (s *Source) Read(ctx context.Context, client *clientv3.Client) error {
-	from, err := source.Open(source.Config{Client: client})
-	if err != nil {
-		return err
-	}
+	from := source.Open(source.Config{Client: client})
 	before, err := from.State(ctx)
 	if err != nil {
 		return err

@@ -36,10 +36,7 @@ func (s *Source) FindOversized(ctx context.Context, client *clientv3.Client, max
 	if s.LargerRequests = err == nil; !s.LargerRequests {
 		return ctx.Err()
 	}
-	from, err := source.Open(source.Config{Client: client})
-	if err != nil {
-		return err
-	}
+	from := source.Open(source.Config{Client: client})
 	for after := []byte(nil); ; {
 		revision, err := from.Revision(ctx)
 		if err != nil {

@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
-	"path/filepath"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -58,25 +56,12 @@ func (s *Source) Auth(ctx context.Context, dir string) (*etcdfile.Auth, error) {
 	if err == nil && version.Revision <= untouched && !version.Enabled {
 		return &etcdfile.Auth{Revision: version.Revision}, nil
 	}
-	own, err := os.MkdirTemp(dir, "source-auth-*")
-	if err != nil {
-		return nil, fmt.Errorf("create a temporary directory for the source's users and roles: %w", err)
-	}
-	defer func() { _ = os.RemoveAll(own) }() // a leftover temporary file is harmless
-	path := filepath.Join(own, "snapshot")
-	if err := s.Save(ctx, path, nil); err != nil {
-		return nil, err
-	}
-	file, err := etcdfile.Open(path)
-	if err != nil {
-		return nil, fmt.Errorf("the source's snapshot: %w", err)
-	}
-	defer func() { _ = file.Close() }() // it was only read
-	contents, err := file.Contents(ctx)
-	if err != nil {
-		return nil, fmt.Errorf("the source's snapshot: %w", err)
-	}
-	return &contents.Auth, nil
+	var users *etcdfile.Auth
+	err = s.WithSnapshot(ctx, dir, nil, func(_ *etcdfile.Reader, contents *etcdfile.Contents) error {
+		users = &contents.Auth
+		return nil
+	})
+	return users, err
 }
 
 // FollowAuth polls the source's auth version at the given interval, until ctx ends or fn fails. It

@@ -70,8 +70,7 @@ func TestWatchEnablesFragmentationAfterOversizedResponse(t *testing.T) {
 	client, err := clientv3.New(clientv3.Config{Endpoints: []string{listen.Addr().String()}, Logger: zap.NewNop()})
 	require.NoError(t, err)
 	defer client.Close()
-	src, err := Open(Config{Client: client})
-	require.NoError(t, err)
+	src := Open(Config{Client: client})
 	src.messageBytes = 5000
 
 	events := 0

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"path/filepath"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 
@@ -29,6 +30,31 @@ func (s *Source) Save(ctx context.Context, path string, progress func(done, tota
 		return errors.Join(err, os.Remove(path))
 	}
 	return nil
+}
+
+// WithSnapshot downloads a temporary snapshot to dir as Save does, and passes it to use.
+func (s *Source) WithSnapshot(
+	ctx context.Context, dir string, progress func(done, total int64), use func(*etcdfile.Reader, *etcdfile.Contents) error,
+) error {
+	own, err := os.MkdirTemp(dir, "standby-copy-*")
+	if err != nil {
+		return fmt.Errorf("create a temporary directory for the source's snapshot: %w", err)
+	}
+	defer func() { _ = os.RemoveAll(own) }() // a leftover temporary file is harmless
+	path := filepath.Join(own, "snapshot")
+	if err := s.Save(ctx, path, progress); err != nil {
+		return err
+	}
+	file, err := etcdfile.Open(path)
+	if err != nil {
+		return fmt.Errorf("the source's snapshot: %w", err)
+	}
+	defer func() { _ = file.Close() }() // it was only read
+	contents, err := file.Contents(ctx)
+	if err != nil {
+		return fmt.Errorf("the source's snapshot: %w", err)
+	}
+	return use(file, contents)
 }
 
 // diskError is a local disk error, which a retry cannot fix.

@@ -7,7 +7,6 @@ import (
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"go.uber.org/zap"
 
 	"github.com/kvd-io/kvd/internal/feature/migrate/client/internal/retry"
 )
@@ -29,8 +28,6 @@ type Config struct {
 	// OnTrouble, if set, is called for each failure that is retried. It may be called concurrently
 	// and must not block.
 	OnTrouble func(error)
-	// Logger may be nil.
-	Logger *zap.Logger
 }
 
 // Source reads one cluster. It is safe for concurrent use.
@@ -49,13 +46,10 @@ type Source struct {
 }
 
 // Open returns a Source. It sends no request.
-func Open(cfg Config) (*Source, error) {
-	if cfg.Client == nil {
-		return nil, errors.New("source: no client given")
-	}
+func Open(cfg Config) *Source {
 	s := &Source{
 		cfg: cfg, key: cfg.Key, end: cfg.RangeEnd, messageBytes: messageBytes,
-		retrier: retry.Retrier{Server: "the source", OnTrouble: cfg.OnTrouble, Logger: cfg.Logger},
+		retrier: retry.Retrier{OnTrouble: cfg.OnTrouble},
 	}
 	if len(s.key) == 0 {
 		s.key = []byte{0}
@@ -64,7 +58,7 @@ func Open(cfg Config) (*Source, error) {
 		}
 	}
 	s.cluster.Store(cfg.ClusterID)
-	return s, nil
+	return s
 }
 
 // CompactedError means that the source has compacted history that was still needed. The caller must

@@ -78,10 +78,7 @@ func Abort(ctx context.Context, client, standby *clientv3.Client) error {
 	if b == nil {
 		return &NoStandbyError{Origin: id.Status.Origin}
 	}
-	from, err := source.Open(source.Config{Client: client, ClusterID: b.Source})
-	if err != nil {
-		return err
-	}
+	from := source.Open(source.Config{Client: client, ClusterID: b.Source})
 	if _, err := from.State(ctx); err != nil {
 		return err
 	}

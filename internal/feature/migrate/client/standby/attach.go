@@ -24,7 +24,7 @@ func SourceName(from *clientv3.Client) string { return strings.Join(from.Endpoin
 // OpenSource returns a reader for the source cluster. now is the standby's current status. If the
 // standby has recorded a source cluster ID, the reader rejects responses from any other cluster.
 // onTrouble, if set, receives each failure that is retried.
-func OpenSource(from *clientv3.Client, now *kvdpb.StandbyStatus, onTrouble func(error)) (*source.Source, error) {
+func OpenSource(from *clientv3.Client, now *kvdpb.StandbyStatus, onTrouble func(error)) *source.Source {
 	return source.Open(source.Config{Client: from, ClusterID: now.GetStandby().GetSource(), OnTrouble: onTrouble})
 }
 
@@ -32,13 +32,11 @@ func OpenSource(from *clientv3.Client, now *kvdpb.StandbyStatus, onTrouble func(
 // cfg.Standby. now is the standby's current status. Attach fills in cfg.Source and cfg.Name. If a
 // migration has already begun, only the same source cluster is accepted. If the migration is
 // complete, Attach fails with a *NoStandbyError.
-func Attach(from *clientv3.Client, now *kvdpb.StandbyStatus, cfg Config) (_ *Replicator, err error) {
+func Attach(from *clientv3.Client, now *kvdpb.StandbyStatus, cfg Config) (*Replicator, error) {
 	if origin := Replaced(now); origin != nil {
 		return nil, &NoStandbyError{Origin: origin}
 	}
 	cfg.Name = SourceName(from)
-	if cfg.Source, err = OpenSource(from, now, cfg.OnTrouble); err != nil {
-		return nil, err
-	}
-	return New(cfg)
+	cfg.Source = OpenSource(from, now, cfg.OnTrouble)
+	return New(cfg), nil
 }

@@ -81,11 +81,9 @@ type carrying struct {
 }
 
 func carry(t *testing.T, from, to *clientv3.Client) *carrying {
-	src, err := source.Open(source.Config{Client: from})
-	require.NoError(t, err)
-	c, err := standby.New(standby.Config{Source: src, Name: "the old one", Standby: to, Dir: t.TempDir(),
+	src := source.Open(source.Config{Client: from})
+	c := standby.New(standby.Config{Source: src, Name: "the old one", Standby: to, Dir: t.TempDir(),
 		OnTrouble: func(err error) { t.Logf("replicator: %v", err) }})
-	require.NoError(t, err)
 	ctx, cancel := context.WithCancel(t.Context())
 	x := &carrying{cancel: cancel, ended: make(chan error, 1)}
 	go func() { x.ended <- c.Run(ctx) }()

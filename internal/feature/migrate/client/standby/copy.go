@@ -21,20 +21,13 @@ const partBytes = 256 << 10
 // keys itself. It does so at the revision just before the compaction revision, because clients
 // cannot read that revision.
 func (c *Replicator) copy(ctx context.Context) error {
-	path, remove, err := c.snapshot(ctx)
-	if err != nil {
-		return err
-	}
-	defer remove()
-	file, err := etcdfile.Open(path)
-	if err != nil {
-		return fmt.Errorf("the source's snapshot: %w", err)
-	}
-	defer func() { _ = file.Close() }() // it was only read
-	contents, err := file.Contents(ctx)
-	if err != nil {
-		return fmt.Errorf("the source's snapshot: %w", err)
-	}
+	progress := func(done, total int64) { c.tell(Saving, done, total) }
+	return c.cfg.Source.WithSnapshot(ctx, c.cfg.Dir, progress, func(file *etcdfile.Reader, contents *etcdfile.Contents) error {
+		return c.copyFile(ctx, file, contents)
+	})
+}
+
+func (c *Replicator) copyFile(ctx context.Context, file *etcdfile.Reader, contents *etcdfile.Contents) error {
 	if err := c.users(ctx, &contents.Auth); err != nil {
 		return err
 	}

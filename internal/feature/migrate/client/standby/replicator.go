@@ -5,8 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"os"
-	"path/filepath"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -133,12 +131,8 @@ func (c *Replicator) setUsersAt(version source.AuthVersion) {
 }
 
 // New returns a Replicator. It does nothing before Run.
-func New(cfg Config) (*Replicator, error) {
-	standby, err := source.Open(source.Config{Client: cfg.Standby})
-	if err != nil {
-		return nil, err
-	}
-	return &Replicator{cfg: cfg, standby: standby, number: rand.Uint64()}, nil
+func New(cfg Config) *Replicator {
+	return &Replicator{cfg: cfg, standby: source.Open(source.Config{Client: cfg.Standby}), number: rand.Uint64()}
 }
 
 // ErrTakenOver means that another process has taken over the replication to the standby, or has
@@ -306,20 +300,4 @@ func (c *Replicator) judge(ctx context.Context, err error, delay time.Duration) 
 		c.cfg.OnTrouble(err)
 	}
 	return retry.Sleep(ctx, delay)
-}
-
-// snapshot downloads the source's snapshot. The caller must call remove to delete it.
-func (c *Replicator) snapshot(ctx context.Context) (path string, remove func(), err error) {
-	dir, err := os.MkdirTemp(c.cfg.Dir, "standby-copy-*")
-	if err != nil {
-		return "", nil, fmt.Errorf("create a temporary directory for the source's snapshot: %w", err)
-	}
-	remove = func() { _ = os.RemoveAll(dir) } // a leftover temporary file is harmless
-	path = filepath.Join(dir, "snapshot")
-	err = c.cfg.Source.Save(ctx, path, func(done, total int64) { c.tell(Saving, done, total) })
-	if err != nil {
-		remove()
-		return "", nil, err
-	}
-	return path, remove, nil
 }

@@ -52,10 +52,7 @@ func Diverged(err error) bool {
 // Verify compares the source with the standby like Compare, and also stores the result in the
 // standby, which shows it in its status.
 func Verify(ctx context.Context, from *source.Source, standby *clientv3.Client, share float64, tell func(Compared)) (Compared, error) {
-	there, err := source.Open(source.Config{Client: standby})
-	if err != nil {
-		return Compared{}, err
-	}
+	there := source.Open(source.Config{Client: standby})
 	done, err := Compare(ctx, from, there, share, tell)
 	if err != nil && !Diverged(err) {
 		return done, err

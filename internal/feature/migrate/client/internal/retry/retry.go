@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
-	"go.uber.org/zap"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -23,11 +22,8 @@ func Backoff() backoff.Backoff { return backoff.New(50*time.Millisecond, 2*time.
 
 // Retrier retries requests and reports the failures. The zero value reports nothing.
 type Retrier struct {
-	// Server names the server in the log, such as "the source".
-	Server string
 	// OnTrouble is called for each failure that is retried.
 	OnTrouble func(error)
-	Logger    *zap.Logger
 }
 
 // Do calls try until it succeeds, fails permanently, or ctx ends. what describes the request in
@@ -48,13 +44,8 @@ func (p *Retrier) Do(ctx context.Context, what string, try func(context.Context)
 
 // Pause reports a failure and waits before the next attempt. It fails when ctx ends.
 func (p *Retrier) Pause(ctx context.Context, what string, err error, delay time.Duration) error {
-	if ctx.Err() == nil {
-		if p.Logger != nil {
-			p.Logger.Warn(p.Server+" does not respond; retrying", zap.String("request", what), zap.Error(err))
-		}
-		if p.OnTrouble != nil {
-			p.OnTrouble(fmt.Errorf("%s: %w", what, err))
-		}
+	if ctx.Err() == nil && p.OnTrouble != nil {
+		p.OnTrouble(fmt.Errorf("%s: %w", what, err))
 	}
 	if !timeutil.Sleep(ctx, delay) {
 		return fmt.Errorf("%s: %w: %w", what, context.Cause(ctx), err)
