@@ -44,7 +44,7 @@
 // A base is a snapshot in etcd's format, encrypted as a whole, or from level 8 a compressed base:
 //
 //	header    one line of text that begins with "kvdbase01"
-//	sections  the rows (baserows.go) in key order, cut at each shard and every 64 MiB
+//	sections  the rows (basewriter.go) in key order, cut at each shard and every 64 MiB
 //	leases    a section with the ID and the TTL of each lease, if there are any
 //	index     a section with one ArchiveIndex, which has the SHA-256 of every other section
 //	padding   zeros

@@ -1,9 +1,13 @@
 package etcddir
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"os"
+	"path/filepath"
 	"slices"
+	"strings"
 
 	"github.com/kvd-io/kvd/backup/etcdfile"
 )
@@ -136,4 +140,95 @@ func (d *directory) addVoters() {
 			d.voters[id] = m
 		}
 	}
+}
+
+// database is what a database file holds apart from keys and leases.
+type database struct {
+	path string
+	size int64
+	*etcdfile.Contents
+	membership *etcdfile.Membership
+}
+
+func readDatabase(ctx context.Context, path string) (*database, error) {
+	r, err := etcdfile.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = r.Close() }() // ignore the error: the file was only read
+	db := &database{path: path, size: r.Size()}
+	if db.Contents, err = r.Contents(ctx); err == nil {
+		db.membership, err = r.Membership(ctx)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", path, err)
+	}
+	return db, nil
+}
+
+// validateRows checks the keys and leases of a database file.
+func validateRows(ctx context.Context, path string) error {
+	r, err := etcdfile.Open(path)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = r.Close() }() // ignore the error: the file was only read
+	if err = r.Rows(ctx, func(etcdfile.Revision, *etcdfile.KeyValue) error { return nil }); err == nil {
+		err = r.Leases(ctx, func(etcdfile.Lease) error { return nil })
+	}
+	if err != nil {
+		return fmt.Errorf("%s: %w", path, err)
+	}
+	return nil
+}
+
+// Paths locates the files of one etcd member.
+type Paths struct {
+	// Member is the directory that etcd names "member".
+	Member string
+	// WAL is the directory of the WAL files. If it is empty, they are in Member.
+	WAL string
+}
+
+func (p Paths) wal() string      { return cmp.Or(p.WAL, filepath.Join(p.Member, "wal")) }
+func (p Paths) snap() string     { return filepath.Join(p.Member, "snap") }
+func (p Paths) database() string { return filepath.Join(p.snap(), "db") }
+
+// receivedDatabase is where a member stores the leader's database at a log index.
+func (p Paths) receivedDatabase(index uint64) string {
+	return filepath.Join(p.snap(), fmt.Sprintf("%016x.snap.db", index))
+}
+
+// numberedFile is a file whose name consists of two numbers. For a WAL file, they are its sequence
+// number and the index at which the log continued when it was created. For a snapshot of the v2
+// store, they are its term and index.
+type numberedFile struct {
+	path         string
+	order, index uint64
+}
+
+// listNumbered returns the files with an extension in ascending order. Like etcd, it ignores other
+// names.
+func listNumbered(dir, extension string) ([]numberedFile, error) {
+	entries, err := os.ReadDir(dir)
+	if err != nil {
+		return nil, err
+	}
+	var files []numberedFile
+	for _, e := range entries {
+		f := numberedFile{path: filepath.Join(dir, e.Name())}
+		if _, err := fmt.Sscanf(e.Name(), "%16x-%16x", &f.order, &f.index); err == nil && strings.HasSuffix(e.Name(), extension) {
+			files = append(files, f)
+		}
+	}
+	return files, nil
+}
+
+// listSegments returns the WAL files, of which there is at least one.
+func listSegments(dir string) ([]numberedFile, error) {
+	segments, err := listNumbered(dir, ".wal")
+	if len(segments) == 0 && (err == nil || os.IsNotExist(err)) {
+		return nil, fmt.Errorf("there is no WAL file in %s: set --wal-dir as it was set for etcd", dir)
+	}
+	return segments, err
 }

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"strings"
@@ -31,6 +32,7 @@ import (
 	migratecli "github.com/kvd-io/kvd/internal/feature/migrate/cli"
 	tenantclient "github.com/kvd-io/kvd/internal/feature/tenant/client"
 	"github.com/kvd-io/kvd/internal/store/crossshard"
+	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -292,4 +294,91 @@ func download(
 		return "", nil, errors.New("the downloaded snapshot is corrupt or truncated: its checksum does not match")
 	}
 	return version, last, nil
+}
+
+// saveTarget is a snapshot's destination: a file, or a directory in which kvctl generates a name.
+type saveTarget struct {
+	path      string
+	directory bool
+	// keep is how many snapshots stay in the directory, 0 for all.
+	keep int
+}
+
+// newSaveTarget checks the target path before the download. The parameter limited is true if --keep
+// is set. A path that does not exist is created as a directory if --keep is set or if the path ends
+// with a separator.
+func newSaveTarget(path string, keep int, limited bool) (saveTarget, error) {
+	if limited && keep < 1 {
+		return saveTarget{}, fmt.Errorf("--keep is %d: it must be at least 1", keep)
+	}
+	info, err := os.Stat(path)
+	if errors.Is(err, fs.ErrNotExist) && (limited || strings.HasSuffix(path, string(filepath.Separator))) {
+		if err := os.MkdirAll(path, 0o700); err != nil {
+			return saveTarget{}, err
+		}
+		info, err = os.Stat(path)
+	}
+	directory := err == nil && info.IsDir()
+	switch {
+	case err != nil && !errors.Is(err, fs.ErrNotExist):
+		return saveTarget{}, err
+	case limited && !directory:
+		return saveTarget{}, fmt.Errorf("--keep requires a directory, but %s is not a directory", path)
+	}
+	return saveTarget{path: path, directory: directory, keep: keep}, nil
+}
+
+// create opens the temporary file for the download.
+func (t saveTarget) create() (*os.File, error) {
+	if t.directory {
+		return os.CreateTemp(t.path, "snapshot-*.part")
+	}
+	return os.OpenFile(t.path+".part", os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
+}
+
+const (
+	// noQuorumSuffix ends the server's version string if a snapshot is saved without quorum.
+	noQuorumSuffix  = "+one-member-without-majority"
+	noQuorumWarning = "Warning: quorum is lost, and this snapshot may lack the latest writes. " +
+		"Keep the data directories of all members. See docs/recovery.md.\n"
+)
+
+// describeDefect explains the defect that the server's version string reports, if any.
+func describeDefect(version string) string {
+	switch defect, revision := crossshard.ParseSnapshotDefect(version); defect {
+	case crossshard.OmittedWrites:
+		return fmt.Sprintf("it omits all writes after revision %d, because only a part of a later transaction has survived", revision)
+	case crossshard.PartialTxn:
+		return fmt.Sprintf("it contains only a part of a transaction after revision %d", revision)
+	case crossshard.UncheckedTxns:
+		return fmt.Sprintf("it may contain only a part of a transaction after revision %d, because the members cannot check older transactions", revision)
+	}
+	return ""
+}
+
+// describeGaps lists the key ranges in which a snapshot may lack writes. gaps is nil if a proxy
+// has dropped the response's trailer.
+func describeGaps(gaps *kvdpb.SnapshotGaps) string {
+	if gaps == nil {
+		return ""
+	}
+	var text strings.Builder
+	fmt.Fprintf(&text, "Shards that may lack acknowledged writes: %d of %d\n", gaps.Total, gaps.Shards)
+	for _, g := range gaps.Gaps {
+		fmt.Fprintf(&text, "  shard %d, %s to %s: writes after revision %d\n",
+			g.Shard, showBound(g.Keys.GetStart(), "start"), showBound(g.Keys.GetEnd(), "end"), g.Revision)
+	}
+	if more := int(gaps.Total) - len(gaps.Gaps); more > 0 {
+		fmt.Fprintf(&text, "  and %d more, which the member's log lists\n", more)
+	}
+	return text.String()
+}
+
+// showBound formats an encoded key that bounds a shard. open names a missing bound.
+func showBound(encoded []byte, open string) string {
+	if key, user := keyspace.UserKey(encoded); user {
+		return output.Bound(key, false, open)
+	}
+	name, internal := keyspace.InternalName(encoded)
+	return output.Bound(name, internal, open)
 }

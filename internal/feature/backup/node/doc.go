@@ -49,7 +49,7 @@
 // that listing and from the files that it has stored since. Files that disappear or shrink, files
 // whose checksum fails during a merge, and repeated failures of base snapshots or retention are
 // reported as problems. Marker files in the storage tell the next writer which files are corrupt
-// (damage.go).
+// (inspect.go).
 //
 // # Encryption
 //

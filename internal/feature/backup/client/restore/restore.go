@@ -1,6 +1,7 @@
 package restore
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,14 +11,20 @@ import (
 	"sync/atomic"
 	"time"
 
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/kvd-io/kvd/backup"
 	"github.com/kvd-io/kvd/backup/archive"
 	"github.com/kvd-io/kvd/backup/archive/store"
 	"github.com/kvd-io/kvd/internal/base/activity"
+	"github.com/kvd-io/kvd/internal/base/backoff"
 	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/router"
 )
 
 // Config holds the parameters of Run.
@@ -260,4 +267,94 @@ func (j *job) finish(ctx context.Context, id *kvdpb.StandbyRestore, users *kvdpb
 		j.Say("Warning: the backup has authentication disabled, so the destination keeps its own authentication, users and roles.")
 	}
 	return nil
+}
+
+// outageTimeout is how long a request may keep failing before the restore gives up.
+const outageTimeout = 2 * time.Minute
+
+// retry repeats an idempotent request during an outage, and for as long as the cluster is full.
+func (j *job) retry(ctx context.Context, do func() error) error {
+	delay := backoff.New(50*time.Millisecond, 2*time.Second)
+	var since time.Time
+	for {
+		err := do()
+		if since.IsZero() || errors.Is(rpctypes.Error(err), rpctypes.ErrNoSpace) {
+			since = time.Now()
+		}
+		if !temporary(err) || time.Since(since) > outageTimeout {
+			return err
+		}
+		j.progress.failure.Store(new(plain(err).Error()))
+		if !delay.Wait(ctx) {
+			return ctx.Err()
+		}
+	}
+}
+
+func temporary(err error) bool {
+	switch status.Code(err) {
+	case codes.Unavailable, codes.DeadlineExceeded, codes.ResourceExhausted:
+		return true
+	}
+	return false
+}
+
+// plain converts a gRPC status to an error for the operator.
+func plain(err error) error {
+	switch s, ok := status.FromError(err); {
+	case !ok:
+		return err
+	case s.Code() == codes.Unimplemented:
+		return errors.New("the destination is not kvd, or runs an older release: upgrade it, or write a snapshot file with -o")
+	default:
+		return errors.New(s.Message())
+	}
+}
+
+// maxInspections limits the ranges that are hashed at once.
+const maxInspections = 4
+
+var errMismatch = errors.New("the restored data failed verification, so the cluster stays closed to clients")
+
+// verify compares the shards with the backup's history, and with the source's own hash, if any.
+func (j *job) verify(ctx context.Context, ranges []*keyRange, id *kvdpb.StandbyRestore, source *kvdpb.ArchiveHash) error {
+	compare := func(what string, from, to int64, want uint32) error {
+		j.progress.enter(verifying, int64(len(ranges)))
+		var sum atomic.Uint32
+		err := j.inspect(ctx, ranges, &kvdpb.HistoryHash{From: from, To: to}, func(_ *keyRange, s *kvdpb.RestoreRangeStatus) {
+			sum.Add(s.Hash)
+			j.progress.done.Add(1)
+		})
+		if err != nil {
+			return err
+		}
+		if cmp.Or(sum.Load(), router.EmptySum) != cmp.Or(want, router.EmptySum) {
+			return fmt.Errorf("%w: %s at revision %d is %d, but the cluster has %d. Run `backup verify`, and start over with empty members",
+				errMismatch, what, to, want, sum.Load())
+		}
+		j.Say("Verified: the cluster matches %s at revision %d.", what, to)
+		return nil
+	}
+	if err := compare("the hash of the backup's keys and history", id.Compacted, id.Revision, id.Hash); err != nil || source == nil {
+		return err
+	}
+	return compare("the hash that the source recorded", source.Revision, source.Revision, source.Sum)
+}
+
+// inspect queries all ranges, and calls use concurrently with the responses.
+func (j *job) inspect(ctx context.Context, ranges []*keyRange, hash *kvdpb.HistoryHash, use func(*keyRange, *kvdpb.RestoreRangeStatus)) error {
+	group, ctx := errgroup.WithContext(ctx)
+	group.SetLimit(maxInspections)
+	for _, r := range ranges {
+		group.Go(func() error {
+			return j.retry(ctx, func() error {
+				resp, err := j.admin.Inspect(ctx, &kvdpb.RestoreInspectRequest{Session: j.session.Load(), Range: r.keys, Hash: hash})
+				if err == nil {
+					use(r, resp)
+				}
+				return err
+			})
+		})
+	}
+	return group.Wait()
 }

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvd-io/kvd/internal/base/timeutil"
@@ -201,4 +203,66 @@ func (s *Destination) Read(ctx context.Context, client *clientv3.Client, now *kv
 		}
 	}
 	return nil
+}
+
+// AuthEnabled reports whether a cluster has authentication enabled. etcd 3.4 has no AuthStatus
+// call, so AuthEnabled falls back to logging in with an empty user name. The login's error shows
+// whether authentication is enabled.
+func AuthEnabled(ctx context.Context, client clientv3.Auth) (bool, error) {
+	if now, err := client.AuthStatus(ctx); err == nil {
+		return now.Enabled, nil
+	}
+	switch _, err := client.Authenticate(ctx, "", ""); {
+	case errors.Is(err, rpctypes.ErrAuthNotEnabled):
+		return false, nil
+	case err == nil, errors.Is(err, rpctypes.ErrAuthFailed):
+		return true, nil
+	default:
+		return false, fmt.Errorf("check whether authentication is enabled: %w", err)
+	}
+}
+
+const (
+	// messageOverhead is how much a gRPC message may exceed --max-request-bytes, in etcd and kvd.
+	messageOverhead = 512 << 10
+	// maxProbeBytes and probeTimeout limit the request that tests the source's size limit.
+	maxProbeBytes = 64 << 20
+	probeTimeout  = 10 * time.Second
+)
+
+// FindOversized looks for source values that are too large for a destination with the given
+// --max-request-bytes. Scanning all keys can take minutes, so it scans only if the source accepts
+// larger requests than the destination. etcd does not report its limit, so FindOversized tests it
+// with a read request that is just too large for the destination.
+func (s *Source) FindOversized(ctx context.Context, client *clientv3.Client, maxRequestBytes uint64) error {
+	if maxRequestBytes == 0 || maxRequestBytes > maxProbeBytes {
+		return nil
+	}
+	limit := int(maxRequestBytes) + messageOverhead
+	probing, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	_, err := etcdserverpb.NewKVClient(client.ActiveConnection()).
+		Range(probing, &etcdserverpb.RangeRequest{Key: make([]byte, limit), CountOnly: true, Serializable: true})
+	if s.LargerRequests = err == nil; !s.LargerRequests {
+		return ctx.Err()
+	}
+	from := source.Open(source.Config{Client: client})
+	for after := []byte(nil); ; {
+		revision, err := from.Revision(ctx)
+		if err != nil {
+			return err
+		}
+		err = from.Keys(ctx, revision, after, func(page []*mvccpb.KeyValue) error {
+			for _, kv := range page {
+				if size := len(kv.Key) + len(kv.Value); size >= limit {
+					s.Oversized = max(s.Oversized, int64(size))
+				}
+				after = kv.Key
+			}
+			return nil
+		})
+		if _, compacted := errors.AsType[*source.CompactedError](err); !compacted {
+			return err
+		}
+	}
 }
