@@ -179,43 +179,13 @@ func (s *Saver) open(ctx, attempt context.Context, d *kvdpb.Descriptor, w pinReq
 		if r.Member == s.cfg.Member || attempt.Err() != nil {
 			continue
 		}
-		src, err := s.openBounded(ctx, attempt, r.Member, w, nil)
+		src, err := s.openRemote(ctx, attempt, r.Member, w, nil)
 		if err == nil {
 			return src, nil
 		}
 		errs = append(errs, fmt.Errorf("member %x: %w", r.Member, err))
 	}
 	return nil, fmt.Errorf("pin shard %d: %w", d.Shard, errors.Join(errs...))
-}
-
-// openBounded is like openRemote, but takes two contexts: attempt limits this call, and ctx limits
-// the lifetime of the returned source.
-func (s *Saver) openBounded(ctx, attempt context.Context, member uint64, w pinRequest, start []byte) (survivorSource, error) {
-	life, cancel := context.WithCancel(ctx)
-	stop := context.AfterFunc(attempt, cancel)
-	src, err := s.openRemote(life, member, w, start)
-	if !stop() && err == nil {
-		// The context "attempt" ended just as the stream opened. That canceled the stream, so treat
-		// the call as failed.
-		src.close()
-		err = attempt.Err()
-	}
-	if err != nil {
-		cancel()
-		return nil, err
-	}
-	return &cancelingSource{src, cancel}, nil
-}
-
-// cancelingSource is a source that cancels its context when it is closed.
-type cancelingSource struct {
-	survivorSource
-	cancel context.CancelFunc
-}
-
-func (c *cancelingSource) close() {
-	c.survivorSource.close()
-	c.cancel()
 }
 
 // check verifies that the opened replicas cover the key space without gaps or overlaps, and that

@@ -154,7 +154,7 @@ func (s *Saver) openAt(ctx context.Context, member uint64, w pinRequest, start [
 	if member == s.cfg.Member {
 		return s.openLocal(attempt, w)
 	}
-	return s.openBounded(ctx, attempt, member, w, start)
+	return s.openRemote(ctx, attempt, member, w, start)
 }
 
 // Scan is a view of the whole store at one revision, which can be read once in key order. Unlike a

@@ -242,8 +242,9 @@ type remoteSource struct {
 }
 
 // openRemote opens a stream that reads another member's replica, beginning at the key start. It
-// returns once that member has pinned the replica.
-func (s *Saver) openRemote(ctx context.Context, member uint64, w pinRequest, start []byte) (survivorSource, error) {
+// returns once that member has pinned the replica. attempt limits this call, and ctx limits the
+// lifetime of the source.
+func (s *Saver) openRemote(ctx, attempt context.Context, member uint64, w pinRequest, start []byte) (survivorSource, error) {
 	conn, err := s.cfg.Cluster.Conn(member)
 	if err != nil {
 		return nil, err
@@ -251,6 +252,8 @@ func (s *Saver) openRemote(ctx context.Context, member uint64, w pinRequest, sta
 	// Do not defer cancel, because the stream must stay open after this function returns. The
 	// returned source keeps the cancel function.
 	ctx, cancel := context.WithCancel(ctx)
+	stop := context.AfterFunc(attempt, cancel)
+	defer stop()
 	client := kvdpb.NewBackupClient(conn)
 	stream, err := client.Rows(ctx, &kvdpb.RowsRequest{
 		Shard: w.shard, Generation: w.generation, Applied: w.applied, Revision: w.revision, Start: start, CompactRevision: w.compact,
@@ -261,6 +264,9 @@ func (s *Saver) openRemote(ctx context.Context, member uint64, w pinRequest, sta
 		return nil, err
 	}
 	head, err := stream.Recv()
+	if err == nil && !stop() {
+		err = attempt.Err() // the attempt ended just as the stream opened, and has canceled it
+	}
 	if err == nil && (len(head.Rows)+len(head.Leases) > 0 || head.CompactRevision < 0 ||
 		w.survivor == nil && head.CompactRevision > w.revision || w.survivor != nil && head.Survivor == nil) {
 		err = errBadRows

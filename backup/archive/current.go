@@ -141,7 +141,7 @@ func (c *current) filter(keyOrder bool, row rowFunc) rowFunc {
 		c.read += size
 		if rev.Main <= c.at {
 			live := isNewest(rev, kv) && !rev.Tombstone
-			// A watch may start at the compaction revision, and needs the deletions of that revision.
+			// A watch may start at the compaction revision, and needs its deletions.
 			watchable := rev.Tombstone && rev.Main == c.at && c.partial
 			if !live && !watchable {
 				return nil

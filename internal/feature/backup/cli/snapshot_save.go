@@ -23,7 +23,6 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvd-io/kvd/internal/base/activity"
-	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/internal/cli"
 	"github.com/kvd-io/kvd/internal/cli/exitcode"
 	"github.com/kvd-io/kvd/internal/cli/output"
@@ -69,13 +68,9 @@ func save(cmd *cobra.Command, global *command.GlobalFlags) {
 	}
 }
 
-const (
-	// minQueryTimeout is the least time that a save allows for listing the tenants, and for
-	// identifying a cluster. Both wait for members that are down.
-	minQueryTimeout = 30 * time.Second
-	// incarnationWait is how long a save waits for a new cluster to choose its incarnation ID.
-	incarnationWait = 5 * time.Second
-)
+// minQueryTimeout is the least time that a save allows for listing the tenants, and for identifying
+// a cluster. Both wait for members that are down.
+const minQueryTimeout = 30 * time.Second
 
 // saver is one run of `snapshot save`.
 type saver struct {
@@ -193,21 +188,17 @@ func (s *saver) saveCluster(ctx context.Context, conn tenantclient.Conn, tenant 
 func (o *origin) identify(ctx context.Context, conn tenantclient.Conn, timeout time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	for began := time.Now(); ; timeutil.Sleep(ctx, time.Second/4) {
-		now, err := kvdpb.NewShardAdminClient(conn).Status(ctx, &kvdpb.StatusRequest{})
-		if status.Code(err) == codes.Unimplemented { // etcd
-			member, err := etcdserverpb.NewMaintenanceClient(conn).Status(ctx, &etcdserverpb.StatusRequest{})
-			o.cluster = member.GetHeader().GetClusterId()
-			return err
-		}
-		if err != nil {
-			return err
-		}
-		*o = origin{cluster: now.ClusterId, incarnation: now.Incarnation, tenant: cmp.Or(now.Tenant, o.tenant)}
-		if o.incarnation != 0 || time.Since(began) > incarnationWait {
-			return nil
-		}
+	now, err := kvdpb.NewShardAdminClient(conn).Status(ctx, &kvdpb.StatusRequest{})
+	if status.Code(err) == codes.Unimplemented { // etcd
+		member, err := etcdserverpb.NewMaintenanceClient(conn).Status(ctx, &etcdserverpb.StatusRequest{})
+		o.cluster = member.GetHeader().GetClusterId()
+		return err
 	}
+	if err != nil {
+		return err
+	}
+	*o = origin{cluster: now.ClusterId, incarnation: now.Incarnation, tenant: cmp.Or(now.Tenant, o.tenant)}
+	return nil
 }
 
 // explainSave converts a gRPC status or a full disk to a readable error.

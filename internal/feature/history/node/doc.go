@@ -6,7 +6,7 @@
 // An undo has two revisions, To and Until. It compares the states at both. Each key that differs
 // gets its value from To, provided that the key has not changed since Until. An undo is therefore
 // defined by its [Request] alone, and no state is kept between [Look], which returns the plan, and
-// [Write]. Both states are read in key order and merged (compare.go), so their size does not matter.
+// [Write]. Both states are read in key order and merged, so their size does not matter.
 //
 // Write touches no key that is not in the plan. It skips, and reports, keys that another client has
 // changed since Until and keys whose lease has expired. The plan leaves out keys that are attached

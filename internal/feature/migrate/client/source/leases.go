@@ -34,6 +34,35 @@ func (s *Source) Leases(ctx context.Context) ([]Lease, error) {
 	return s.LeasesOf(ctx, ids...)
 }
 
+// LeaseChanges is the difference between the source's leases and those that a destination has.
+type LeaseChanges struct {
+	// Live lists all leases of the source, and Granted those that the destination lacks.
+	Live    []int64
+	Granted []Lease
+	// Ended lists the destination's leases that have expired or been revoked at the source.
+	Ended []int64
+}
+
+// CompareLeases compares the source's leases with the known ones, which the caller must have listed
+// before this call. It queries the TTL only of leases that are not known.
+func (s *Source) CompareLeases(ctx context.Context, known []int64) (c LeaseChanges, err error) {
+	if c.Live, err = s.LeaseIDs(ctx); err != nil {
+		return c, err
+	}
+	c.Ended = without(known, c.Live)
+	c.Granted, err = s.LeasesOf(ctx, without(c.Live, known)...)
+	return c, err
+}
+
+// without returns the IDs that are not in other.
+func without(ids, other []int64) []int64 {
+	other = slices.Sorted(slices.Values(other))
+	return slices.DeleteFunc(slices.Clone(ids), func(id int64) bool {
+		_, found := slices.BinarySearch(other, id)
+		return found
+	})
+}
+
 // LeasesOf returns the given leases, omitting those that have ended.
 func (s *Source) LeasesOf(ctx context.Context, ids ...int64) ([]Lease, error) {
 	var mu sync.Mutex

@@ -3,6 +3,7 @@ package standby
 import (
 	"context"
 	"maps"
+	"slices"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 
@@ -25,45 +26,32 @@ func (f *following) followLeases(ctx context.Context) error {
 }
 
 func (f *following) matchLeases(ctx context.Context) error {
-	// Copy the set of the standby's leases before listing the source's leases. A lease that is in
-	// this copy but not in the list has expired or been revoked.
 	f.mu.Lock()
-	ended := maps.Clone(f.mu.leases)
+	known := slices.Collect(maps.Keys(f.mu.leases))
 	f.mu.Unlock()
-	ids, err := f.c.cfg.Source.LeaseIDs(ctx)
+	found, err := f.c.cfg.Source.CompareLeases(ctx, known)
 	if err != nil {
 		return err
 	}
-	var unknown []int64
-	for _, id := range ids {
-		if !ended[id] {
-			unknown = append(unknown, id)
-		}
-		delete(ended, id)
-	}
-	granted, err := f.c.cfg.Source.LeasesOf(ctx, unknown...)
-	if err != nil {
-		return err
-	}
-	if len(granted) > 0 {
-		if err := f.pipe.send(&kvdpb.StandbyWrite{Leases: leasesOf(granted)}); err != nil {
+	if len(found.Granted) > 0 {
+		if err := f.pipe.send(&kvdpb.StandbyWrite{Leases: leasesOf(found.Granted)}); err != nil {
 			return err
 		}
 	}
 	revision := int64(0)
-	if len(ended) > 0 {
+	if len(found.Ended) > 0 {
 		if revision, err = f.c.cfg.Source.Revision(ctx); err != nil {
 			return err
 		}
 	}
 	f.mu.Lock()
-	for _, lease := range granted {
+	for _, lease := range found.Granted {
 		f.mu.leases[lease.ID] = true
 	}
-	for _, id := range ids {
+	for _, id := range found.Live {
 		delete(f.mu.gone, id) // it was granted again
 	}
-	for id := range ended {
+	for _, id := range found.Ended {
 		if _, ok := f.mu.gone[id]; !ok {
 			f.mu.gone[id] = revision
 		}
@@ -107,31 +95,16 @@ func (c *Replicator) copyLeases(ctx context.Context) error {
 // writes are blocked. It queries the TTL only for leases that the standby lacks, so that the write
 // pause does not grow with the total number of leases.
 func (c *Replicator) lastLeases(ctx context.Context) error {
-	ids, err := c.cfg.Source.LeaseIDs(ctx)
+	known, err := c.leasesThere(ctx)
 	if err != nil {
 		return err
 	}
-	here, err := c.leasesThere(ctx)
+	found, err := c.cfg.Source.CompareLeases(ctx, known)
 	if err != nil {
 		return err
 	}
-	ended := make(map[int64]bool, len(here))
-	for _, id := range here {
-		ended[id] = true
-	}
-	var missing []int64
-	for _, id := range ids {
-		if !ended[id] {
-			missing = append(missing, id)
-		}
-		delete(ended, id)
-	}
-	granted, err := c.cfg.Source.LeasesOf(ctx, missing...)
-	if err != nil {
-		return err
-	}
-	changes := leasesOf(granted)
-	for id := range ended {
+	changes := leasesOf(found.Granted)
+	for _, id := range found.Ended {
 		changes = append(changes, &kvdpb.StandbyLease{Id: id})
 	}
 	return c.writeLeases(ctx, changes)

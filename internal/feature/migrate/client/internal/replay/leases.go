@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"sync"
 	"time"
 
@@ -149,30 +151,14 @@ func (l *Leases) Follow(ctx context.Context) error {
 }
 
 func (l *Leases) lookOnce(ctx context.Context) error {
-	// Copy the set of mirrored leases before listing the source's leases. A lease that is in this
-	// copy but not in the list has expired or been revoked.
 	l.mu.Lock()
-	held := make(map[int64]bool, len(l.mu.held))
-	for id := range l.mu.held {
-		held[id] = true
-	}
+	held := slices.Collect(maps.Keys(l.mu.held))
 	l.mu.Unlock()
-	ids, err := l.from.LeaseIDs(ctx)
+	found, err := l.from.CompareLeases(ctx, held)
 	if err != nil {
 		return err
 	}
-	var granted []int64
-	for _, id := range ids {
-		if !held[id] {
-			granted = append(granted, id)
-		}
-		delete(held, id)
-	}
-	living, err := l.from.LeasesOf(ctx, granted...)
-	if err != nil {
-		return err
-	}
-	if err := l.hold(ctx, living); err != nil || len(held) == 0 {
+	if err := l.hold(ctx, found.Granted); err != nil || len(found.Ended) == 0 {
 		return err
 	}
 	// Read the source's current revision. The leases that have ended lost their keys at or before
@@ -183,7 +169,7 @@ func (l *Leases) lookOnce(ctx context.Context) error {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for id := range held {
+	for _, id := range found.Ended {
 		if l.mu.ended[id] == 0 {
 			l.mu.ended[id] = revision
 		}
