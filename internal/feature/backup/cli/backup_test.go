@@ -56,7 +56,8 @@ func TestBackupStatusShowsTargetProgressAndProblems(t *testing.T) {
 	oldest := time.Date(2026, 12, 1, 14, 5, 0, 0, time.UTC)
 	b := &backupStatus{Target: "file:///mnt", KeepDays: 30, Members: []backupMember{
 		{Member: "m1", Writing: true, BehindSeconds: 90, Error: "there is\nno directory"},
-		{Member: "m2", Writing: true, BehindSeconds: 2, Revision: 70, BaseRevision: 5, BaseSeconds: 7200, Oldest: &oldest, Keys: 1, GapFrom: 21, GapTo: 30},
+		{Member: "m2", Writing: true, BehindSeconds: 2, Revision: 70, Line: "0000000000000007-0000",
+			BaseRevision: 5, BaseSeconds: 7200, Oldest: &oldest, Keys: 1, GapFrom: 21, GapTo: 30},
 	}}
 	var out bytes.Buffer
 	require.NoError(t, b.show(&out))

@@ -139,7 +139,7 @@ func TestMigrationStartsNewBackupTimeline(t *testing.T) {
 		cfg := f.config(s)
 		var migrating atomic.Bool
 		normal, standby := cfg.View(), state.View(nil, 1)
-		standby.Settings = normal.Settings
+		standby.Settings, standby.Incarnation = normal.Settings, normal.Incarnation
 		cfg.View = func() *clusterstate.View {
 			return map[bool]*clusterstate.View{false: normal, true: standby}[migrating.Load()]
 		}

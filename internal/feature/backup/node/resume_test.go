@@ -12,6 +12,7 @@ import (
 	"github.com/kvd-io/kvd/backup/archive"
 	"github.com/kvd-io/kvd/backup/archive/target"
 	"github.com/kvd-io/kvd/placement/clusterstate"
+	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
 // Members that start together each store a base snapshot, and may all stop before they have stored
@@ -58,9 +59,10 @@ func TestFileTimestampsKeepIncreasingAfterBackupResumes(t *testing.T) {
 	next := archive.Moment{Revision: 3, Time: time.UnixMilli(5000).UTC()}
 	previous := archive.Log{From: 3, To: 2, Time: next.Time.Add(time.Millisecond), Run: 1}
 	a := New(Config{
-		View:    func() *clusterstate.View { return &clusterstate.View{} },
-		Newest:  func() archive.Moment { return next },
-		Moments: func(first, last int64) []archive.Moment { return []archive.Moment{next}[:min(last-first+1, 1)] },
+		Configuration: func() *kvdpb.ArchiveConfig { return &kvdpb.ArchiveConfig{} },
+		View:          func() *clusterstate.View { return &clusterstate.View{} },
+		Newest:        func() archive.Moment { return next },
+		Moments:       func(first, last int64) []archive.Moment { return []archive.Moment{next}[:min(last-first+1, 1)] },
 	})
 	w := &writer{a: a, job: &job{}, token: 2, upto: 2}
 	w.resumeAfter(&archive.Catalog{Logs: []archive.Log{previous, {From: 3, To: 2, Time: next.Time, Run: 1}}}, 0)
