@@ -3,19 +3,23 @@ package backup
 import (
 	"cmp"
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
+	"io/fs"
 	"math"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
 	"go.uber.org/zap"
 
+	"github.com/kvd-io/kvd/backup/datadir"
 	"github.com/kvd-io/kvd/backup/etcdfile"
 	"github.com/kvd-io/kvd/internal/base/activity"
-	"github.com/kvd-io/kvd/placement/authstate"
+	"github.com/kvd-io/kvd/internal/disk/durable"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
@@ -112,26 +116,46 @@ func Restore(ctx context.Context, cfg RestoreConfig) (*Restored, error) {
 // SkipHashCheck, BumpRevision and Logger of cfg.
 func RestoreSeat(ctx context.Context, cfg RestoreConfig, tenant *kvdpb.Tenant, member uint64) (*Restored, error) {
 	cfg.ShardBytes = legacyShardBytes
-	r, err := etcdfile.Open(cfg.File)
+	return cfg.restoreMember(ctx, member, func(s *survey) (*clusterstate.Cluster, error) {
+		return clusterstate.TenantBirth(tenant, s.splits)
+	})
+}
+
+// RestoreInPlace is like Restore, but for a cluster that keeps the IDs of the etcd cluster that it
+// replaces. init has the cluster's ID, members and level, and RestoreInPlace adds the rest. The
+// caller locks the data directory, and writes its identity file afterward. RestoreInPlace uses the
+// fields File, DataDir, WALDir and Logger of cfg.
+func RestoreInPlace(ctx context.Context, cfg RestoreConfig, init *kvdpb.PlacementInit, member uint64) (*Restored, error) {
+	cfg.Logger, cfg.ShardBytes = cmp.Or(cfg.Logger, zap.NewNop()), DefaultShardBytes
+	return cfg.restoreMember(ctx, member, func(s *survey) (_ *clusterstate.Cluster, err error) {
+		init.Shards, err = clusterstate.FirstShards(init.Members, s.splits)
+		return &clusterstate.Cluster{ID: init.ClusterId, Members: init.Members, Init: init}, err
+	})
+}
+
+// restoreMember fills the existing data directory of one member. bootstrap returns the new
+// cluster's members and shards.
+func (c *RestoreConfig) restoreMember(ctx context.Context, member uint64, bootstrap func(*survey) (*clusterstate.Cluster, error)) (*Restored, error) {
+	r, err := etcdfile.Open(c.File)
 	if err != nil {
 		return nil, err
 	}
 	defer func() { _ = r.Close() }() // ignore the error: the file was only read
-	s, err := cfg.survey(ctx, r)
+	s, err := c.survey(ctx, r)
 	if err != nil {
 		return nil, err
 	}
-	c, err := clusterstate.TenantBirth(tenant, s.splits)
+	cluster, err := bootstrap(s)
 	if err != nil {
 		return nil, err
 	}
-	if err := cfg.initFromSnapshot(c, s); err != nil {
+	if err := c.initFromSnapshot(cluster, s); err != nil {
 		return nil, err
 	}
-	if err := (&builder{cfg: &cfg, reader: r, survey: s, cluster: c, member: member}).fill(ctx, cfg.DataDir); err != nil {
+	if err := (&builder{cfg: c, reader: r, survey: s, cluster: cluster, member: member}).fill(ctx, c.DataDir); err != nil {
 		return nil, err
 	}
-	return s.restored(c, member), nil
+	return s.restored(cluster, member), nil
 }
 
 // survey validates the file and determines the new cluster's revision and shard boundaries.
@@ -230,47 +254,111 @@ func (c *RestoreConfig) initFromSnapshot(cluster *clusterstate.Cluster, s *surve
 		init.Revision += BumpFor(s.revision)
 		init.CompactRevision = init.Revision
 	}
-	if init.Auth, err = authOf(&s.Auth); err != nil {
+	if init.Auth, err = AuthState(&s.Auth); err != nil {
 		return fmt.Errorf("%s: users and roles: %w", c.File, err)
 	}
 	return nil
 }
 
-// AuthState converts a snapshot file's users and roles to kvd's auth state.
-func AuthState(a *etcdfile.Auth) (*kvdpb.AuthState, error) { return authOf(a) }
+// A client that has seen a revision of the old cluster resumes its watch after that revision. If a
+// restored cluster uses that revision again, the client misses changes without an error. By
+// default, a restore therefore continues above every revision that a client can have seen, and
+// compacts there. The client then gets ErrCompacted and lists its keys again.
 
-// authOf implements AuthState. If authentication is enabled, it generates a new token secret.
-func authOf(a *etcdfile.Auth) (*kvdpb.AuthState, error) {
-	p := &kvdpb.AuthState{Enabled: a.Enabled, Revision: max(a.Revision, 1)}
-	if a.Enabled {
-		p.Secret = make([]byte, authstate.SecretBytes)
-		if _, err := rand.Read(p.Secret); err != nil {
-			return nil, fmt.Errorf("generate a secret: %w", err)
-		}
+// FixedBump exceeds the writes that a cluster has accepted since its snapshot.
+const FixedBump = 1_000_000_000
+
+// clockEpoch and clockTick define ClockRevision. The result has at most 14 digits until 2057, which
+// even Lua's JSON library encodes exactly.
+var clockEpoch = time.Date(2026, time.January, 1, 0, 0, 0, 0, time.UTC)
+
+const clockTick = 10 * time.Microsecond
+
+// ClockRevision returns the revision at which a restore continues by default. It grows by 100,000
+// per second, which is faster than a cluster's revision. So it also exceeds the revisions of a
+// cluster that an earlier restore has created, whichever snapshot that restore used.
+func ClockRevision() int64 { return int64(time.Since(clockEpoch) / clockTick) }
+
+// BumpFor returns the amount that a restore adds to the given revision by default. It passes
+// ClockRevision only if the clock is behind, because the next restore could otherwise end up lower.
+func BumpFor(revision int64) int64 {
+	if clock := ClockRevision(); clock > max(revision, FixedBump) {
+		return clock - revision
 	}
-	for _, u := range a.Users {
-		roles := slices.Sorted(slices.Values(u.Roles))
-		p.Users = append(p.Users, &kvdpb.AuthUser{
-			Name: string(u.Name), PasswordHash: u.Password, NoPassword: u.Options.GetNoPassword(), Roles: roles, Generation: p.Revision,
-		})
-	}
-	for _, r := range a.Roles {
-		role := &kvdpb.AuthRole{Name: string(r.Name)}
-		for _, perm := range r.KeyPermission {
-			role.Permissions = append(role.Permissions, &kvdpb.AuthPermission{
-				Type: kvdpb.AuthPermission_Type(perm.PermType), Key: perm.Key, RangeEnd: perm.RangeEnd,
-			})
-		}
-		slices.SortFunc(role.Permissions, func(a, b *kvdpb.AuthPermission) int { return slices.Compare(a.Key, b.Key) })
-		p.Roles = append(p.Roles, role)
-	}
-	if _, err := authstate.FromProto(p); err != nil {
-		return nil, fmt.Errorf("%w: %w", etcdfile.ErrCorrupt, err)
-	}
-	return p, nil
+	return FixedBump
 }
 
-// AuthContents converts kvd's auth state to a snapshot file's form. It is the inverse of AuthState.
-func AuthContents(s *authstate.State) etcdfile.Auth {
-	return etcdfile.Auth{Enabled: s.Enabled(), Revision: s.Revision(), Users: usersOf(s), Roles: rolesOf(s)}
+// replacedDir is an old data directory that a restore is replacing. It is kept under another name
+// until the new directory is complete.
+type replacedDir struct {
+	path, aside string
+	dir         *datadir.Dir
+}
+
+// setAside renames the data directory at path by appending ".replaced", so that a restore can take
+// its place. It returns nil if there is no data directory to replace. If an interrupted restore
+// left a ".replaced" directory behind, that directory is removed now or after the restore succeeds.
+func setAside(path string, discardTenants bool) (*replacedDir, error) {
+	r := &replacedDir{path: path, aside: filepath.Clean(path) + ".replaced"}
+	for _, dir := range []string{r.path, r.aside} {
+		tenants, err := os.ReadDir(filepath.Join(dir, datadir.TenantsName))
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return nil, err
+		}
+		if len(tenants) > 0 && !discardTenants {
+			return nil, fmt.Errorf("cannot replace %s: it holds the data of tenants (%d), which a snapshot does not contain. "+
+				"Back up the tenants first (docs/backup.md#back-up-all-tenants), then add --discard-tenants", dir, len(tenants))
+		}
+	}
+	stamp, err := datadir.Look(path)
+	if err != nil {
+		return nil, err
+	}
+	if stamp == nil {
+		if _, err := os.Stat(r.aside); err != nil {
+			return nil, nil
+		}
+		return r, nil
+	}
+	if r.dir, err = datadir.Open(path); err != nil {
+		return nil, err // for example, a running member has locked the directory
+	}
+	if err := os.RemoveAll(r.aside); err != nil {
+		return nil, errors.Join(fmt.Errorf("remove the data replaced by an earlier restore: %w", err), r.dir.Close())
+	}
+	if err := r.rename(path, r.aside); err != nil {
+		return nil, errors.Join(fmt.Errorf("set the data directory aside: %w", err), r.dir.Close())
+	}
+	return r, nil
+}
+
+// finish removes the old data directory if the restore succeeded (failure is nil). Otherwise it
+// moves the old directory back to its original path.
+func (r *replacedDir) finish(failure error) error {
+	if r == nil {
+		return failure
+	}
+	switch {
+	case failure == nil:
+		failure = os.RemoveAll(r.aside)
+	case r.dir == nil: // keep r.path: its content may not belong to this restore
+		failure = fmt.Errorf("%w (the data from before an earlier, incomplete restore is in %s)", failure, r.aside)
+	default:
+		err := os.RemoveAll(r.path)
+		if err == nil {
+			err = r.rename(r.aside, r.path)
+		}
+		failure = errors.Join(failure, err)
+	}
+	if r.dir != nil {
+		failure = errors.Join(failure, r.dir.Close())
+	}
+	return failure
+}
+
+func (r *replacedDir) rename(from, to string) error {
+	if err := os.Rename(from, to); err != nil {
+		return err
+	}
+	return durable.SyncDir(filepath.Dir(r.aside))
 }

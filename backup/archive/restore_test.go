@@ -110,12 +110,12 @@ func TestEncryptedBackupNeedsPrivateKeyToReadButNotToMerge(t *testing.T) {
 		keys *seal.Identities
 		want error
 	}{{nil, seal.ErrNoKey}, {others, seal.ErrOtherKey}, {keys, nil}} {
-		_, err := Verify(t.Context(), Place{s, test.keys}, c, t.TempDir())
+		_, err := Verify(t.Context(), Place{Store: s, Keys: test.keys}, c, t.TempDir())
 		require.ErrorIs(t, err, test.want)
 	}
 	m.base(t, s, line, 1, 45)
 	_, err = Restore(t.Context(),
-		Restoring{Wanted: Wanted{From: Place{s, others}, Catalog: only(t, s), Revision: 45}, Output: filepath.Join(t.TempDir(), "out.db")})
+		Restoring{Wanted: Wanted{From: Place{Store: s, Keys: others}, Catalog: only(t, s), Revision: 45}, Output: filepath.Join(t.TempDir(), "out.db")})
 	require.ErrorIs(t, err, seal.ErrOtherKey)
 }
 

@@ -12,15 +12,19 @@ import (
 	"strings"
 	"time"
 
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvd-io/kvd/auth"
 	"github.com/kvd-io/kvd/backup"
 	"github.com/kvd-io/kvd/backup/archive"
 	"github.com/kvd-io/kvd/backup/archive/store"
 	"github.com/kvd-io/kvd/backup/archive/target"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/internal/disk/durable"
 	"github.com/kvd-io/kvd/internal/feature/backup/heartbeats"
 	"github.com/kvd-io/kvd/lease"
@@ -28,7 +32,6 @@ import (
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/router"
-	"github.com/kvd-io/kvd/version"
 	"github.com/kvd-io/kvd/watch"
 )
 
@@ -80,7 +83,7 @@ func Open(c Cluster) *Backups {
 	if b.c.Tenant != nil {
 		awaitBase = b.c.AwaitBase
 		included = &Included{
-			Settings: b.includedSettings, Note: b.noteIncluded, Claim: b.claimIncluded, Register: b.fromLevel7(b.updateIncluded),
+			Settings: b.includedSettings, Record: b.recordIncluded, HostID: b.hostBackupID,
 			Share: c.ShareHeartbeat, HostLines: func() uint32 { return b.c.HostCluster.View().BackupTimelines() },
 		}
 		hostIncarnation = func() uint64 { return b.c.HostCluster.View().Incarnation }
@@ -95,9 +98,8 @@ func Open(c Cluster) *Backups {
 			g, err := b.c.Placement.Current(ctx)
 			return g.First, err
 		},
-		Oldest: b.oldestKept, Note: b.c.Placement.NoteBackup, Claim: b.claimBackup,
-		Register: b.fromLevel7(b.update), HostIncarnation: hostIncarnation,
-		Watch: FromHub(b.c.Hub, b.oldestKept), Save: b.saveBase, scan: c.Saver.Scan, AwaitBase: awaitBase, Hash: b.stateHash,
+		Oldest: b.oldestKept, Barrier: b.c.Placement.Barrier, Record: b.record, HostIncarnation: hostIncarnation,
+		Watch: fromHub(b.c.Hub, b.oldestKept), Save: b.saveBase, Scan: c.Saver.Scan, AwaitBase: awaitBase, Hash: b.stateHash,
 		Moments: b.momentsOf, Newest: b.newestMoment,
 		Leases: func(ctx context.Context) ([]lease.Info, error) {
 			all, _, err := b.c.Leases.List(ctx)
@@ -112,33 +114,10 @@ func Open(c Cluster) *Backups {
 // Admin returns the API of the continuous backup.
 func (b *Backups) Admin() kvdpb.BackupAdminServer { return admin{Backups: b} }
 
-// claimBackup records the backup's ID and its number of timelines in the cluster state. It
-// implements Config.Claim.
-func (b *Backups) claimBackup(ctx context.Context, id uint64, lines uint32) (*kvdpb.NoteBackup, error) {
-	if b.c.Placement.View().Level() < version.Level5 {
-		return nil, nil
-	}
-	return b.update(ctx, &kvdpb.NoteBackup{Id: id, Lines: lines})
-}
-
-// recorder records a backup's progress in the cluster state, and returns all that is recorded.
-type recorder = func(context.Context, *kvdpb.NoteBackup) (*kvdpb.NoteBackup, error)
-
-// update is the recorder of the cluster's own backup.
-func (b *Backups) update(ctx context.Context, progress *kvdpb.NoteBackup) (*kvdpb.NoteBackup, error) {
+// record implements Config.Record.
+func (b *Backups) record(ctx context.Context, progress *kvdpb.NoteBackup) (*kvdpb.NoteBackup, error) {
 	res, err := b.c.Placement.Update(ctx, clusterstate.Command(progress))
 	return cmp.Or(res.GetBackup(), &kvdpb.NoteBackup{}), err
-}
-
-// fromLevel7 turns a recorder into a Config.Register.
-func (b *Backups) fromLevel7(record recorder) recorder {
-	return func(ctx context.Context, progress *kvdpb.NoteBackup) (*kvdpb.NoteBackup, error) {
-		if err := b.c.Placement.Barrier(ctx); err != nil || b.c.Placement.View().Incarnation == 0 {
-			return nil, err
-		}
-		noted, err := record(ctx, progress)
-		return cmp.Or(noted, &kvdpb.NoteBackup{}), err
-	}
 }
 
 // ArchiveHistory waits until the continuous backup has stored the history below a revision. It runs
@@ -224,3 +203,49 @@ func (b *Backups) openArchive(ctx context.Context, t target.Target) (store.Store
 
 // oldestKept returns the first revision whose changes the replicas still have.
 func (b *Backups) oldestKept() int64 { return b.c.Placement.View().HistoryFloor() }
+
+// progressEvery is how often the archiver requests a progress notification from its watch. It needs
+// them because revisions without changes produce no events.
+const progressEvery = 2 * time.Second
+
+// fromHub implements Config.Watch with a member's watch hub. oldest returns the first revision that
+// replicas retain, which may already be compacted for clients. A slow consumer catches up from
+// disk.
+func fromHub(hub *watch.Hub, oldest func() int64) func(context.Context, int64, func([]*mvccpb.Event, int64) error) error {
+	return func(ctx context.Context, from int64, fn func([]*mvccpb.Event, int64) error) error {
+		stream := hub.NewInnerStream()
+		defer stream.Close()
+		ctx, cancel := context.WithCancel(auth.Exempt(ctx))
+		defer cancel()
+		all := []byte{0}
+		if err := stream.CreatePast(ctx, &etcdserverpb.WatchCreateRequest{Key: all, RangeEnd: all, StartRevision: from}, oldest()); err != nil {
+			return err
+		}
+		asked := make(chan struct{})
+		go func() {
+			defer close(asked)
+			for timeutil.Sleep(ctx, progressEvery) {
+				if stream.Progress(ctx) != nil {
+					return
+				}
+			}
+		}()
+		defer func() { <-asked }()
+		defer cancel()
+		err := stream.Run(ctx, func(r *watch.Response) error {
+			switch {
+			case r.Canceled && r.CompactRevision > 0:
+				return fmt.Errorf("%w up to revision %d", ErrCompacted, r.CompactRevision)
+			case r.Canceled:
+				return fmt.Errorf("the watch of all keys ended: %s", r.CancelReason)
+			case r.Created: // its revision does not indicate which events were delivered
+				return nil
+			}
+			return fn(r.Events(), r.Revision)
+		})
+		if err == nil {
+			err = errors.New("the watch of all keys ended")
+		}
+		return err
+	}
+}

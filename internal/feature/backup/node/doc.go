@@ -28,8 +28,8 @@
 //
 // A base snapshot is a copy of the whole store. A new one is stored each day, and whenever the end
 // of the log cannot be restored. The writer also records the cluster's hash of its state
-// periodically, for archive.Verify. From level 8, the base of all but the smallest stores is
-// compressed and streamed to the storage while the shards are read (format.go).
+// periodically, for archive.Verify. By default, the base of all but the smallest stores is
+// compressed and streamed to the storage while the shards are read (base.go).
 //
 // # Copies of the cluster
 //
@@ -49,7 +49,7 @@
 // that listing and from the files that it has stored since. Files that disappear or shrink, files
 // whose checksum fails during a merge, and repeated failures of base snapshots or retention are
 // reported as problems. Marker files in the storage tell the next writer which files are corrupt
-// (damage.go).
+// (inspect.go).
 //
 // # Encryption
 //

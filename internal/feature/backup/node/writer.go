@@ -2,10 +2,10 @@ package node
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"fmt"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -16,7 +16,9 @@ import (
 	"github.com/kvd-io/kvd/backup/archive"
 	"github.com/kvd-io/kvd/backup/archive/seal"
 	"github.com/kvd-io/kvd/backup/archive/store"
+	"github.com/kvd-io/kvd/internal/admission/pacer"
 	"github.com/kvd-io/kvd/internal/base/backoff"
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/internal/feature/backup/timelines"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
@@ -51,9 +53,6 @@ type writer struct {
 	began int64
 	// resumedAt is the latest time that the stored timeline covered when this writer started.
 	resumedAt time.Time
-	// claimed is set once the backup ID and the timeline are recorded in the cluster state.
-	claimed bool
-
 	// marker identifies this writer in the storage. startedMs is the start of the newest writer
 	// that is known to be this cluster's.
 	marker    timelines.Writer
@@ -109,7 +108,7 @@ func (w *writer) run(ctx context.Context) error {
 	// Record the starting revision right away, because the cluster retains history only for a
 	// backup that has recorded its position. A base snapshot may be stored long before the first
 	// log file.
-	if _, err := w.a.cfg.Note(ctx, w.upto, 0); err != nil {
+	if _, err := w.a.note(ctx, w.upto, 0); err != nil {
 		return fmt.Errorf("note the backup's position: %w", err)
 	}
 	w.a.log.Info("writing the continuous backup", zap.Stringer("line", w.line), zap.Int64("from", w.from))
@@ -247,7 +246,7 @@ func (w *writer) flush(ctx context.Context, requested bool) error {
 	if err := w.finish(ctx, f); err != nil {
 		return err
 	}
-	if err := cmp.Or(w.checkHistory(), w.claimLate(ctx)); err != nil {
+	if err := w.checkHistory(); err != nil {
 		return err
 	}
 	if !requested && w.mayShare(f) {
@@ -301,7 +300,7 @@ func (w *writer) flush(ctx context.Context, requested bool) error {
 // the file's timestamp. Second, the call updates the time of the last Raft log write. After a
 // crash, the cluster uses that time as the timestamp of its last revisions.
 func (w *writer) noteProgress(ctx context.Context, l archive.Log) error {
-	if _, err := w.a.cfg.Note(ctx, w.from-1, l.To); err != nil {
+	if _, err := w.a.note(ctx, w.from-1, l.To); err != nil {
 		return fmt.Errorf("note the backup's progress: %w", err)
 	}
 	return nil
@@ -328,4 +327,62 @@ func (w *writer) put(ctx context.Context, name string, content []byte) error {
 			return ctx.Err()
 		}
 	}
+}
+
+// hashEvery is the minimum interval between two hashes of the cluster's data.
+const hashEvery = time.Minute
+
+// hashPace makes hashes rarer in a large cluster, because each one reads all keys.
+var hashPace = pacer.Pace{Idle: 0.002, MinRest: hashEvery}
+
+// hashes collects hashes of the cluster's data, computed by the cluster at revisions where log
+// files end. They are stored in the backup, so that verification can find errors that file
+// checksums cannot.
+type hashes struct {
+	mu struct {
+		sync.Mutex
+		reached int64
+		told    []*kvdpb.ArchiveHash
+	}
+}
+
+// reach records the revision at which the newest log file ends. The next hash of the cluster's data
+// is computed at that revision.
+func (h *hashes) reach(revision int64) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.mu.reached = revision
+}
+
+// take returns the hashes to include in the next log file.
+func (h *hashes) take() []*kvdpb.ArchiveHash {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	told := h.mu.told
+	h.mu.told = nil
+	return told
+}
+
+func (h *hashes) run(ctx context.Context, a *Archiver) error {
+	var last int64
+	for delay := hashEvery; timeutil.Sleep(ctx, delay); {
+		h.mu.Lock()
+		revision := h.mu.reached
+		h.mu.Unlock()
+		if revision == last {
+			continue
+		}
+		began := time.Now()
+		sum, err := a.cfg.Hash(ctx, revision)
+		delay = hashPace.Rest(time.Since(began))
+		if err != nil {
+			a.log.Debug("no hash of the state goes with the continuous backup", zap.Int64("revision", revision), zap.Error(err))
+			continue
+		}
+		last = revision
+		h.mu.Lock()
+		h.mu.told = append(h.mu.told, &kvdpb.ArchiveHash{Revision: revision, Sum: sum})
+		h.mu.Unlock()
+	}
+	return ctx.Err()
 }

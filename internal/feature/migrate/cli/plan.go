@@ -1,14 +1,13 @@
 package cli
 
 import (
-	"cmp"
 	"fmt"
 
 	"github.com/kvd-io/kvd/internal/base/suggest"
 	"github.com/kvd-io/kvd/internal/cli/output"
 	"github.com/kvd-io/kvd/internal/feature/migrate/client/fence"
 	tenantcli "github.com/kvd-io/kvd/internal/feature/tenant/cli"
-	"github.com/kvd-io/kvd/version"
+	"github.com/kvd-io/kvd/internal/store/replication"
 )
 
 // These constants estimate the duration and size of a migration's initial copy. The throughput was
@@ -42,11 +41,6 @@ func (p *movePlan) judge() {
 		against("the destination is already a standby of %s: use a new cluster", b.OtherSource)
 	case b.Written:
 		against("the destination has been written to: use a new cluster")
-	}
-	if b.Level < uint32(version.Level2) {
-		why := cmp.Or(b.HeldBack, "the level will be raised within seconds")
-		against("the destination is at level %d, and a standby needs level %d (%s): see `%s`",
-			b.Level, version.Level2, why, p.cluster.Command("cluster versions"))
 	}
 	for _, problem := range b.Problems {
 		against("the destination is unhealthy: %s: see `%s`", problem, p.cluster.Command("status"))
@@ -136,4 +130,31 @@ func (p *movePlan) judgeLimits(against, differs func(format string, args ...any)
 	if limits != nil && tenantcli.FormatLimits(limits) != "none" {
 		differs("clients are subject to the tenant's limits: %s", tenantcli.FormatLimits(limits))
 	}
+}
+
+// lostTolerance returns a warning if the destination of a migration survives fewer member failures
+// than etcd would, and "" otherwise. It compares with two etcd clusters: one of the source's size,
+// and one of the destination's size.
+func (p *movePlan) lostTolerance() string {
+	t := p.Standby.Tolerance
+	if t == nil {
+		return ""
+	}
+	text := "the destination survives " + output.Count(t.Failures, "member failure")
+	if source := replication.Tolerates(p.Source.Voters); source > int(t.EtcdFailures) {
+		remedy := "add members to the destination"
+		if p.cluster != "" {
+			remedy = "a tenant needs a host cluster with five members and five replicas to survive two"
+		}
+		return fmt.Sprintf("%s, but etcd with the source's %d voting members survives %d: %s; check the result with `%s`",
+			text, p.Source.Voters, source, remedy, p.cluster.Command("status"))
+	}
+	if t.Advice == "" || t.Failures >= t.EtcdFailures {
+		return ""
+	}
+	text += fmt.Sprintf(", but etcd with as many members survives %d; %s", t.EtcdFailures, t.Advice)
+	if t.Command != "" {
+		text += " `" + t.Command + "`"
+	}
+	return text
 }

@@ -63,7 +63,7 @@ func recordLifted(ctx context.Context, admin kvdpb.StandbyAdminClient, session *
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
 	session.Again, session.RecordsClaims, session.Lifted = true, true, true
-	_, _ = beginSession(ctx, admin, session)
+	_, _ = admin.Follow(ctx, session)
 }
 
 // Abort stops any running replicator or cutover, and lifts the standby's fence on the source. The
@@ -78,10 +78,7 @@ func Abort(ctx context.Context, client, standby *clientv3.Client) error {
 	if b == nil {
 		return &NoStandbyError{Origin: id.Status.Origin}
 	}
-	from, err := source.Open(source.Config{Client: client, ClusterID: b.Source})
-	if err != nil {
-		return err
-	}
+	from := source.Open(source.Config{Client: client, ClusterID: b.Source})
 	if _, err := from.State(ctx); err != nil {
 		return err
 	}
@@ -91,7 +88,7 @@ func Abort(ctx context.Context, client, standby *clientv3.Client) error {
 	admin := kvdpb.NewStandbyAdminClient(standby.ActiveConnection())
 	session := &kvdpb.StandbyFollow{Source: b.Source, Name: b.Name, Feeder: rand.Uint64(), RecordsClaims: true}
 	if !b.Incomplete {
-		if id.Status, err = beginSession(ctx, admin, session); err != nil {
+		if id.Status, err = admin.Follow(ctx, session); err != nil {
 			return err
 		}
 	}

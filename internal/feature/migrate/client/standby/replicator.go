@@ -5,8 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"os"
-	"path/filepath"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -17,6 +16,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvd-io/kvd/backup"
+	"github.com/kvd-io/kvd/backup/etcdfile"
 	"github.com/kvd-io/kvd/internal/base/backoff"
 	"github.com/kvd-io/kvd/internal/feature/migrate/client/fence"
 	"github.com/kvd-io/kvd/internal/feature/migrate/client/internal/retry"
@@ -133,15 +134,8 @@ func (c *Replicator) setUsersAt(version source.AuthVersion) {
 }
 
 // New returns a Replicator. It does nothing before Run.
-func New(cfg Config) (*Replicator, error) {
-	if cfg.Source == nil || cfg.Standby == nil {
-		return nil, errors.New("standby: a source and a standby are needed")
-	}
-	standby, err := source.Open(source.Config{Client: cfg.Standby})
-	if err != nil {
-		return nil, err
-	}
-	return &Replicator{cfg: cfg, standby: standby, number: rand.Uint64()}, nil
+func New(cfg Config) *Replicator {
+	return &Replicator{cfg: cfg, standby: source.Open(source.Config{Client: cfg.Standby}), number: rand.Uint64()}
 }
 
 // ErrTakenOver means that another process has taken over the replication to the standby, or has
@@ -274,7 +268,7 @@ func (c *Replicator) awaitSpace(ctx context.Context) error {
 // another replicator's. Each write stream uses its own session, so the standby rejects late
 // messages from an earlier stream.
 func (c *Replicator) enter(ctx context.Context, again bool) (*kvdpb.StandbyStatus, error) {
-	now, err := beginSession(ctx, c.admin(), &kvdpb.StandbyFollow{Source: c.source, Name: c.cfg.Name, Feeder: c.number, Again: again,
+	now, err := c.admin().Follow(ctx, &kvdpb.StandbyFollow{Source: c.source, Name: c.cfg.Name, Feeder: c.number, Again: again,
 		RecordsClaims: true, Claim: c.owner.Claim, KeepAuth: true})
 	if err != nil {
 		return nil, err
@@ -311,18 +305,74 @@ func (c *Replicator) judge(ctx context.Context, err error, delay time.Duration) 
 	return retry.Sleep(ctx, delay)
 }
 
-// snapshot downloads the source's snapshot. The caller must call remove to delete it.
-func (c *Replicator) snapshot(ctx context.Context) (path string, remove func(), err error) {
-	dir, err := os.MkdirTemp(c.cfg.Dir, "standby-copy-*")
-	if err != nil {
-		return "", nil, fmt.Errorf("create a temporary directory for the source's snapshot: %w", err)
+// Replaced returns the source cluster that a former standby has replaced, given the standby's
+// status. It returns nil unless a cutover has completed.
+func Replaced(now *kvdpb.StandbyStatus) *kvdpb.StandbyOrigin {
+	if now.GetStandby() != nil {
+		return nil
 	}
-	remove = func() { _ = os.RemoveAll(dir) } // a leftover temporary file is harmless
-	path = filepath.Join(dir, "snapshot")
-	err = c.cfg.Source.Save(ctx, path, func(done, total int64) { c.tell(Saving, done, total) })
-	if err != nil {
-		remove()
-		return "", nil, err
+	return now.GetOrigin()
+}
+
+// SourceName returns the name under which a standby records its source.
+func SourceName(from *clientv3.Client) string { return strings.Join(from.Endpoints(), ",") }
+
+// OpenSource returns a reader for the source cluster. now is the standby's current status. If the
+// standby has recorded a source cluster ID, the reader rejects responses from any other cluster.
+// onTrouble, if set, receives each failure that is retried.
+func OpenSource(from *clientv3.Client, now *kvdpb.StandbyStatus, onTrouble func(error)) *source.Source {
+	return source.Open(source.Config{Client: from, ClusterID: now.GetStandby().GetSource(), OnTrouble: onTrouble})
+}
+
+// Attach returns a Replicator that starts or resumes the migration from the source cluster to
+// cfg.Standby. now is the standby's current status. Attach fills in cfg.Source and cfg.Name. If a
+// migration has already begun, only the same source cluster is accepted. If the migration is
+// complete, Attach fails with a *NoStandbyError.
+func Attach(from *clientv3.Client, now *kvdpb.StandbyStatus, cfg Config) (*Replicator, error) {
+	if origin := Replaced(now); origin != nil {
+		return nil, &NoStandbyError{Origin: origin}
 	}
-	return path, remove, nil
+	cfg.Name = SourceName(from)
+	cfg.Source = OpenSource(from, now, cfg.OnTrouble)
+	return New(cfg), nil
+}
+
+// users sends the source's users and roles to the standby. A secured standby keeps its own instead
+// if the source has authentication disabled.
+func (c *Replicator) users(ctx context.Context, users *etcdfile.Auth) error {
+	state, err := backup.AuthState(users)
+	if err != nil {
+		return fmt.Errorf("users and roles of the source: %w", err)
+	}
+	c.replacingUsers.Lock()
+	defer c.replacingUsers.Unlock()
+	if _, err := c.admin().Users(ctx, &kvdpb.StandbyUsersRequest{Session: c.feeding(), Users: state, KeepAuth: true}); err != nil {
+		return err
+	}
+	c.setUsersAt(source.AuthVersion{Revision: users.Revision, Enabled: users.Enabled})
+	return nil
+}
+
+// readUsers determines which version of the source's users and roles an earlier run has handled.
+func (c *Replicator) readUsers(ctx context.Context) error {
+	now, err := c.admin().Status(ctx, &kvdpb.StandbyStatusRequest{})
+	if err != nil {
+		return err
+	}
+	there, err := c.standby.AuthVersion(ctx)
+	if err != nil {
+		return err
+	}
+	current, err := c.cfg.Source.AuthVersion(ctx)
+	if err != nil && !errors.Is(err, source.ErrNoAuthRevision) {
+		return err
+	}
+	switch own := now.Standby.GetOwnUsers(); {
+	case own && !current.Enabled:
+		there = current
+	case own || there.Revision > current.Revision:
+		there = source.AuthVersion{} // the standby's auth revision is unrelated to the source's
+	}
+	c.setUsersAt(there)
+	return nil
 }
