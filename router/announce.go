@@ -154,7 +154,7 @@ func (a *announcer) learn(req *kvdpb.AnnounceRequest) {
 	}
 	for member, shards := range lost {
 		// Transactions wait for the sequencer's member, or for the owner of all their shards.
-		shards[link.NoShard] = sc.cfg.SequencerMember == nil || sc.cfg.SequencerMember() != member
+		shards[link.NoShard] = sc.cfg.SequencerMember() != member
 		if l := sc.links.All()[member]; l != nil {
 			l.Abandon(shards, timeutil.ScaleTimeout(writeGrace, sc.cfg.Election))
 		}

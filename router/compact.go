@@ -27,7 +27,7 @@ func (r *Router) compact(ctx context.Context, req *pb.CompactionRequest) (*pb.Co
 	wait, cancel := context.WithTimeout(ctx, r.cfg.RequestTimeout)
 	defer cancel()
 	current, err := r.cfg.Placement.Compact(wait, req.Revision)
-	if req.Physical && r.cfg.Forget != nil && errors.Is(clientError(err), rpctypes.ErrGRPCCompacted) {
+	if req.Physical && errors.Is(clientError(err), rpctypes.ErrGRPCCompacted) {
 		// The revision is already compacted for clients, but the replicas may still retain history
 		// below it. A physical compaction must remove that history too. So if there is any, ignore
 		// the "already compacted" error and continue.
@@ -42,18 +42,14 @@ func (r *Router) compact(ctx context.Context, req *pb.CompactionRequest) (*pb.Co
 		return nil, fmt.Errorf("compact at revision %d: %w", req.Revision, err)
 	}
 	if req.Physical {
-		if r.cfg.Forget != nil {
-			if err := r.cfg.Forget(ctx, req.Revision); err != nil {
-				return nil, fmt.Errorf("discard history below revision %d: %w", req.Revision, err)
-			}
+		if err := r.cfg.Forget(ctx, req.Revision); err != nil {
+			return nil, fmt.Errorf("discard history below revision %d: %w", req.Revision, err)
 		}
 		if err := r.awaitCollected(ctx, req.Revision); err != nil {
 			return nil, err
 		}
-		if r.cfg.Reclaim != nil {
-			if err := r.cfg.Reclaim(ctx); err != nil {
-				return nil, err
-			}
+		if err := r.cfg.Reclaim(ctx); err != nil {
+			return nil, err
 		}
 	}
 	return &pb.CompactionResponse{Header: &pb.ResponseHeader{Revision: current}}, nil

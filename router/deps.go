@@ -10,13 +10,13 @@ import (
 
 	"github.com/kvd-io/kvd/internal/admission/memlimit"
 	"github.com/kvd-io/kvd/multiraft/peer"
+	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard"
 	"github.com/kvd-io/kvd/shard/eval"
 	"github.com/kvd-io/kvd/shard/ownership"
-	"github.com/kvd-io/kvd/version"
 )
 
 // Replica is the router's interface to a local replica.
@@ -40,6 +40,8 @@ type Replica interface {
 	View(ctx context.Context, generation, applied uint64, rev int64) (View, error)
 	// Lease executes a client lease operation on the owner.
 	Lease(ctx context.Context, call *kvdpb.LeaseCall) (*kvdpb.LeaseAnswer, error)
+	// History writes events from a standby's source cluster on the owner.
+	History(context.Context, *kvdpb.HistoryRequest) (*kvdpb.HistoryAnswer, error)
 	// Status returns the replica's status.
 	Status() *kvdpb.ReplicaStatus
 	// Brief returns the replica's status without its sizes and its number of keys.
@@ -57,6 +59,9 @@ type View interface {
 	Generation() uint64
 	// StateHash returns the hash of span's state at rev; see package mvcc.
 	StateHash(ctx context.Context, span keyspace.Span, rev int64) (uint32, error)
+	// Versions lists the versions of keys, and Children the children of a prefix; see mvcc.Snapshot.
+	Versions(ctx context.Context, span keyspace.Span, from, to int64, fn func(*mvcc.Version) error) error
+	Children(ctx context.Context, q mvcc.ChildQuery) (children []mvcc.Child, end []byte, err error)
 	Span() keyspace.Span
 	Close()
 }
@@ -101,7 +106,7 @@ type Mesh interface {
 	Conn(to uint64) (*grpc.ClientConn, error)
 }
 
-// Config configures a Router.
+// Config configures a Router. All fields are required, unless their comment says otherwise.
 type Config struct {
 	// Member is this member's id.
 	Member    uint64
@@ -109,18 +114,15 @@ type Config struct {
 	Placement Placement
 	Mesh      Mesh
 	// Sequencer assigns the revisions of cross-shard transactions, and SequencerMember returns the
-	// member on which it runs, or 0. If either is nil, these transactions use the anchor commit.
+	// member on which it runs, or 0.
 	Sequencer       ownership.Sequencer
 	SequencerMember func() uint64
-	// Connected reports whether requests can be sent to a member, and starts a dial if not. Nil
-	// means always connected.
+	// Connected reports whether requests can be sent to a member, and starts a dial if not.
 	Connected func(member uint64) bool
-	// Ask returns the gRPC connection for small internal requests to a member. If Ask is nil, the
-	// router uses Mesh.Conn.
+	// Ask returns the gRPC connection for small internal requests to a member.
 	Ask    func(member uint64) (grpc.ClientConnInterface, error)
 	Logger *zap.Logger
-	// RequestTimeout limits every non-streaming request, regardless of its deadline. The default of
-	// 7 s matches etcd's 5 s plus two election timeouts of 1 s.
+	// RequestTimeout limits every non-streaming request, regardless of its deadline.
 	RequestTimeout time.Duration
 	// Election is raft's election timeout. The router's internal timeouts are scaled by it. Zero
 	// means the default.
@@ -129,107 +131,48 @@ type Config struct {
 	// replicas are complete (their resolved revision), for serializable reads. The default is 1 s.
 	// A negative value disables the refresh.
 	ResolveInterval time.Duration
-	// AuthOff reports whether authentication is disabled, as far as this member knows. Nil means
-	// disabled. If it is enabled, requests are forwarded with the auth version from their context.
+	// AuthOff reports whether authentication is disabled, as far as this member knows. If it is
+	// enabled, requests are forwarded with the auth version from their context.
 	AuthOff func() bool
 	// Bulk applies admission control to the requests that other members forward to this member, if
 	// it is a tenant member. If Bulk is nil, all requests are admitted.
 	Bulk memlimit.Admitter
 	// Fenced reports whether the local replica of a shard has diverged from the other replicas, and
-	// so must not serve reads in place of the owner. If Fenced is nil, no replica counts as
-	// diverged.
+	// so must not serve reads in place of the owner.
 	Fenced func(shard uint64) bool
 	// Near returns the other members in this member's zone whose replicas of a shard may serve
-	// reads in place of the owner. It may be nil.
+	// reads in place of the owner.
 	Near func(d *kvdpb.Descriptor) []uint64
 	// Members returns the cluster's members, and CPUShare the part of its CPUs that this process
-	// has used recently. Without them, no claim is announced and no owner is relieved of gets.
+	// has used recently.
 	Members  func() []*kvdpb.Member
 	CPUShare func() float64
 	// NoRoom returns the reason why this member lacks the capacity for another shard, or "" if it
-	// has enough. It may be nil.
+	// has enough.
 	NoRoom func() string
 	// CompactedBefore returns the compaction revision that was in effect before the compaction at
-	// rev, or rev if that is unknown. It may be nil.
+	// rev, or rev if that is unknown.
 	CompactedBefore func(rev int64) int64
 	// Oldest returns the oldest revision that replicas keep (the history floor), which may be below
-	// the compaction revision. It is nil if no compacted history is retained.
+	// the compaction revision.
 	Oldest func() int64
 	// Compacted returns the compaction revision that this member has applied. Forget makes the
-	// replicas discard the history below a compacted revision. Both are nil if the replicas retain
-	// no history below the compaction revision.
+	// replicas discard the history below a compacted revision.
 	Compacted func() int64
 	Forget    func(ctx context.Context, revision int64) error
-	// Reclaim frees the disk space of the data that this member's replicas have deleted. It may be
-	// nil.
+	// Reclaim frees the disk space of the data that this member's replicas have deleted.
 	Reclaim func(ctx context.Context) error
-	// Standby reports whether the cluster is a standby, according to this member's applied state.
-	// If the field is nil, the cluster is not a standby. A standby serves reads at the revision up
-	// to which all its shards have replicated the source, even if some shards are further ahead.
+	// Standby reports whether the cluster is a standby, according to this member's applied state. A
+	// standby serves reads at the revision up to which all its shards have replicated the source,
+	// even if some shards are further ahead.
 	Standby func() bool
-	// Level returns the cluster compatibility level that this member has applied. If it is nil, the
-	// router uses the newest level of this build.
-	Level func() version.Level
 	// OwnerLearned is called when another member has named a shard's owner, so that [Router.Owner]
-	// may have changed. It must not block, and may be nil.
+	// may have changed. It must not block.
 	OwnerLearned func(shard uint64)
 	// Superseded is called when a member has announced that it owns a shard. The local replica must
-	// then stop serving in any earlier epoch. It may be nil.
+	// then stop serving in any earlier epoch.
 	Superseded func(*kvdpb.AnnouncedClaim)
 	// SequencerClaimed is called when a member has announced that it is the sequencer in the given
-	// epoch. It may be nil.
+	// epoch.
 	SequencerClaimed func(member, epoch uint64)
-}
-
-func (c *Config) fill() error {
-	if c.Members == nil {
-		c.Members = func() []*kvdpb.Member { return nil }
-	}
-	if c.OwnerLearned == nil {
-		c.OwnerLearned = func(uint64) {}
-	}
-	if c.SequencerClaimed == nil {
-		c.SequencerClaimed = func(uint64, uint64) {}
-	}
-	if c.Superseded == nil {
-		c.Superseded = func(*kvdpb.AnnouncedClaim) {}
-	}
-	if c.CPUShare == nil {
-		c.CPUShare = func() float64 { return 0 }
-	}
-	if c.Ask == nil {
-		c.Ask = func(member uint64) (grpc.ClientConnInterface, error) { return c.Mesh.Conn(member) }
-	}
-	var errs []error
-	if c.Member == 0 {
-		errs = append(errs, errors.New("router: member id is zero"))
-	}
-	if c.Replicas == nil || c.Placement == nil || c.Mesh == nil {
-		errs = append(errs, errors.New("router: Replicas, Placement and Mesh are needed"))
-	}
-	if c.RequestTimeout == 0 {
-		c.RequestTimeout = 7 * time.Second
-	}
-	if c.RequestTimeout < 0 {
-		errs = append(errs, errors.New("router: negative request timeout"))
-	}
-	if c.ResolveInterval == 0 {
-		c.ResolveInterval = time.Second
-	}
-	if c.NoRoom == nil {
-		c.NoRoom = func() string { return "" }
-	}
-	if c.Standby == nil {
-		c.Standby = func() bool { return false }
-	}
-	if c.Connected == nil {
-		c.Connected = func(uint64) bool { return true }
-	}
-	if c.Fenced == nil {
-		c.Fenced = func(uint64) bool { return false }
-	}
-	if c.Logger == nil {
-		c.Logger = zap.NewNop()
-	}
-	return errors.Join(errs...)
 }

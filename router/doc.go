@@ -46,7 +46,7 @@
 //     applies that claim late or never. Its transactions would block the shards of healthy owners,
 //     and it would report a lost quorum.
 //
-// A lost announcement costs time and never correctness. Members of older releases send none.
+// A lost announcement costs time and never correctness.
 //
 // # Cross-shard transactions
 //
@@ -55,9 +55,6 @@
 // others (txn_group_serve.go and package internal/store/coordinator). A transaction that is too
 // large for that is latched and evaluated alone (txn_latched.go), and only its effects join a
 // group.
-//
-// Below compatibility level 9, a group needs all its owners on one member. The other transactions
-// use the anchor commit (txn_anchor.go).
 //
 // # Frames and calls
 //
@@ -91,8 +88,8 @@
 //  4. The replica is not fenced, has applied I, is at generation G, and is read at exactly R.
 //
 // After any failure, the gets are forwarded one by one, which also yields their errors. A batch
-// waits neither for a write nor for the replica. Owners of older releases do wait for writes to its
-// keys. A shard with frequent writes gets no batches (see batchPause).
+// waits neither for a write nor for the replica. A shard with frequent writes gets no batches (see
+// batchPause).
 //
 // Busy members ask the owner how much CPU it uses (get_relief.go). While it is short of CPU,
 // followers batch all their gets, and members without a replica send theirs to a follower. Such a
@@ -119,10 +116,10 @@
 //
 // # How the guarantees are checked
 //
-// Assertions check that routes cover a span exactly once, that a cross-shard range keeps to its
-// revision and its limit (invariants.go), and that an anchor commit follows all prepares. Only the
-// owner knows whether a write applied, so the retry rules are covered by
-// TestLostResponseIsRetriedForReadsButNotWrites, TestLostCommitIsRetriedOnlyIfProvenAborted and the
-// simulator's check that each write takes effect at most once. TestStaleRouteIsCorrected covers
-// stale routes, and TestRangeStreamSendsChunksOfBoundedSize the size of streams.
+// Assertions check that routes cover a span exactly once, and that a cross-shard range keeps to its
+// revision and its limit (invariants.go). Only the owner knows whether a write applied, so the
+// retry rules are covered by TestLostResponseIsRetriedForReadsButNotWrites,
+// TestGroupWithUnknownOutcomeIsNotRepeated and the simulator's check that each write takes effect
+// at most once. TestStaleRouteIsCorrected covers stale routes, and
+// TestRangeStreamSendsChunksOfBoundedSize the size of streams.
 package router

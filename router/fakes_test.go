@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"slices"
@@ -187,15 +188,32 @@ func (w *world) newMember(id uint64, configure func(*Config)) *fakeMember {
 	m := &fakeMember{w: w, id: id, without: make(map[uint64]bool), done: make(chan struct{}), conns: make(map[uint64]*grpc.ClientConn)}
 	m.link.down = make(map[uint64]bool)
 	m.link.queue = make(chan func(), 1<<12)
-	cfg := Config{Member: id, Replicas: m, Placement: m, Mesh: m, Connected: m.connected,
-		Logger: w.log, RequestTimeout: time.Minute, ResolveInterval: -1, Oldest: w.held}
+	cfg := Config{
+		Member: id, Replicas: m, Placement: m, Mesh: m, Connected: m.connected,
+		Logger: w.log, RequestTimeout: time.Minute, ResolveInterval: -1, Oldest: w.held,
+		Sequencer:        struct{ ownership.Sequencer }{},
+		SequencerMember:  func() uint64 { return 0 },
+		SequencerClaimed: func(uint64, uint64) {},
+		Ask:              func(member uint64) (grpc.ClientConnInterface, error) { return m.router.cfg.Mesh.Conn(member) },
+		AuthOff:          func() bool { return true },
+		Fenced:           func(uint64) bool { return false },
+		Near:             func(*kvdpb.Descriptor) []uint64 { return nil },
+		Members:          func() []*kvdpb.Member { return nil },
+		CPUShare:         func() float64 { return 0 },
+		NoRoom:           func() string { return "" },
+		Compacted:        func() int64 { return 0 },
+		CompactedBefore:  func(revision int64) int64 { return revision },
+		Forget:           func(context.Context, int64) error { return nil },
+		Reclaim:          func(context.Context) error { return nil },
+		Standby:          func() bool { return false },
+		OwnerLearned:     func(uint64) {},
+		Superseded:       func(*kvdpb.AnnouncedClaim) {},
+	}
 	configure(&cfg)
-	r, err := New(cfg)
-	require.NoError(w.t, err)
-	m.router = r
+	m.router = New(cfg)
 	m.listener = bufconn.Listen(1 << 20)
 	m.server = grpc.NewServer()
-	r.Register(m.server)
+	m.router.Register(m.server)
 	m.wg.Add(2)
 	go func() {
 		defer m.wg.Done()
@@ -477,6 +495,10 @@ func (r *fakeReplica) Lease(ctx context.Context, _ *kvdpb.LeaseCall) (*kvdpb.Lea
 	return nil, link.ErrNoReplica
 }
 
+func (*fakeReplica) History(context.Context, *kvdpb.HistoryRequest) (*kvdpb.HistoryAnswer, error) {
+	return nil, link.ErrNoReplica
+}
+
 func (r *fakeReplica) Status() *kvdpb.ReplicaStatus {
 	r.m.w.mu.Lock()
 	defer r.m.w.mu.Unlock()
@@ -660,7 +682,7 @@ func (r *fakeReplica) carryOut(req *shard.Request) (*shard.Reply, error) {
 	return rep, nil
 }
 
-// Versions implements VersionLister.
+// Versions implements View.
 func (v *fakeView) Versions(_ context.Context, span keyspace.Span, from, to int64, fn func(*mvcc.Version) error) error {
 	v.w.mu.Lock()
 	all := v.w.keys[string(span.Start)]
@@ -790,4 +812,8 @@ func (v *fakeView) StateHash(_ context.Context, span keyspace.Span, rev int64) (
 		}
 	}
 	return sum, nil
+}
+
+func (*fakeView) Children(context.Context, mvcc.ChildQuery) ([]mvcc.Child, []byte, error) {
+	return nil, nil, errors.ErrUnsupported
 }

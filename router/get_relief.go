@@ -93,7 +93,7 @@ func (b *getBatcher) checkOwner(ctx context.Context, d *kvdpb.Descriptor, owner 
 	}
 }
 
-// capacityOf returns nil if the member does not respond, or runs an older release.
+// capacityOf returns nil if the member does not respond.
 func (sc *shardClient) capacityOf(ctx context.Context, member uint64) *kvdpb.GetsCapacityResponse {
 	conn, err := sc.cfg.Ask(member)
 	if err != nil {

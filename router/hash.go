@@ -62,7 +62,7 @@ func (r *reader) hash(ctx context.Context, rev int64) (Hash, error) {
 			done = hashProgress{revision: at, current: g.First, sums: map[[2]string]uint32{}}
 		}
 		h := Hash{Revision: done.revision, CompactRevision: g.Stamp.CompactRevision, Current: done.current}
-		if rev != 0 && rev == h.CompactRevision && r.cfg.CompactedBefore != nil {
+		if rev != 0 && rev == h.CompactRevision {
 			h.CompactRevision = r.cfg.CompactedBefore(rev)
 		}
 		busy, err := r.hashAt(ctx, &h, &done)

@@ -32,7 +32,7 @@ type nearCopies struct {
 
 // instead returns a member in this zone to read from instead of the shard's owner, or 0.
 func (n *nearCopies) instead(d *kvdpb.Descriptor, owner uint64) uint64 {
-	if n.cfg.Near == nil || d == nil || owner == n.cfg.Member {
+	if d == nil || owner == n.cfg.Member {
 		return 0
 	}
 	near := n.cfg.Near(d)

@@ -23,7 +23,7 @@ type op struct {
 	put *pb.PutRequest
 	del *pb.DeleteRangeRequest
 	txn *pb.TxnRequest
-	// part is one step of a cross-shard transaction, such as latch, prepare or commit. Unlike the
+	// part is one step of a cross-shard transaction, such as latch, acquire or stage. Unlike the
 	// other request types, it is internal to kvd.
 	part *kvdpb.PartRequest
 	// raw is the client's own encoding of the request, if it is known.

@@ -103,9 +103,6 @@ func (r *Router) Oldest(ctx context.Context) (int64, ownership.Grant, error) {
 }
 
 func (r *reader) oldest(g ownership.Grant) int64 {
-	if r.cfg.Oldest == nil {
-		return g.Stamp.CompactRevision
-	}
 	return min(r.cfg.Oldest(), g.Stamp.CompactRevision)
 }
 
@@ -132,7 +129,7 @@ func (r *reader) pastAt(ctx context.Context, revision int64) (readPoint, ownersh
 // pastError is like clientError, but returns ErrGRPCCompacted if the history at the revision has
 // been discarded in the meantime. The replicas report that case only as ErrStaleView.
 func (r *reader) pastError(at int64, err error) error {
-	if err != nil && r.cfg.Oldest != nil && at < r.cfg.Oldest() {
+	if err != nil && at < r.cfg.Oldest() {
 		return rpctypes.ErrGRPCCompacted
 	}
 	return clientError(err)

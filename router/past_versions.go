@@ -14,14 +14,6 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// VersionLister is a View that can list the versions of keys; see mvcc.Snapshot. The views of shard
-// replicas implement it.
-//
-// Without it, the request fails with the code Unimplemented.
-type VersionLister interface {
-	Versions(ctx context.Context, span keyspace.Span, from, to int64, fn func(*mvcc.Version) error) error
-}
-
 // versionsBytes is the approximate size limit of a page of versions.
 const versionsBytes = 1 << 20
 
@@ -75,12 +67,7 @@ func (r *reader) tryVersions(ctx context.Context, key keyspace.Span, p readPoint
 	}
 	ctx, done := r.shardClient.links.To(member).Track(ctx, req.Shard)
 	defer done()
-	resp, err := kvdpb.NewShardsClient(conn).Versions(ctx, req)
-	if status.Code(err) == codes.Unimplemented {
-		return nil, status.Errorf(codes.Unimplemented,
-			"kvd: cannot read the key's history: member %x holds the key and runs an older release", member)
-	}
-	return resp, err
+	return kvdpb.NewShardsClient(conn).Versions(ctx, req)
 }
 
 // readVersions lists versions from a replica of this member.
@@ -94,10 +81,6 @@ func (c *copies) readVersions(ctx context.Context, rep Replica, req *kvdpb.Shard
 	if !view.Span().ContainsSpan(span) {
 		return nil, ErrStaleView
 	}
-	lister, ok := view.(VersionLister)
-	if !ok {
-		return nil, status.Error(codes.Unimplemented, "kvd: reading key history is not supported on this member")
-	}
 	// The replica may have discarded more history since the request was built, so report the later
 	// of the two oldest revisions.
 	resp := &kvdpb.HistoryVersionsResponse{Oldest: max(req.Oldest, view.CompactRevision())}
@@ -105,7 +88,7 @@ func (c *copies) readVersions(ctx context.Context, rep Replica, req *kvdpb.Shard
 		return resp, nil
 	}
 	size := 0
-	err = lister.Versions(ctx, span, resp.Oldest, req.Newest, func(v *mvcc.Version) error {
+	err = view.Versions(ctx, span, resp.Oldest, req.Newest, func(v *mvcc.Version) error {
 		switch n := len(resp.Versions); {
 		case v.Passing: // skip a version that was never visible to readers
 			return nil

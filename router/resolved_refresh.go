@@ -33,10 +33,7 @@ func (r *staleReader) refreshResolved(ctx context.Context) {
 // has a local replica, and each replica is known to be complete up to both the newest write and the
 // compaction revision.
 func (r *staleReader) settled() bool {
-	newest, resolved := int64(0), int64(math.MaxInt64)
-	if r.cfg.Compacted != nil {
-		newest = r.cfg.Compacted()
-	}
+	newest, resolved := r.cfg.Compacted(), int64(math.MaxInt64)
 	for _, d := range r.cfg.Placement.Map().Live() {
 		rep, ok := r.cfg.Replicas.Replica(d.Shard)
 		if !ok {

@@ -1,8 +1,10 @@
 package router
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"time"
 
 	"go.uber.org/zap"
 
@@ -37,10 +39,8 @@ type Router struct {
 // New returns a router. The caller must register its gRPC services (Register), and report incoming
 // frames (HandleFrame), lost connections (PeerDown) and range map changes (MapChanged). The caller
 // must also close it.
-func New(cfg Config) (*Router, error) {
-	if err := cfg.fill(); err != nil {
-		return nil, err
-	}
+func New(cfg Config) *Router {
+	cfg.ResolveInterval = cmp.Or(cfg.ResolveInterval, time.Second)
 	r := &Router{cfg: cfg, tasks: newTasks()}
 	r.links = link.NewSet(cfg.Mesh, r.tasks.run)
 	r.shardClient = &shardClient{cfg: &r.cfg, ctx: r.tasks.ctx, routes: newRoutes(cfg.Placement.Map), waits: newShardWaits(), links: r.links, tasks: r.tasks}
@@ -50,29 +50,23 @@ func New(cfg Config) (*Router, error) {
 	r.stale = &staleReader{cfg: &r.cfg, shardClient: r.shardClient, table: newResolvedTable()}
 	r.reads = &reader{cfg: &r.cfg, shardClient: r.shardClient, stale: r.stale, copies: &copies{cfg: &r.cfg}, near: &nearCopies{cfg: &r.cfg}}
 	r.txns = &transactions{shardClient: r.shardClient, reads: r.reads, tasks: r.tasks}
-	if cfg.Sequencer != nil && cfg.SequencerMember != nil {
-		r.txns.coordinator = coordinator.New(coordinator.Config{
-			Ctx: r.tasks.ctx, Member: cfg.Member, Cluster: owners{r.shardClient}, Sequencer: cfg.Sequencer,
-			Timeout: cfg.RequestTimeout, Election: cfg.Election,
-		})
-	}
+	r.txns.coordinator = coordinator.New(coordinator.Config{
+		Ctx: r.tasks.ctx, Member: cfg.Member, Cluster: owners{r.shardClient}, Sequencer: cfg.Sequencer,
+		Timeout: cfg.RequestTimeout, Election: cfg.Election,
+	})
 	r.shardClient.execute = r.txns.execute
 	r.server = peerServer{cfg: &r.cfg, tasks: r.tasks, txns: r.txns}
 	if cfg.ResolveInterval > 0 {
 		r.tasks.run(r.stale.refreshResolved)
 	}
-	return r, nil
+	return r
 }
 
 // Farewell drains this member: it rejects new requests from other members, finishes those in
 // progress, and then notifies the other members. Call it after handing over all shards and before
 // closing the peer connections.
 func (r *Router) Farewell(ctx context.Context) error {
-	err := r.links.Drain(ctx)
-	if r.txns.coordinator != nil {
-		err = errors.Join(err, r.txns.coordinator.Drain(ctx))
-	}
-	return err
+	return errors.Join(r.links.Drain(ctx), r.txns.coordinator.Drain(ctx))
 }
 
 // Close stops the router's background tasks. Requests in flight fail.

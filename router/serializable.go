@@ -65,10 +65,8 @@ func (r *staleReader) serializable(ctx context.Context, req *pb.RangeRequest) (*
 		return nil, err
 	}
 	defer views.close()
-	exact, compacted := int64(math.MaxInt64), int64(0)
-	if r.cfg.Compacted != nil { // enforce the compaction revision, because replicas may keep older history
-		compacted = r.cfg.Compacted()
-	}
+	// Enforce the compaction revision, because replicas may keep older history.
+	exact, compacted := int64(math.MaxInt64), r.cfg.Compacted()
 	for _, v := range views {
 		exact = min(exact, v.resolved)
 		compacted = max(compacted, v.view.CompactRevision())

@@ -16,7 +16,6 @@ import (
 	"github.com/kvd-io/kvd/router/wire"
 	"github.com/kvd-io/kvd/shard"
 	"github.com/kvd-io/kvd/shard/eval"
-	"github.com/kvd-io/kvd/version"
 )
 
 const (
@@ -103,7 +102,7 @@ func (s *served) executor(shard uint64, toFollower bool) (_ executor, ok bool) {
 	if toFollower {
 		return x.shardClient.followerExecutor(shard, &s.req)
 	}
-	if s.kind == link.OpCrossTxn || s.req.Part.GetSubmit() != nil || s.kind == link.OpTxn && x.takesAtFirstShard(s.req.Txn) {
+	if s.kind == link.OpCrossTxn || s.req.Part.GetSubmit() != nil {
 		return x, true
 	}
 	return s.server.cfg.Replicas.Replica(shard)
@@ -146,12 +145,6 @@ func (s *served) decode(body []byte) (proto.Message, error) {
 // its own memory budget for responses.
 func (s *served) limitResponse() {
 	s.limit.Bytes, s.limit.Err = maxTxnReply, link.ErrTooLarge
-	if level := s.server.cfg.Level; level != nil && level() < version.Level5 {
-		// The gateway may run an earlier release, which would return link.ErrTooLarge to the client
-		// instead of evaluating the request itself. So raise the limit to the largest frame that
-		// can be sent.
-		s.limit.Bytes = peer.MaxFrame
-	}
 	s.ctx.Limit = &s.limit
 }
 

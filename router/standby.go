@@ -7,21 +7,10 @@ import (
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc"
 
-	"github.com/kvd-io/kvd/internal/store/extension"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/router/internal/link"
 )
-
-// writeSource writes events from a standby's source cluster to a local replica. It returns
-// link.ErrNoReplica if rep is nil or cannot take such events.
-func writeSource(ctx context.Context, rep Replica, req *kvdpb.HistoryRequest) (*kvdpb.HistoryAnswer, error) {
-	w, ok := rep.(extension.StandbyWriter)
-	if !ok {
-		return nil, link.ErrNoReplica
-	}
-	return w.History(ctx, req)
-}
 
 // History is a batch of events from a standby's source cluster. It contains only complete
 // revisions, in order.
@@ -101,7 +90,7 @@ func (r *Router) writePiece(ctx context.Context, h *kvdpb.HistoryRequest, events
 		d := r.shardClient.routes.lookup(span.Start)
 		req := &kvdpb.HistoryRequest{Shard: d.GetShard(), Start: span.Start, End: span.End, Auth: h.Auth, Exact: h.Exact, Events: events, Hash: h.Hash}
 		answer, err := callOwner(ctx, r.shardClient, d, attempt,
-			func(rep Replica) (*kvdpb.HistoryAnswer, error) { return writeSource(ctx, rep, req) },
+			func(rep Replica) (*kvdpb.HistoryAnswer, error) { return rep.History(ctx, req) },
 			func(ctx context.Context, conn *grpc.ClientConn) (*kvdpb.HistoryAnswer, error) {
 				return sendHistory(ctx, conn, req)
 			})
@@ -128,8 +117,11 @@ type standbyServer struct {
 
 // Write implements kvdpb.HistoriesServer.
 func (s *standbyServer) Write(ctx context.Context, req *kvdpb.HistoryRequest) (*kvdpb.HistoryAnswer, error) {
-	rep, _ := s.replicas.Replica(req.Shard)
-	answer, err := writeSource(ctx, rep, req)
+	rep, ok := s.replicas.Replica(req.Shard)
+	if !ok {
+		return &kvdpb.HistoryAnswer{Failure: appendError(nil, link.ErrNoReplica)}, nil
+	}
+	answer, err := rep.History(ctx, req)
 	if err != nil {
 		return &kvdpb.HistoryAnswer{Failure: appendError(nil, err)}, nil
 	}

@@ -19,7 +19,7 @@ const (
 	// member.
 	historyPart = 1 << 20
 	// maxUnaryHistory is the size of the largest batch of source events that is sent as a single
-	// message, which is the form that earlier releases expect. Larger batches are streamed.
+	// message. Larger batches are streamed.
 	maxUnaryHistory = 48 << 20
 	// eventOverhead is an upper bound on the size of an event, excluding its key and value.
 	eventOverhead = 64

@@ -27,14 +27,6 @@ const (
 	maxGaps = 16
 )
 
-// ChildLister is a View that can list the children of a prefix; see mvcc.Snapshot. The views of
-// shard replicas implement it.
-//
-// Without it, the request fails with the code Unimplemented.
-type ChildLister interface {
-	Children(ctx context.Context, q mvcc.ChildQuery) (children []mvcc.Child, end []byte, err error)
-}
-
 // Tree lists the children of a key prefix, like a directory listing, across all shards and at one
 // revision. The caller must have filled in the request's defaults. Tree reads only keys within the
 // spans in allowed, which must be sorted and must not overlap.
@@ -190,7 +182,7 @@ func (t *tree) skip(ctx context.Context, part keyspace.Span, err error) bool {
 		return false
 	case errors.Is(err, context.DeadlineExceeded), status.Code(told) == codes.DeadlineExceeded, status.Code(told) == codes.Unavailable:
 		why = "the shard does not answer"
-	case status.Code(err) == codes.Unimplemented, status.Code(told) == codes.DataLoss:
+	case status.Code(told) == codes.DataLoss:
 		why = status.Convert(told).Message()
 	default:
 		return false
@@ -267,9 +259,6 @@ func (r *reader) askChildren(ctx context.Context, member uint64, req *kvdpb.Chil
 	defer done()
 	resp, err := kvdpb.NewShardsClient(conn).Children(ctx, req)
 	switch {
-	case status.Code(err) == codes.Unimplemented:
-		return nil, status.Errorf(codes.Unimplemented, "kvd: cannot list the keys: member %x holds them and runs an older release",
-			member)
 	case err != nil:
 		return nil, err
 	case bytes.Compare(resp.End, req.Start) <= 0 || bytes.Compare(resp.End, req.End) > 0:
@@ -289,12 +278,8 @@ func (c *copies) readChildren(ctx context.Context, rep Replica, req *kvdpb.Child
 	if !view.Span().ContainsSpan(span) {
 		return nil, ErrStaleView
 	}
-	lister, ok := view.(ChildLister)
-	if !ok {
-		return nil, status.Error(codes.Unimplemented, "kvd: listing keys is not supported on this member")
-	}
 	prefix := keyspace.User(req.Prefix)
-	children, end, err := lister.Children(ctx, mvcc.ChildQuery{Span: span, Prefix: prefix, Separator: req.Separator, Rev: req.Revision, Limit: int(req.Limit)})
+	children, end, err := view.Children(ctx, mvcc.ChildQuery{Span: span, Prefix: prefix, Separator: req.Separator, Rev: req.Revision, Limit: int(req.Limit)})
 	if err != nil {
 		return nil, c.unreadable(req.Shard, err)
 	}

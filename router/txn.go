@@ -24,7 +24,7 @@ type transactions struct {
 	shardClient *shardClient
 	reads       *reader
 	tasks       *tasks
-	// coordinator runs this member's parallel commits. It is nil if Config has no sequencer.
+	// coordinator runs this member's parallel commits.
 	coordinator *coordinator.Coordinator
 	// spreadUntil is the monotonic time at which spreadMemory ends.
 	spreadUntil atomic.Int64
@@ -33,13 +33,21 @@ type transactions struct {
 // Settle sends the outcome of a cross-shard transaction to all participating shards. It returns nil
 // once each shard has applied the outcome.
 func (r *Router) Settle(ctx context.Context, record *kvdpb.TxnRecord) error {
-	return r.txns.settle(ctx, record)
+	var group errgroup.Group
+	for _, p := range record.GetParticipants() {
+		group.Go(func() error {
+			return r.txns.sendStepToAll(ctx, keyspace.Span{Start: p.GetStart(), End: p.GetEnd()}, &kvdpb.PartRequest{
+				Txn: record.GetTxn(), Step: &kvdpb.PartRequest_Decide{Decide: &kvdpb.PartDecide{Revision: record.GetRevision()}}})
+		})
+	}
+	return group.Wait()
 }
 
 // Inquire asks the shard that contains record.Anchor what it knows about a cross-shard transaction.
 // The shard aborts a transaction that it has not logged and whose coordinator is lost.
 func (r *Router) Inquire(ctx context.Context, record *kvdpb.TxnRecord) (*kvdpb.PartReply, error) {
-	return r.txns.inquire(ctx, record, false)
+	return r.txns.sendStep(ctx, keyspace.Key(record.GetAnchor()), &kvdpb.PartRequest{
+		Txn: record.GetTxn(), Step: &kvdpb.PartRequest_Inquire{Inquire: &kvdpb.PartInquire{Record: record}}}, false)
 }
 
 // doAcross evaluates a cross-shard transaction alone, on this member.
@@ -81,7 +89,7 @@ func (x *transactions) runLatched(ctx context.Context, req *pb.TxnRequest, run e
 // response is too large to be forwarded.
 func (x *transactions) deleteAcross(ctx context.Context, f *flight, req *pb.DeleteRangeRequest, large bool) (res Response, err error) {
 	txn := &pb.TxnRequest{Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: req}}}}
-	if large || !x.groupsAll() {
+	if large {
 		res, err = x.doAcross(ctx, txn)
 	} else {
 		res, err = x.write(ctx, f, &op{kind: link.OpTxn, txn: txn, write: true})
@@ -125,20 +133,4 @@ func (x *transactions) sendStepToAll(ctx context.Context, span keyspace.Span, m 
 		}
 	}
 	return nil
-}
-
-func (x *transactions) settle(ctx context.Context, record *kvdpb.TxnRecord) error {
-	var group errgroup.Group
-	for _, p := range record.GetParticipants() {
-		group.Go(func() error {
-			return x.sendStepToAll(ctx, keyspace.Span{Start: p.GetStart(), End: p.GetEnd()}, &kvdpb.PartRequest{
-				Txn: record.GetTxn(), Step: &kvdpb.PartRequest_Decide{Decide: &kvdpb.PartDecide{Revision: record.GetRevision()}}})
-		})
-	}
-	return group.Wait()
-}
-
-func (x *transactions) inquire(ctx context.Context, record *kvdpb.TxnRecord, force bool) (*kvdpb.PartReply, error) {
-	return x.sendStep(ctx, keyspace.Key(record.GetAnchor()), &kvdpb.PartRequest{
-		Txn: record.GetTxn(), Step: &kvdpb.PartRequest_Inquire{Inquire: &kvdpb.PartInquire{Record: record, Force: force}}}, false)
 }

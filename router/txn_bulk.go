@@ -11,7 +11,6 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard/eval"
-	"github.com/kvd-io/kvd/version"
 )
 
 // evaluator computes the effects of a transaction while its keys are latched.
@@ -28,9 +27,6 @@ func (r *Router) TxnIf(ctx context.Context, req *pb.TxnRequest, check func(conte
 	})
 	return res.Revision, clientError(err)
 }
-
-// CanDeleteLeased reports whether the cluster compatibility level is high enough for DeleteLeased.
-func (r *Router) CanDeleteLeased() bool { return r.shardClient.level() >= version.Level5 }
 
 // DeleteLeased deletes all keys within spans that are attached to the given lease. It deletes them
 // in one revision, as bulk deletes that do not list the individual keys. The spans must hold user
@@ -59,9 +55,6 @@ func (r *Router) DeleteLeased(ctx context.Context, lease int64, spans []keyspace
 	})
 	return res.Revision, clientError(err)
 }
-
-// CanBulkDelete implements eval.BulkDeleter.
-func (l *latchedReader) CanBulkDelete() bool { return l.a.x.shardClient.level() >= version.Level5 }
 
 // PlanBulkDelete implements eval.BulkDeleter.
 func (l *latchedReader) PlanBulkDelete(ctx context.Context, span keyspace.Span) ([]mvcc.Effect, error) {

@@ -1,22 +1,18 @@
 package router
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"time"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/kvd-io/kvd/internal/base/monotime"
 	"github.com/kvd-io/kvd/multiraft/peer"
-	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/router/internal/link"
 	"github.com/kvd-io/kvd/shard"
 	"github.com/kvd-io/kvd/shard/eval"
-	"github.com/kvd-io/kvd/version"
 )
 
 // This file sends cross-shard transactions to the member that coordinates their parallel commit.
@@ -26,16 +22,8 @@ import (
 // shards that they share, with smaller groups.
 const spreadMemory = 2 * time.Second
 
-// groupsAll reports whether all cross-shard transactions use the parallel commit.
-func (x *transactions) groupsAll() bool {
-	return x.coordinator != nil && x.shardClient.level() >= version.Level9
-}
-
 // write executes q, a cross-shard transaction that may write.
 func (x *transactions) write(ctx context.Context, f *flight, q *op) (Response, error) {
-	if !x.groupsAll() {
-		return x.writeBelowLevel9(ctx, f, q)
-	}
 	q.kind = link.OpCrossTxn
 	for attempt := 0; ; attempt++ {
 		res, err := x.sendToCoordinator(ctx, f, q, x.chooseCoordinator(attempt, func() []eval.Touch { return eval.Spans(q.txn) }))
@@ -70,7 +58,7 @@ func hadNoEffect(err error) bool {
 func (x *transactions) chooseCoordinator(attempt int, keys func() []eval.Touch) uint64 {
 	// Routes may be outdated, and only the sequencer's member can do without them.
 	if attempt == 0 && monotime.Now() >= x.spreadUntil.Load()-int64(spreadMemory/2) {
-		member, _ := x.soleOwner(keys())
+		member := x.soleOwner(keys())
 		if member == 0 {
 			x.spreadUntil.Store(monotime.After(spreadMemory))
 		} else if monotime.Now() >= x.spreadUntil.Load() {
@@ -80,26 +68,22 @@ func (x *transactions) chooseCoordinator(attempt int, keys func() []eval.Touch) 
 	return x.shardClient.cfg.SequencerMember()
 }
 
-// soleOwner returns the member that owns all the keys, and their first shard. It returns 0 if there
-// is no such member.
-func (x *transactions) soleOwner(keys []eval.Touch) (member uint64, first *kvdpb.Descriptor) {
+// soleOwner returns the member that owns all the keys, or 0 if there is no such member.
+func (x *transactions) soleOwner(keys []eval.Touch) (member uint64) {
 	for _, t := range keys {
 		for rest := t.Span; !rest.Empty(); {
 			d := x.shardClient.routes.lookup(rest.Start)
 			if d == nil {
-				return 0, nil
+				return 0
 			}
 			own, _, _ := x.shardClient.owner(d.Shard)
 			if own.member == 0 || member != 0 && own.member != member {
-				return 0, nil
-			}
-			if first == nil || bytes.Compare(d.Start, first.Start) < 0 {
-				first = d
+				return 0
 			}
 			member, rest.Start = own.member, d.End
 		}
 	}
-	return member, first
+	return member
 }
 
 // sendToCoordinator sends a transaction once.
@@ -143,38 +127,4 @@ func (a *latchedTxn) submit(ctx context.Context) (revision int64, err error) {
 		return 0, errTimeout
 	}
 	return 0, err
-}
-
-// writeBelowLevel9 uses the parallel commit if one member owns all shards, and otherwise the anchor
-// commit. Members of older releases expect such a transaction at its first shard, and refuse it if
-// it has a range that is written or crosses shards.
-func (x *transactions) writeBelowLevel9(ctx context.Context, f *flight, q *op) (Response, error) {
-	sc := x.shardClient
-	member, first := x.soleOwner(eval.Spans(q.txn))
-	if member == 0 || x.coordinator == nil || sc.level() < version.Level6 {
-		return x.doAcross(ctx, q.txn)
-	}
-	var local executor
-	if member == sc.cfg.Member {
-		local = x
-	}
-	res, err := sc.send(ctx, f, q, first.Shard, local, member)
-	if err != nil && (hadNoEffect(err) || isTooLarge(err)) {
-		sc.learnFrom(err)
-		return x.doAcross(ctx, q.txn)
-	}
-	return Response{Message: res.Msg, Body: res.Body, Revision: res.Revision}, err
-}
-
-// takesAtFirstShard reports whether a transaction that was sent to a shard is meant for the
-// coordinator (see writeBelowLevel9).
-func (x *transactions) takesAtFirstShard(req *pb.TxnRequest) bool {
-	if level := x.shardClient.level(); x.coordinator == nil || level < version.Level6 || level >= version.Level9 {
-		return false
-	}
-	var h txnSpan
-	h.txn(req)
-	span, _ := h.span(nil)
-	d := x.shardClient.routes.lookup(span.Start)
-	return h.writes && d != nil && !(keyspace.Span{Start: d.Start, End: d.End}).ContainsSpan(span)
 }

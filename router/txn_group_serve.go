@@ -19,19 +19,12 @@ import (
 	"github.com/kvd-io/kvd/shard"
 	"github.com/kvd-io/kvd/shard/ownership"
 	"github.com/kvd-io/kvd/shard/shardstate"
-	"github.com/kvd-io/kvd/version"
 )
 
 // This file connects this member's coordinator of parallel commits to its clients and the owners.
 
 // Do passes a transaction or a Submit step to this member's coordinator. It implements executor.
 func (x *transactions) Do(req *shard.Request) {
-	// This member may reach level 9 after the sender. Until then, its shards would reject a bulk
-	// delete, after the group has got its revisions.
-	if x.coordinator == nil || req.Txn == nil && !x.groupsAll() {
-		req.Done(nil, link.ErrNoReplica)
-		return
-	}
 	r := coordinator.Request{Ctx: req.Ctx, Auth: req.Auth, Writer: req.Writer, Done: func(txn *pb.TxnResponse, revision int64, err error) {
 		switch {
 		case err == nil && txn == nil:
@@ -41,7 +34,7 @@ func (x *transactions) Do(req *shard.Request) {
 		case errors.Is(err, coordinator.ErrLarge):
 			go x.doLarge(req)
 		case errors.Is(err, coordinator.ErrRetry):
-			// Members of all releases route a request again after this error.
+			// The sender routes the request again after this error.
 			req.Done(nil, shard.ErrSpanMoving)
 		case errors.Is(err, coordinator.ErrUnknown):
 			req.Done(nil, &shard.AmbiguousError{Cause: err})
@@ -94,9 +87,7 @@ func (o owners) Owner(shard uint64) uint64 {
 	return own.member
 }
 
-func (o owners) MayUseRemote() bool {
-	return o.level() >= version.Level9 && o.cfg.SequencerMember() == o.cfg.Member
-}
+func (o owners) MayUseRemote() bool { return o.cfg.SequencerMember() == o.cfg.Member }
 
 func (o owners) Delivery(err error) coordinator.Delivery {
 	switch {

@@ -21,15 +21,12 @@ import (
 	"github.com/kvd-io/kvd/shard"
 	"github.com/kvd-io/kvd/shard/command"
 	"github.com/kvd-io/kvd/shard/ownership"
-	"github.com/kvd-io/kvd/version"
 )
 
-// In a groupWorld, a transaction's revision shows how it committed: with the anchor commit, or in
-// a group of the member with that ID.
+// In a groupWorld, a transaction's revision is the ID of the member that coordinated it.
 const (
 	bySequencer = 1
 	byOwner     = 2
-	byAnchor    = 99
 )
 
 // groupWorld has three members with coordinators. Member 2 owns both shards, and member 3 is the
@@ -67,12 +64,12 @@ func (s groupSequencer) Allocate(_ context.Context, _ int, auth uint64) (ownersh
 	return ownership.Grant{First: int64(s.member)}, nil
 }
 
-func withGroups(t *testing.T, level version.Level, test func(*testing.T, *groupWorld)) {
+func withGroups(t *testing.T, test func(*testing.T, *groupWorld)) {
 	synctest.Test(t, func(t *testing.T) {
 		w := &groupWorld{}
 		w.world = newWorldWith(t, 3, func(c *Config) {
 			c.Sequencer, c.SequencerMember = groupSequencer{w: w, member: c.Member}, func() uint64 { return bySequencer }
-			c.Level, c.AuthOff = func() version.Level { return level }, func() bool { return false }
+			c.AuthOff = func() bool { return false }
 		}, "m")
 		for _, s := range w.shards {
 			s.owner = byOwner
@@ -97,8 +94,6 @@ func (w *groupWorld) respond(d *kvdpb.Descriptor, m *kvdpb.PartRequest) (reply *
 		reply.Outcome, err = kvdpb.PartReply_STAGED, w.batch.Decode(m.GetStage().Writes.Batch)
 	case m.GetInquire() != nil:
 		reply.Outcome = kvdpb.PartReply_ABORTED
-	case m.GetCommit() != nil:
-		reply.Outcome, reply.Revision = kvdpb.PartReply_COMMITTED, byAnchor
 	}
 	return reply, err
 }
@@ -120,26 +115,20 @@ func (w *groupWorld) requireCommit(ctx context.Context, by int64) {
 	require.Equal(w.t, by, revision)
 }
 
-func TestCommitProtocolDependsOnLevelAndOwners(t *testing.T) {
+func TestCoordinatorDependsOnOwners(t *testing.T) {
 	for _, c := range []struct {
-		level                  version.Level
 		spread, large, refused bool
 		by                     int64
 	}{
-		{level: version.Level5, by: byAnchor},
-		{level: version.Level6, by: byOwner},
-		{level: version.Level8, spread: true, by: byAnchor},
-		{level: version.Level8, large: true, by: byAnchor},
-		{level: version.Level8, refused: true, by: byAnchor},
-		{level: version.Level9, by: byOwner},
-		{level: version.Level9, large: true, by: byOwner},
-		{level: version.Level9, spread: true, by: bySequencer},
-		{level: version.Level9, spread: true, large: true, by: bySequencer},
-		{level: version.Level9, refused: true, by: bySequencer},
-		{level: version.Level9, refused: true, large: true, by: bySequencer},
+		{by: byOwner},
+		{large: true, by: byOwner},
+		{spread: true, by: bySequencer},
+		{spread: true, large: true, by: bySequencer},
+		{refused: true, by: bySequencer},
+		{refused: true, large: true, by: bySequencer},
 	} {
 		t.Run(fmt.Sprintf("%+v", c), func(t *testing.T) {
-			withGroups(t, c.level, func(t *testing.T, w *groupWorld) {
+			withGroups(t, func(t *testing.T, w *groupWorld) {
 				if c.spread {
 					w.setOwner(100, 3)
 				}
@@ -149,17 +138,15 @@ func TestCommitProtocolDependsOnLevelAndOwners(t *testing.T) {
 				}
 				writer := writers.Writer{User: "alice"}
 				w.requireCommit(auth.Exempt(writers.As(t.Context(), writer)), c.by)
-				if c.by != byAnchor {
-					require.EqualValues(t, uint64(ownership.AuthExempt), w.auths[len(w.auths)-1])
-					require.Equal(t, writer.Append(nil), w.batch.Txns[0].Writer)
-				}
+				require.EqualValues(t, uint64(ownership.AuthExempt), w.auths[len(w.auths)-1])
+				require.Equal(t, writer.Append(nil), w.batch.Txns[0].Writer)
 			})
 		})
 	}
 }
 
 func TestSequencerCoordinatesForAWhileAfterOwnersWereSpread(t *testing.T) {
-	withGroups(t, version.Level9, func(t *testing.T, w *groupWorld) {
+	withGroups(t, func(t *testing.T, w *groupWorld) {
 		w.setOwner(100, 3)
 		w.requireCommit(t.Context(), bySequencer)
 		w.setOwner(100, byOwner)
@@ -170,43 +157,14 @@ func TestSequencerCoordinatesForAWhileAfterOwnersWereSpread(t *testing.T) {
 }
 
 func TestGroupWithUnknownOutcomeIsNotRepeated(t *testing.T) {
-	for _, c := range []struct {
-		level version.Level
-		large bool
-	}{{level: version.Level8}, {level: version.Level9}, {version.Level9, true}} {
-		withGroups(t, c.level, func(t *testing.T, w *groupWorld) {
-			w.large, w.stageErrors = c.large, []error{&shard.AmbiguousError{Cause: shard.ErrClosed}}
+	for _, large := range []bool{false, true} {
+		withGroups(t, func(t *testing.T, w *groupWorld) {
+			w.large, w.stageErrors = large, []error{&shard.AmbiguousError{Cause: shard.ErrClosed}}
 			_, err := w.commit(t.Context())
 			requireStatus(t, rpctypes.ErrGRPCTimeoutDueToLeaderFail, err)
 			require.Len(t, w.auths, 1)
 		})
 	}
-}
-
-// An older release passes the transaction to its first shard, which may refuse it.
-func TestRefusalByOlderOwnerSelectsAnchorCommit(t *testing.T) {
-	for _, refusal := range []error{&shard.WrongRangeError{}, &shard.NotOwnerError{}, link.ErrTooLarge} {
-		withGroups(t, version.Level8, func(t *testing.T, w *groupWorld) {
-			offers := 0
-			w.member(byOwner).router.txns.coordinator = nil
-			w.shards[100].fail = func(uint64, *shard.Request) error {
-				offers++
-				return refusal
-			}
-			w.requireCommit(t.Context(), byAnchor)
-			require.Equal(t, 1, offers)
-		})
-	}
-}
-
-func TestSubmitAvoidsMemberThatHasNotReachedLevel9(t *testing.T) {
-	withGroups(t, version.Level9, func(t *testing.T, w *groupWorld) {
-		w.member(byOwner).router.cfg.Level = func() version.Level { return version.Level8 }
-		req := &pb.TxnRequest{Success: []*pb.RequestOp{op1("z"), op1("a")}}
-		revision, err := w.member(3).router.TxnIf(t.Context(), req, func(context.Context) error { return nil })
-		require.NoError(t, err)
-		require.EqualValues(t, bySequencer, revision)
-	})
 }
 
 func TestStepErrorsAreClassified(t *testing.T) {
@@ -221,5 +179,13 @@ func TestStepErrorsAreClassified(t *testing.T) {
 		for _, err := range errs {
 			require.Equal(t, want, owners{}.Delivery(err), err)
 		}
+	}
+}
+
+// A client may repeat a write that was rejected. So if the query for a commit's outcome is
+// rejected, the client must see an unknown outcome and not that rejection.
+func TestUnknownCommitOutcomeIsNotReportedAsRejection(t *testing.T) {
+	for _, refusal := range []error{rpctypes.ErrGRPCRequestTooManyRequests, rpctypes.ErrTooManyRequests} {
+		requireStatus(t, rpctypes.ErrGRPCTimeoutDueToLeaderFail, clientError(&shard.AmbiguousError{Cause: refusal}))
 	}
 }

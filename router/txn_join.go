@@ -13,12 +13,10 @@ import (
 // execute passes a request to its executor. However, a single-shard write joins a commit group if
 // it competes for a key with this member's cross-shard transactions.
 func (x *transactions) execute(to executor, req *shard.Request) {
-	if x.coordinator != nil && to != executor(x) {
-		if txn := x.competing(req); txn != nil && x.groupsAll() {
-			if owner, _ := x.soleOwner(eval.Spans(txn)); owner == x.shardClient.cfg.Member {
-				x.join(to, req, txn)
-				return
-			}
+	if to != executor(x) {
+		if txn := x.competing(req); txn != nil && x.soleOwner(eval.Spans(txn)) == x.shardClient.cfg.Member {
+			x.join(to, req, txn)
+			return
 		}
 	}
 	to.Do(req)

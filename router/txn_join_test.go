@@ -9,8 +9,6 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-
-	"github.com/kvd-io/kvd/version"
 )
 
 type withHeader interface{ GetHeader() *pb.ResponseHeader }
@@ -29,21 +27,19 @@ func TestCompetingWriteJoinsTheNextGroup(t *testing.T) {
 		},
 	}
 	for _, c := range []struct {
-		level   version.Level
 		gateway uint64
 		key     string
 		txns    int
 		joins   bool
 	}{
-		{level: version.Level9, gateway: byOwner, key: "a", txns: 2, joins: true},
-		{level: version.Level9, gateway: 3, key: "a", txns: 2, joins: true},
-		{level: version.Level9, gateway: 3, key: "b", txns: 2},
-		{level: version.Level9, gateway: 3, key: "a", txns: 1},
-		{level: version.Level8, gateway: 3, key: "a", txns: 2},
+		{gateway: byOwner, key: "a", txns: 2, joins: true},
+		{gateway: 3, key: "a", txns: 2, joins: true},
+		{gateway: 3, key: "b", txns: 2},
+		{gateway: 3, key: "a", txns: 1},
 	} {
 		for name, write := range writes {
 			t.Run(fmt.Sprintf("%s %+v", name, c), func(t *testing.T) {
-				withGroups(t, c.level, func(t *testing.T, w *groupWorld) {
+				withGroups(t, func(t *testing.T, w *groupWorld) {
 					w.resume, w.rev = make(chan struct{}), replicaRevision
 					var wg sync.WaitGroup
 					defer wg.Wait()

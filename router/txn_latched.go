@@ -3,6 +3,7 @@ package router
 import (
 	"context"
 	"errors"
+	"slices"
 	"sort"
 	"sync"
 	"time"
@@ -10,13 +11,13 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/router/internal/link"
 	"github.com/kvd-io/kvd/shard"
 	"github.com/kvd-io/kvd/shard/eval"
 	"github.com/kvd-io/kvd/shard/shardstate"
-	"github.com/kvd-io/kvd/version"
 )
 
 // latchedTxn is one attempt of a transaction that takes its own latches and is evaluated alone. It
@@ -31,7 +32,6 @@ import (
 //  3. If there are no effects, the transaction is a read. Get the current revision while holding
 //     the latches, and have each owner confirm that no other owner had served its shard by then.
 //  4. Otherwise, submit the effects to a coordinator, which commits them in a group (txn_group.go).
-//     Below level 9, run the anchor commit instead (txn_anchor.go).
 //
 // Before step 4, a failed attempt has no effect, and the next one starts with a new ID. After that,
 // the transaction is retried only on proof that the attempt will never commit.
@@ -46,8 +46,7 @@ type latchedTxn struct {
 	// stopTouch stops the keepalives for the latches.
 	stopTouch func()
 	// mu guards the fields that [latchedTxn.touch] reads while it sends keepalives for the
-	// latches. These are the slice "parts", and the fields "latched" and "prepared" of its
-	// elements.
+	// latches. These are the slice "parts", and the field "latched" of its elements.
 	mu sync.Mutex
 }
 
@@ -69,16 +68,12 @@ type shardPart struct {
 	leases, attachable []int64
 
 	epoch uint64
-	// floor is a revision that the shard had applied when it granted the latches. A commit under
-	// these latches gets a higher revision.
-	floor int64
 	// asked is set once the latches have been requested. latched is set once the owner has granted
 	// them, and epoch then holds that owner's epoch.
 	asked, latched bool
 	// used is set if evaluating the transaction read from this shard or produced writes to it.
-	used     bool
-	effects  []*kvdpb.KeyEffect
-	prepared bool
+	used    bool
+	effects []*kvdpb.KeyEffect
 }
 
 // errAgain wraps the reason why an attempt was abandoned without effect. Retrying is safe.
@@ -139,15 +134,11 @@ func (a *latchedTxn) try(ctx context.Context) (Response, error) {
 		res.Finish(rev)
 		return Response{Message: res.Txn, Revision: rev}, nil
 	}
-	// Ignore the client's cancellation from here on, so that shards that have prepared the
-	// transaction always get a commit or an abort.
+	// Ignore the client's cancellation from here on, so that the latches are not released while the
+	// coordinator needs them.
 	finish, cancel := context.WithTimeout(context.WithoutCancel(ctx), a.x.shardClient.cfg.RequestTimeout)
 	defer cancel()
-	commit := a.commitAtAnchor
-	if a.x.groupsAll() {
-		commit = a.submit
-	}
-	rev, err := commit(finish)
+	rev, err := a.submit(finish)
 	if err != nil {
 		return Response{}, err
 	}
@@ -194,9 +185,7 @@ func (a *latchedTxn) insert(p *shardPart, span keyspace.Span) {
 	for at > 0 && string(a.parts[at-1].extent.Start) > string(span.Start) {
 		at--
 	}
-	a.parts = append(a.parts, nil)
-	copy(a.parts[at+1:], a.parts[at:])
-	a.parts[at] = p
+	a.parts = slices.Insert(a.parts, at, p)
 }
 
 func (p *shardPart) cover(span keyspace.Span) {
@@ -208,7 +197,7 @@ func (p *shardPart) cover(span keyspace.Span) {
 	}
 }
 
-// request returns a new request for one step of this transaction, such as latch or prepare, in the
+// request returns a new request for one step of this transaction, such as latch or scan, in the
 // shard that p describes. The caller must set the field Step.
 func (a *latchedTxn) request(p *shardPart) *kvdpb.PartRequest {
 	return &kvdpb.PartRequest{Txn: a.id, Epoch: p.epoch}
@@ -240,7 +229,7 @@ func (a *latchedTxn) latch(ctx context.Context) error {
 				p.values[key], p.headOnly[key] = v, true
 			}
 		}
-		p.attachable, p.floor = reply.GetLeases(), reply.GetFloor()
+		p.attachable = reply.GetLeases()
 		a.mu.Lock()
 		p.epoch, p.latched = reply.GetEpoch(), true
 		a.mu.Unlock()
@@ -264,7 +253,7 @@ func (a *latchedTxn) touch(ctx context.Context) {
 		a.mu.Lock()
 		var latched []*shardPart
 		for _, p := range a.parts {
-			if p.latched && !p.prepared {
+			if p.latched {
 				latched = append(latched, p)
 			}
 		}
@@ -276,12 +265,7 @@ func (a *latchedTxn) touch(ctx context.Context) {
 			// that.
 			_, _ = a.x.sendStep(ctx, p.extent, m, true)
 		}
-		wait := time.NewTimer(touchEvery)
-		select {
-		case <-wait.C:
-		case <-ctx.Done():
-			wait.Stop()
-		}
+		timeutil.Sleep(ctx, touchEvery)
 	}
 }
 
@@ -302,9 +286,6 @@ func (a *latchedTxn) evaluate(ctx context.Context) (*eval.Result, error) {
 		p.used = true
 		p.effects = append(p.effects, shardstate.KeyEffect(e, sub))
 		sub += e.Changes()
-		if e.Ended != nil && a.x.shardClient.level() < version.Level1 {
-			return nil, shard.ErrPutAndDeleted
-		}
 	}
 	a.narrow()
 	return res, nil
@@ -361,8 +342,7 @@ func (a *latchedTxn) release(parts []*shardPart) {
 	}
 }
 
-// abandon gives up an attempt before any shard has been prepared. It stops the keepalives and
-// releases all latches.
+// abandon gives up an attempt. It stops the keepalives and releases all latches.
 func (a *latchedTxn) abandon() {
 	a.stopTouch()
 	a.release(a.parts)

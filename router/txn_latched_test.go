@@ -55,18 +55,13 @@ func TestCrossShardTransactionIsDividedByShardInKeyOrder(t *testing.T) {
 		`["z", "z\x00") head z `,
 	}, describeParts(a))
 	require.Equal(t, `["a", "g")`, a.parts[0].extent.String())
-	require.Same(t, a.parts[2], a.anchor())
 	require.Nil(t, a.partOf(keyspace.User([]byte("m"))))
 
-	// narrow keeps only the used shards, in order. The commit record lists all of them as
-	// participants, except the last shard (the anchor).
+	// narrow keeps only the used shards, in order.
 	a.parts[0].used, a.parts[1].used = true, true
 	a.narrow()
 	require.Len(t, a.parts, 2)
-	record := a.record()
-	require.Equal(t, keyspace.User([]byte("g")), record.Anchor)
-	require.Len(t, record.Participants, 1)
-	require.Equal(t, a.parts[0].extent.Start, record.Participants[0].Start)
+	require.Equal(t, `["g", "k")`, a.parts[1].extent.String())
 }
 
 // Before the commit, routing and latch errors cause a retry. Timeouts and auth errors do not.

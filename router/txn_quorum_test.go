@@ -26,10 +26,12 @@ func TestCrossShardTransactionBacksOffWhenRepeatedlyRejected(t *testing.T) {
 	for id := range w.shards {
 		w.edit(id, func(s *fakeShard) { s.part = reject })
 	}
+	req := &pb.TxnRequest{Success: []*pb.RequestOp{op1("a"), op1("z")}}
 	began := time.Now()
 	ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
 	defer cancel()
-	_, err := w.member(1).router.Txn(ctx, &pb.TxnRequest{Success: []*pb.RequestOp{op1("a"), op1("z")}})
+	_, err := w.member(1).router.TxnIf(ctx, req, func(context.Context) error { return nil })
 	require.Error(t, err)
+	require.Positive(t, attempts.Load())
 	require.Less(t, attempts.Load(), 12+int64(time.Since(began)/maxBackoff))
 }

@@ -13,15 +13,13 @@ import (
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/shard/command"
-	"github.com/kvd-io/kvd/version"
 )
 
 // Bulk deletes
 //
-// The key names of a large delete do not fit into a raft command. From level 5 on the log holds a
-// span and a count instead (mvcc.BulkDelete), and each replica reads the keys when it applies the
-// entry. The store and the watches get one tombstone per key, in one batch and one revision, as for
-// any delete.
+// The key names of a large delete do not fit into a raft command. The log holds a span and a count
+// instead (mvcc.BulkDelete), and each replica reads the keys when it applies the entry. The store
+// and the watches get one tombstone per key, in one batch and one revision, as for any delete.
 //
 // Every replica finds the keys that the owner counted, because:
 //
@@ -35,9 +33,6 @@ import (
 var errDeleteTooLarge = status.Errorf(codes.InvalidArgument,
 	"kvd: cannot delete more than %d MiB of key names from one shard in one revision: delete smaller ranges, or split the shard",
 	mvcc.MaxBulkDeleteBytes>>20)
-
-// CanBulkDelete implements eval.BulkDeleter.
-func (r *latchedReader) CanBulkDelete() bool { return r.t.Level() >= version.Level5 }
 
 // PlanBulkDelete implements eval.BulkDeleter.
 func (r *latchedReader) PlanBulkDelete(ctx context.Context, span keyspace.Span) ([]mvcc.Effect, error) {
@@ -73,7 +68,7 @@ func (r *latchedReader) condense(ctx context.Context, t *command.Txn) (err error
 		size += mvcc.BulkDeleteSize(t.Effects[i].Key)
 	}
 	switch {
-	case size < condenseFrom || !r.CanBulkDelete():
+	case size < condenseFrom:
 		return nil
 	case size > mvcc.MaxBulkDeleteBytes:
 		return errDeleteTooLarge

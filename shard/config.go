@@ -12,8 +12,6 @@ import (
 
 	"github.com/kvd-io/kvd/internal/admission/memlimit"
 	"github.com/kvd-io/kvd/internal/base/timeutil"
-	"github.com/kvd-io/kvd/internal/store/crossshard"
-	"github.com/kvd-io/kvd/internal/store/extension"
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -49,7 +47,8 @@ type Config struct {
 	// Heads is the key metadata cache that a member's replicas share. If nil, the replica has its
 	// own, for Limits.Heads keys.
 	Heads *Heads
-	// Txns finishes cross-shard transactions whose coordinator has failed. It may be nil.
+	// Txns finishes cross-shard transactions whose coordinator has failed. It may be nil for a
+	// replica that never becomes the owner.
 	Txns TxnResolver
 	// OnPending is called when a split is applied. It is also called if the replica has an
 	// unfinished split after it starts or installs a snapshot. OnSplitDone is called when the split
@@ -94,9 +93,7 @@ type Config struct {
 	Limits Limits
 	Logger *zap.Logger
 
-	// crossShard is Txns if it has that extension, and otherwise nil.
-	crossShard crossshard.Member
-	// now is the clock for the expiry of client leases and for [pipeline.Pipeline.Gate].
+	// now is the clock for the expiry of client leases and for the pacing of the write pipeline.
 	// Data-driven tests advance it manually.
 	now func() time.Time
 	// waits holds timeouts that data-driven tests override.
@@ -167,7 +164,6 @@ func (c *Config) scaled(d time.Duration) time.Duration { return timeutil.ScaleTi
 func (c *Config) fill() error {
 	c.Limits.fill()
 	c.waits.fill(c.Election)
-	c.crossShard, _ = c.Txns.(crossshard.Member)
 	if c.Heads == nil {
 		c.Heads = keycache.ForKeys(c.Limits.Heads)
 	}
@@ -235,22 +231,16 @@ func (c *Config) fill() error {
 	return nil
 }
 
-// leaseMemory returns the tenant's memory budget for client leases, or nil if there is none.
-func (c *Config) leaseMemory() *memlimit.Budget {
-	if l, ok := c.Leases.(extension.LeaseMemory); ok {
-		return l.Memory()
-	}
-	return nil
-}
-
 // noLeases is the Leases implementation in which no lease exists.
 type noLeases struct{}
 
 func (noLeases) Register(context.Context, int64, keyspace.Span) error {
 	return rpctypes.ErrGRPCLeaseNotFound
 }
-func (noLeases) Revoke(int64) {}
-func (noLeases) Expired()     {}
+func (noLeases) Revoke(int64)             {}
+func (noLeases) Expired()                 {}
+func (noLeases) Stuck(int64) bool         { return false }
+func (noLeases) Memory() *memlimit.Budget { return nil }
 
 // noSink is a Sink that discards all events.
 type noSink struct{}
@@ -260,4 +250,5 @@ func (noSink) Applied(uint64, uint64, []Event)                                  
 func (noSink) Restored(uint64, *kvdpb.Descriptor, uint64, int64)                 {}
 func (noSink) Split(_ *kvdpb.Descriptor, _ *kvdpb.Descriptor, _ uint64, _ int64) {}
 func (noSink) Absorbed(*kvdpb.Descriptor, uint64, int64)                         {}
+func (noSink) Staged(uint64, string, int, func() ([]Event, error))               {}
 func (noSink) Closed(uint64)                                                     {}

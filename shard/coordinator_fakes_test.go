@@ -17,7 +17,6 @@ import (
 	"github.com/kvd-io/kvd/internal/store/crossshard"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard/shardstate"
-	"github.com/kvd-io/kvd/version"
 )
 
 // coordinatorTimeout is the request timeout of coordinators in virtual time.
@@ -27,7 +26,6 @@ var errConnectionLost = errors.New("connection lost")
 
 // storyHosts puts the n-th replicas of all shards on one member, and acts as the members' routers.
 type storyHosts struct {
-	level         version.Level
 	members       []*fakeMember
 	withoutQuorum atomic.Uint64
 	// inquiries counts the calls of Inquire.
@@ -65,8 +63,8 @@ type fakeMember struct {
 	crash context.CancelFunc
 }
 
-func newStoryHosts(t *testing.T, seq *fakeSequencer, n int, level version.Level) *storyHosts {
-	h := &storyHosts{level: level}
+func newStoryHosts(t *testing.T, seq *fakeSequencer, n int) *storyHosts {
+	h := &storyHosts{}
 	for i := range uint64(n) {
 		m := &fakeMember{storyHosts: h, id: i + 1, workers: NewWorkers(4)}
 		m.alive, m.crash = context.WithCancel(t.Context())
@@ -78,7 +76,7 @@ func newStoryHosts(t *testing.T, seq *fakeSequencer, n int, level version.Level)
 
 func (h *storyHosts) configure(c *Config) {
 	if h != nil {
-		c.Workers, c.Txns, c.Level = h.members[c.Member-1].workers, h, func() version.Level { return h.level }
+		c.Workers, c.Txns = h.members[c.Member-1].workers, h
 	}
 }
 
@@ -128,7 +126,7 @@ func (h *storyHosts) Owner(shard uint64) uint64 {
 	return member
 }
 
-func (h *storyHosts) MayUseRemote() bool { return h.level >= version.Level9 }
+func (*storyHosts) MayUseRemote() bool { return true }
 
 func (*storyHosts) Delivery(err error) coordinator.Delivery {
 	refused := errors.Is(err, ErrLatchLost) || errors.Is(err, ErrSpanMoving) ||
@@ -204,12 +202,9 @@ func (h *storyHosts) step(ctx context.Context, key []byte, m *kvdpb.PartRequest)
 	return awaitPart(ctx, forward(r, &Request{Ctx: ctx, Part: m}))
 }
 
-var _ crossshard.Member = (*storyHosts)(nil)
+func (*storyHosts) Ledger() *crossshard.Ledger { return &crossshard.Ledger{} }
 
-func (*storyHosts) Ledger() *crossshard.Ledger             { return &crossshard.Ledger{} }
-func (*storyHosts) ResolvedRevision(context.Context) int64 { return 0 }
-
-// HasQuorum implements crossshard.Member.
+// HasQuorum implements TxnResolver.
 func (h *storyHosts) HasQuorum(shard uint64) bool { return h.withoutQuorum.Load() != shard }
 
 // Inquire implements TxnResolver.

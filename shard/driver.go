@@ -14,6 +14,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard/ownership"
 	"github.com/kvd-io/kvd/shard/shardstate"
+	"github.com/kvd-io/kvd/version"
 )
 
 // driver makes the raft leader the shard's owner. While the local replica leads, the driver checks
@@ -175,14 +176,6 @@ func (d *driver) step(ctx context.Context) (acted bool, err error) {
 	t := d.r.tenure.Load()
 	switch {
 	case t != nil && t.epoch == o.Epoch && t.Serves():
-		if o.ReadLeaseMillis < ownership.LeaseMillis(d.cfg.Election, d.cfg.Level()) && d.r.Phase() == PhaseServing {
-			// The cluster's compatibility level now allows a longer read lease than this epoch has.
-			// End this epoch and claim the shard again, to get the longer lease. The same process
-			// owns the next epoch, so it takes over the writes in flight and need not wait for read
-			// leases to expire.
-			t.End()
-			return true, nil
-		}
 		return d.raise(ctx, v)
 	case d.heldBack():
 		return false, nil
@@ -207,15 +200,14 @@ func (d *driver) init(desc *kvdpb.Descriptor) (*kvdpb.ShardCommand, error) {
 // need not wait for earlier read leases to expire, the Serving command follows the Claim
 // immediately, which saves a round trip.
 func (d *driver) claim(o ownership.State) []*kvdpb.ShardCommand {
-	level := d.cfg.Level()
 	all := []*kvdpb.ShardCommand{{Command: &kvdpb.ShardCommand_Claim{Claim: &kvdpb.Claim{
 		PreviousEpoch: o.Epoch,
 		Member:        d.cfg.Member,
 		Replica:       d.cfg.Replica,
 		Incarnation:   d.cfg.Incarnation,
-		Level:         uint32(level),
+		Level:         uint32(d.cfg.Level()),
 
-		ReadLeaseMillis: ownership.LeaseMillis(d.cfg.Election, level),
+		ReadLeaseMillis: ownership.LeaseMillis(d.cfg.Election),
 	}}}}
 	if o.Spares(d.cfg.Member) {
 		all = append(all, servingOf(o.Epoch+1))
@@ -313,3 +305,18 @@ func (d *driver) awaitLoss(ctx context.Context) error {
 		}
 	}
 }
+
+// The cluster compatibility level is recorded in a shard's log with each ownership claim. If the
+// level rises while an owner is serving, the owner logs a separate Raise command. Every replica can
+// apply the entries that follow, because the level rises only when all members support it.
+//
+// A member starts its shards only after the cluster has reached the oldest supported level. An owner
+// exists only once its claim has applied, so it may use that level's commands without a check.
+
+// Level returns the compatibility level of the shard's log, as applied by this replica. It
+// determines which commands an owner may propose. It is never above the cluster's level, and lags
+// briefly after that level rises.
+func (r *Replica) Level() version.Level { return r.view.Load().Level }
+
+// LevelRaised notifies the owner that the cluster's level has risen. It does not block.
+func (r *Replica) LevelRaised() { r.notifyChange() }

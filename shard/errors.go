@@ -4,10 +4,6 @@ import (
 	"errors"
 	"fmt"
 
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
-
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard/internal/txn"
 )
@@ -79,11 +75,6 @@ var ErrSpanMoving = errors.New("the keys are moving to another shard")
 // lost its latches. The latches expired, or the ownership period that granted them ended. Nothing
 // was written.
 var ErrLatchLost = txn.ErrLatchLost
-
-// ErrPutAndDeleted rejects a transaction that puts a key and then deletes it, while the cluster
-// compatibility level is too low to support that.
-var ErrPutAndDeleted = status.Error(codes.InvalidArgument, rpctypes.ErrorDesc(rpctypes.ErrGRPCDuplicateKey)+
-	": a transaction can delete a key that it has put once the cluster's level is 1: upgrade all members")
 
 // errNotAllotted means that [Replica.Resolve] was called with a revision that the sequencer has not
 // assigned yet.

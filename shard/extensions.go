@@ -12,7 +12,6 @@ var (
 	_ multiraft.Flusher          = (*Replica)(nil)
 	_ multiraft.BackgroundSyncer = (*Replica)(nil)
 	_ transfer.Copyable          = (*Replica)(nil)
-	_ orderedRaft                = (*hostGroup)(nil)
 	_ extension.LeaseShard       = (*leaseRecords)(nil)
 
 	// Every reader that evaluates writes needs eval.Attacher. Chains have no bulk deletes.

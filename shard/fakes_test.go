@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -13,6 +14,7 @@ import (
 	"go.uber.org/zap/zaptest"
 
 	"github.com/kvd-io/kvd/internal/base/timeutil"
+	"github.com/kvd-io/kvd/internal/store/crossshard"
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
@@ -127,7 +129,31 @@ func (s *fakeSequencer) Probe(context.Context) (ownership.Stamp, error) {
 	return g.Stamp, err
 }
 
+func (*fakeSequencer) OverlapRoundTrip() time.Duration     { return 0 }
+func (*fakeSequencer) LocalClock() (ownership.Stamp, bool) { return ownership.Stamp{}, false }
+
+func (*fakeSequencer) BeginAllocate(int, uint64) func(context.Context) (ownership.Grant, error) {
+	panic("requests to this sequencer do not overlap")
+}
+
+func (s *fakeSequencer) BeginCurrent(sent *atomic.Bool) func(context.Context) (ownership.Grant, error) {
+	sent.Store(true)
+	return s.Current
+}
+
 func (s *fakeSequencer) advance(d time.Duration) { s.set(func() { s.mu.reading += d }) }
+
+// unreachableShards is a TxnResolver that reaches no other shard.
+type unreachableShards struct{ ledger crossshard.Ledger }
+
+func (*unreachableShards) HasQuorum(uint64) bool        { return true }
+func (u *unreachableShards) Ledger() *crossshard.Ledger { return &u.ledger }
+
+func (*unreachableShards) Settle(context.Context, *kvdpb.TxnRecord) error { return &NotOwnerError{} }
+
+func (*unreachableShards) Inquire(context.Context, *kvdpb.TxnRecord) (*kvdpb.PartReply, error) {
+	return nil, &NotOwnerError{}
+}
 
 // fakeGroup is an in-memory Raft group with one shared log, which each node applies independently.
 // The test chooses the leader.
@@ -222,7 +248,7 @@ func (g *fakeGroup) addNode(seq ownership.Sequencer, mutate func(*Config)) *fake
 	n := &fakeNode{g: g, index: len(g.nodes), engine: testEngine(g.t)}
 	n.cfg = Config{
 		Member: uint64(n.index + 1), Incarnation: 100 + uint64(n.index), Shard: fakeShard, Replica: uint64(n.index + 1),
-		Descriptor: wholeShard(), Engine: n.engine, Dir: "shard", Raft: n, Sequencer: seq,
+		Descriptor: wholeShard(), Engine: n.engine, Dir: "shard", Raft: n, Sequencer: seq, Txns: &unreachableShards{},
 		Workers: NewWorkers(4), Logger: zaptest.NewLogger(g.t, zaptest.Level(zap.ErrorLevel)),
 	}
 	if mutate != nil {
@@ -439,6 +465,17 @@ func (n *fakeNode) Propose(cmd []byte) (Proposal, error) {
 	}
 	g.changeLocked()
 	return p, nil
+}
+
+// ProposeAfter implements Raft. A test script changes the fake group only while all
+// goroutines are blocked, so either all of these proposals are appended or none is.
+func (n *fakeNode) ProposeAfter(first [][]byte, cmd []byte) (Proposal, error) {
+	for _, c := range first {
+		if _, err := n.Propose(c); err != nil {
+			return nil, err
+		}
+	}
+	return n.Propose(cmd)
 }
 
 // ReadIndex implements Raft.

@@ -13,7 +13,7 @@ import (
 )
 
 // holder is the state of a request that has passed admission control, takes latches and gets
-// exactly one response. Client writes, anchor commits and a standby's writes all use it.
+// exactly one response. Client writes and a standby's writes use it.
 type holder struct {
 	// first is the ownership period ([tenure]) that admitted the request. The field never changes,
 	// so any goroutine may use it to reach state that belongs to the replica, such as the
@@ -46,8 +46,8 @@ type holder struct {
 	answered atomic.Bool
 }
 
-// sender is a request in the write pipeline, such as a client write or a transaction commit. The
-// implementations are built on [holder].
+// sender is a request in the write pipeline, such as a client write. The implementations are built
+// on [holder].
 type sender interface {
 	pipeline.Sender
 	moveTo(*tenure) error

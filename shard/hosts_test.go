@@ -74,6 +74,11 @@ func (s *runningSequencer) Current(ctx context.Context) (ownership.Grant, error)
 	return s.fakeSequencer.Current(ctx)
 }
 
+func (s *runningSequencer) BeginCurrent(sent *atomic.Bool) func(context.Context) (ownership.Grant, error) {
+	sent.Store(true)
+	return s.Current
+}
+
 func (s *runningSequencer) TryCurrent() (ownership.Grant, bool) {
 	s.tick()
 	return s.fakeSequencer.TryCurrent()
@@ -156,7 +161,7 @@ func (h *hosts) start(m *host, d *kvdpb.Descriptor, dir string) {
 	}
 	r, err := New(Config{
 		Member: m.id, Incarnation: m.incarnation, Shard: d.Shard, Replica: m.id, Descriptor: d, Engine: m.engine, Dir: dir,
-		Raft: Bind(m.raft, d.Shard), Sequencer: h.seq, Workers: NewWorkers(0),
+		Raft: Bind(m.raft, d.Shard), Sequencer: h.seq, Txns: &unreachableShards{}, Workers: NewWorkers(0),
 		OnPending: func(_ uint64, c *kvdpb.Descriptor) { m.pending <- c },
 		Logger:    zaptest.NewLogger(t, zaptest.Level(zap.ErrorLevel)),
 	})

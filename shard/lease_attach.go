@@ -10,6 +10,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
+	"github.com/kvd-io/kvd/internal/admission/memlimit"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/shard/internal/spanset"
 )
@@ -26,6 +27,11 @@ type Leases interface {
 	Revoke(lease int64)
 	// Expired is called for each lease that expired on a local owner.
 	Expired()
+	// Stuck reports whether the deletion of a revoked lease waits for shards that do not respond.
+	// It must not block or call the lessor.
+	Stuck(lease int64) bool
+	// Memory returns the tenant's memory budget for leases, or nil if there is none.
+	Memory() *memlimit.Budget
 }
 
 // attachments tracks the client leases that the shard's owner may attach keys to in the current

@@ -39,7 +39,7 @@ import (
 //
 //  1. Until the mark is known to be applied, every proposal of the write pipeline is preceded by
 //     copies of the pending lease commands up to the mark. Raft appends them all or none
-//     (orderedRaft).
+//     (Raft.ProposeAfter).
 //  2. None of these commands can be invalid. The owner serves all lease records when it proposes
 //     the mark, and proposes no split until the mark is applied (awaitLeaders).
 //  3. The next epoch does not take over writes in flight while a mark is pending (Replica.claimed).
@@ -162,8 +162,7 @@ func (s *leaseRecords) canLeadLocked() bool {
 	for _, p := range s.mu.pending {
 		size += len(p.encoded)
 	}
-	_, ordered := s.t.cfg.Raft.(orderedRaft)
-	return ordered && size <= maxLeadingBytes && s.t.Serveable([]keyspace.Span{keyspace.Leases()}) == nil
+	return size <= maxLeadingBytes && s.t.Serveable([]keyspace.Span{keyspace.Leases()}) == nil
 }
 
 // propose makes one attempt to propose a lease command, and returns a function that waits for the
@@ -281,7 +280,7 @@ func (s *leaseRecords) proposeBehind(cmd []byte) (Proposal, error) {
 	if len(first) == 0 {
 		return s.t.cfg.Raft.Propose(cmd)
 	}
-	return s.t.cfg.Raft.(orderedRaft).ProposeAfter(first, cmd)
+	return s.t.cfg.Raft.ProposeAfter(first, cmd)
 }
 
 // awaitLeaders waits until the lease commands that must precede later writes, such as revocations,

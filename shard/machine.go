@@ -125,8 +125,8 @@ func (m *machine) reload() error {
 		return err
 	}
 	m.forgotten.SkipTo(m.LastRevision)
-	if member := m.r.cfg.crossShard; member != nil {
-		member.Ledger().Skipped(m.LastRevision)
+	if txns := m.r.cfg.Txns; txns != nil {
+		txns.Ledger().Skipped(m.LastRevision)
 	}
 	m.publish(store.AppliedIndex())
 	return nil

@@ -15,7 +15,6 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard/shardstate"
-	"github.com/kvd-io/kvd/version"
 )
 
 // How a merge copies the right shard's data into the left shard
@@ -104,9 +103,6 @@ type copier struct {
 	limit  int64
 	wanted func() bool
 	begin  *kvdpb.ShardAbsorbBegin
-	// named is set if the copy includes the client that wrote each key version. That depends on the
-	// compatibility level of the shard's log.
-	named bool
 	// mark holds the revision up to which earlier passes have copied. If it is nil, this pass
 	// starts from scratch.
 	mark *kvdpb.AbsorbMark
@@ -129,7 +125,7 @@ func newCopier(r *Replica, attempt uint64, limit int64) (*copier, error) {
 		return nil, &RejectedError{Rejection: shardstate.NoSuchMerge}
 	}
 	return &copier{
-		r: r, limit: limit, wanted: func() bool { return true }, begin: a.Begin, named: r.Level() >= version.Level3, mark: a.Mark, bytes: a.Bytes,
+		r: r, limit: limit, wanted: func() bool { return true }, begin: a.Begin, mark: a.Mark, bytes: a.Bytes,
 		chunk: &kvdpb.ShardAbsorbChunk{Attempt: attempt, Epoch: t.epoch, Pass: r.passes.next(a.Pass)},
 	}, nil
 }
@@ -215,9 +211,7 @@ func (c *copier) all(ctx context.Context, sn *mvcc.Snapshot, span keyspace.Span,
 			Key: bytes.Clone(v.Key), Value: bytes.Clone(v.Value), Revision: v.Revision, Sub: v.Sub,
 			Create: v.Create, Version: v.Version, Lease: v.Lease, Tombstone: v.Tombstone,
 		}
-		if c.named {
-			copied.Writer = bytes.Clone(v.Writer)
-		}
+		copied.Writer = bytes.Clone(v.Writer)
 		if v.Passing {
 			// The transaction that wrote v changed the same key again. Add v, and then add the
 			// key's final version of that revision once more, so that the final version is written
@@ -258,10 +252,8 @@ func (c *copier) newer(ctx context.Context, sn *mvcc.Snapshot, span keyspace.Spa
 		} else {
 			v.Detach = last.Lease
 		}
-		if c.named {
-			if v.Writer, failed = sn.WriterAt(kv.Key, revision); failed != nil {
-				return false
-			}
+		if v.Writer, failed = sn.WriterAt(kv.Key, revision); failed != nil {
+			return false
 		}
 		if tombstone && last != nil && last.Revision == revision {
 			v.Ended = &kvdpb.EndedPut{Sub: last.Sub, Value: last.Value, Create: last.Create, Version: last.Version, Lease: last.Lease}

@@ -97,6 +97,7 @@ func (h *hosts) startLed(m *host, d *kvdpb.Descriptor, w *Workers) {
 	r, err := New(Config{
 		Member: m.id, Incarnation: m.incarnation, Shard: d.Shard, Replica: m.id, Descriptor: d, Engine: m.engine,
 		Dir: filepath.Join(h.dir, fmt.Sprint(m.id), "shards", fmt.Sprint(d.Shard)), Raft: Bind(m.raft, d.Shard), Sequencer: h.seq, Workers: w,
+		Txns:   &unreachableShards{},
 		Logger: zaptest.NewLogger(h.t, zaptest.Level(zap.ErrorLevel)),
 	})
 	require.NoError(h.t, err)

@@ -13,21 +13,14 @@ type Raft interface {
 	// Propose appends a command to the log if this replica is the raft leader. An error means that
 	// it was not appended. The caller may reuse cmd after Propose returns.
 	Propose(cmd []byte) (Proposal, error)
+	// ProposeAfter is like Propose, but cmd enters the log only if all commands in first are
+	// appended directly before it.
+	ProposeAfter(first [][]byte, cmd []byte) (Proposal, error)
 	// ReadIndex returns once this replica has applied what was committed when the
 	// call began.
 	ReadIndex(ctx context.Context) error
 	// TransferLeader requests a leadership transfer, which may not happen.
 	TransferLeader(to uint64) error
-}
-
-// orderedRaft is an optional extension of [Raft]. It is separate because Raft is a published
-// interface, to which no method can be added.
-//
-// Without it, no write is proposed ahead of a lease command that it depends on.
-type orderedRaft interface {
-	// ProposeAfter is like Propose, but cmd enters the log only if all commands in first are
-	// appended directly before it.
-	ProposeAfter(first [][]byte, cmd []byte) (Proposal, error)
 }
 
 // Proposal is a proposed command whose outcome is pending.

@@ -89,16 +89,11 @@ func (q *readings) startLocked() {
 // run makes one request for the waiting reads, and completes them.
 func (q *readings) run() {
 	b := &readingBatch{}
-	wait := q.t.cfg.Sequencer.Current
-	sharing, shares := q.t.cfg.Sequencer.(ownership.SharingSequencer)
-	b.sent.Store(!shares)
 	q.mu.Lock()
 	b.reads, q.mu.waiting = q.mu.waiting, nil
-	q.mu.open, q.mu.starting = b, !shares
+	q.mu.open, q.mu.starting = b, false
 	q.mu.Unlock()
-	if shares {
-		wait = sharing.BeginCurrent(&b.sent)
-	}
+	wait := q.t.cfg.Sequencer.BeginCurrent(&b.sent)
 	ctx, cancel := context.WithTimeout(q.t.ctx, q.t.cfg.scaled(readingTimeout))
 	g, err := wait(ctx)
 	cancel()
@@ -106,10 +101,6 @@ func (q *readings) run() {
 	q.mu.Lock()
 	if q.mu.open == b {
 		q.mu.open = nil
-	}
-	if !shares {
-		q.mu.starting = false
-		q.startLocked()
 	}
 	q.mu.Unlock()
 	if err != nil {

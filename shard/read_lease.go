@@ -106,11 +106,7 @@ func (k *readLease) ensure(ctx context.Context, s ownership.Stamp, done func(err
 // renewWithSequencer starts a renewal that is due without waiting for the response of a local
 // sequencer. After an idle period both leases have expired, and now share one round trip.
 func (k *readLease) renewWithSequencer() {
-	clock, ok := k.t.cfg.Sequencer.(ownership.LocalClock)
-	if !ok {
-		return
-	}
-	if s, ok := clock.LocalClock(); ok {
+	if s, ok := k.t.cfg.Sequencer.LocalClock(); ok {
 		if k.observe(s); !k.covers(s) {
 			k.renew()
 		}

@@ -33,7 +33,7 @@ type Replica struct {
 	// read lease. It belongs to the last epoch that this process owned, which may have ended.
 	tenure atomic.Pointer[tenure]
 	// offered is the ID of the undecided parallel commit whose writes this shard has passed to
-	// [StagedSink.Staged], or nil.
+	// [Sink.Staged], or nil.
 	offered atomic.Pointer[string]
 
 	counters counters

@@ -31,6 +31,18 @@ type Sink interface {
 	// Applied delivers the events of the log up to index applied, in revision order. There may be
 	// none. A revision is never split across calls.
 	Applied(shard uint64, applied uint64, events []Event)
+	// Staged reports that the shard has logged its writes of a parallel commit whose outcome is
+	// still undecided. If the commit succeeds, these writes are the shard's next events, and
+	// Applied passes them again.
+	//
+	// The argument group identifies the commit, which has succeeded as soon as all its shards have
+	// logged their writes. So the sink may deliver the events early once it has received as many
+	// reports as the argument parts says. The sink calls the function events, on any goroutine,
+	// just before it delivers the events.
+	//
+	// A call in which events is nil withdraws the earlier report. That call comes before the
+	// Applied call for the commit or abort, and before Restored and Closed.
+	Staged(shard uint64, group string, parts int, events func() ([]Event, error))
 	// Restored reports that the replica has installed a snapshot. The events between the last call
 	// of Applied and lastRevision were not delivered, and must be read from the store's revision
 	// index. The descriptor may have changed.

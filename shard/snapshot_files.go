@@ -7,7 +7,6 @@ import (
 	"github.com/kvd-io/kvd/internal/disk/transfer"
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/mvcc"
-	"github.com/kvd-io/kvd/version"
 )
 
 // Copies lets package multiraft copy the replica as files. It must be called after Open.
@@ -17,13 +16,6 @@ func (r *Replica) Copies() transfer.Store { return fileCopies{r.store.Load().Cop
 type fileCopies struct {
 	transfer.Store
 	r *Replica
-}
-
-func (c fileCopies) Checkpoint() *transfer.Checkpoint {
-	if c.r.Level() < version.Level7 {
-		return nil
-	}
-	return c.Store.Checkpoint()
 }
 
 func (c fileCopies) Stage(index, keep uint64) (*transfer.Staging, error) {

@@ -16,7 +16,6 @@ import (
 	"github.com/kvd-io/kvd/shard/internal/pipeline"
 	"github.com/kvd-io/kvd/shard/latch"
 	"github.com/kvd-io/kvd/shard/ownership"
-	"github.com/kvd-io/kvd/version"
 )
 
 // History applies the source cluster's events, with their revisions, while this cluster is a
@@ -136,10 +135,7 @@ func (w *standbyWrite) evaluate(ctx context.Context) error {
 		return w.first.ReadError(err)
 	}
 	w.out.Foreign = make([]command.Txn, len(revisions))
-	var writer []byte
-	if w.first.Level() >= version.Level3 {
-		writer = (&writers.Writer{Cause: kvdpb.HistoryWriter_STANDBY}).Append(nil)
-	}
+	writer := (&writers.Writer{Cause: kvdpb.HistoryWriter_STANDBY}).Append(nil)
 	for i := range revisions {
 		one := &w.out.Foreign[i]
 		*one = command.Txn{Revision: revisions[i].Revision, Effects: revisions[i].Effects, Subs: revisions[i].Subs, Writer: writer}
@@ -166,9 +162,8 @@ func (w *standbyWrite) fits() error {
 	switch served := w.t.served.Load(); {
 	case !w.t.Serves():
 		return w.first.NotOwner()
-	case !v.Span.Equal(w.span) || !served.Equal(v.Span) || w.first.Level() < version.Level2:
-		// Either a split has changed the keys that the owner serves, or the shard's log has not
-		// reached compatibility level 2 yet, which a standby needs.
+	case !v.Span.Equal(w.span) || !served.Equal(v.Span):
+		// A split has changed the keys that the owner serves.
 		return ErrSpanMoving
 	case !complete.ContainsSpan(v.Span):
 		return &WrongRangeError{Shard: w.first.cfg.Shard, Descriptors: []*kvdpb.Descriptor{v.Desc}}

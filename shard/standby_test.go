@@ -19,7 +19,6 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard/eval"
 	"github.com/kvd-io/kvd/shard/ownership"
-	"github.com/kvd-io/kvd/version"
 )
 
 // anyLeases is a fake Leases in which every lease exists.
@@ -308,31 +307,28 @@ func TestStandbyRejectsEventsOfOutdatedMigrationSession(t *testing.T) {
 	require.Empty(t, await(t, call(r, get)).Range.Kvs)
 }
 
-func TestHistoryIsCompressedInTheLogFromLevel10(t *testing.T) {
-	for _, level := range []version.Level{version.Level9, version.Level10} {
-		g, seq := newFakeGroup(t), newFakeSequencer()
-		atLevel := func(c *Config) { c.Level = func() version.Level { return level } }
-		owner, follower := g.addNode(seq, atLevel), g.addNode(seq, atLevel)
-		g.lead(owner)
-		until(t, "the owner serves", func() bool { return owner.replica.Serving() && owner.replica.Level() == level })
-		seq.set(func() { seq.mu.auth = sessionAuth })
-		all, value := keyspace.All(), bytes.Repeat([]byte("pod"), 100_000)
-		_, err := owner.replica.History(t.Context(), &kvdpb.HistoryRequest{Start: all.Start, End: all.End, Auth: sessionAuth,
-			Events: []*kvdpb.HistoryEvent{{Revision: 9, Key: []byte("k"), Value: value, Create: 9, Version: 1}}})
-		require.NoError(t, err)
-		logged := 0
-		g.do(func() {
-			for _, e := range g.mu.entries {
-				logged += len(e.cmd)
-			}
-		})
-		require.Equal(t, level == version.Level10, logged < len(value))
-		until(t, "the follower applies the batch", func() bool {
-			_, revision := follower.replica.Applied()
-			return revision == 9
-		})
-		require.True(t, bytes.Equal(value, eventsOfStore(t, follower.replica, 9, 9)[0].Value))
-	}
+func TestHistoryIsCompressedInTheLog(t *testing.T) {
+	g, seq := newFakeGroup(t), newFakeSequencer()
+	owner, follower := g.addNode(seq, nil), g.addNode(seq, nil)
+	g.lead(owner)
+	until(t, "the owner serves", owner.replica.Serving)
+	seq.set(func() { seq.mu.auth = sessionAuth })
+	all, value := keyspace.All(), bytes.Repeat([]byte("pod"), 100_000)
+	_, err := owner.replica.History(t.Context(), &kvdpb.HistoryRequest{Start: all.Start, End: all.End, Auth: sessionAuth,
+		Events: []*kvdpb.HistoryEvent{{Revision: 9, Key: []byte("k"), Value: value, Create: 9, Version: 1}}})
+	require.NoError(t, err)
+	logged := 0
+	g.do(func() {
+		for _, e := range g.mu.entries {
+			logged += len(e.cmd)
+		}
+	})
+	require.Less(t, logged, len(value))
+	until(t, "the follower applies the batch", func() bool {
+		_, revision := follower.replica.Applied()
+		return revision == 9
+	})
+	require.True(t, bytes.Equal(value, eventsOfStore(t, follower.replica, 9, 9)[0].Value))
 }
 
 func TestStandbyRejectsInconsistentSourceEvents(t *testing.T) {

@@ -15,6 +15,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/kvd-io/kvd/internal/admission/memlimit"
 	"github.com/kvd-io/kvd/lease/lessor"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -79,25 +80,13 @@ func (l *storyLeases) Revoke(id int64) {
 	l.told = append(l.told, id)
 }
 
+func (*storyLeases) Stuck(int64) bool         { return false }
+func (*storyLeases) Memory() *memlimit.Budget { return nil }
+
 func (l *storyLeases) Expired() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.expired++
-}
-
-// orderedNode is a fakeNode that implements orderedRaft, so that a lease is revoked in one Raft
-// round trip. Test scripts that begin with "cluster ordered" use it.
-type orderedNode struct{ *fakeNode }
-
-// ProposeAfter implements orderedRaft. A test script changes the fake group only while all
-// goroutines are blocked, so either all of these proposals are appended or none is.
-func (n orderedNode) ProposeAfter(first [][]byte, cmd []byte) (Proposal, error) {
-	for _, c := range first {
-		if _, err := n.Propose(c); err != nil {
-			return nil, err
-		}
-	}
-	return n.Propose(cmd)
 }
 
 // init registers the test script commands for leases. The argument "id" names a lease. Each lease

@@ -19,7 +19,7 @@ type stagingSink struct {
 	events func() ([]Event, error)
 }
 
-// Staged implements StagedSink.
+// Staged implements Sink.
 func (s *stagingSink) Staged(_ uint64, _ string, parts int, events func() ([]Event, error)) {
 	s.offer.Lock()
 	defer s.offer.Unlock()

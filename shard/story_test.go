@@ -24,7 +24,6 @@ import (
 	"github.com/kvd-io/kvd/shard/internal/txn"
 	"github.com/kvd-io/kvd/shard/ownership"
 	"github.com/kvd-io/kvd/shard/shardstate"
-	"github.com/kvd-io/kvd/version"
 )
 
 // TestReplicaMatchesExpectedOutputInScriptedScenarios runs the test scripts (stories) in testdata.
@@ -119,7 +118,7 @@ var storyCommands = map[string]func(*story) string{
 		}
 		s.right = &story{t: s.t, d: s.d, seq: s.seq, requests: s.requests, clock: s.clock}
 		if s.d.HasArg("colocated") {
-			s.hosts = newStoryHosts(s.t, s.seq, n, s.level())
+			s.hosts = newStoryHosts(s.t, s.seq, n)
 			s.hosts.setIntercept(deliverScripted)
 			s.right.hosts = s.hosts
 		}
@@ -311,24 +310,13 @@ func (s *story) cluster(n int, limits Limits, desc *kvdpb.Descriptor) {
 			if s.d.HasArg("expiry") {
 				c.waits.latch = txn.LatchTimeout
 			}
-			level := s.level()
-			c.Level = func() version.Level { return level }
 			s.hosts.configure(c)
-			if s.d.HasArg("ordered") {
-				c.Raft = orderedNode{c.Raft.(*fakeNode)}
-			}
 			if s.d.HasArg("staging") {
 				c.Sink = &stagingSink{recordingSink: sink}
 			}
 		})
 		s.hosts.add(leases.n.replica)
 	}
-}
-
-func (s *story) level() version.Level {
-	level := uint64(version.Newest)
-	s.scan("level", &level)
-	return version.Level(level)
 }
 
 func (s *story) scan(name string, v any) { s.d.MaybeScanArgs(s.t, name, v) }
@@ -469,10 +457,6 @@ func (s *story) await() string {
 			until(s.t, "an absorb in line", func() bool { return n.replica.tenure.Load().pipeline.Backlog().Absorbing })
 		case "settled":
 			until(s.t, "no part and no record", func() bool { return s.txns() == "none\n" })
-		case "gated":
-			var count int
-			s.scan("gated", &count)
-			until(s.t, "transactions at the gate", func() bool { return n.replica.tenure.Load().pipeline.Backlog().Gated >= count })
 		}
 	}
 	return ""
@@ -777,5 +761,7 @@ func (s *recordingSink) Absorbed(d *kvdpb.Descriptor, applied uint64, revision i
 	s.note("absorbed at index %d, revision %d: %v\n", applied, revision, shardstate.SpanOf(d))
 	s.heard(applied)
 }
+
+func (*recordingSink) Staged(uint64, string, int, func() ([]Event, error)) {}
 
 func (s *recordingSink) Closed(uint64) { s.note("closed\n") }

@@ -31,23 +31,13 @@ func init() {
 			}
 			m.Step = &kvdpb.PartRequest_Latch{Latch: l}
 		},
-		"prepare": func(s *story, m *kvdpb.PartRequest) {
-			anchor := "zz"
-			s.scan("anchor", &anchor)
-			m.Step = &kvdpb.PartRequest_Prepare{Prepare: &kvdpb.PartPrepare{Prepared: &kvdpb.Prepared{
-				Anchor: keyspace.User([]byte(anchor)), Effects: s.effects(), Participants: []*kvdpb.KeySpan{keySpan([]byte("a"), false)},
-			}}}
-		},
-		"commit-txn": func(s *story, m *kvdpb.PartRequest) {
-			m.Step = &kvdpb.PartRequest_Commit{Commit: &kvdpb.PartCommit{Record: s.record(), Effects: s.effects()}}
-		},
 		"decide": func(s *story, m *kvdpb.PartRequest) {
 			d := &kvdpb.PartDecide{Lazy: s.d.HasArg("lazy")}
 			s.scan("rev", &d.Revision)
 			m.Step = &kvdpb.PartRequest_Decide{Decide: d}
 		},
 		"inquire": func(s *story, m *kvdpb.PartRequest) {
-			m.Step = &kvdpb.PartRequest_Inquire{Inquire: &kvdpb.PartInquire{Record: s.record(), Force: s.d.HasArg("force")}}
+			m.Step = &kvdpb.PartRequest_Inquire{Inquire: &kvdpb.PartInquire{Record: s.record()}}
 		},
 		"confirm-txn": func(s *story, m *kvdpb.PartRequest) {
 			g, _ := s.seq.current()
@@ -119,16 +109,6 @@ func (s *story) keys(name string) (keys [][]byte) {
 		}
 	}
 	return keys
-}
-
-// effects returns puts of the keys that the command names.
-func (s *story) effects() (effects []*kvdpb.KeyEffect) {
-	sub := int64(0)
-	s.scan("sub", &sub)
-	for i, k := range s.keys("key") {
-		effects = append(effects, &kvdpb.KeyEffect{Key: keyspace.User(k), Value: s.optional("value"), Version: 1, Sub: sub + int64(i)})
-	}
-	return effects
 }
 
 func (s *story) record() *kvdpb.TxnRecord {

@@ -9,12 +9,10 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/shard/ownership"
 	"github.com/kvd-io/kvd/shard/shardstate"
-	"github.com/kvd-io/kvd/version"
 )
 
 // These methods implement pipeline.Tenure and lessor.Tenure, which document them.
 
-func (t *tenure) Level() version.Level                 { return t.r.Level() }
 func (t *tenure) Served() keyspace.Span                { return *t.served.Load() }
 func (t *tenure) NotOwner() error                      { return t.r.notOwner() }
 func (t *tenure) ReadError(cause error) error          { return t.r.readError(cause) }

@@ -157,9 +157,9 @@ func (m *machine) commitStaged(staged *mvcc.Batch, p *kvdpb.Prepared) ([]command
 // reportCommits adds the cross-shard commits that the store has just applied to the member's ledger
 // of such commits (see package crossshard).
 func (m *machine) reportCommits() {
-	if member := m.r.cfg.crossShard; member != nil {
+	if txns := m.r.cfg.Txns; txns != nil {
 		for _, c := range m.commits {
-			member.Ledger().Applied(m.r.cfg.Shard, c)
+			txns.Ledger().Applied(m.r.cfg.Shard, c)
 		}
 	}
 	m.commits = nil

@@ -20,7 +20,6 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard/internal/spanset"
 	"github.com/kvd-io/kvd/shard/shardstate"
-	"github.com/kvd-io/kvd/version"
 )
 
 // shardSet is a cluster in virtual time. shards has the first owner of each shard.
@@ -33,12 +32,8 @@ type shardSet struct {
 
 // startShards starts shards that meet at the given keys, and spreads their owners over the members.
 func startShards(t *testing.T, members int, splits ...string) *shardSet {
-	return startShardsAtLevel(t, version.Newest, members, splits...)
-}
-
-func startShardsAtLevel(t *testing.T, level version.Level, members int, splits ...string) *shardSet {
 	c := &shardSet{t: t, seq: newFakeSequencer()}
-	c.storyHosts = newStoryHosts(t, c.seq, members, level)
+	c.storyHosts = newStoryHosts(t, c.seq, members)
 	for i := range len(splits) + 1 {
 		desc := wholeShard()
 		desc.Shard += uint64(i)

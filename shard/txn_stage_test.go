@@ -11,7 +11,6 @@ import (
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/version"
 )
 
 func TestInvalidPartIsNotLoggedAndEndsItsReservation(t *testing.T) {
@@ -64,16 +63,15 @@ func pack(s *kvdpb.PartStage) {
 	s.Participants = nil
 }
 
-func TestPackedParticipantsNeedLevel10(t *testing.T) {
-	for level, accepted := range map[version.Level]bool{version.Level9: false, version.Level10: true} {
-		synctest.Test(t, func(t *testing.T) {
-			r := startShardsAtLevel(t, level, 1).shards[0]
-			require.Equal(t, accepted, await(t, call(r, acquireReq("g", []byte("a")))).Part.AcceptsPacked)
-			req := stageReq("g", 2, mvcc.Effect{Key: keyspace.User([]byte("a")), Version: 1}, wholeShard(), wholeShard())
-			pack(req.Part.GetStage())
-			require.Equal(t, accepted, (<-call(r, req)).err == nil)
-		})
-	}
+// The coordinator packs the list of participants only if all owners say that they accept that.
+func TestOwnerAcceptsPackedParticipants(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := startShards(t, 1).shards[0]
+		require.True(t, await(t, call(r, acquireReq("g", []byte("a")))).Part.AcceptsPacked)
+		req := stageReq("g", 2, mvcc.Effect{Key: keyspace.User([]byte("a")), Version: 1}, wholeShard(), wholeShard())
+		pack(req.Part.GetStage())
+		await(t, call(r, req))
+	})
 }
 
 // With more than 65 shards, only the first shard asks all others for the outcome.
@@ -114,5 +112,30 @@ func finishVeryWideTransaction(t *testing.T, packed bool) {
 			require.LessOrEqual(t, c.inquiries.Load(), int64(3*len(keys)))
 		}
 		c.awaitSettled()
+	})
+}
+
+// An abort that arrives while the part is in flight is logged once the part has applied, and its
+// sender repeats it. The shard must release the transaction only once.
+func TestPartThatIsAbortedTwiceIsCleanedUpOnlyOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := startShards(t, 1).shards[0]
+		g := groupOf(r)
+		await(t, call(r, acquireReq("g", []byte("a"))))
+		g.do(func() { g.mu.hold = true })
+		staged := call(r, stageReq("g", 2, mvcc.Effect{Key: keyspace.User([]byte("a")), Version: 1}, wholeShard(), wholeShard()))
+		require.ErrorAs(t, (<-call(r, decideReq("g", 0))).err, new(*NotOwnerError))
+		g.do(func() { g.mu.committed = len(g.mu.entries) })
+		await(t, staged)
+		repeated := call(r, decideReq("g", 0))
+		g.commitAll()
+		await(t, repeated)
+		await(t, call(r, decideReq("g", 0)))
+		require.Zero(t, await(t, call(r, getReq("a"))).Range.Count)
+		await(t, call(r, putReq("a", "v")))
+
+		// Drain returns only if the count of admitted requests is exactly zero, so it detects a
+		// double release.
+		require.NoError(t, r.tenure.Load().pipeline.Drain(t.Context()))
 	})
 }

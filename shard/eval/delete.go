@@ -13,10 +13,8 @@ import (
 // BulkDeleter is a Reader that can delete a key range as one effect (mvcc.BulkDelete), instead of
 // one effect per key.
 //
-// Without it, each deleted key is a separate effect.
+// With any other Reader, such as that of a chain of writes, each deleted key is a separate effect.
 type BulkDeleter interface {
-	// CanBulkDelete reports whether the cluster compatibility level allows bulk deletes.
-	CanBulkDelete() bool
 	// PlanBulkDelete returns the bulk deletes of all live keys of span: one for each shard that has
 	// such keys, in key order.
 	PlanBulkDelete(ctx context.Context, span keyspace.Span) ([]mvcc.Effect, error)
@@ -69,7 +67,6 @@ func (d *deletion) key(key []byte) error {
 // already changed.
 func (d *deletion) span(rest keyspace.Span) error {
 	deleter, canBulk := d.ev.Reader.(BulkDeleter)
-	canBulk = canBulk && deleter.CanBulkDelete()
 	for !rest.Empty() {
 		var bulk keyspace.Span
 		err := d.scan(rest, func(kv *mvccpb.KeyValue) (bool, error) {

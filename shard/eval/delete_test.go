@@ -20,8 +20,6 @@ import (
 // twoShards plans bulk deletes as if a second shard began at "e".
 type twoShards struct{ *history }
 
-func (twoShards) CanBulkDelete() bool { return true }
-
 func (h twoShards) PlanBulkDelete(ctx context.Context, span keyspace.Span) (effects []mvcc.Effect, _ error) {
 	cut := keyspace.User([]byte("e"))
 	for _, shard := range []keyspace.Span{{Start: keyspace.Min(), End: cut}, {Start: cut, End: keyspace.Max()}} {

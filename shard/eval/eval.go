@@ -24,7 +24,7 @@ type Reader interface {
 
 // Attacher is a Reader that also knows whether a key may be attached to a lease.
 //
-// Without it, a put with a lease fails as if the lease did not exist.
+// A Reader needs it only if it evaluates puts with a lease.
 type Attacher interface {
 	// Attachable reports whether a put may attach key to the lease.
 	Attachable(lease int64, key []byte) bool

@@ -12,7 +12,7 @@ import (
 // CancelSplits cancels only the given shard's splits, and only those that are not yet being
 // proposed to the log.
 func TestCancelSplitsSkipsOtherShardsAndSplitsAlreadyInRaftLog(t *testing.T) {
-	m, err := New(Config{Member: 99, Incarnation: 1, Dir: t.TempDir(), Raft: noRaft{}, Placement: &fakePlacement{}})
+	m, err := New(withDefaults(Config{Member: 99, Incarnation: 1, Dir: t.TempDir(), Raft: noRaft{}, Placement: &fakePlacement{}}))
 	require.NoError(t, err)
 	passed := m.splits.beginSplit(t.Context(), 2, []byte("a"))
 	waiting := m.splits.beginSplit(t.Context(), 2, []byte("b"))

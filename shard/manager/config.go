@@ -51,7 +51,7 @@ type Placement interface {
 	Barrier(ctx context.Context) error
 }
 
-// Config configures a Manager.
+// Config configures a Manager. All dependencies are required, unless their comment says otherwise.
 type Config struct {
 	Member, Incarnation uint64
 	// Dir holds the replicas' stores.
@@ -68,39 +68,34 @@ type Config struct {
 	Leases shard.Leases
 	// Heads is the key metadata cache, if several managers share one.
 	Heads *shard.Heads
-	// Standby reports whether lease expiry is suspended (see shard.Config). It may be nil.
+	// Standby reports whether lease expiry is suspended (see shard.Config).
 	Standby func() bool
-	// Level returns the cluster compatibility level. If it is nil, the newest level of this build
-	// is used.
+	// Level returns the cluster compatibility level.
 	Level func() version.Level
-	// Alive reports whether another member is connected. If Alive is nil, all members count as
-	// connected.
+	// Alive reports whether another member is connected.
 	Alive func(member uint64) bool
 	// Leaves reports whether another member has announced that it is stopping, so that no shard is
-	// handed to it. It may be nil.
+	// handed to it.
 	Leaves func(member uint64) bool
 	// Strained reports whether raft is so overloaded that an ownership transfer would fail and
 	// leave the shard without an owner. While it is, transfers that are not urgent are postponed.
-	// It may be nil.
 	Strained func() bool
-	// Fitness reports which members are able to own shards. If it is nil, all are.
+	// Fitness reports which members are able to own shards.
 	Fitness Fitness
 	// Ask requests the status of a member's replica of a shard.
 	Ask func(ctx context.Context, member, shard uint64) (*kvdpb.ReplicaStatus, error)
 	// Fencing is called when a local replica is found to be corrupt, and again when that replica
 	// has been replaced or removed. The result of [Manager.Fenced] may then have changed. Fencing
-	// may be nil and must not block.
+	// must not block.
 	Fencing func(shard uint64)
-	// Room returns an error if one of the members lacks the capacity for another shard. It may be
-	// nil.
+	// Room returns an error if one of the members lacks the capacity for another shard.
 	Room func(ctx context.Context, members []uint64) error
 	// Seeds limits how many initial stores for the child shards of splits are created concurrently.
-	// Zero means defaultSeeds.
 	Seeds int
 	// Changed is called when a shard with a local replica changes or loses its owner. It must not
 	// block.
 	Changed func(shard uint64)
-	// Claimed is shard.Config.OnClaim. It may be nil.
+	// Claimed is shard.Config.OnClaim.
 	Claimed func(*kvdpb.AnnouncedClaim)
 	// Election is raft's election timeout, which protocol timeouts grow with. Zero means the
 	// default.
@@ -109,48 +104,11 @@ type Config struct {
 	// Events, which may be nil, receives ownership transfers and repairs.
 	Events *eventlog.Log
 	// Impairment returns why this member is impaired, such as "has a slow disk", or "" if the cause
-	// is unknown. It may be nil and must not block.
+	// is unknown. It must not block.
 	Impairment func() string
 }
-
-// defaultSeeds is the default of [Config.Seeds]. It is above the number of concurrent splits seen
-// in practice.
-const defaultSeeds = 64
 
 // scaled adapts a timeout to the election timeout.
 func (cfg *Config) scaled(d time.Duration) time.Duration {
 	return timeutil.ScaleTimeout(d, cfg.Election)
-}
-
-func (cfg *Config) fill() {
-	if cfg.Logger == nil {
-		cfg.Logger = zap.NewNop()
-	}
-	if cfg.Alive == nil {
-		cfg.Alive = func(uint64) bool { return true }
-	}
-	if cfg.Leaves == nil {
-		cfg.Leaves = func(uint64) bool { return false }
-	}
-	if cfg.Strained == nil {
-		cfg.Strained = func() bool { return false }
-	}
-	if cfg.Fitness == nil {
-		cfg.Fitness = alwaysFit{}
-	}
-	if cfg.Impairment == nil {
-		cfg.Impairment = func() string { return "" }
-	}
-	if cfg.Fencing == nil {
-		cfg.Fencing = func(uint64) {}
-	}
-	if cfg.Room == nil {
-		cfg.Room = func(context.Context, []uint64) error { return nil }
-	}
-	if cfg.Seeds == 0 {
-		cfg.Seeds = defaultSeeds
-	}
-	if cfg.Changed == nil {
-		cfg.Changed = func(uint64) {}
-	}
 }

@@ -12,7 +12,7 @@ import (
 
 func damagedManager(t *testing.T, alive func(uint64) bool, shards ...*kvdpb.Descriptor) (*Manager, *fakePlacement) {
 	p := &fakePlacement{shards: shards, commands: make(chan *kvdpb.PlacementCommand, 8)}
-	m, err := New(Config{Member: 20, Incarnation: 1, Dir: t.TempDir(), Raft: noRaft{}, Placement: p, Alive: alive})
+	m, err := New(withDefaults(Config{Member: 20, Incarnation: 1, Dir: t.TempDir(), Raft: noRaft{}, Placement: p, Alive: alive}))
 	require.NoError(t, err)
 	return m, p
 }

@@ -25,7 +25,7 @@ func TestCompactionProgressIgnoresReplicaThatIsStarting(t *testing.T) {
 func TestOwnershipMovesOffCorruptReplica(t *testing.T) {
 	p := &fakePlacement{sequencer: 10, corrupt: map[replicaID]bool{}}
 	dead := map[uint64]bool{}
-	m := assemble(Config{Member: 10, Placement: p, Alive: func(member uint64) bool { return !dead[member] }, Leaves: none}, nil)
+	m := assemble(withDefaults(Config{Member: 10, Placement: p, Alive: func(member uint64) bool { return !dead[member] }, Leaves: none}), nil)
 	d := &kvdpb.Descriptor{Shard: 2, Replicas: replicas(10, 20, 30), PreferredOwner: 10}
 	home := func() uint64 {
 		member, _ := m.home(d)
@@ -55,7 +55,7 @@ func (othersImpaired) Accepts(uint64) bool { return false }
 
 func TestCorruptOwnerDoesNotWaitForAnImpairedMember(t *testing.T) {
 	p := &fakePlacement{corrupt: map[replicaID]bool{{3, 10}: true}}
-	m := assemble(Config{Member: 10, Placement: p, Fitness: othersImpaired{}}, nil)
+	m := assemble(withDefaults(Config{Member: 10, Placement: p, Fitness: othersImpaired{}}), nil)
 	require.False(t, m.mayHandOver(2, 20), "an intact owner waits")
 	require.True(t, m.mayHandOver(3, 20))
 }
@@ -65,7 +65,7 @@ func TestCorruptOwnerDoesNotWaitForAnImpairedMember(t *testing.T) {
 func TestOwnershipIsNotTransferredToRemovedReplica(t *testing.T) {
 	all := replicas(10, 20, 30)
 	p := &fakePlacement{shards: []*kvdpb.Descriptor{{Shard: 2, Replicas: all}}}
-	m := assemble(Config{Member: 10, Placement: p}, nil)
+	m := assemble(withDefaults(Config{Member: 10, Placement: p}), nil)
 	require.True(t, m.stays(2, all[1]))
 	require.False(t, m.stays(2, &kvdpb.Replica{Member: 20, Replica: 99}), "another one has taken its place")
 	all[1].Leaving = true
@@ -77,7 +77,7 @@ func TestOwnershipIsNotTransferredToRemovedReplica(t *testing.T) {
 func TestOptionalOwnershipTransfersWaitWhileRaftIsOverloaded(t *testing.T) {
 	strained := true
 	p := &fakePlacement{sequencer: 20}
-	m := assemble(Config{Member: 10, Placement: p, Alive: func(uint64) bool { return true }, Leaves: none, Strained: func() bool { return strained }}, nil)
+	m := assemble(withDefaults(Config{Member: 10, Placement: p, Alive: func(uint64) bool { return true }, Leaves: none, Strained: func() bool { return strained }}), nil)
 	d := &kvdpb.Descriptor{Shard: 2, Replicas: replicas(10, 20, 30)}
 	r, err := shard.New(shard.Config{
 		Member: 10, Incarnation: 1, Shard: 2, Replica: 1, Descriptor: d, Dir: t.TempDir(), Engine: &mvcc.Engine{}, Workers: &shard.Workers{},
@@ -105,8 +105,8 @@ func none(uint64) bool { return false }
 func TestOwnershipIsNotTransferredToStoppingMember(t *testing.T) {
 	p := &fakePlacement{sequencer: 20}
 	dead, leaves := map[uint64]bool{}, map[uint64]bool{}
-	m := assemble(Config{Member: 10, Placement: p, Alive: func(member uint64) bool { return !dead[member] },
-		Leaves: func(member uint64) bool { return leaves[member] }}, nil)
+	m := assemble(withDefaults(Config{Member: 10, Placement: p, Alive: func(member uint64) bool { return !dead[member] },
+		Leaves: func(member uint64) bool { return leaves[member] }}), nil)
 	d := &kvdpb.Descriptor{Shard: 2, Replicas: replicas(10, 20, 30), PreferredOwner: 30}
 	successors := func() (all []uint64) {
 		for _, r := range m.successors(d) {
@@ -136,7 +136,7 @@ func TestOwnershipIsNotTransferredToStoppingMember(t *testing.T) {
 
 // A shard that a merge has removed has no descriptor, and therefore no successors.
 func TestShardRemovedByMergeHasNoCandidateOwners(t *testing.T) {
-	require.Empty(t, assemble(Config{Leaves: none}, nil).successors(nil))
+	require.Empty(t, assemble(withDefaults(Config{Leaves: none}), nil).successors(nil))
 }
 
 func TestNewShardElectsTheMemberThatShouldOwnIt(t *testing.T) {
@@ -146,7 +146,7 @@ func TestNewShardElectsTheMemberThatShouldOwnIt(t *testing.T) {
 		{sequencer: 40, want: 10},
 		{want: 10},
 	} {
-		m := assemble(Config{Member: 10, Placement: &fakePlacement{sequencer: c.sequencer}, Alive: func(uint64) bool { return true }, Leaves: none}, nil)
+		m := assemble(withDefaults(Config{Member: 10, Placement: &fakePlacement{sequencer: c.sequencer}, Alive: func(uint64) bool { return true }, Leaves: none}), nil)
 		d := &kvdpb.Descriptor{Shard: 2, Replicas: replicas(10, 20, 30), Initial: replicas(10, 20, 30), PreferredOwner: c.preferred}
 		require.Equal(t, d.ReplicaOn(c.want).Replica, m.firstCandidate(t.Context(), d), "%+v", c)
 	}

@@ -67,7 +67,6 @@ const (
 
 // New returns a manager that does nothing until Start.
 func New(cfg Config) (*Manager, error) {
-	cfg.fill()
 	d, err := openDisk(cfg.Dir)
 	if err != nil {
 		return nil, err

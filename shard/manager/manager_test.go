@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 
 	"github.com/stretchr/testify/require"
+	"go.uber.org/zap"
 
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -48,7 +49,7 @@ func TestManagerDoesNotAbortSplitOnStaleDecision(t *testing.T) {
 		shards:   []*kvdpb.Descriptor{descriptor(2, 0, live), descriptor(3, 2, seeding)},
 		commands: make(chan *kvdpb.PlacementCommand, 2),
 	}
-	m, err := New(Config{Member: 99, Incarnation: 1, Dir: t.TempDir(), Raft: noRaft{}, Placement: p})
+	m, err := New(withDefaults(Config{Member: 99, Incarnation: 1, Dir: t.TempDir(), Raft: noRaft{}, Placement: p}))
 	require.NoError(t, err)
 	m.begin(action{kind: abort, shard: 2, child: 3})
 	m.begin(action{kind: confirm, shard: 3, replica: 1})
@@ -73,7 +74,7 @@ func TestDeposedOwnerDoesNotAbortSplit(t *testing.T) {
 			commands: make(chan *kvdpb.PlacementCommand, 1),
 		}
 		bind := func(uint64) shard.Raft { return readIndexRaft{err: result} }
-		m, err := New(Config{Member: 99, Incarnation: 1, Dir: t.TempDir(), Raft: noRaft{}, Bind: bind, Placement: p})
+		m, err := New(withDefaults(Config{Member: 99, Incarnation: 1, Dir: t.TempDir(), Raft: noRaft{}, Bind: bind, Placement: p}))
 		require.NoError(t, err)
 		require.ErrorIs(t, m.perform(t.Context(), action{kind: abort, shard: 2, child: 3}), result)
 		require.NoError(t, m.Close(t.Context()))
@@ -85,7 +86,7 @@ func TestDeposedOwnerDoesNotAbortSplit(t *testing.T) {
 // that reservation may be in flight.
 func TestSplitWaitsForUnfinishedEarlierSplit(t *testing.T) {
 	p := &fakePlacement{shards: []*kvdpb.Descriptor{descriptor(2, 0, live), descriptor(3, 2, seeding)}}
-	m, err := New(Config{Member: 99, Incarnation: 1, Dir: t.TempDir(), Raft: noRaft{}, Placement: p})
+	m, err := New(withDefaults(Config{Member: 99, Incarnation: 1, Dir: t.TempDir(), Raft: noRaft{}, Placement: p}))
 	require.NoError(t, err)
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
@@ -97,7 +98,7 @@ func TestSplitWaitsForUnfinishedEarlierSplit(t *testing.T) {
 // A member that restarts during a merge decides to start the right shard, and then learns that the
 // merge has removed it.
 func TestManagerDoesNotStartShardRemovedByMerge(t *testing.T) {
-	m, err := New(Config{Member: 99, Incarnation: 1, Dir: t.TempDir(), Raft: noRaft{}, Placement: &fakePlacement{}})
+	m, err := New(withDefaults(Config{Member: 99, Incarnation: 1, Dir: t.TempDir(), Raft: noRaft{}, Placement: &fakePlacement{}}))
 	require.NoError(t, err)
 	for _, a := range []action{{kind: start}, {kind: start, first: true}, {kind: lost}, {kind: seed}} {
 		a.shard, a.replica = 3, 1
@@ -132,7 +133,7 @@ func (p *replayingPlacement) Barrier(ctx context.Context) error {
 func TestRetirementEndsWithoutQuorumOnceTheReplicaIsListed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := &replayingPlacement{}
-		m, err := New(Config{Member: 10, Incarnation: 1, Dir: t.TempDir(), Raft: noRaft{}, Placement: p})
+		m, err := New(withDefaults(Config{Member: 10, Incarnation: 1, Dir: t.TempDir(), Raft: noRaft{}, Placement: p}))
 		require.NoError(t, err)
 		defer func() { require.NoError(t, m.Close(t.Context())) }()
 		ended := make(chan error, 1)
@@ -150,3 +151,30 @@ func TestRetirementEndsWithoutQuorumOnceTheReplicaIsListed(t *testing.T) {
 		require.False(t, removed)
 	})
 }
+
+// withDefaults fills in the dependencies that a test has left out.
+func withDefaults(cfg Config) Config {
+	cfg.Logger, cfg.Seeds = zap.NewNop(), 64
+	cfg.Impairment = func() string { return "" }
+	cfg.Fencing, cfg.Changed = func(uint64) {}, func(uint64) {}
+	cfg.Room = func(context.Context, []uint64) error { return nil }
+	if cfg.Alive == nil {
+		cfg.Alive = func(uint64) bool { return true }
+	}
+	if cfg.Leaves == nil {
+		cfg.Leaves = func(uint64) bool { return false }
+	}
+	if cfg.Strained == nil {
+		cfg.Strained = func() bool { return false }
+	}
+	if cfg.Fitness == nil {
+		cfg.Fitness = alwaysFit{}
+	}
+	return cfg
+}
+
+type alwaysFit struct{}
+
+func (alwaysFit) Impaired() bool       { return false }
+func (alwaysFit) Relieves(uint64) bool { return true }
+func (alwaysFit) Accepts(uint64) bool  { return true }

@@ -14,7 +14,6 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard"
 	"github.com/kvd-io/kvd/shard/shardstate"
-	"github.com/kvd-io/kvd/version"
 )
 
 // The owners of the two shards perform a merge together. Each owner writes only to its own shard's
@@ -323,7 +322,7 @@ func (m *merger) perform(ctx context.Context, g *kvdpb.Merge, step mergeStep) er
 	switch step {
 	case mergeTellDone:
 		done := &kvdpb.MergeDone{Left: g.Left, Attempt: g.Attempt}
-		if right != nil && left.Level() >= version.Level7 {
+		if right != nil {
 			done.RightIndex, _ = right.Applied()
 		}
 		return m.placement.update(ctx, &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_MergeDone{MergeDone: done}})

@@ -112,7 +112,7 @@ func TestNewReplicaJoinsOnlyAfterFormerReplicaIsRemoved(t *testing.T) {
 // former replica's applied index must not count for the new replica.
 func TestCatchUpCheckIgnoresProgressOfReplacedReplica(t *testing.T) {
 	answer := &kvdpb.ReplicaStatus{Shard: 2, Replica: 2, AppliedIndex: 100}
-	m := assemble(Config{Ask: func(context.Context, uint64, uint64) (*kvdpb.ReplicaStatus, error) { return answer, nil }}, nil)
+	m := assemble(withDefaults(Config{Ask: func(context.Context, uint64, uint64) (*kvdpb.ReplicaStatus, error) { return answer, nil }}), nil)
 	to := &kvdpb.Replica{Member: 20, Replica: 4}
 	require.Equal(t, behind, m.peers.reaches(t.Context(), 2, to, 50))
 	answer.Replica = 4
@@ -133,9 +133,9 @@ func TestReplicaRebuildWaitsForQuorumToCatchUp(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				m := assemble(Config{Ask: func(context.Context, uint64, uint64) (*kvdpb.ReplicaStatus, error) {
+				m := assemble(withDefaults(Config{Ask: func(context.Context, uint64, uint64) (*kvdpb.ReplicaStatus, error) {
 					return &kvdpb.ReplicaStatus{Replica: 3, AppliedIndex: c.applied}, nil
-				}}, nil)
+				}}), nil)
 				g := multiraft.Membership{Voters: map[uint64]uint64{1: 10, 2: 20, 3: 30, 4: 40}}
 				err := m.canSpare(t.Context(), replicaID{2, 2}, 50, g, &kvdpb.Replica{Replica: 4, Member: 40}, func(member uint64) bool {
 					return member != 10 && member != c.corrupt

@@ -27,12 +27,6 @@ type Fitness interface {
 	Accepts(member uint64) bool
 }
 
-type alwaysFit struct{}
-
-func (alwaysFit) Impaired() bool       { return false }
-func (alwaysFit) Relieves(uint64) bool { return true }
-func (alwaysFit) Accepts(uint64) bool  { return true }
-
 // resign transfers the raft leadership of a shard away from this member, which is impaired (see
 // [Fitness]). It returns false if no other member would be a better owner.
 func (m *Manager) resign(r *shard.Replica, d *kvdpb.Descriptor) bool {

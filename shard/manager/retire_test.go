@@ -40,7 +40,7 @@ func TestRetirementNeedsNoFreeSpace(t *testing.T) {
 		engine, err := mvcc.NewEngine(mvcc.EngineOptions{NoBackground: true, DiskFull: full})
 		require.NoError(t, err)
 		defer engine.Close()
-		m, err := New(Config{Member: 10, Incarnation: 1, Dir: dir, Engine: engine, Raft: fullDiskRaft{full: full}, Placement: &fakePlacement{}})
+		m, err := New(withDefaults(Config{Member: 10, Incarnation: 1, Dir: dir, Engine: engine, Raft: fullDiskRaft{full: full}, Placement: &fakePlacement{}}))
 		require.NoError(t, err)
 		defer func() { require.NoError(t, m.Close(t.Context())) }()
 
@@ -72,7 +72,7 @@ func TestAnotherMembersDescriptorsRetireOnlyReplicasThatHaveLeftForGood(t *testi
 		// a linearizable read.
 		leaving := []*kvdpb.Replica{{Replica: 4, Member: 10, Leaving: true}}
 		p := &blockedPlacement{fakePlacement{shards: []*kvdpb.Descriptor{{Shard: 2, NextReplica: 5, Replicas: leaving}}}}
-		m, err := New(Config{Member: 10, Incarnation: 1, Dir: dir, Engine: engine, Raft: noRaft{}, Placement: p})
+		m, err := New(withDefaults(Config{Member: 10, Incarnation: 1, Dir: dir, Engine: engine, Raft: noRaft{}, Placement: p}))
 		require.NoError(t, err)
 		defer func() { require.NoError(t, m.Close(t.Context())) }()
 		m.Start()

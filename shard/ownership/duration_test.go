@@ -7,14 +7,12 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/version"
 )
 
-func TestReadLeaseGrowsWithElectionTimeoutAtCompatibilityLevel5(t *testing.T) {
-	require.EqualValues(t, 2000, LeaseMillis(5*time.Second, version.Level5))
-	require.Zero(t, LeaseMillis(5*time.Second, version.Level4), "older replicas stop at the field")
-	require.Zero(t, LeaseMillis(time.Second, version.Level5))
-	require.Zero(t, LeaseMillis(100*time.Millisecond, version.Level5), "the default is the minimum")
+func TestReadLeaseGrowsWithElectionTimeout(t *testing.T) {
+	require.EqualValues(t, 2000, LeaseMillis(5*time.Second))
+	require.Zero(t, LeaseMillis(time.Second))
+	require.Zero(t, LeaseMillis(100*time.Millisecond), "the default is the minimum")
 }
 
 // Whatever lease durations the members declare, a new owner serves only after every earlier read

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/kvd-io/kvd/internal/base/timeutil"
-	"github.com/kvd-io/kvd/version"
 )
 
 // LeaseDuration is the default and the minimum duration of a read lease, measured on the
@@ -16,11 +15,11 @@ import (
 const LeaseDuration = 400 * time.Millisecond
 
 // LeaseMillis returns the read lease duration, in milliseconds, that a member declares when it
-// claims ownership. The duration depends on the member's election timeout and on the cluster
-// compatibility level. Zero means LeaseDuration.
-func LeaseMillis(election time.Duration, level version.Level) uint32 {
+// claims ownership. The duration depends on the member's election timeout. Zero means
+// LeaseDuration.
+func LeaseMillis(election time.Duration) uint32 {
 	d := timeutil.ScaleTimeout(LeaseDuration, election)
-	if level < version.Level5 || d == LeaseDuration {
+	if d == LeaseDuration {
 		return 0
 	}
 	return uint32(d.Milliseconds())

@@ -7,12 +7,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Member holds optional extra methods for implementations of shard.TxnResolver and backup.Replicas.
-// Those two interfaces are part of a released API, so no methods can be added to them.
-//
-// Without it, a transaction or a snapshot waits for a shard that has lost its quorum, instead of
-// avoiding the shard. A snapshot without quorum cannot be fully checked for partial transactions,
-// and logs a warning.
+// Member is a member's knowledge about the cross-shard transactions of all its replicas.
 type Member interface {
 	// HasQuorum returns false if this member cannot reach a quorum of the shard's voters.
 	HasQuorum(shard uint64) bool

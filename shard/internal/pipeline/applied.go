@@ -58,7 +58,7 @@ func (p *Pipeline) Applied(seq uint64, rejection shardstate.Rejection, index uin
 	next := p.nextLocked()
 	p.mu.Unlock()
 	p.hand(next)
-	if countRevisions(b.writes) >= answeredApart && !slices.ContainsFunc(b.writes, (*Write).commits) {
+	if countRevisions(b.writes) >= answeredApart {
 		go answerApplied(b.writes, index, proposed, began)
 		return
 	}
@@ -68,10 +68,6 @@ func (p *Pipeline) Applied(seq uint64, rejection shardstate.Rejection, index uin
 // If an applied entry has at least answeredApart writes, their responses are sent on another
 // goroutine. Sending them would otherwise take half of the apply goroutine's time.
 const answeredApart = 64
-
-// commits reports whether the write commits a cross-shard transaction. The response to such a write
-// must be built on the apply goroutine, because it reads state that only that goroutine may access.
-func (w *Write) commits() bool { return w.Txn.Record != nil }
 
 // answerApplied sends the responses of applied writes. began is when their apply started.
 func answerApplied(writes []*Write, index uint64, proposed, began time.Time) {
@@ -119,7 +115,6 @@ func (p *Pipeline) Stop() {
 	p.mu.waiting = nil
 	reservation := p.mu.reservation
 	p.mu.reservation = nil
-	p.reopenGateLocked()
 	var unsettled []*Write
 	for _, b := range p.mu.inflight {
 		unsettled = append(unsettled, b.writes...)

@@ -122,7 +122,7 @@ func (c *GroupCommitter) run() {
 		if !running {
 			return
 		}
-		if s := all[0].overlapping; c.overlapInterval(s) > 0 {
+		if s := all[0].env.Sequencer; c.overlapInterval(s) > 0 {
 			c.runOverlapping(s, all)
 		} else {
 			participants = c.runRound(all, participants[:0])

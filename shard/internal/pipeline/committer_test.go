@@ -11,7 +11,7 @@ import (
 	"github.com/kvd-io/kvd/internal/admission/pressure"
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/shard/command"
-	"github.com/kvd-io/kvd/version"
+	"github.com/kvd-io/kvd/shard/ownership"
 )
 
 // silent is a fake [Tenure] whose proposals get no outcome until the test signals on the channel
@@ -22,7 +22,6 @@ type silent struct {
 	lost chan multiraft.Signal
 }
 
-func (s *silent) Level() version.Level             { return version.Newest }
 func (s *silent) Serves() bool                     { return !s.Over() }
 func (s *silent) Over() bool                       { return s.over.Load() }
 func (s *silent) Propose([]byte) (Proposal, error) { return s, nil }
@@ -37,7 +36,7 @@ func (s *silent) Outcome(multiraft.Signal) multiraft.Outcome {
 func TestGroupCommitStopsPollingProposalsAfterOwnershipEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, tenure := &GroupCommitter{}, &silent{lost: make(chan multiraft.Signal)}
-		p := New(Env{Now: time.Now, Tenure: tenure, GroupCommitter: c, Limits: Limits{BatchWrites: 1}})
+		p := New(Env{Now: time.Now, Tenure: tenure, Sequencer: nearSequencer{}, GroupCommitter: c, Limits: Limits{BatchWrites: 1}})
 		polling := func() bool {
 			<-time.After(3 * pollInterval)
 			c.mu.Lock()
@@ -80,3 +79,8 @@ func TestOnlyAFullQueuedBatchCountsAsWaiting(t *testing.T) {
 		require.Equal(t, time.Second, stall.Total())
 	})
 }
+
+// nearSequencer is a sequencer whose requests do not overlap.
+type nearSequencer struct{ ownership.Sequencer }
+
+func (nearSequencer) OverlapRoundTrip() time.Duration { return 0 }

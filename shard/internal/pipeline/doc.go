@@ -31,11 +31,10 @@
 //     Where commits are slow, batches are sent at even intervals instead (pacing.go).
 //   - Steps of cross-shard transactions that need no revision enter the log ahead of the queue, but
 //     after every write that has asked for a revision: the pipeline's goroutine takes them between
-//     two batches. One such step is the Prepare, which logs a transaction's writes before its
-//     commit or abort (its decision) is known. From the time a Prepare is sent until its decision
-//     is applied, the queue is held: no queued write asks for a revision, because the transaction's
-//     own revision may still be smaller. Once the queue has been held for a long time, new
-//     transactions wait until the queued writes have left ([Pipeline.Gate]).
+//     two batches.
+//   - A Prepare logs a transaction's writes before its commit or abort (its decision) is known.
+//     While a Prepare is undecided, the queue is held: no queued write asks for a revision, because
+//     it could then apply before the transaction's smaller revision.
 //   - A parallel commit reserves the pipeline before it gets its revisions elsewhere (reserve.go).
 //     That holds the queue until the commit's decision is queued. The decision waits for the next
 //     entry (lazy.go).
@@ -57,7 +56,7 @@
 // without waiting for the earlier responses (overlap.go). The invariants hold for these reasons:
 //
 //   - One goroutine begins the requests, and proposes their writes in the same order. A later
-//     request gets larger revisions ([ownership.OverlappingSequencer]).
+//     request gets larger revisions ([ownership.Sequencer.BeginAllocate]).
 //   - The committer holds a pipeline's turn until its last request has ended, so no step comes
 //     between them. Barriers and reservations wait for all requests that have begun.
 //   - A pipeline begins no further request while a reservation, a step or a repeated proposal

@@ -39,15 +39,15 @@ func (p *Pipeline) Take(err error) (flights []Flight) {
 // caller knows that another member has claimed the next epoch at the given raft index, and that
 // exactly the batches below nextSeq have applied. Their writes succeed, and the others fail.
 //
-// A batch with transaction steps or a commit stays in flight, because its outcome needs the applied
-// state. Any other response was computed before the write was proposed. Sender.Applied is left out,
+// A batch with transaction steps stays in flight, because its outcome needs the applied state. The
+// response to a write was computed before the write was proposed. Sender.Applied is left out,
 // because the ownership's latches and caches are no longer used.
 func (p *Pipeline) Conclude(nextSeq, index uint64) {
 	var concluded []batch // copies, because a proposal may still update the originals
 	p.mu.Lock()
 	p.mu.stopped, p.mu.handed = true, true // Stop may still be running on another goroutine
 	p.mu.inflight = slices.DeleteFunc(p.mu.inflight, func(b *batch) bool {
-		if len(b.writes) == 0 || slices.ContainsFunc(b.writes, (*Write).commits) {
+		if len(b.writes) == 0 {
 			return false
 		}
 		p.settleLocked(b)

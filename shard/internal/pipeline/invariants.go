@@ -33,7 +33,7 @@ func (p *Pipeline) checkLaunchLocked() {
 		// Since this batch left the queue, each earlier request may have added steps and writes.
 		const overlapped = 2 * (ownership.MaxOverlap - 1)
 		invariants.Assert(n <= max(maxPacedDepth, p.env.Limits.Depth)+overlapped, "pipeline: %d batches are in flight", n)
-	case b.steps != nil && b.steps[len(b.steps)-1].Prepare.GetStaged() != nil:
+	case b.steps != nil && b.steps[len(b.steps)-1].Prepare != nil:
 		invariants.Assert(len(p.mu.held) == p.mu.passable+1, "pipeline: batch %d is staged while the queue is held", b.seq)
 		invariants.Assert(!p.mu.lazyDecision, "pipeline: batch %d overtakes a decision", b.seq)
 	case b.steps == nil:

@@ -13,7 +13,7 @@ import (
 // comment). Only the committer's goroutine uses it.
 type overlap struct {
 	c         *GroupCommitter
-	sequencer ownership.OverlappingSequencer
+	sequencer ownership.Sequencer
 	// ctx is canceled if an ownership ends while its shard takes part in a request. All requests
 	// end then, because the shard's pipeline cannot exit before the earlier ones have.
 	ctx    context.Context
@@ -35,10 +35,7 @@ type request struct {
 
 // overlapInterval returns the time between overlapping group commits, or 0 if they should not
 // overlap. It covers the CPU cost of a usual group commit, so a busy member keeps large batches.
-func (c *GroupCommitter) overlapInterval(s ownership.OverlappingSequencer) time.Duration {
-	if s == nil {
-		return 0
-	}
+func (c *GroupCommitter) overlapInterval(s ownership.Sequencer) time.Duration {
 	roundTrip := s.OverlapRoundTrip()
 	cpu := max(time.Duration(c.usual)*cpuPerWrite, time.Duration(c.busy.Load())*minEntryInterval)
 	if cpu > roundTrip/2 {
@@ -49,7 +46,7 @@ func (c *GroupCommitter) overlapInterval(s ownership.OverlappingSequencer) time.
 
 // runOverlapping performs a group commit for the given pipelines, and further ones for pipelines
 // that join meanwhile. It returns once no request is in flight.
-func (c *GroupCommitter) runOverlapping(s ownership.OverlappingSequencer, all []*Pipeline) {
+func (c *GroupCommitter) runOverlapping(s ownership.Sequencer, all []*Pipeline) {
 	o := &overlap{c: c, sequencer: s}
 	o.ctx, o.cancel = context.WithCancel(context.Background())
 	defer o.cancel()

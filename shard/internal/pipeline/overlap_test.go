@@ -18,7 +18,6 @@ import (
 	"github.com/kvd-io/kvd/shard/command"
 	"github.com/kvd-io/kvd/shard/ownership"
 	"github.com/kvd-io/kvd/shard/shardstate"
-	"github.com/kvd-io/kvd/version"
 )
 
 const testRoundTrip = 80 * time.Millisecond
@@ -79,7 +78,6 @@ func newFarShard(t *testing.T, sequencer *farSequencer) *farShard {
 }
 
 func (s *farShard) Observe(ownership.Stamp) {}
-func (s *farShard) Level() version.Level    { return 0 }
 func (s *farShard) NotOwner() error         { return errDeposed }
 func (s *farShard) End()                    { s.over.Store(true); s.cancel(); s.p.Stop() }
 

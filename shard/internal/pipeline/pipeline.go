@@ -12,15 +12,12 @@ import (
 	"github.com/kvd-io/kvd/internal/base/backoff"
 	"github.com/kvd-io/kvd/internal/base/invariants"
 	"github.com/kvd-io/kvd/multiraft"
-	"github.com/kvd-io/kvd/shard/ownership"
 )
 
 // Pipeline assigns revisions to the writes of a shard's owner and proposes them to the shard's raft
 // log. It exists for one period of ownership ([Tenure]).
 type Pipeline struct {
 	env Env
-	// overlapping is env.Sequencer, or nil if its requests cannot overlap.
-	overlapping ownership.OverlappingSequencer
 	// wake wakes the pipeline's goroutine.
 	wake chan struct{}
 	// turn is the mutex that a goroutine must hold to request revisions or to propose for this
@@ -62,15 +59,8 @@ type Pipeline struct {
 		// the log before those writes.
 		passable int
 		// held has one element for each cross-shard transaction that is prepared but undecided: the
-		// number of the batch with its Prepare. These transactions block the queued writes.
-		//
-		// heldSince is when [Pipeline.Gate] first found the writes blocked. Gate then delays new
-		// transactions until the writes can proceed, and keeps their callbacks in gated.
-		held      []uint64
-		heldSince time.Time
-		gated     []func()
-		// gateTimer is set from [Pipeline.CloseGate] until the gate opens again.
-		gateTimer *time.Timer
+		// ticket of its [Hold]. These transactions block the queued writes.
+		held []uint64
 		// reservation is the pending call of [Pipeline.Reserve], or nil. reserved is set from its
 		// grant until Stage or Unreserve. reservedLast means that no write has left the queue
 		// since.
@@ -137,8 +127,7 @@ const (
 
 // New returns a pipeline, which does nothing before Run.
 func New(env Env) *Pipeline {
-	overlapping, _ := env.Sequencer.(ownership.OverlappingSequencer)
-	return &Pipeline{env: env, overlapping: overlapping, wake: make(chan struct{}, 1)}
+	return &Pipeline{env: env, wake: make(chan struct{}, 1)}
 }
 
 // Kick wakes the pipeline to check for work.
@@ -460,9 +449,9 @@ type Backlog struct {
 	// Queued counts the writes that have not requested a revision, Steps the queued transaction
 	// steps, and Batches the batches that are requesting revisions or are in flight.
 	Queued, Steps, Batches int
-	// Barriers and Gated count the callers that wait in Barrier and Gate.
-	Barriers, Gated int
-	Absorbing       bool
+	// Barriers counts the callers that wait in Barrier.
+	Barriers  int
+	Absorbing bool
 }
 
 // Empty reports whether nothing is queued or in flight.
@@ -474,6 +463,6 @@ func (p *Pipeline) Backlog() Backlog {
 	defer p.mu.Unlock()
 	return Backlog{
 		Queued: len(p.mu.queue), Steps: len(p.mu.steps), Batches: len(p.mu.inflight) + p.mu.requests,
-		Barriers: len(p.mu.waiting), Gated: len(p.mu.gated), Absorbing: p.mu.absorb != nil,
+		Barriers: len(p.mu.waiting), Absorbing: p.mu.absorb != nil,
 	}
 }

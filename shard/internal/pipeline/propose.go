@@ -10,7 +10,6 @@ import (
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/shard/command"
 	"github.com/kvd-io/kvd/shard/ownership"
-	"github.com/kvd-io/kvd/version"
 )
 
 // send proposes the pending commands that need no new revisions: batches to retry, the command that
@@ -50,7 +49,7 @@ func (p *Pipeline) propose(b *batch) bool {
 		p.checkTurn()
 	}
 	cmd := b.cmd
-	if b.history && p.env.Level() >= version.Level10 {
+	if b.history {
 		cmd = command.CompressHistory(cmd)
 	}
 	proposal, err := p.env.Propose(cmd)
@@ -118,9 +117,6 @@ func (p *Pipeline) gather(overlap bool) (writes []*Write, ticket uint64, decisio
 		p.mu.queue = p.mu.queue[n:]
 		p.queueChangedLocked()
 		p.mu.reservedLast = false
-		if p.mu.gateTimer == nil {
-			p.openGateLocked()
-		}
 		if len(writes) > 0 {
 			ticket = p.beginRequestLocked(overlap, size)
 		}
@@ -175,14 +171,7 @@ func (p *Pipeline) launchLocked(b *batch) {
 	} else {
 		writes := expandChains(b.writes)
 		c.Txns = txnsOf(writes)
-		for _, w := range writes {
-			if w.commits() {
-				p.env.CrossShard.Add(1)
-			}
-		}
-		if p.env.Level() >= version.Level3 {
-			nameWriters(c.Txns, writes)
-		}
+		nameWriters(c.Txns, writes)
 	}
 	b.seq, b.launched = p.mu.nextSeq, p.env.Now()
 	b.cmd, b.history = c.Encode(), c.History

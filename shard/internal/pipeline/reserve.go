@@ -75,7 +75,6 @@ func (p *Pipeline) Stage(prepare Step) {
 		p.mu.reserved = false
 		p.mu.ticket++
 		p.launchStepsLocked(append(p.takeStepsLocked(len(p.mu.steps)), prepare), p.mu.ticket)
-		p.reopenGateLocked()
 	}
 	p.mu.Unlock()
 	p.turn.Unlock()

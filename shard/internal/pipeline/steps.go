@@ -11,8 +11,8 @@ import (
 )
 
 // Step is a step of a cross-shard transaction that is logged without a new revision. It is one of:
-// a Prepare (with its Hold), the Decision on a prepared transaction, an Abort record, or a Forget,
-// which removes a transaction's record.
+// a Prepare (only for [Pipeline.Stage]), the Decision on a prepared transaction, an Abort record,
+// or a Forget, which removes a transaction's record.
 type Step struct {
 	Prepare  *kvdpb.Prepared
 	Hold     *Hold
@@ -21,7 +21,7 @@ type Step struct {
 	Forget   []byte
 	// Lazy lets a Decision or Forget step wait until the shard proposes its next log entry, so that
 	// the step needs no Raft round trip of its own. For a lazy Decision, the field Hold must be the
-	// same as in the transaction's Prepare step.
+	// transaction's reservation.
 	Lazy bool
 	// Done is called with nil on the apply goroutine once the step has applied. It gets an error if
 	// the step was not logged or its outcome is unknown.
@@ -107,21 +107,8 @@ func (p *Pipeline) launchSteps() *batch {
 	if p.mu.stopped || len(p.mu.steps) == 0 {
 		return nil
 	}
-	n, size := 0, 0
-	for n < len(p.mu.steps) && size < maxStepBytes {
-		s := &p.mu.steps[n]
-		n++
-		if s.Prepare != nil {
-			size += proto.Size(s.Prepare)
-		} else if n < len(p.mu.steps) && p.mu.steps[n].Prepare != nil {
-			// End the command here. A replica applies all Prepares of a command before its other
-			// steps. So a Prepare that was queued after a commit or abort decision must go into a
-			// later command, to keep their order.
-			break
-		}
-	}
 	p.mu.ticket++
-	return p.launchStepsLocked(p.takeStepsLocked(n), p.mu.ticket)
+	return p.launchStepsLocked(p.takeStepsLocked(len(p.mu.steps)), p.mu.ticket)
 }
 
 // takeStepsLocked removes the first n steps from the queue.
@@ -148,9 +135,6 @@ func (p *Pipeline) launchStepsLocked(steps []Step, ticket uint64) *batch {
 		switch {
 		case s.Prepare != nil:
 			c.Prepares = append(c.Prepares, s.Prepare)
-			if s.Prepare.Staged == nil {
-				p.env.CrossShard.Add(1)
-			}
 		case s.Decision != nil:
 			c.Decisions = append(c.Decisions, s.Decision)
 		case s.Abort != nil:
@@ -162,12 +146,6 @@ func (p *Pipeline) launchStepsLocked(steps []Step, ticket uint64) *batch {
 	// Marshalling a message without strings or required fields does not fail.
 	cmd, _ := proto.Marshal(&kvdpb.ShardCommand{Command: &kvdpb.ShardCommand_Transactions{Transactions: c}})
 	b := &batch{ticket: ticket, seq: c.Seq, steps: steps, cmd: cmd}
-	for _, s := range steps {
-		if s.Prepare != nil && s.Prepare.Staged == nil {
-			s.Hold.ticket = ticket
-			p.mu.held = append(p.mu.held, ticket)
-		}
-	}
 	p.mu.nextSeq++
 	p.mu.inflight = append(p.mu.inflight, b)
 	if invariants.Enabled {
@@ -218,6 +196,3 @@ func (p *Pipeline) stepsApplied(b *batch) {
 	p.mu.Unlock()
 	p.hand(next)
 }
-
-// maxStepBytes bounds the total size of the Prepares in one raft command.
-const maxStepBytes = 1 << 20

@@ -1,7 +1,7 @@
 package txn
 
 import (
-	"math"
+	"cmp"
 	"slices"
 	"time"
 
@@ -53,7 +53,7 @@ func (x *Table) doDecide(req *Request, d *kvdpb.PartDecide) {
 		// to apply. Make the sender retry.
 		x.mu.Unlock()
 		req.Done(nil, x.env.NotOwner())
-	case p != nil && p.group != nil && p.phase == partPreparing:
+	case p != nil && p.phase == partPreparing:
 		// The abort must follow the part in the log. Make the sender retry.
 		p.aborted = true
 		x.mu.Unlock()
@@ -107,31 +107,28 @@ func (x *Table) sendDueLocked() {
 }
 
 // dueLocked returns the transaction outcomes that may be logged now. An abort may always be logged.
-// Commits must be logged in revision order (invariant 4 of anchor.go). So a commit is returned
-// only if no undecided transaction can get a lower revision.
+// Commits must be logged in revision order (rule 1 of anchor.go), so they are returned only if no
+// transaction is undecided.
 func (x *Table) dueLocked() []pipeline.Step {
 	var due []pipeline.Step
 	var commits []*part
+	undecided := false
 	for _, p := range x.mu.byID {
 		switch {
-		case p.phase != partPrepared || !p.decided || p.sent:
+		case p.phase != partPrepared || p.sent:
+		case !p.decided:
+			undecided = true
 		case p.revision == 0:
 			due = append(due, p.dueLocked())
 		default:
 			commits = append(commits, p)
 		}
 	}
-	slices.SortFunc(commits, func(a, b *part) int { return int(min(max(a.revision-b.revision, -1), 1)) })
-	floor := int64(math.MaxInt64)
-	for _, p := range x.mu.byID {
-		if p.phase == partPrepared && !p.decided {
-			floor = min(floor, p.floor)
-		}
+	if undecided {
+		return due
 	}
+	slices.SortFunc(commits, func(a, b *part) int { return cmp.Compare(a.revision, b.revision) })
 	for _, c := range commits {
-		if c.revision > floor {
-			break
-		}
 		due = append(due, c.dueLocked())
 	}
 	return due

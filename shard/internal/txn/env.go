@@ -12,7 +12,6 @@ import (
 	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
-	"github.com/kvd-io/kvd/mvcc/writers"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard/eval"
 	"github.com/kvd-io/kvd/shard/internal/keycache"
@@ -20,7 +19,6 @@ import (
 	"github.com/kvd-io/kvd/shard/latch"
 	"github.com/kvd-io/kvd/shard/ownership"
 	"github.com/kvd-io/kvd/shard/shardstate"
-	"github.com/kvd-io/kvd/version"
 )
 
 // ErrLatchLost is exported and documented by package shard.
@@ -30,15 +28,8 @@ var ErrLatchLost = errors.New("the transaction's latches are not held any more")
 type Request struct {
 	Ctx, Session context.Context
 	Part         *kvdpb.PartRequest
-	Writer       *writers.Writer
-	Caller
-}
-
-// Caller gets the result of a [Request]. Exactly one method is called, once. It must not block.
-type Caller interface {
-	Done(*kvdpb.PartReply, error)
-	// Commit sends an anchor commit through the pipeline like any write, and then responds.
-	Commit(*Commit)
+	// Done is called once, with the result. It must not block.
+	Done func(*kvdpb.PartReply, error)
 }
 
 // Env is what a [Table] needs from the shard's owner.
@@ -57,25 +48,20 @@ type Env struct {
 	Applied *shardstate.TxnTable
 	// Forgotten belongs to the replica, and outlives the epoch.
 	Forgotten *ForgottenCommits
-	// Resolver may be nil, which disables recovery.
-	Resolver Resolver
+	Resolver  Resolver
 
 	// Go runs a task on a worker, and GoLookup on a worker that reads only single keys.
 	Go, GoLookup func(func())
 	// Goroutines tracks the goroutines that end with the epoch.
 	Goroutines *sync.WaitGroup
-	// ClusterLevel returns the cluster compatibility level, which the shard's level follows.
-	ClusterLevel func() version.Level
 	// PlanBulkDelete plans the deletion of a span, and returns its size. used is the total size of
 	// the transaction's earlier bulk deletes.
 	PlanBulkDelete func(ctx context.Context, sn *mvcc.Snapshot, span keyspace.Span, lease, used int64) (mvcc.Effect, int64, error)
 
 	// Election is the Raft election timeout. LatchTimeout is [LatchTimeout], scaled to it.
 	Election, LatchTimeout time.Duration
-	// MaxEffectBytes limits the effects of one transaction.
-	MaxEffectBytes int
-	Counters       Counters
-	Log            *zap.Logger
+	Counters               Counters
+	Log                    *zap.Logger
 }
 
 func (e *Env) scaled(d time.Duration) time.Duration { return timeutil.ScaleTimeout(d, e.Election) }

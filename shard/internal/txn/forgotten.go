@@ -17,14 +17,14 @@ const (
 )
 
 // ForgottenCommits remembers the committed cross-shard transactions whose records were removed
-// recently. The shard that decides a transaction (its anchor) needs this to respond to a query for
-// the outcome. A missing record alone does not show whether the transaction never committed, or
-// committed and was cleaned up (invariant 8 of anchor.go).
+// recently. A shard needs this to respond to a query for the outcome. A missing record alone does
+// not show whether the transaction never committed, or committed and was cleaned up
+// (invariant 10 of doc.go).
 //
 // Every replica fills the lists while it applies the log, so a new owner knows which records
 // earlier owners removed. The lists are not part of the replicated state.
 //
-// Invariant: if this shard is the anchor of a commit and the replica holds no record of it, then
+// Invariant: if this shard has recorded a commit and the replica holds no record of it, then
 // the commit is in f.recent or f.older, or its revision is at most f.horizon.
 // TestRemovedCommitCacheReportsHighestEvictedRevision checks this.
 //

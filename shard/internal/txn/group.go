@@ -2,14 +2,16 @@ package txn
 
 import (
 	"cmp"
+	"errors"
 	"slices"
 	"strings"
 	"time"
 
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard/latch"
-	"github.com/kvd-io/kvd/version"
 )
 
 // groupPart is the state of a commit group in this shard, from its Acquire step on.
@@ -39,8 +41,8 @@ const (
 
 // doAcquire starts a commit group in this shard.
 func (x *Table) doAcquire(req *Request, a *kvdpb.PartAcquire) {
-	if err := x.checkAvailable(req); err != nil {
-		req.Done(nil, err)
+	if !x.available() {
+		req.Done(nil, ErrLatchLost)
 		return
 	}
 	if err := x.env.Pipeline.Admit(0); err != nil {
@@ -66,14 +68,8 @@ func (x *Table) doAcquire(req *Request, a *kvdpb.PartAcquire) {
 	}
 }
 
-// checkAvailable returns an error if the shard cannot take part in the sender's groups now.
-func (x *Table) checkAvailable(req *Request) error {
-	if level := x.env.Level(); level < version.Level6 || level < min(x.env.ClusterLevel(), version.Level9) ||
-		req.Session != nil && level < version.Level9 || !x.canCommit() || x.stalled() {
-		return ErrLatchLost
-	}
-	return nil
-}
+// available reports whether the shard can take part in groups now.
+func (x *Table) available() bool { return x.canCommit() && !x.stalled() }
 
 // stalled reports whether a group's turn is overdue. The shard then counts as unavailable and not
 // as busy, so that transactions that wait for it do not delay those of other shards.
@@ -83,17 +79,15 @@ func (x *Table) stalled() bool {
 	return len(x.mu.groups) > 0 && time.Since(x.mu.groups[0].group.arrived) >= x.env.scaled(stalledAfter)
 }
 
-// busyLocked reports whether a new group would have to wait for something that may depend on other
-// shards. If so, it also delays new anchor commits, so that they cannot starve the groups.
+// busyLocked reports whether a part from an earlier epoch is undecided. A new group would have to
+// wait for it, and so for other shards.
 func (x *Table) busyLocked() bool {
-	busy := x.mu.delayedPrepares > 0
 	for _, p := range x.mu.byID {
-		busy = busy || p.group == nil && (p.phase == partPreparing || p.phase == partPrepared)
+		if p.group == nil && p.phase == partPrepared {
+			return true
+		}
 	}
-	if busy {
-		x.env.Pipeline.CloseGate()
-	}
-	return busy
+	return false
 }
 
 // yieldsTo reports whether the group p must not wait for another group. A group that is not staged
@@ -243,7 +237,7 @@ func (p *part) reserved(err error) {
 	}
 	x, g, req := p.x, p.group, p.req
 	g.reply.FirstKey, g.reply.Generation = x.env.Served().Start, x.env.View().Generation()
-	g.reply.AcceptsPacked = x.env.Level() >= version.Level10
+	g.reply.AcceptsPacked = true
 	x.mu.Lock()
 	p.phase, g.reserved, g.reply.Floor = partReserved, time.Now(), max(x.env.AppliedRevision(), x.mu.learned)
 	wanted := x.mu.byID[p.id] == p && !x.mu.closed && req.Ctx.Err() == nil
@@ -326,9 +320,37 @@ func (p *part) endTurn() {
 	}
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	if x.mu.groups = slices.Delete(x.mu.groups, 0, 1); len(x.mu.groups) > 0 {
+	x.mu.groups = slices.Delete(x.mu.groups, 0, 1)
+	if len(x.mu.groups) > 0 {
 		x.env.Go(x.mu.groups[0].beginTurn)
+	}
+}
+
+// doProbe reports whether the shard would admit a group, and registers it with leases.
+func (x *Table) doProbe(req *Request, probe *kvdpb.PartProbe) {
+	if !x.available() {
+		req.Done(nil, ErrLatchLost)
 		return
 	}
-	x.resumePreparesLocked()
+	x.mu.Lock()
+	reply := &kvdpb.PartReply{Busy: x.busyLocked()}
+	x.mu.Unlock()
+	x.registerLeases(req, probe.GetLeases(), reply)
+}
+
+func (x *Table) registerLeases(req *Request, leases []int64, reply *kvdpb.PartReply) {
+	for i, id := range leases {
+		if !x.env.Attachments.Ready(id, x.env.Served().Intersect(userKeys), func(err error) {
+			if errors.Is(err, rpctypes.ErrGRPCLeaseNotFound) {
+				reply.MissingLeases = append(reply.MissingLeases, id)
+			} else if err != nil {
+				req.Done(nil, x.env.ReadError(err))
+				return
+			}
+			x.registerLeases(req, leases[i+1:], reply)
+		}) {
+			return
+		}
+	}
+	x.reply(req, reply)
 }

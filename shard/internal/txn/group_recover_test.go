@@ -16,7 +16,6 @@ import (
 type firstShard struct {
 	Tenure
 	Resolver
-	Caller
 	table *Table
 	start []byte
 	reply *kvdpb.PartReply
@@ -28,7 +27,7 @@ func (*firstShard) Serveable([]keyspace.Span) error          { return nil }
 func (s *firstShard) Done(reply *kvdpb.PartReply, err error) { s.reply, s.err = reply, err }
 
 func (s *firstShard) Inquire(_ context.Context, r *kvdpb.TxnRecord) (*kvdpb.PartReply, error) {
-	s.table.doInquire(&Request{Part: &kvdpb.PartRequest{Txn: r.Txn}, Caller: s}, &kvdpb.PartInquire{Record: r})
+	s.table.doInquire(&Request{Part: &kvdpb.PartRequest{Txn: r.Txn}, Done: s.Done}, &kvdpb.PartInquire{Record: r})
 	return s.reply, s.err
 }
 

@@ -18,7 +18,6 @@ import (
 	"github.com/kvd-io/kvd/shard/command"
 	"github.com/kvd-io/kvd/shard/internal/pipeline"
 	"github.com/kvd-io/kvd/shard/internal/spanset"
-	"github.com/kvd-io/kvd/version"
 )
 
 // maxInlineStage is the size up to which a part is staged on the caller's goroutine.
@@ -59,13 +58,13 @@ func (p *part) stage(s *kvdpb.PartStage) {
 	x.env.Counters.Writes.Add(int64(s.Transactions))
 	x.env.Counters.CrossShard.Add(int64(s.Transactions - min(s.Joined, s.Transactions)))
 	x.env.Counters.WrittenBytes.Add(int64(len(s.GetWrites().GetBatch())))
-	x.env.Pipeline.Stage(pipeline.Step{Prepare: p.prepared, Hold: &p.hold, Done: p.staged})
+	x.env.Pipeline.Stage(pipeline.Step{Prepare: p.prepared, Done: p.staged})
 }
 
 // buildPrepared sets p.prepared and p.group.writes. It validates the coordinator's writes, so that
 // nothing enters the log that could fail to apply.
 func (p *part) buildPrepared(s *kvdpb.PartStage) error {
-	w, level := s.GetWrites(), p.x.env.Level()
+	w := s.GetWrites()
 	txns, err := DecodeStaged(w)
 	bulk := command.HasBulkDeletes(w.GetBatch())
 	switch {
@@ -76,10 +75,8 @@ func (p *part) buildPrepared(s *kvdpb.PartStage) error {
 		return errors.New("its revisions are out of order")
 	case !partlist.Contains(s, s.Anchor):
 		return errors.New("its list of participants is malformed or does not include this shard")
-	case len(s.PackedParticipants) > 0 && level < version.Level10:
-		return errors.New("it may not have a packed list of participants")
-	case bulk && (level < version.Level9 || !w.DeliverWithDecision):
-		return errors.New("it may not have a bulk delete")
+	case bulk && !w.DeliverWithDecision:
+		return errors.New("it has a bulk delete, whose events must wait for the decision")
 	}
 	prepared := &kvdpb.Prepared{Txn: []byte(p.id), Anchor: s.Anchor, Participants: s.Participants, PackedParticipants: s.PackedParticipants, Staged: w}
 	if prepared.Spans, err = p.checkEffects(txns); err != nil {
@@ -87,14 +84,6 @@ func (p *part) buildPrepared(s *kvdpb.PartStage) error {
 	}
 	slices.Sort(p.leases)
 	prepared.Leases = slices.Compact(p.leases)
-	if w.DeliverWithDecision && level < version.Level9 {
-		// Older releases deliver events early if they have as many parts as there are participants.
-		own := keyspace.Key(s.Anchor)
-		prepared.Participants = append(slices.Clip(s.Participants), &kvdpb.KeySpan{Start: own.Start, End: own.End})
-		prepared.Staged = &kvdpb.StagedWrites{
-			FirstRevision: w.FirstRevision, LastRevision: w.LastRevision, Batch: w.Batch, Generations: w.Generations, Epochs: w.Epochs,
-		}
-	}
 	p.prepared, p.group.writes = prepared, newStagedWrites(txns, bulk)
 	return nil
 }

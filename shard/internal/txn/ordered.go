@@ -1,17 +1,20 @@
 package txn
 
 import (
+	"time"
+
+	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
+	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard/internal/spanset"
 	"github.com/kvd-io/kvd/shard/latch"
-	"github.com/kvd-io/kvd/version"
 )
 
 // latchedLocked returns the state of the request's transaction, if the transaction got its latches
-// in this epoch and has not begun to prepare or commit. Otherwise it returns nil.
+// in this epoch and still holds them. Otherwise it returns nil.
 func (x *Table) latchedLocked(req *Request) *part {
 	p := x.mu.byID[string(req.Part.GetTxn())]
 	if p == nil || p.phase != partLatched || req.Part.GetEpoch() != x.env.Epoch || x.mu.closed {
@@ -46,9 +49,7 @@ func (x *Table) doLatch(req *Request, l *kvdpb.PartLatch) {
 		req.Done(nil, err)
 		return
 	}
-	if x.env.Level() >= version.Level9 || !x.env.Pipeline.Gate(p.register) {
-		p.register()
-	}
+	p.register()
 }
 
 // register makes sure that this shard may attach keys to the client leases that the transaction
@@ -119,7 +120,7 @@ func (p *part) begin() {
 		// its latches.
 		err = p.x.env.Serveable(p.spans)
 	}
-	reply := &kvdpb.PartReply{Floor: p.x.env.AppliedRevision()}
+	reply := &kvdpb.PartReply{}
 	if err == nil {
 		err = p.read(reply)
 	}
@@ -162,4 +163,108 @@ func (p *part) attachable(reply *kvdpb.PartReply) error {
 		}
 	}
 	return nil
+}
+
+// maxScanPage bounds a page of a scan, in bytes of keys and values.
+const maxScanPage = 512 << 10
+
+// maxLatchValues bounds the total size of the values in the reply to a coordinator's latch request.
+// Further values are omitted, and the coordinator fetches them separately if it needs them.
+const maxLatchValues = 2 << 20
+
+// read fetches the values and key metadata that a latch request asks for, under the latches.
+func (p *part) read(reply *kvdpb.PartReply) error {
+	reader := p.x.env.NewReader()
+	defer reader.Close()
+	size := 0
+	for _, key := range p.latch.GetReads() {
+		if !p.covers(keyspace.Key(key)) {
+			return ErrLatchLost
+		}
+		kv, err := reader.Get(key, 0)
+		if err != nil {
+			return err
+		}
+		v := partValue(key, kv)
+		if size += len(v.Value); size > maxLatchValues {
+			v.Value, v.Omitted = nil, true
+		}
+		reply.Values = append(reply.Values, v)
+	}
+	for _, key := range p.latch.GetHeads() {
+		if !p.covers(keyspace.Key(key)) {
+			return ErrLatchLost
+		}
+		h, err := reader.Head(key)
+		if err != nil {
+			return err
+		}
+		v := &kvdpb.PartValue{Key: key}
+		if h.Exists {
+			v.Create, v.Mod, v.Version, v.Lease = h.Create, h.Mod, h.Version, h.Lease
+		}
+		reply.Values = append(reply.Values, v)
+	}
+	return nil
+}
+
+func partValue(key []byte, kv *mvccpb.KeyValue) *kvdpb.PartValue {
+	v := &kvdpb.PartValue{Key: key}
+	if kv != nil {
+		v.Value, v.Create, v.Mod, v.Version, v.Lease = kv.Value, kv.CreateRevision, kv.ModRevision, kv.Version, kv.Lease
+	}
+	return v
+}
+
+// doScan reads one page of a key range for a cross-shard transaction that has latched the range.
+func (x *Table) doScan(req *Request, s *kvdpb.PartScan) {
+	if x.localGroup(req) != nil {
+		x.scanGroup(req, s)
+		return
+	}
+	x.mu.Lock()
+	p := x.latchedLocked(req)
+	if p != nil {
+		p.deadline = time.Now().Add(x.env.LatchTimeout)
+	}
+	x.mu.Unlock()
+	span := keyspace.Span{Start: s.GetStart(), End: s.GetEnd()}
+	if p == nil || !p.covers(span) || !keyspace.All().ContainsSpan(span) {
+		req.Done(nil, ErrLatchLost)
+		return
+	}
+	x.env.Go(func() {
+		reply, err := p.scan(req, s, span)
+		if err != nil {
+			req.Done(nil, x.env.ReadError(err))
+			return
+		}
+		x.reply(req, reply)
+	})
+}
+
+func (p *part) scan(req *Request, s *kvdpb.PartScan, span keyspace.Span) (*kvdpb.PartReply, error) {
+	reply := &kvdpb.PartReply{}
+	sn := p.x.env.Store().NewSnapshot()
+	defer sn.Close()
+	if s.GetBulkDelete() {
+		e, size, err := p.x.env.PlanBulkDelete(req.Ctx, sn, span, s.GetLease(), p.bulkBytes.Load())
+		p.bulkBytes.Add(size)
+		reply.Count = e.Changes()
+		return reply, err
+	}
+	if s.GetCountOnly() {
+		n, err := sn.Count(req.Ctx, span, s.GetRevision())
+		reply.Count = n
+		return reply, err
+	}
+	o := mvcc.RangeOptions{Rev: s.GetRevision(), Limit: s.GetLimit(), KeysOnly: s.GetKeysOnly(), Desc: s.GetDescending()}
+	size := 0
+	err := sn.Range(req.Ctx, span, o, func(kv *mvccpb.KeyValue) bool {
+		reply.Values = append(reply.Values, partValue(kv.Key, kv))
+		size += len(kv.Key) + len(kv.Value) + 32
+		reply.More = size >= maxScanPage
+		return !reply.More
+	})
+	return reply, err
 }

@@ -21,7 +21,6 @@ const (
 	partReserved
 	partPreparing
 	partPrepared
-	partCommitting
 )
 
 // part is the state of one cross-shard transaction in this shard: its latches, its phase and its
@@ -60,11 +59,9 @@ type part struct {
 	orphan   bool
 	prepared *kvdpb.Prepared
 	since    time.Time
-	// hold blocks the shard's queued writes while the transaction is prepared, so that they request
-	// no revisions. floor is a revision that is known to be lower than the transaction's commit
-	// revision.
-	hold  pipeline.Hold
-	floor int64
+	// hold blocks the shard's queued writes while the part is reserved or prepared, so that they
+	// request no revisions.
+	hold pipeline.Hold
 	// decided is set once the transaction's outcome is known. sent is set once that decision is in
 	// the write pipeline. lazy is set if the decision may wait for the shard's next log entry.
 	decided, sent, lazy bool
@@ -89,7 +86,7 @@ func newPart(x *Table, id string) *part {
 	return p
 }
 
-// granted reports whether the part has its latches, and has not begun to prepare or commit.
+// granted reports whether the part has its latches, and is not being logged yet.
 func (p *part) granted() bool { return p.phase == partLatched || p.phase == partReserved }
 
 // letGo releases a granted part that was removed from the table, or returns borrowed latches.

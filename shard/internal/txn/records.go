@@ -16,13 +16,6 @@ type settling struct {
 	since  time.Time
 }
 
-// inquiry is a pending query for the outcome of a transaction that has no record in this shard. The
-// shard aborts such a transaction, and responds to the query once the abort is logged.
-type inquiry struct {
-	record *kvdpb.TxnRecord
-	req    *Request
-}
-
 // doInquire responds to a query for the outcome of a transaction whose record belongs in this shard
 // (its anchor). It aborts a transaction that has no outcome and is not about to commit.
 func (x *Table) doInquire(req *Request, q *kvdpb.PartInquire) {
@@ -54,28 +47,26 @@ func (x *Table) doInquire(req *Request, q *kvdpb.PartInquire) {
 		x.reply(req, reply)
 		return
 	}
-	pending := p != nil && (p.phase == partCommitting || p.group != nil || !q.GetForce())
-	mine := p != nil && !pending && p.phase == partLatched
-	if mine {
-		x.removeLocked(p)
-	}
 	x.mu.Unlock()
-	if pending {
+	if p != nil {
 		x.reply(req, &kvdpb.PartReply{Outcome: kvdpb.PartReply_PENDING})
 		return
 	}
-	if mine {
-		p.letGo()
-	}
-	x.send(x.abortStep(&inquiry{record: record, req: req}))
+	x.send(pipeline.Step{Abort: record, Done: func(err error) {
+		if err != nil {
+			req.Done(nil, err)
+			return
+		}
+		x.abortApplied(req)
+	}})
 }
 
 // outcomeOf builds the response to a query for a transaction's outcome, from a record that this
 // replica has applied.
 //
 // An abort record does not prove that the transaction never committed. If the transaction committed
-// and its record was removed, a later query also writes an abort record (invariant 8 of
-// anchor.go). So outcomeOf also checks the recently removed commit records.
+// and its record was removed, a later query also writes an abort record (invariant 10 of
+// doc.go). So outcomeOf also checks the recently removed commit records.
 func (x *Table) outcomeOf(r *kvdpb.TxnRecord) *kvdpb.PartReply {
 	revision := r.GetRevision()
 	if revision == 0 {
@@ -94,37 +85,21 @@ func (x *Table) forget(id string, lazy bool) {
 	known := x.mu.records[id] != nil && !x.mu.closed
 	x.mu.Unlock()
 	if known {
-		s := x.forgetStep(id)
-		s.Lazy = lazy
-		x.send(s)
+		x.send(pipeline.Step{Forget: []byte(id), Lazy: lazy, Done: func(err error) {
+			if err == nil {
+				x.mu.Lock()
+				defer x.mu.Unlock()
+				delete(x.mu.records, id)
+			}
+		}})
 	}
 }
 
-func (x *Table) abortStep(q *inquiry) pipeline.Step {
-	return pipeline.Step{Abort: q.record, Done: func(err error) {
-		if err != nil {
-			q.req.Done(nil, err)
-			return
-		}
-		x.abortApplied(q)
-	}}
-}
-
-func (x *Table) forgetStep(id string) pipeline.Step {
-	return pipeline.Step{Forget: []byte(id), Done: func(err error) {
-		if err == nil {
-			x.mu.Lock()
-			defer x.mu.Unlock()
-			delete(x.mu.records, id)
-		}
-	}}
-}
-
-// abortApplied responds to q, a query for the outcome of a cross-shard transaction. The transaction
-// had no outcome when q arrived, so the shard proposed to abort it. abortApplied is called once
-// that log entry has applied.
-func (x *Table) abortApplied(q *inquiry) {
-	id := string(q.record.GetTxn())
+// abortApplied responds to a query for the outcome of a cross-shard transaction. The transaction
+// had no outcome when the query arrived, so the shard proposed to abort it. abortApplied is called
+// once that log entry has applied.
+func (x *Table) abortApplied(req *Request) {
+	id := string(req.Part.GetTxn())
 	r := x.env.Applied.Records[id]
 	x.mu.Lock()
 	if r != nil && x.mu.records[id] == nil && !x.mu.closed {
@@ -132,9 +107,9 @@ func (x *Table) abortApplied(q *inquiry) {
 	}
 	x.mu.Unlock()
 	if r == nil {
-		q.req.Done(nil, x.env.Ambiguous(ErrLatchLost))
+		req.Done(nil, x.env.Ambiguous(ErrLatchLost))
 		return
 	}
-	x.reply(q.req, x.outcomeOf(r))
+	x.reply(req, x.outcomeOf(r))
 	x.Recover()
 }

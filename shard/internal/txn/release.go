@@ -13,7 +13,7 @@ import (
 const LatchTimeout = 3 * time.Second
 
 // take removes the request's transaction from the table and returns it, if the transaction holds
-// its latches and has not begun to prepare or commit. The caller must release the latches.
+// its latches and is not being logged yet. The caller must release the latches.
 func (x *Table) take(req *Request) *part {
 	x.mu.Lock()
 	defer x.mu.Unlock()

@@ -34,18 +34,12 @@ type Table struct {
 		byID      map[string]*part
 		// groups has the commit group whose turn it is, and those that wait for theirs.
 		groups []*part
-		// afterGroups has the Prepare steps that wait for these groups. delayedPrepares counts them
-		// until they have run.
-		afterGroups     []func()
-		delayedPrepares int
 		// learned is the highest commit revision of any cross-shard transaction that this owner has
 		// seen so far.
 		learned int64
-		// records holds the outcomes of the transactions that this shard has decided (as their
-		// anchor), until a Forget step removes them.
+		// records holds the outcomes of the transactions that other shards may still ask for,
+		// until a Forget step removes them.
 		records map[string]*settling
-		// surrendered is the span that the right neighbor has given up in a merge, or nil.
-		surrendered *keyspace.Span
 		// recovering is set while the recover goroutine is running.
 		recovering bool
 	}
@@ -109,12 +103,6 @@ func (x *Table) Do(req *Request) {
 		x.reply(req, &kvdpb.PartReply{})
 	case *kvdpb.PartRequest_Scan:
 		x.doScan(req, s.Scan)
-	case *kvdpb.PartRequest_Prepare:
-		x.env.Counters.Writes.Add(1)
-		x.doPrepare(req, s.Prepare.GetPrepared())
-	case *kvdpb.PartRequest_Commit:
-		x.env.Counters.Writes.Add(1)
-		x.doCommit(req, s.Commit)
 	case *kvdpb.PartRequest_Confirm:
 		x.doConfirm(req, s.Confirm)
 	case *kvdpb.PartRequest_Touch:
@@ -160,7 +148,6 @@ func (x *Table) Close() {
 	for ; len(x.mu.groups) > 1; x.mu.groups = x.mu.groups[:len(x.mu.groups)-1] {
 		told = append(told, x.mu.groups[len(x.mu.groups)-1].req)
 	}
-	x.resumePreparesLocked()
 	x.mu.Unlock()
 	for _, req := range told {
 		req.Done(nil, x.env.NotOwner())
