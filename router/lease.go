@@ -28,7 +28,7 @@ func (r *Router) Lease(ctx context.Context, key []byte, call *kvdpb.LeaseCall) (
 			func(rep Replica) (*kvdpb.LeaseAnswer, error) { return rep.Lease(bounded, call) },
 			func(ctx context.Context, conn *grpc.ClientConn) (*kvdpb.LeaseAnswer, error) {
 				call.Shard = d.Shard
-				return r.forwardLease(ctx, kvdpb.NewLeasesClient(conn), call)
+				return kvdpb.NewLeasesClient(conn).Call(ctx, call)
 			})
 		if err == nil {
 			return answer, unsure, nil
@@ -48,21 +48,6 @@ func (r *Router) Lease(ctx context.Context, key []byte, call *kvdpb.LeaseCall) (
 	}
 }
 
-// forwardLease sends a lease operation to the owner on another member. If the owner runs a release
-// that is too old to check the operation's auth version, this member checks the version instead.
-func (r *Router) forwardLease(ctx context.Context, owner kvdpb.LeasesClient, call *kvdpb.LeaseCall) (*kvdpb.LeaseAnswer, error) {
-	if call.Auth != nil {
-		answer, err := owner.Call(ctx, &kvdpb.LeaseCall{Shard: call.Shard, Step: &kvdpb.LeaseCall_Checked{Checked: call}})
-		if status.Code(err) != codes.InvalidArgument {
-			return answer, err
-		}
-		if _, err := r.shardClient.current(ctx); err != nil {
-			return &kvdpb.LeaseAnswer{Failure: appendError(nil, clientError(err))}, nil
-		}
-	}
-	return owner.Call(ctx, call)
-}
-
 // leaseServer serves the lease operations that other members forward.
 type leaseServer struct {
 	kvdpb.UnimplementedLeasesServer
@@ -71,6 +56,7 @@ type leaseServer struct {
 
 // Call implements kvdpb.LeasesServer.
 func (s *leaseServer) Call(ctx context.Context, call *kvdpb.LeaseCall) (*kvdpb.LeaseAnswer, error) {
+	// A gateway of level 10 wraps a call that has an auth version.
 	if inner := call.GetChecked(); inner != nil {
 		call = inner
 	}

@@ -4,21 +4,16 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/net/peerframe"
 	"github.com/kvd-io/kvd/internal/store/coordinator"
 	"github.com/kvd-io/kvd/multiraft/peer"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/router/internal/link"
-)
-
-// The range of the frame kinds that [Router.HandleFrame] accepts.
-const (
-	FirstFrameKind = peerframe.FirstRouter
-	LastFrameKind  = peerframe.LastRouter
 )
 
 // Router routes requests to shards. It is safe for concurrent use.
@@ -142,3 +137,75 @@ func (r *Router) MapChanged() {
 // OwnerChanged wakes the requests that are waiting to retry on a shard. Calling it is optional, but
 // shortens their wait after the shard's owner has changed.
 func (r *Router) OwnerChanged(shard uint64) { r.shardClient.waits.served(queue{shard: shard}) }
+
+// tasks tracks the router's background goroutines.
+type tasks struct {
+	// ctx is canceled when the router closes.
+	ctx    context.Context
+	cancel context.CancelFunc
+	wg     sync.WaitGroup
+	// mu prevents a task from starting concurrently with stop.
+	mu sync.Mutex
+}
+
+func newTasks() *tasks {
+	t := &tasks{}
+	t.ctx, t.cancel = context.WithCancel(context.Background())
+	return t
+}
+
+// run starts f, unless the router is closed.
+func (t *tasks) run(f func(ctx context.Context)) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.ctx.Err() == nil {
+		t.wg.Go(func() { f(t.ctx) })
+	}
+}
+
+// stop cancels all tasks and prevents new ones from starting.
+func (t *tasks) stop() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.cancel()
+}
+
+// RangeStats counts the ranges served to this member's clients, by where they were read. A
+// cross-shard range counts once per shard.
+type RangeStats struct {
+	// Owned counts the ranges that were read from an owner on this member. Copied counts those read
+	// from a follower replica on this member, and Asked those read from an owner on another member.
+	Owned, Copied, Asked uint64
+	// FollowerGets counts the linearizable gets of single keys that a follower replica on this
+	// member served. The other fields do not count gets.
+	FollowerGets uint64
+}
+
+type rangeCounts struct{ owned, copied, asked atomic.Uint64 }
+
+// Ranges returns the range counters of this member.
+func (r *Router) Ranges() RangeStats {
+	return RangeStats{
+		Owned: r.reads.counts.owned.Load(), Copied: r.reads.counts.copied.Load(), Asked: r.reads.counts.asked.Load(),
+		FollowerGets: r.shardClient.followerGets.Load(),
+	}
+}
+
+// LinkStats holds the statistics of the link to one peer.
+type LinkStats struct {
+	Member uint64
+	// Calls is the total number of calls sent to the peer, and InFlight the number that await a
+	// reply. Serving is the number of the peer's requests that this member is executing.
+	Calls             uint64
+	InFlight, Serving int
+}
+
+// Stats returns the statistics of all links, in no particular order.
+func (r *Router) Stats() []LinkStats {
+	var all []LinkStats
+	for member, l := range r.links.All() {
+		s := l.Stats()
+		all = append(all, LinkStats{Member: member, Calls: s.Calls, InFlight: s.InFlight, Serving: s.Serving})
+	}
+	return all
+}

@@ -13,6 +13,7 @@ import (
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/shard/command"
+	"github.com/kvd-io/kvd/shard/eval"
 )
 
 // Bulk deletes
@@ -33,6 +34,8 @@ import (
 var errDeleteTooLarge = status.Errorf(codes.InvalidArgument,
 	"kvd: cannot delete more than %d MiB of key names from one shard in one revision: delete smaller ranges, or split the shard",
 	mvcc.MaxBulkDeleteBytes>>20)
+
+var _ eval.BulkDeleter = (*latchedReader)(nil)
 
 // PlanBulkDelete implements eval.BulkDeleter.
 func (r *latchedReader) PlanBulkDelete(ctx context.Context, span keyspace.Span) ([]mvcc.Effect, error) {

@@ -12,9 +12,9 @@
 //     (the replicas of a member) and internal/pipeline (how writes get revisions and reach the
 //     log).
 //
-// File names share a prefix per topic: tenure (one period of ownership), txn (cross-shard
-// transactions), merge, lease (keys and records of client leases; package lease/lessor runs their
-// timers), read (reads and the read lease) and key (in-memory information about keys).
+// File names share a prefix per topic: txn (cross-shard transactions), merge, lease (keys and
+// records of client leases; package lease/lessor runs their timers), read (reads and the read
+// lease) and write.
 //
 // # How it works
 //
@@ -29,8 +29,8 @@
 //   - A write acquires its latches and is evaluated (write.go). It waits in the pipeline until the
 //     member's committer gets a revision for it from the sequencer and proposes it, together with
 //     the writes of other shards. No other code gets revisions for writes or proposes them. The
-//     local apply sends the response (machine.go). Anchor commits (txn_anchor.go) and a
-//     standby's writes (standby.go) take the same path.
+//     local apply sends the response (machine.go). A standby's writes (standby.go) take the same
+//     path.
 //   - A linearizable read follows the steps of type read, whose comment also explains why one
 //     reading of the sequencer's clock is enough. [Replica.Resolve] does the same for the whole
 //     shard.
@@ -41,7 +41,7 @@
 // conflicting writes keep their order of arrival.
 //
 // When a tenure ends, the log decides the outcome of the writes still in flight
-// (tenure_claimed.go). Splits are in split.go and merges in the files named after them. The rules
+// (succession.go). Splits are in split.go and merges in the files named after them. The rules
 // for both logs of a merge are in shardstate/merge.go.
 //
 // # Guarantees

@@ -32,14 +32,13 @@ func (r *Replica) Discard(ctx context.Context, attempt uint64) error {
 // No replica can still serve the neighbor's keys, however long its read lease is. The owner that
 // froze the neighbor had stopped serving, and later owners serve nothing. Only an owner that has
 // waited for all earlier read leases to expire can surrender. So Absorb never waits for a read
-// lease, and ignores its boolean argument.
+// lease.
 //
-// Like a transaction's Prepare, the Absorb entry follows every write that has requested a revision.
-// It is proposed while no transaction is prepared and undecided, and no write requests a revision
-// until it is applied. Meanwhile new cross-shard transactions wait before they take latches here,
-// so that the entry is not starved. Transactions whose outcome the neighbor would decide (as their
-// anchor) are aborted, because the neighbor no longer responds.
-func (r *Replica) Absorb(ctx context.Context, attempt uint64, _ bool) error {
+// The Absorb entry follows every write that has requested a revision. It is proposed while no
+// transaction is undecided, and no write requests a revision until it is applied. No commit group
+// can reserve the shard meanwhile, so the entry is not starved. Stored anchor commits whose outcome
+// the neighbor would decide are aborted, because the neighbor no longer responds.
+func (r *Replica) Absorb(ctx context.Context, attempt uint64) error {
 	t := r.tenure.Load()
 	fail := func(err error) error { return fmt.Errorf("absorb into shard %d: %w", r.cfg.Shard, err) }
 	if t == nil || !t.Serves() {

@@ -139,6 +139,8 @@ func (r *Replica) readError(err error) error {
 	return err
 }
 
+var _ eval.Attacher = (*latchedReader)(nil)
+
 // Attachable implements eval.Attacher.
 func (r *latchedReader) Attachable(lease int64, key []byte) bool {
 	return r.t.attachments.attachable(lease, key)

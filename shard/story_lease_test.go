@@ -107,6 +107,12 @@ func init() {
 			s.scan("ttl", &take.Ttl)
 			c.Step = &kvdpb.LeaseCall_Take{Take: take}
 		},
+		// "register-right" allows the right neighbor to attach keys to the lease. The owner then
+		// leaves the deletion of the lease's keys to package lease.
+		"register-right": func(s *story, c *kvdpb.LeaseCall) {
+			span := &kvdpb.LeaseSpan{Start: rightShard().Start, End: keyspace.UserEnd()}
+			c.Step = &kvdpb.LeaseCall_Register{Register: &kvdpb.LeaseRegister{Id: id(s), Span: span}}
+		},
 		"describe": func(s *story, c *kvdpb.LeaseCall) { c.Step = &kvdpb.LeaseCall_Describe{Describe: id(s)} },
 		"revoke":   func(s *story, c *kvdpb.LeaseCall) { c.Step = &kvdpb.LeaseCall_Revoke{Revoke: id(s)} },
 		"drop":     func(s *story, c *kvdpb.LeaseCall) { c.Step = &kvdpb.LeaseCall_Drop{Drop: id(s)} },

@@ -70,7 +70,7 @@ func init() {
 			return right.Surrender(ctx, attempt)
 		},
 		"absorb": func(ctx context.Context, _ *story, left, right *Replica, attempt uint64) error {
-			return left.Absorb(ctx, attempt, right.Merge().Spared)
+			return left.Absorb(ctx, attempt)
 		},
 		"unfreeze": func(ctx context.Context, _ *story, _, right *Replica, attempt uint64) error {
 			return right.Unfreeze(ctx, attempt)
@@ -117,9 +117,6 @@ func describeMergeState(r *Replica) string {
 	}
 	if m.Surrendered {
 		out += ", surrendered"
-	}
-	if m.Spared {
-		out += ", spared"
 	}
 	return out + ", " + string(r.Phase())
 }

@@ -4,11 +4,17 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"sync"
 	"time"
+
+	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"github.com/kvd-io/kvd/internal/admission/memlimit"
 	"github.com/kvd-io/kvd/internal/base/invariants"
 	"github.com/kvd-io/kvd/internal/store/overlay"
+	"github.com/kvd-io/kvd/mvcc"
+	"github.com/kvd-io/kvd/mvcc/keyspace"
+	"github.com/kvd-io/kvd/shard/eval"
 	"github.com/kvd-io/kvd/shard/internal/pipeline"
 	"github.com/kvd-io/kvd/shard/latch"
 	"github.com/kvd-io/kvd/shard/ownership"
@@ -316,4 +322,145 @@ func (c *writeChain) moveTo(t *tenure) error {
 		}
 	}
 	return c.head.moveTo(t)
+}
+
+// chainQueue combines writes that hold their latches into one [writeChain].
+//
+// A request that waits for two chains can join neither. If requests have several contended keys,
+// concurrent chains therefore keep each other short. So a write enters this queue if it shares a
+// waiter with another request. While a chain from the queue is in flight and still shares a waiter,
+// the queued writes wait for it. The next chain then holds all contended latches.
+//
+// A queued write waits for at most one commit, which needs no further latches. Admission control
+// bounds the queue's length.
+type chainQueue struct {
+	mu struct {
+		sync.Mutex
+		writes []*write
+		// running is set while a goroutine serves the queue.
+		running bool
+	}
+}
+
+// add queues a write that holds its latches.
+func (q *chainQueue) add(w *write) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.mu.writes = append(q.mu.writes, w)
+	if !q.mu.running {
+		q.mu.running = true
+		go q.run(w.t)
+	}
+}
+
+// pop removes the oldest write. It returns nil if the queue is empty.
+func (q *chainQueue) pop() (w *write) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if len(q.mu.writes) > 0 {
+		w, q.mu.writes[0] = q.mu.writes[0], nil
+		q.mu.writes = q.mu.writes[1:]
+	}
+	return w
+}
+
+// keepRunning reports whether writes are queued. If not, the queue's goroutine must exit.
+func (q *chainQueue) keepRunning() bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.mu.running = len(q.mu.writes) > 0
+	return q.mu.running
+}
+
+func (q *chainQueue) run(t *tenure) {
+	for q.keepRunning() {
+		c := newWriteChain(t)
+		for !c.full() {
+			w := q.pop()
+			if w == nil {
+				break
+			}
+			c.addHolder(w)
+			c.addWaiters()
+		}
+		// Waiting would not improve on a chain that is already large.
+		if c.head == nil || c.full() || c.out.Bytes > t.cfg.Limits.BatchBytes/2 || !t.latches.SharesWaiters(&c.head.guard) {
+			c.send()
+			continue
+		}
+		c.released = make(chan struct{}, 1)
+		c.send()
+		select {
+		case <-c.released:
+		case <-t.ctx.Done():
+		}
+	}
+}
+
+// chainReader reads keys as they will be after the earlier writes of a [writeChain].
+type chainReader struct {
+	overlay.Reader
+	eval.Attacher
+	stored latchedReader
+	// written has the changes of the chain's first seen writes.
+	written overlay.Writes
+	seen    int
+	// bytes is the size of the keys and values that have been read.
+	bytes int
+	// scanLeft is how many more bytes the current request may scan.
+	scanLeft int
+	// scanned is set once any request has scanned a key range.
+	scanned bool
+}
+
+const (
+	// maxChainReadBytes limits how much data the requests of one [writeChain] read, because their
+	// responses stay in memory until the chain has applied.
+	maxChainReadBytes = 4 << 20
+	// maxChainScanBytes limits how much data one of the requests reads from key ranges. It is below
+	// the size at which a delete becomes a bulk delete.
+	maxChainScanBytes = 1 << 20
+	// scannedKeyOverhead is the memory that a scanned key needs, apart from its name and value.
+	scannedKeyOverhead = 128
+)
+
+// errTooLargeForChain stops the evaluation of a request that exceeds maxChainScanBytes.
+var errTooLargeForChain = errors.New("the request scans too much data for a chain")
+
+// advance prepares the reader for the next request of a chain.
+func (r *chainReader) advance(chain []*pipeline.Write) {
+	r.Writes, r.Base, r.Attacher = &r.written, &r.stored, &r.stored
+	r.scanLeft = maxChainScanBytes
+	for ; r.seen < len(chain); r.seen++ {
+		r.written.Add(overlay.Provisional(r.seen), chain[r.seen].Txn.Effects)
+	}
+}
+
+func (r *chainReader) Get(key []byte, _ int64) (*mvccpb.KeyValue, error) {
+	kv, err := r.Reader.Get(key, 0)
+	r.bytes += len(key) + len(kv.GetValue())
+	return kv, err
+}
+
+func (r *chainReader) Range(ctx context.Context, span keyspace.Span, o mvcc.RangeOptions, fn func(*mvccpb.KeyValue) bool) error {
+	r.scanned = r.scanned || !span.IsKey()
+	err := r.Reader.Range(ctx, span, o, func(kv *mvccpb.KeyValue) bool {
+		size := len(kv.Key) + len(kv.Value) + scannedKeyOverhead
+		r.bytes += size
+		r.scanLeft -= size
+		return r.scanLeft >= 0 && fn(kv)
+	})
+	if err == nil && r.scanLeft < 0 {
+		return errTooLargeForChain
+	}
+	return err
+}
+
+// Count scans a key range, because the store's Count may read any number of keys.
+func (r *chainReader) Count(ctx context.Context, span keyspace.Span, _ int64) (count int64, err error) {
+	err = r.Range(ctx, span, mvcc.RangeOptions{KeysOnly: true}, func(*mvccpb.KeyValue) bool {
+		count++
+		return true
+	})
+	return count, err
 }

@@ -327,7 +327,7 @@ func (m *merger) perform(ctx context.Context, g *kvdpb.Merge, step mergeStep) er
 		}
 		return m.placement.update(ctx, &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_MergeDone{MergeDone: done}})
 	case mergeAbsorb:
-		return left.Absorb(ctx, g.Attempt, g.Spared)
+		return left.Absorb(ctx, g.Attempt)
 	case mergeDiscard:
 		return left.Discard(ctx, g.Attempt)
 	case mergeBegin:
@@ -360,7 +360,7 @@ func (m *merger) perform(ctx context.Context, g *kvdpb.Merge, step mergeStep) er
 		return right.Surrender(ctx, g.Attempt)
 	case mergeTellSurrendered:
 		return m.placement.update(ctx, &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_MergeSurrendered{
-			MergeSurrendered: &kvdpb.MergeSurrendered{Left: g.Left, Attempt: g.Attempt, Spared: right.Merge().Spared}}})
+			MergeSurrendered: &kvdpb.MergeSurrendered{Left: g.Left, Attempt: g.Attempt}}})
 	case mergeUnfreeze:
 		return right.Unfreeze(ctx, g.Attempt)
 	}

@@ -204,7 +204,7 @@ func (w *mergeWorld) perform(member int, step mergeStep) {
 	case mergeSurrender:
 		w.log(r, member, rightEpoch, func() {
 			if r.state.Frozen == attempt {
-				r.state.Surrendered, r.state.Spared = true, r.frozenIn == rightEpoch
+				r.state.Surrendered = true
 			}
 		})
 	case mergeTellSurrendered:

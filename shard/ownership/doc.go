@@ -32,8 +32,7 @@
 //
 // Each claim declares the duration of its epoch's leases, which follows the claimant's election
 // timeout ([LeaseMillis]). The successor waits for the duration in the replicated state, never for
-// its own, so members with different timeouts are safe together. Below level 5, all leases last
-// [LeaseDuration].
+// its own, so members with different timeouts are safe together.
 //
 // # When the sequencer changes
 //

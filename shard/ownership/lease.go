@@ -121,10 +121,6 @@ type WaitOut struct {
 	ready       bool
 }
 
-// NewWaitOut starts a wait for read leases of the default duration to expire. Owners use
-// [State.WaitOut] instead.
-func NewWaitOut(mustWait bool) *WaitOut { return State{MustWait: mustWait}.WaitOut() }
-
 // WaitOut starts the new owner's wait for earlier read leases to expire. s must be the state right
 // after the owner's claim applied.
 func (s State) WaitOut() *WaitOut { return &WaitOut{lease: s.PriorLease(), ready: !s.MustWait} }

@@ -116,25 +116,25 @@ func TestReadLeaseCoversOnlyItsEpochAndDuration(t *testing.T) {
 }
 
 func TestNewOwnerMayServeOnceReadLeaseDurationHasPassed(t *testing.T) {
-	w := NewWaitOut(true)
+	w := State{MustWait: true}.WaitOut()
 	require.False(t, w.Answer(at(2, 100)))
 	require.False(t, w.Answer(at(2, 499)))
 	require.False(t, w.Answer(at(1, 9000)), "a late answer of a lower epoch is no change")
 	require.True(t, w.Answer(at(2, 500)))
-	require.True(t, NewWaitOut(false).Ready())
+	require.True(t, State{MustWait: false}.WaitOut().Ready())
 }
 
 func TestNewOwnerStopsWaitingForReadLeasesAfterSequencerFailover(t *testing.T) {
-	w := NewWaitOut(true)
+	w := State{MustWait: true}.WaitOut()
 	w.NotYetServing(3)
 	require.False(t, w.Answer(at(2, 100)), "late answer of the lost sequencer")
 	require.True(t, w.Answer(at(3, 5)), "epoch 3 said 'not yet serving' after the claim")
 
-	w = NewWaitOut(true)
+	w = State{MustWait: true}.WaitOut()
 	require.False(t, w.Answer(at(2, 100)))
 	require.True(t, w.Answer(at(3, 5)), "a reading of a lower epoch came before")
 
-	w = NewWaitOut(true)
+	w = State{MustWait: true}.WaitOut()
 	require.False(t, w.Answer(at(3, 5)), "the first reading seen proves nothing")
 	require.False(t, w.Answer(at(3, 404)))
 	require.True(t, w.Answer(at(3, 405)))
@@ -149,7 +149,7 @@ func TestReadLeaseEndsBeforeNewOwnerServes(t *testing.T) {
 		// The new owner's claim applies after the ReadIndex of the old lease began. So the new
 		// owner's first clock reading is at or after the start of the old lease.
 		now := begin + rapid.IntRange(0, 500).Draw(t, "gap")
-		w := NewWaitOut(true)
+		w := State{MustWait: true}.WaitOut()
 		ready := false
 		for range rapid.IntRange(1, 20).Draw(t, "readings") {
 			ready = ready || w.Answer(at(1, now))

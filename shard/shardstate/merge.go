@@ -70,11 +70,8 @@ type MergeState struct {
 	//
 	// Surrendered means that the shard has given up its keys, so the merge can no longer be
 	// aborted.
-	//
-	// Spared means that the shard stopped serving and gave up its keys in the same ownership epoch.
-	// Older kvd releases use Spared to skip a wait for read leases to expire.
-	Frozen              uint64
-	Surrendered, Spared bool
+	Frozen      uint64
+	Surrendered bool
 	// Absorbing is the number of the merge attempt for which the shard holds a copy of its right
 	// neighbor's data, or zero. Sealed means that the copy is complete.
 	Absorbing uint64
@@ -92,7 +89,6 @@ func (v *View) Merge() MergeState {
 	if f := v.Frozen; f != nil {
 		m.Frozen = f.Attempt
 		m.Surrendered = f.SurrenderedIn != 0
-		m.Spared = f.SurrenderedIn == f.Epoch
 	}
 	if a := v.Absorbing; a != nil {
 		m.Absorbing = a.Begin.GetAttempt()

@@ -181,3 +181,17 @@ func SpansOf(ss []*kvdpb.KeySpan) []keyspace.Span {
 
 // settled reports whether the shard has no prepared transactions and no transaction records.
 func (x *TxnTable) settled() bool { return len(x.Prepared) == 0 && len(x.Records) == 0 }
+
+// overlapsPrepared reports whether a prepared, undecided transaction has keys in the child of a
+// split. That should not happen, because the split's latch waits for such transactions.
+func (s *State) overlapsPrepared(child *kvdpb.Descriptor) bool {
+	right := SpanOf(child)
+	for _, p := range s.Txns.Prepared {
+		for _, span := range SpansOf(p.GetSpans()) {
+			if span.Overlaps(right) {
+				return true
+			}
+		}
+	}
+	return false
+}

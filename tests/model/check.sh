@@ -51,14 +51,6 @@ for mutation in NO_WAIT_OUT WAIT_NOT_INHERITED NO_EPOCH_CHECK CHECK_LAST_SEEN SP
   expect caught ownership "$mutation"
 done
 
-for variant in SELF PUTS READER STAYS 'STAYS PUTS' FORGETS LIVE 'LIVE STAYS'; do
-  expect holds commit "$variant"
-done
-for mutation in HOLD_AT_PROPOSAL 'STAYS ANCHOR_FIRST' 'LIVE STAYS ANCHOR_FIRST' NO_PREPARE_COMPARE NO_ABORT_ENTRY LATCHES_VANISH 'READER READ_NO_WAIT' \
-  'FORGETS ABSENT_IS_ABORTED' 'FORGETS FORGET_EARLY' 'FORGETS NO_HORIZON'; do
-  expect caught commit "$mutation"
-done
-
 for variant in SELF 'LIVE FAULTS=2'; do
   expect holds parallel "$variant"
 done

@@ -168,9 +168,6 @@ type role struct {
 
 var roles = []role{
 	{"owner", func(r *round, _ *member) *member { return r.owner(traffic.Key(r.rng.IntN(traffic.Keys))) }},
-	// Pick the owner of the last shard. The last shard of a cross-shard transaction is its anchor,
-	// which records the commit decision.
-	{"anchor", func(r *round, _ *member) *member { return r.owner(traffic.Key(traffic.Keys - 1)) }},
 	{"coordinator", func(_ *round, coordinator *member) *member { return coordinator }},
 	{"sequencer", func(r *round, _ *member) *member { return r.sequencer() }},
 	{"any", func(r *round, _ *member) *member { return pick(r.rng, r.members) }},

@@ -49,7 +49,6 @@ const (
 
 var features = []feature{
 	{name: oldLevelFeature, setUp: holdLevel, burst: raiseLevel},
-	{name: "no-level-rise"},
 	{name: previousLevelFeature},
 	{name: "zones", flags: func(m *member) []string { return []string{fmt.Sprint("--zone=z", m.Number%3)} }},
 	{name: "backup", setUp: startBackup, check: checkBackup},

@@ -150,21 +150,21 @@ func deposeOwner(r *round) {
 	time.Sleep(100 * time.Millisecond)
 }
 
-// loseSuccessor makes a shard's owner propose the commit of a cross-shard transaction twice. It
-// targets the shard that records the commit decision, in these steps:
+// loseSuccessor makes a shard's owner lose its part of a cross-shard transaction, and then possibly
+// own the next epoch too:
 //
-//   - It stalls the owner's outgoing Raft messages while the commit is in flight, so that another
+//   - It stalls the owner's outgoing Raft messages while the part is in flight, so that another
 //     member is elected Raft leader.
-//   - It kills that new leader just after its election. The commit is now gone from the Raft log,
-//     but no other member has taken ownership of the shard.
-//   - If the old owner is elected again, that owner proposes the commit a second time.
+//   - It kills that new leader just after its election. The part is now gone from the Raft log, but
+//     no other member has taken ownership of the shard.
+//   - If the old owner is elected again, it proposes its writes in flight again, but not the part.
 func loseSuccessor(r *round) {
 	shards, _ := r.members[0].shards(callTimeout)
 	if len(shards) < 2 {
 		return
 	}
 	// Prefer two neighboring shards with different owners. The fault stalls the owner of the right
-	// shard, and the left shard must still be able to prepare its writes of the transaction.
+	// shard, and the left shard must still be able to stage its writes of the transaction.
 	i := r.rng.IntN(len(shards) - 1)
 	for tries := 0; tries < 4 && shards[i].OwnerMemberName == shards[i+1].OwnerMemberName; tries++ {
 		i = r.rng.IntN(len(shards) - 1)

@@ -8,20 +8,18 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// With oldLevelFeature, a cluster begins at oldLevel, the last compatibility level that uses the
-// anchor commit.
+// With oldLevelFeature, a cluster begins at oldLevel and usually rises later. With
+// previousLevelFeature, it stays at oldLevel.
 const (
-	oldLevelFeature = "old-level"
-	oldLevel        = version.Level8
+	oldLevelFeature      = "old-level"
+	previousLevelFeature = "previous-level"
+	oldLevel             = version.Newest - 1
 )
-
-// With previousLevelFeature, a cluster rises only to the level before the newest.
-const previousLevelFeature = "previous-level"
 
 // finalLevel returns the level to which upgraded members raise the cluster.
 func (p *plan) finalLevel() version.Level {
 	if p.has(previousLevelFeature) {
-		return version.Newest - 1
+		return oldLevel
 	}
 	return version.Newest
 }
@@ -39,7 +37,7 @@ func holdLevel(r *round) {
 // raiseLevel sometimes lets the level rise during a burst of requests.
 func raiseLevel(r *round, via *member) {
 	const count = "level rises"
-	if r.Counts[count] > 0 || r.has("no-level-rise") || r.rng.IntN(r.episodes()/2) > 0 {
+	if r.Counts[count] > 0 || r.rng.IntN(r.episodes()/2) > 0 {
 		return
 	}
 	delay := between(r.rng, time.Millisecond, burstTime/2)

@@ -3,14 +3,12 @@ package coordinator
 import (
 	"context"
 	"errors"
-	"slices"
 	"sync/atomic"
 	"time"
 
 	"github.com/kvd-io/kvd/internal/base/backoff"
 	"github.com/kvd-io/kvd/internal/store/overlay"
 	"github.com/kvd-io/kvd/internal/store/partlist"
-	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard/command"
 	"github.com/kvd-io/kvd/shard/ownership"
@@ -114,14 +112,14 @@ const (
 
 // stage sends each shard its part. outcomes gets at most one element per shard.
 func (g *group) stage(ctx context.Context, outcomes chan<- outcome) {
-	list := g.listParticipants()
+	list := g.packParticipants()
 	g.remoteFirst(func(p *participant) {
 		m := &kvdpb.PartRequest{Txn: g.id, Epoch: p.reply.Epoch, Step: &kvdpb.PartRequest_Stage{Stage: &kvdpb.PartStage{
-			Anchor: p.reply.FirstKey, Participants: list.spans, PackedParticipants: list.packed,
+			Anchor: p.reply.FirstKey, PackedParticipants: list,
 			Transactions: uint32(p.used), Joined: uint32(len(p.joined)),
 			Writes: &kvdpb.StagedWrites{
 				FirstRevision: g.revisions.First, LastRevision: g.lastRevision(), Batch: p.encode(g.revisions),
-				Generations: list.generations, Epochs: list.epochs, DeliverWithDecision: g.deliverWithDecision,
+				DeliverWithDecision: g.deliverWithDecision,
 			},
 		}}}
 		g.send(p.owner, m, func(reply *kvdpb.PartReply, err error) {
@@ -134,26 +132,10 @@ func (g *group) stage(ctx context.Context, outcomes chan<- outcome) {
 	})
 }
 
-// participantList is a group's list of participants, either packed or in the other fields.
-type participantList struct {
-	packed              []byte
-	spans               []*kvdpb.KeySpan
-	generations, epochs []uint64
-}
-
-// listParticipants returns the list that every part gets. It is packed if all shards accept that.
-func (g *group) listParticipants() (list participantList) {
-	n := len(g.shards)
-	if !slices.ContainsFunc(g.shards, func(p *participant) bool { return !p.reply.AcceptsPacked }) {
-		for _, p := range g.shards {
-			list.packed = partlist.Append(list.packed, partlist.Participant{Key: p.reply.FirstKey, Generation: p.reply.Generation, Epoch: p.reply.Epoch})
-		}
-		return list
-	}
-	list.spans, list.generations, list.epochs = make([]*kvdpb.KeySpan, n), make([]uint64, n), make([]uint64, n)
-	for i, p := range g.shards {
-		first := keyspace.Key(p.reply.FirstKey)
-		list.spans[i], list.generations[i], list.epochs[i] = &kvdpb.KeySpan{Start: first.Start, End: first.End}, p.reply.Generation, p.reply.Epoch
+// packParticipants returns the list of participants that every part gets.
+func (g *group) packParticipants() (list []byte) {
+	for _, p := range g.shards {
+		list = partlist.Append(list, partlist.Participant{Key: p.reply.FirstKey, Generation: p.reply.Generation, Epoch: p.reply.Epoch})
 	}
 	return list
 }

@@ -97,18 +97,11 @@ func TestOutdatedAuthVersionIsRejected(t *testing.T) {
 	})
 }
 
-func TestParticipantsArePackedOnlyIfAllShardsAcceptThat(t *testing.T) {
-	for _, accepts := range [][2]bool{{false, false}, {true, false}, {false, true}, {true, true}} {
-		g := &group{shards: []*participant{
-			{reply: &kvdpb.PartReply{FirstKey: []byte("m"), Generation: 1, Epoch: 2, AcceptsPacked: accepts[0]}},
-			{reply: &kvdpb.PartReply{FirstKey: []byte("a"), Generation: 3, Epoch: 4, AcceptsPacked: accepts[1]}},
-		}}
-		list := g.listParticipants()
-		require.Equal(t, accepts[0] && accepts[1], list.packed != nil)
-		part := &kvdpb.Prepared{
-			Participants: list.spans, PackedParticipants: list.packed, Staged: &kvdpb.StagedWrites{Generations: list.generations, Epochs: list.epochs},
-		}
-		want := []partlist.Participant{{Key: []byte("m"), Generation: 1, Epoch: 2}, {Key: []byte("a"), Generation: 3, Epoch: 4}}
-		require.Equal(t, want, partlist.OfPart(part))
-	}
+func TestPackedListHasEveryParticipant(t *testing.T) {
+	g := &group{shards: []*participant{
+		{reply: &kvdpb.PartReply{FirstKey: []byte("m"), Generation: 1, Epoch: 2}},
+		{reply: &kvdpb.PartReply{FirstKey: []byte("a"), Generation: 3, Epoch: 4}},
+	}}
+	want := []partlist.Participant{{Key: []byte("m"), Generation: 1, Epoch: 2}, {Key: []byte("a"), Generation: 3, Epoch: 4}}
+	require.Equal(t, want, partlist.OfPart(&kvdpb.Prepared{PackedParticipants: g.packParticipants()}))
 }

@@ -2,9 +2,9 @@
 //
 // Every part of a group lists all participants, so that any shard can recover the group without the
 // coordinator or one particular other shard. Every replica decodes that list once and stores it
-// twice, but only recovery needs its elements. From level 10 on, the list is therefore packed into
-// one byte string, which replicas copy without parsing it. That saves about a quarter of the CPU
-// time of two-shard transactions with 64 shards and 100 clients.
+// twice, but only recovery needs its elements. The list is therefore packed into one byte string,
+// which replicas copy without parsing it. That saves about a quarter of the CPU time of two-shard
+// transactions with 64 shards and 100 clients. Data from below level 10 has plain lists.
 //
 // # Format
 //
@@ -15,6 +15,6 @@
 //
 //  1. Both forms hold the same participants in the same order, so the protocol does not depend on
 //     the form. A message has only one form. Code that reads a list must use this package.
-//  2. An owner logs a packed list only if its shard's log is at level 10, and if [Contains] has
-//     accepted the list. So all replicas can read every stored list to its end.
+//  2. An owner logs a packed list only if [Contains] has accepted the list. So all replicas can
+//     read every stored list to its end.
 package partlist

@@ -24,8 +24,7 @@ const (
 	FrameResolve      = peerframe.RouterResolve
 	FrameResolveReply = peerframe.RouterResolveReply
 	FrameFarewell     = peerframe.RouterFarewell
-	// FrameWritten is a request frame that is prefixed with the identity of the writing client. It
-	// requires compatibility level 3.
+	// FrameWritten is a request frame that is prefixed with the identity of the writing client.
 	FrameWritten = peerframe.RouterRequestWithWriter
 )
 
@@ -38,10 +37,9 @@ const (
 	OpPut
 	OpDelete
 	OpTxn
-	// OpPart is a step of a cross-shard transaction, such as latch, prepare or commit.
+	// OpPart is a step of a cross-shard transaction, such as latch, acquire or stage.
 	OpPart
-	// OpCrossTxn is a cross-shard transaction for the member's coordinator. It names no shard, and
-	// requires compatibility level 9.
+	// OpCrossTxn is a cross-shard transaction for the member's coordinator. It names no shard.
 	OpCrossTxn
 )
 

@@ -64,7 +64,7 @@ func (s *silent) NotOwner() error { return nil }
 func TestOnlyAFullQueuedBatchCountsAsWaiting(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		stall, tenure := &pressure.Stall{}, &silent{lost: make(chan multiraft.Signal)}
-		p := New(Env{Now: time.Now, Tenure: tenure, GroupCommitter: &GroupCommitter{}, Stall: stall,
+		p := New(Env{Now: time.Now, Tenure: tenure, Sequencer: nearSequencer{}, GroupCommitter: &GroupCommitter{}, Stall: stall,
 			Limits: Limits{BatchWrites: 2, BatchBytes: 1 << 20, Depth: 1}})
 		// The first write stays in flight, and the third fills the next batch.
 		for i, want := range []time.Duration{0, 0, time.Second} {

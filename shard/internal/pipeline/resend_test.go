@@ -38,7 +38,7 @@ func TestDroppedBatchIsResentTogetherWithLaterBatches(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		p := New(Env{Ctx: ctx, Now: time.Now, Log: zap.NewNop(), Tenure: tenure, GroupCommitter: &GroupCommitter{},
-			Limits: Limits{BatchWrites: 1, Depth: depth}})
+			Sequencer: nearSequencer{}, Limits: Limits{BatchWrites: 1, Depth: depth}})
 		go p.Run()
 		proposed := func() (seqs []uint64) {
 			<-time.After(resendMax)

@@ -237,7 +237,7 @@ func (p *part) reserved(err error) {
 	}
 	x, g, req := p.x, p.group, p.req
 	g.reply.FirstKey, g.reply.Generation = x.env.Served().Start, x.env.View().Generation()
-	g.reply.AcceptsPacked = true
+	g.reply.AcceptsPacked = true // a coordinator of level 10 packs its list only if all owners say so
 	x.mu.Lock()
 	p.phase, g.reserved, g.reply.Floor = partReserved, time.Now(), max(x.env.AppliedRevision(), x.mu.learned)
 	wanted := x.mu.byID[p.id] == p && !x.mu.closed && req.Ctx.Err() == nil

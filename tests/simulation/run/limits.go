@@ -85,7 +85,7 @@ var limits = []limit{
 	{"shard", "maxGroupBytes", "int", 64, 1 << 10},
 	{"shard/eval", "bulkFrom", "int64", 1, 512},
 	{"shard/internal/pipeline", "answeredApart maxPassed", "int", 1, 4},
-	{"shard/internal/pipeline", "largeWrite maxStepBytes", "int", 64, 2 << 10},
+	{"shard/internal/pipeline", "largeWrite", "int", 64, 2 << 10},
 	{"shard/internal/pipeline", "minPacedCommit minEntryInterval", "time.Duration", 1e3, 1e5},
 	{"shard/internal/txn", "maxForgotten", "int", 1, 16},
 	{"shard/internal/txn", "maxInlineKeys maxMutualRecovery", "int", 1, 3},
