@@ -51,9 +51,7 @@ func resolveEach(ctx context.Context, sc *shardClient, rev int64, shards []uint6
 	g.ask(shards, 0)
 	g.leave()
 	<-g.over
-	// Report an error for the shards that still have no result. This can happen with a member that
-	// runs an earlier kvd release. If that member's replica has no descriptor yet, its response
-	// lacks the shard ID and cannot be matched to the shard.
+	// Report an error for the shards that a response has left out.
 	for id := range g.open {
 		answer(link.Resolved{Resolved: shard.Resolved{Shard: id}, Err: link.ErrNoReplica})
 	}

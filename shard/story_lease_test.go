@@ -107,10 +107,10 @@ func init() {
 			s.scan("ttl", &take.Ttl)
 			c.Step = &kvdpb.LeaseCall_Take{Take: take}
 		},
-		// "register-right" allows the right neighbor to attach keys to the lease. The owner then
-		// leaves the deletion of the lease's keys to package lease.
-		"register-right": func(s *story, c *kvdpb.LeaseCall) {
-			span := &kvdpb.LeaseSpan{Start: rightShard().Start, End: keyspace.UserEnd()}
+		// "register-elsewhere" allows the shard to the left to attach keys to the lease. The owner
+		// then leaves the deletion of the lease's keys to package lease.
+		"register-elsewhere": func(s *story, c *kvdpb.LeaseCall) {
+			span := &kvdpb.LeaseSpan{Start: keyspace.Users().Start, End: s.node().replica.Descriptor().Start}
 			c.Step = &kvdpb.LeaseCall_Register{Register: &kvdpb.LeaseRegister{Id: id(s), Span: span}}
 		},
 		"describe": func(s *story, c *kvdpb.LeaseCall) { c.Step = &kvdpb.LeaseCall_Describe{Describe: id(s)} },

@@ -113,7 +113,11 @@ var storyCommands = map[string]func(*story) string{
 		s.scan("nodes", &n)
 		s.scan("batch", &limits.BatchWrites)
 		if !s.d.HasArg("neighbours") {
-			s.cluster(n, limits, wholeShard())
+			desc := wholeShard()
+			if start := s.optional("start"); start != nil {
+				desc.Start = keyspace.User(start)
+			}
+			s.cluster(n, limits, desc)
 			return ""
 		}
 		s.right = &story{t: s.t, d: s.d, seq: s.seq, requests: s.requests, clock: s.clock}

@@ -71,10 +71,9 @@ type mergeLog struct {
 	holds int
 	owner int
 	epoch uint64
-	// stopped is the epoch whose owner has stopped serving, and frozenIn is the epoch that logged
-	// Freeze.
-	stopped, frozenIn uint64
-	dead              bool
+	// stopped is the epoch whose owner has stopped serving.
+	stopped uint64
+	dead    bool
 }
 
 func newMergeWorld(t *testing.T, name string, owners [2]int) *mergeWorld {
@@ -191,7 +190,7 @@ func (w *mergeWorld) perform(member int, step mergeStep) {
 		_ = w.log(r, member, rightEpoch, func() { r.stopped = rightEpoch }) && w.log(r, member, rightEpoch, func() {
 			if r.state.Over < attempt && r.state.Frozen == 0 {
 				require.True(w.t, l.state.Ready, w.name)
-				r.state.Frozen, r.frozenIn = attempt, rightEpoch
+				r.state.Frozen = attempt
 			}
 		})
 	case mergeCopy:

@@ -181,8 +181,7 @@ func (g *group) stageAgain(ctx context.Context, p *participant, m *kvdpb.PartReq
 		if !delay.Wait(ctx) {
 			return undecided
 		}
-		// The part has arrived if its owner is local or has responded. An inquiry is smaller, and a
-		// successor of any release understands it.
+		// The part has arrived if its owner is local or has responded. An inquiry is then enough.
 		if err == nil || p.owner.member == g.c.cfg.Member {
 			record := &kvdpb.TxnRecord{Txn: g.id, Anchor: p.reply.FirstKey, Generation: p.reply.Generation, Epoch: p.reply.Epoch}
 			m = &kvdpb.PartRequest{Txn: g.id, Step: &kvdpb.PartRequest_Inquire{Inquire: &kvdpb.PartInquire{Record: record}}}
