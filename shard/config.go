@@ -50,15 +50,10 @@ type Config struct {
 	// Txns finishes cross-shard transactions whose coordinator has failed. It may be nil for a
 	// replica that never becomes the owner.
 	Txns TxnResolver
-	// OnPending is called when a split is applied. It is also called if the replica has an
-	// unfinished split after it starts or installs a snapshot. OnSplitDone is called when the split
-	// has finished. Both run on the apply goroutine and must not block.
-	OnPending   func(parent uint64, child *kvdpb.Descriptor)
-	OnSplitDone func(parent, child uint64)
-	// OnMerge is called on the apply goroutine after a step of a merge was applied. It must not
-	// block.
-	OnMerge func(shard uint64)
-
+	// OnReshape is called when a step of a split or merge has been applied. It is also called if
+	// the replica starts or installs a snapshot during a split. It runs on the apply goroutine and
+	// must not block.
+	OnReshape func()
 	// OnBroken is called once, on the apply goroutine, if corruption prevents the replica from
 	// applying its log. The replica must then be replaced.
 	OnBroken func(shard uint64, err error)
@@ -185,14 +180,8 @@ func (c *Config) fill() error {
 	if c.Standby == nil {
 		c.Standby = func() bool { return false }
 	}
-	if c.OnPending == nil {
-		c.OnPending = func(uint64, *kvdpb.Descriptor) {}
-	}
-	if c.OnSplitDone == nil {
-		c.OnSplitDone = func(uint64, uint64) {}
-	}
-	if c.OnMerge == nil {
-		c.OnMerge = func(uint64) {}
+	if c.OnReshape == nil {
+		c.OnReshape = func() {}
 	}
 	if c.OnClaim == nil {
 		c.OnClaim = func(*kvdpb.AnnouncedClaim) {}

@@ -310,8 +310,8 @@ func (d *driver) awaitLoss(ctx context.Context) error {
 // level rises while an owner is serving, the owner logs a separate Raise command. Every replica can
 // apply the entries that follow, because the level rises only when all members support it.
 //
-// A member starts its shards only after the cluster has reached the oldest supported level. An owner
-// exists only once its claim has applied, so it may use that level's commands without a check.
+// A member starts its shards only after the cluster has reached the oldest supported level. An
+// owner exists only once its claim has applied, so it uses that level's commands without a check.
 
 // Level returns the compatibility level of the shard's log, as applied by this replica. It
 // determines which commands an owner may propose. It is never above the cluster's level, and lags

@@ -59,8 +59,6 @@ func (w *holder) acquireLatches(waiter latchwait.Waiter) latch.Status {
 	return w.wait.Acquire(w.req.Ctx, w.t.latches, &w.guard, w.latches, waiter)
 }
 
-func (w *holder) endLatchWait() { w.wait.End() }
-
 // send passes the evaluated write to the pipeline, which reports the outcome to s.
 func (w *holder) send(s sender) {
 	if invariants.Enabled {

@@ -45,7 +45,6 @@ type host struct {
 	raft        *multiraft.Host
 	engine      *mvcc.Engine
 	replicas    sync.Map // shard -> *Replica
-	pending     chan *kvdpb.Descriptor
 }
 
 // runningSequencer is a fake sequencer whose clock advances in real time.
@@ -127,7 +126,6 @@ func (h *hosts) boot(m *host) {
 	t := h.t
 	log := zaptest.NewLogger(t, zaptest.Level(zap.ErrorLevel))
 	m.incarnation++
-	m.pending = make(chan *kvdpb.Descriptor, 16)
 	l, err := net.Listen("tcp", m.addr)
 	require.NoError(t, err)
 	m.mesh, err = peer.New(peer.Config{ClusterID: 9, MemberID: m.id, Incarnation: m.incarnation, Listeners: []net.Listener{l}, Logger: log,
@@ -162,8 +160,7 @@ func (h *hosts) start(m *host, d *kvdpb.Descriptor, dir string) {
 	r, err := New(Config{
 		Member: m.id, Incarnation: m.incarnation, Shard: d.Shard, Replica: m.id, Descriptor: d, Engine: m.engine, Dir: dir,
 		Raft: Bind(m.raft, d.Shard), Sequencer: h.seq, Txns: &unreachableShards{}, Workers: NewWorkers(0),
-		OnPending: func(_ uint64, c *kvdpb.Descriptor) { m.pending <- c },
-		Logger:    zaptest.NewLogger(t, zaptest.Level(zap.ErrorLevel)),
+		Logger: zaptest.NewLogger(t, zaptest.Level(zap.ErrorLevel)),
 	})
 	require.NoError(t, err)
 	m.replicas.Store(d.Shard, r)
@@ -343,7 +340,8 @@ func TestReplicasMatchAfterSplitWhenOneChildStartsLate(t *testing.T) {
 
 	seedAndStart := func(m *host) {
 		r, _ := m.replicas.Load(uint64(fakeShard))
-		c := <-m.pending
+		until(t, "the split is applied", func() bool { return r.(*Replica).view.Load().Pending != nil })
+		c := r.(*Replica).view.Load().Pending
 		require.Equal(t, uint64(8), c.Shard)
 		require.NoError(t, r.(*Replica).Seed(8, h.store(m, 8)))
 		require.NoError(t, r.(*Replica).Seed(8, h.store(m, 8)), "repeating is harmless")

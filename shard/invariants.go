@@ -76,16 +76,8 @@ func (m *machine) checkMerge(before *shardstate.State) {
 	invariants.Assert(m.Pending == nil || m.Absorbing == nil && m.Frozen == nil, "shard %d: splits and merges at once", id)
 }
 
-// maxCheckedLatches bounds the cost of checkLatched for a request with many keys.
-const maxCheckedLatches = 16
-
 // checkLatched asserts that the request's write latches have not been released.
-func (w *holder) checkLatched() {
-	for _, l := range w.latches[:min(len(w.latches), maxCheckedLatches)] {
-		invariants.Assert(!l.Write || l.Span.Empty() || w.t.latches.HasWriter(l.Span),
-			"shard %d: the write latch of %v was released too early", w.t.cfg.Shard, l.Span)
-	}
-}
+func (w *holder) checkLatched() { w.t.latches.CheckHeld(w.latches) }
 
 // checkEffects asserts that a write changes only keys that it has latched for writing.
 func (w *holder) checkEffects() {

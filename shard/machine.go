@@ -88,7 +88,7 @@ func (r *Replica) Open(<-chan struct{}) (uint64, error) {
 		r.cfg.Sink.Opened(r.cfg.Shard, r.fsm.Desc, r.applied.Load(), r.fsm.LastRevision)
 	}
 	if r.fsm.Pending != nil {
-		r.cfg.OnPending(r.cfg.Shard, r.fsm.Pending)
+		r.cfg.OnReshape()
 	}
 	r.notifyChange()
 	return r.applied.Load(), nil
@@ -242,7 +242,7 @@ func (m *machine) applyWriteGroup(entries []multiraft.Entry) error {
 	m.publishProgress(last)
 	if t := m.r.tenure.Load(); t != nil {
 		for i := range entries {
-			t.applied(&m.batches[i], shardstate.Rejection(entries[i].Result), entries[i].Index)
+			t.entryApplied(m.batches[i].Epoch, m.batches[i].Seq, shardstate.Rejection(entries[i].Result), entries[i].Index)
 		}
 	}
 	events := m.events(entries, count)
@@ -472,9 +472,9 @@ func (m *machine) announce(c *kvdpb.ShardCommand, before *shardstate.State, dire
 			t.moving.Store(false)
 		}
 		r.cfg.Sink.Split(m.Desc, m.Pending, index, m.LastRevision)
-		r.cfg.OnPending(r.cfg.Shard, m.Pending)
+		r.cfg.OnReshape()
 	case *kvdpb.ShardCommand_SplitDone:
-		r.cfg.OnSplitDone(r.cfg.Shard, before.Pending.GetShard())
+		r.cfg.OnReshape()
 	default:
 		m.announceMerge(c, index)
 	}

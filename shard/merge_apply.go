@@ -118,7 +118,7 @@ func (m *machine) announceMerge(c *kvdpb.ShardCommand, index uint64) {
 	default:
 		return
 	}
-	r.cfg.OnMerge(r.cfg.Shard)
+	r.cfg.OnReshape()
 }
 
 // tellAbsorb reports the outcome of an Absorb command to the write pipeline, if this process

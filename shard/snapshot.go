@@ -73,11 +73,8 @@ func (r *Replica) replaceState(install func() error) error {
 		r.withdrawStaged()
 		r.cfg.Sink.Restored(r.cfg.Shard, r.fsm.Desc, r.applied.Load(), r.fsm.LastRevision)
 	}
-	if had != nil && (r.fsm.Pending == nil || r.fsm.Pending.GetShard() != had.GetShard()) {
-		r.cfg.OnSplitDone(r.cfg.Shard, had.GetShard())
-	}
-	if r.fsm.Pending != nil {
-		r.cfg.OnPending(r.cfg.Shard, r.fsm.Pending)
+	if had != nil || r.fsm.Pending != nil {
+		r.cfg.OnReshape()
 	}
 	r.applied.wake()
 	r.notifyChange()

@@ -63,7 +63,7 @@ func pack(s *kvdpb.PartStage) {
 	s.Participants = nil
 }
 
-// A coordinator of level 10 packs the list of participants only if all owners say that they accept that.
+// A coordinator of level 10 packs the list of participants only if all owners accept that.
 func TestOwnerAcceptsPackedParticipants(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := startShards(t, 1).shards[0]

@@ -139,7 +139,7 @@ func (c *writeChain) addWaiters() {
 		if !ok {
 			return
 		}
-		next.endLatchWait()
+		next.wait.End()
 		if err := next.beginEvaluation(); err != nil {
 			next.end(err)
 			continue

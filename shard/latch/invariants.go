@@ -70,3 +70,13 @@ func stallIfQueued(status *Status) {
 		invariants.Stall()
 	}
 }
+
+// maxCheckedLatches bounds the cost of CheckHeld for a request with many keys.
+const maxCheckedLatches = 16
+
+// CheckHeld asserts that the write latches of a request have not been released.
+func (m *Manager) CheckHeld(latches []Latch) {
+	for _, l := range latches[:min(len(latches), maxCheckedLatches)] {
+		invariants.Assert(!l.Write || l.Span.Empty() || m.HasWriter(l.Span), "latch: the write latch of %v was released too early", l.Span)
+	}
+}

@@ -64,9 +64,8 @@ type Config struct {
 	Sink      shard.Sink
 	// Txns finishes cross-shard transactions whose coordinator has failed.
 	Txns   shard.TxnResolver
-	Limits shard.Limits
 	Leases shard.Leases
-	// Heads is the key metadata cache, if several managers share one.
+	// Heads is the key metadata cache, which the managers of a host share.
 	Heads *shard.Heads
 	// Standby reports whether lease expiry is suspended (see shard.Config).
 	Standby func() bool

@@ -22,9 +22,6 @@ type Manager struct {
 	log     *zap.Logger
 	disk    *disk
 	workers *shard.Workers
-	// heads is the key metadata cache that all replicas share. It is nil if each replica has its
-	// own cache.
-	heads *shard.Heads
 
 	// starting is a semaphore that limits how many replicas are opened and started concurrently.
 	starting chan struct{}
@@ -73,9 +70,6 @@ func New(cfg Config) (*Manager, error) {
 	}
 	m := assemble(cfg, d)
 	m.workers = shard.NewWorkers(16 * runtime.GOMAXPROCS(0))
-	if m.heads = cfg.Heads; m.heads == nil && cfg.Limits.Heads == 0 {
-		m.heads = HeadsFor(cfg.Engine)
-	}
 	if m.mu.found, err = d.stores(); err != nil {
 		return nil, err
 	}

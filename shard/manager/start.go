@@ -105,12 +105,10 @@ func (m *Manager) replica(a action, desc *kvdpb.Descriptor) (*shard.Replica, err
 		Member: m.cfg.Member, Incarnation: m.cfg.Incarnation,
 		Shard: a.shard, Replica: a.replica, Descriptor: desc, Joined: !began(desc, a.replica),
 		Engine: m.cfg.Engine, Dir: m.disk.store(a.shard, a.replica),
-		Raft: m.cfg.Bind(a.shard), Sequencer: m.cfg.Sequencer, Sink: m.cfg.Sink, Workers: m.workers, Heads: m.heads, Txns: m.cfg.Txns, Leases: m.cfg.Leases,
-		OnPending:   func(uint64, *kvdpb.Descriptor) { m.Wake() },
-		OnSplitDone: func(uint64, uint64) { m.Wake() },
-		OnMerge:     func(uint64) { m.Wake() },
-		OnBroken:    func(_ uint64, err error) { m.repairs.harm(replicaID{a.shard, a.replica}, err) },
-		Spared:      m.repairs.spared,
+		Raft: m.cfg.Bind(a.shard), Sequencer: m.cfg.Sequencer, Sink: m.cfg.Sink, Workers: m.workers, Heads: m.cfg.Heads, Txns: m.cfg.Txns, Leases: m.cfg.Leases,
+		OnReshape: m.Wake,
+		OnBroken:  func(_ uint64, err error) { m.repairs.harm(replicaID{a.shard, a.replica}, err) },
+		Spared:    m.repairs.spared,
 		OnOwner: func(id uint64, here bool) {
 			m.cfg.Changed(id)
 			if here {
@@ -118,7 +116,7 @@ func (m *Manager) replica(a action, desc *kvdpb.Descriptor) (*shard.Replica, err
 			}
 		},
 		OnClaim: m.cfg.Claimed,
-		Standby: m.cfg.Standby, Level: m.cfg.Level, Election: m.cfg.Election, Limits: m.cfg.Limits, Logger: m.log,
+		Standby: m.cfg.Standby, Level: m.cfg.Level, Election: m.cfg.Election, Logger: m.log,
 	})
 }
 

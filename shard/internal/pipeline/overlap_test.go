@@ -15,6 +15,7 @@ import (
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
+	"github.com/kvd-io/kvd/mvcc/writers"
 	"github.com/kvd-io/kvd/shard/command"
 	"github.com/kvd-io/kvd/shard/ownership"
 	"github.com/kvd-io/kvd/shard/shardstate"
@@ -110,7 +111,8 @@ func (r result) Abandon(err error) { r <- err }
 func (s *farShard) put() result {
 	r := make(result, 1)
 	assert.NoError(s.t, s.p.Admit(0))
-	s.p.Enqueue(&Write{Ctx: s.t.Context(), Sender: r, Txn: command.Txn{Effects: []mvcc.Effect{{Key: keyspace.User([]byte("k")), Tombstone: true}}}})
+	s.p.Enqueue(&Write{Ctx: s.t.Context(), Sender: r, Writer: &writers.Writer{},
+		Txn: command.Txn{Effects: []mvcc.Effect{{Key: keyspace.User([]byte("k")), Tombstone: true}}}})
 	<-time.After(testRoundTrip / 4)
 	return r
 }

@@ -199,7 +199,7 @@ func (x *Table) decisionApplied(d *decision) {
 			}
 		}
 		if invariants.Enabled && !p.lazy {
-			p.checkLatched()
+			x.env.Latches.CheckHeld(p.latches)
 		}
 		if g := p.group; g != nil {
 			x.unapplied.CompareAndSwap(g.writes, nil)

@@ -53,7 +53,7 @@ func (p *part) stage(s *kvdpb.PartStage) {
 		return
 	}
 	if invariants.Enabled {
-		p.checkLatched()
+		x.env.Latches.CheckHeld(p.latches)
 	}
 	x.env.Counters.Writes.Add(int64(s.Transactions))
 	x.env.Counters.CrossShard.Add(int64(s.Transactions - min(s.Joined, s.Transactions)))

@@ -4,7 +4,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/kvd-io/kvd/internal/base/invariants"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard/internal/latchwait"
@@ -134,15 +133,4 @@ func (p *part) coverage() *latch.Coverage {
 func (p *part) unlatch() {
 	p.x.env.Latches.Release(&p.guard)
 	p.x.env.Pipeline.Discharge(p.size)
-}
-
-// maxCheckedLatches bounds the cost of checkLatched for a part with many keys.
-const maxCheckedLatches = 16
-
-// checkLatched asserts that the part's write latches have not been released.
-func (p *part) checkLatched() {
-	for _, l := range p.latches[:min(len(p.latches), maxCheckedLatches)] {
-		invariants.Assert(!l.Write || l.Span.Empty() || p.x.env.Latches.HasWriter(l.Span),
-			"txn: the write latch of %v was released too early", l.Span)
-	}
 }
