@@ -1,22 +1,19 @@
 package router
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"sync"
+	"sync/atomic"
+	"time"
 
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/net/peerframe"
 	"github.com/kvd-io/kvd/internal/store/coordinator"
 	"github.com/kvd-io/kvd/multiraft/peer"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/router/internal/link"
-)
-
-// The range of the frame kinds that [Router.HandleFrame] accepts.
-const (
-	FirstFrameKind = peerframe.FirstRouter
-	LastFrameKind  = peerframe.LastRouter
 )
 
 // Router routes requests to shards. It is safe for concurrent use.
@@ -37,10 +34,8 @@ type Router struct {
 // New returns a router. The caller must register its gRPC services (Register), and report incoming
 // frames (HandleFrame), lost connections (PeerDown) and range map changes (MapChanged). The caller
 // must also close it.
-func New(cfg Config) (*Router, error) {
-	if err := cfg.fill(); err != nil {
-		return nil, err
-	}
+func New(cfg Config) *Router {
+	cfg.ResolveInterval = cmp.Or(cfg.ResolveInterval, time.Second)
 	r := &Router{cfg: cfg, tasks: newTasks()}
 	r.links = link.NewSet(cfg.Mesh, r.tasks.run)
 	r.shardClient = &shardClient{cfg: &r.cfg, ctx: r.tasks.ctx, routes: newRoutes(cfg.Placement.Map), waits: newShardWaits(), links: r.links, tasks: r.tasks}
@@ -50,29 +45,23 @@ func New(cfg Config) (*Router, error) {
 	r.stale = &staleReader{cfg: &r.cfg, shardClient: r.shardClient, table: newResolvedTable()}
 	r.reads = &reader{cfg: &r.cfg, shardClient: r.shardClient, stale: r.stale, copies: &copies{cfg: &r.cfg}, near: &nearCopies{cfg: &r.cfg}}
 	r.txns = &transactions{shardClient: r.shardClient, reads: r.reads, tasks: r.tasks}
-	if cfg.Sequencer != nil && cfg.SequencerMember != nil {
-		r.txns.coordinator = coordinator.New(coordinator.Config{
-			Ctx: r.tasks.ctx, Member: cfg.Member, Cluster: owners{r.shardClient}, Sequencer: cfg.Sequencer,
-			Timeout: cfg.RequestTimeout, Election: cfg.Election,
-		})
-	}
+	r.txns.coordinator = coordinator.New(coordinator.Config{
+		Ctx: r.tasks.ctx, Member: cfg.Member, Cluster: owners{r.shardClient}, Sequencer: cfg.Sequencer,
+		Timeout: cfg.RequestTimeout, Election: cfg.Election,
+	})
 	r.shardClient.execute = r.txns.execute
 	r.server = peerServer{cfg: &r.cfg, tasks: r.tasks, txns: r.txns}
 	if cfg.ResolveInterval > 0 {
 		r.tasks.run(r.stale.refreshResolved)
 	}
-	return r, nil
+	return r
 }
 
 // Farewell drains this member: it rejects new requests from other members, finishes those in
 // progress, and then notifies the other members. Call it after handing over all shards and before
 // closing the peer connections.
 func (r *Router) Farewell(ctx context.Context) error {
-	err := r.links.Drain(ctx)
-	if r.txns.coordinator != nil {
-		err = errors.Join(err, r.txns.coordinator.Drain(ctx))
-	}
-	return err
+	return errors.Join(r.links.Drain(ctx), r.txns.coordinator.Drain(ctx))
 }
 
 // Close stops the router's background tasks. Requests in flight fail.
@@ -148,3 +137,75 @@ func (r *Router) MapChanged() {
 // OwnerChanged wakes the requests that are waiting to retry on a shard. Calling it is optional, but
 // shortens their wait after the shard's owner has changed.
 func (r *Router) OwnerChanged(shard uint64) { r.shardClient.waits.served(queue{shard: shard}) }
+
+// tasks tracks the router's background goroutines.
+type tasks struct {
+	// ctx is canceled when the router closes.
+	ctx    context.Context
+	cancel context.CancelFunc
+	wg     sync.WaitGroup
+	// mu prevents a task from starting concurrently with stop.
+	mu sync.Mutex
+}
+
+func newTasks() *tasks {
+	t := &tasks{}
+	t.ctx, t.cancel = context.WithCancel(context.Background())
+	return t
+}
+
+// run starts f, unless the router is closed.
+func (t *tasks) run(f func(ctx context.Context)) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.ctx.Err() == nil {
+		t.wg.Go(func() { f(t.ctx) })
+	}
+}
+
+// stop cancels all tasks and prevents new ones from starting.
+func (t *tasks) stop() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.cancel()
+}
+
+// RangeStats counts the ranges served to this member's clients, by where they were read. A
+// cross-shard range counts once per shard.
+type RangeStats struct {
+	// Owned counts the ranges that were read from an owner on this member. Copied counts those read
+	// from a follower replica on this member, and Asked those read from an owner on another member.
+	Owned, Copied, Asked uint64
+	// FollowerGets counts the linearizable gets of single keys that a follower replica on this
+	// member served. The other fields do not count gets.
+	FollowerGets uint64
+}
+
+type rangeCounts struct{ owned, copied, asked atomic.Uint64 }
+
+// Ranges returns the range counters of this member.
+func (r *Router) Ranges() RangeStats {
+	return RangeStats{
+		Owned: r.reads.counts.owned.Load(), Copied: r.reads.counts.copied.Load(), Asked: r.reads.counts.asked.Load(),
+		FollowerGets: r.shardClient.followerGets.Load(),
+	}
+}
+
+// LinkStats holds the statistics of the link to one peer.
+type LinkStats struct {
+	Member uint64
+	// Calls is the total number of calls sent to the peer, and InFlight the number that await a
+	// reply. Serving is the number of the peer's requests that this member is executing.
+	Calls             uint64
+	InFlight, Serving int
+}
+
+// Stats returns the statistics of all links, in no particular order.
+func (r *Router) Stats() []LinkStats {
+	var all []LinkStats
+	for member, l := range r.links.All() {
+		s := l.Stats()
+		all = append(all, LinkStats{Member: member, Calls: s.Calls, InFlight: s.InFlight, Serving: s.Serving})
+	}
+	return all
+}

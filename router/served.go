@@ -2,8 +2,10 @@ package router
 
 import (
 	"bytes"
+	"context"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
@@ -16,7 +18,6 @@ import (
 	"github.com/kvd-io/kvd/router/wire"
 	"github.com/kvd-io/kvd/shard"
 	"github.com/kvd-io/kvd/shard/eval"
-	"github.com/kvd-io/kvd/version"
 )
 
 const (
@@ -103,7 +104,7 @@ func (s *served) executor(shard uint64, toFollower bool) (_ executor, ok bool) {
 	if toFollower {
 		return x.shardClient.followerExecutor(shard, &s.req)
 	}
-	if s.kind == link.OpCrossTxn || s.req.Part.GetSubmit() != nil || s.kind == link.OpTxn && x.takesAtFirstShard(s.req.Txn) {
+	if s.kind == link.OpCrossTxn || s.req.Part.GetSubmit() != nil {
 		return x, true
 	}
 	return s.server.cfg.Replicas.Replica(shard)
@@ -146,12 +147,6 @@ func (s *served) decode(body []byte) (proto.Message, error) {
 // its own memory budget for responses.
 func (s *served) limitResponse() {
 	s.limit.Bytes, s.limit.Err = maxTxnReply, link.ErrTooLarge
-	if level := s.server.cfg.Level; level != nil && level() < version.Level5 {
-		// The gateway may run an earlier release, which would return link.ErrTooLarge to the client
-		// instead of evaluating the request itself. So raise the limit to the largest frame that
-		// can be sent.
-		s.limit.Bytes = peer.MaxFrame
-	}
 	s.ctx.Limit = &s.limit
 }
 
@@ -187,4 +182,35 @@ func (s *served) answer(rep *shard.Reply, err error) {
 		return
 	}
 	s.l.ReplyInBackground(encode)
+}
+
+// admit registers a tenant's forwarded request with admission control, which may later make the
+// request wait. size is the request's size in bytes.
+func (s *served) admit(replica executor, m proto.Message, size int) {
+	if s.server.cfg.Bulk == nil || s.kind == link.OpDelete || s.kind == link.OpPart {
+		return
+	}
+	s.replica, s.admitted = replica, s.server.cfg.Bulk(m, size)
+	s.limit.Next, s.ctx.Limit = s.admitted, &s.limit
+}
+
+// runsAgain tells admission control that an attempt of the request has ended with err. If admission
+// control interrupted the attempt, runsAgain returns true. It then waits in the background until
+// the request is admitted, and runs the request again.
+func (s *served) runsAgain(err error) bool {
+	if s.admitted == nil || !s.admitted.Done(err) {
+		return false
+	}
+	s.limit.Reset()
+	s.server.tasks.run(func(closed context.Context) {
+		ctx, cancel := context.WithCancel(closed)
+		defer cancel()
+		defer context.AfterFunc(&s.ctx, cancel)()
+		if s.admitted.Await(ctx) != nil {
+			s.done(nil, rpctypes.ErrGRPCRequestTooManyRequests)
+			return
+		}
+		s.replica.Do(&s.req)
+	})
+	return true
 }

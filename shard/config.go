@@ -12,8 +12,6 @@ import (
 
 	"github.com/kvd-io/kvd/internal/admission/memlimit"
 	"github.com/kvd-io/kvd/internal/base/timeutil"
-	"github.com/kvd-io/kvd/internal/store/crossshard"
-	"github.com/kvd-io/kvd/internal/store/extension"
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -49,17 +47,13 @@ type Config struct {
 	// Heads is the key metadata cache that a member's replicas share. If nil, the replica has its
 	// own, for Limits.Heads keys.
 	Heads *Heads
-	// Txns finishes cross-shard transactions whose coordinator has failed. It may be nil.
+	// Txns finishes cross-shard transactions whose coordinator has failed. It may be nil for a
+	// replica that never becomes the owner.
 	Txns TxnResolver
-	// OnPending is called when a split is applied. It is also called if the replica has an
-	// unfinished split after it starts or installs a snapshot. OnSplitDone is called when the split
-	// has finished. Both run on the apply goroutine and must not block.
-	OnPending   func(parent uint64, child *kvdpb.Descriptor)
-	OnSplitDone func(parent, child uint64)
-	// OnMerge is called on the apply goroutine after a step of a merge was applied. It must not
-	// block.
-	OnMerge func(shard uint64)
-
+	// OnReshape is called when a step of a split or merge has been applied. It is also called if
+	// the replica starts or installs a snapshot during a split. It runs on the apply goroutine and
+	// must not block.
+	OnReshape func()
 	// OnBroken is called once, on the apply goroutine, if corruption prevents the replica from
 	// applying its log. The replica must then be replaced.
 	OnBroken func(shard uint64, err error)
@@ -94,9 +88,7 @@ type Config struct {
 	Limits Limits
 	Logger *zap.Logger
 
-	// crossShard is Txns if it has that extension, and otherwise nil.
-	crossShard crossshard.Member
-	// now is the clock for the expiry of client leases and for [pipeline.Pipeline.Gate].
+	// now is the clock for the expiry of client leases and for the pacing of the write pipeline.
 	// Data-driven tests advance it manually.
 	now func() time.Time
 	// waits holds timeouts that data-driven tests override.
@@ -167,7 +159,6 @@ func (c *Config) scaled(d time.Duration) time.Duration { return timeutil.ScaleTi
 func (c *Config) fill() error {
 	c.Limits.fill()
 	c.waits.fill(c.Election)
-	c.crossShard, _ = c.Txns.(crossshard.Member)
 	if c.Heads == nil {
 		c.Heads = keycache.ForKeys(c.Limits.Heads)
 	}
@@ -189,14 +180,8 @@ func (c *Config) fill() error {
 	if c.Standby == nil {
 		c.Standby = func() bool { return false }
 	}
-	if c.OnPending == nil {
-		c.OnPending = func(uint64, *kvdpb.Descriptor) {}
-	}
-	if c.OnSplitDone == nil {
-		c.OnSplitDone = func(uint64, uint64) {}
-	}
-	if c.OnMerge == nil {
-		c.OnMerge = func(uint64) {}
+	if c.OnReshape == nil {
+		c.OnReshape = func() {}
 	}
 	if c.OnClaim == nil {
 		c.OnClaim = func(*kvdpb.AnnouncedClaim) {}
@@ -235,22 +220,16 @@ func (c *Config) fill() error {
 	return nil
 }
 
-// leaseMemory returns the tenant's memory budget for client leases, or nil if there is none.
-func (c *Config) leaseMemory() *memlimit.Budget {
-	if l, ok := c.Leases.(extension.LeaseMemory); ok {
-		return l.Memory()
-	}
-	return nil
-}
-
 // noLeases is the Leases implementation in which no lease exists.
 type noLeases struct{}
 
 func (noLeases) Register(context.Context, int64, keyspace.Span) error {
 	return rpctypes.ErrGRPCLeaseNotFound
 }
-func (noLeases) Revoke(int64) {}
-func (noLeases) Expired()     {}
+func (noLeases) Revoke(int64)             {}
+func (noLeases) Expired()                 {}
+func (noLeases) Stuck(int64) bool         { return false }
+func (noLeases) Memory() *memlimit.Budget { return nil }
 
 // noSink is a Sink that discards all events.
 type noSink struct{}
@@ -260,4 +239,5 @@ func (noSink) Applied(uint64, uint64, []Event)                                  
 func (noSink) Restored(uint64, *kvdpb.Descriptor, uint64, int64)                 {}
 func (noSink) Split(_ *kvdpb.Descriptor, _ *kvdpb.Descriptor, _ uint64, _ int64) {}
 func (noSink) Absorbed(*kvdpb.Descriptor, uint64, int64)                         {}
+func (noSink) Staged(uint64, string, int, func() ([]Event, error))               {}
 func (noSink) Closed(uint64)                                                     {}

@@ -7,6 +7,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/kvd-io/kvd/internal/disk/transfer"
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/mvcc"
 )
@@ -72,11 +73,8 @@ func (r *Replica) replaceState(install func() error) error {
 		r.withdrawStaged()
 		r.cfg.Sink.Restored(r.cfg.Shard, r.fsm.Desc, r.applied.Load(), r.fsm.LastRevision)
 	}
-	if had != nil && (r.fsm.Pending == nil || r.fsm.Pending.GetShard() != had.GetShard()) {
-		r.cfg.OnSplitDone(r.cfg.Shard, had.GetShard())
-	}
-	if r.fsm.Pending != nil {
-		r.cfg.OnPending(r.cfg.Shard, r.fsm.Pending)
+	if had != nil || r.fsm.Pending != nil {
+		r.cfg.OnReshape()
 	}
 	r.applied.wake()
 	r.notifyChange()
@@ -107,4 +105,27 @@ func snapshotError(err error) error {
 		return fmt.Errorf("%w: %w", multiraft.ErrStopped, err)
 	}
 	return err
+}
+
+var _ transfer.Copyable = (*Replica)(nil)
+
+// Copies lets package multiraft copy the replica as files. It must be called after Open.
+func (r *Replica) Copies() transfer.Store { return fileCopies{r.store.Load().Copies(), r} }
+
+// fileCopies implements transfer.Store.
+type fileCopies struct {
+	transfer.Store
+	r *Replica
+}
+
+func (c fileCopies) Stage(index, keep uint64) (*transfer.Staging, error) {
+	staging, err := c.Store.Stage(index, keep)
+	if errors.Is(err, mvcc.ErrCorrupt) {
+		err = fmt.Errorf("%w: %w", multiraft.ErrBroken, err) // Install then fails in the same way
+	}
+	return staging, err
+}
+
+func (c fileCopies) Install(index uint64) error {
+	return c.r.replaceState(func() error { return c.Store.Install(index) })
 }

@@ -22,9 +22,6 @@ type Manager struct {
 	log     *zap.Logger
 	disk    *disk
 	workers *shard.Workers
-	// heads is the key metadata cache that all replicas share. It is nil if each replica has its
-	// own cache.
-	heads *shard.Heads
 
 	// starting is a semaphore that limits how many replicas are opened and started concurrently.
 	starting chan struct{}
@@ -67,16 +64,12 @@ const (
 
 // New returns a manager that does nothing until Start.
 func New(cfg Config) (*Manager, error) {
-	cfg.fill()
 	d, err := openDisk(cfg.Dir)
 	if err != nil {
 		return nil, err
 	}
 	m := assemble(cfg, d)
 	m.workers = shard.NewWorkers(16 * runtime.GOMAXPROCS(0))
-	if m.heads = cfg.Heads; m.heads == nil && cfg.Limits.Heads == 0 {
-		m.heads = HeadsFor(cfg.Engine)
-	}
 	if m.mu.found, err = d.stores(); err != nil {
 		return nil, err
 	}

@@ -14,7 +14,6 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard"
 	"github.com/kvd-io/kvd/shard/shardstate"
-	"github.com/kvd-io/kvd/version"
 )
 
 // The owners of the two shards perform a merge together. Each owner writes only to its own shard's
@@ -323,12 +322,12 @@ func (m *merger) perform(ctx context.Context, g *kvdpb.Merge, step mergeStep) er
 	switch step {
 	case mergeTellDone:
 		done := &kvdpb.MergeDone{Left: g.Left, Attempt: g.Attempt}
-		if right != nil && left.Level() >= version.Level7 {
+		if right != nil {
 			done.RightIndex, _ = right.Applied()
 		}
 		return m.placement.update(ctx, &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_MergeDone{MergeDone: done}})
 	case mergeAbsorb:
-		return left.Absorb(ctx, g.Attempt, g.Spared)
+		return left.Absorb(ctx, g.Attempt)
 	case mergeDiscard:
 		return left.Discard(ctx, g.Attempt)
 	case mergeBegin:
@@ -361,7 +360,7 @@ func (m *merger) perform(ctx context.Context, g *kvdpb.Merge, step mergeStep) er
 		return right.Surrender(ctx, g.Attempt)
 	case mergeTellSurrendered:
 		return m.placement.update(ctx, &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_MergeSurrendered{
-			MergeSurrendered: &kvdpb.MergeSurrendered{Left: g.Left, Attempt: g.Attempt, Spared: right.Merge().Spared}}})
+			MergeSurrendered: &kvdpb.MergeSurrendered{Left: g.Left, Attempt: g.Attempt}}})
 	case mergeUnfreeze:
 		return right.Unfreeze(ctx, g.Attempt)
 	}

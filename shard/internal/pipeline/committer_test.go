@@ -11,7 +11,7 @@ import (
 	"github.com/kvd-io/kvd/internal/admission/pressure"
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/shard/command"
-	"github.com/kvd-io/kvd/version"
+	"github.com/kvd-io/kvd/shard/ownership"
 )
 
 // silent is a fake [Tenure] whose proposals get no outcome until the test signals on the channel
@@ -22,7 +22,6 @@ type silent struct {
 	lost chan multiraft.Signal
 }
 
-func (s *silent) Level() version.Level             { return version.Newest }
 func (s *silent) Serves() bool                     { return !s.Over() }
 func (s *silent) Over() bool                       { return s.over.Load() }
 func (s *silent) Propose([]byte) (Proposal, error) { return s, nil }
@@ -37,7 +36,7 @@ func (s *silent) Outcome(multiraft.Signal) multiraft.Outcome {
 func TestGroupCommitStopsPollingProposalsAfterOwnershipEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, tenure := &GroupCommitter{}, &silent{lost: make(chan multiraft.Signal)}
-		p := New(Env{Now: time.Now, Tenure: tenure, GroupCommitter: c, Limits: Limits{BatchWrites: 1}})
+		p := New(Env{Now: time.Now, Tenure: tenure, Sequencer: nearSequencer{}, GroupCommitter: c, Limits: Limits{BatchWrites: 1}})
 		polling := func() bool {
 			<-time.After(3 * pollInterval)
 			c.mu.Lock()
@@ -65,7 +64,7 @@ func (s *silent) NotOwner() error { return nil }
 func TestOnlyAFullQueuedBatchCountsAsWaiting(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		stall, tenure := &pressure.Stall{}, &silent{lost: make(chan multiraft.Signal)}
-		p := New(Env{Now: time.Now, Tenure: tenure, GroupCommitter: &GroupCommitter{}, Stall: stall,
+		p := New(Env{Now: time.Now, Tenure: tenure, Sequencer: nearSequencer{}, GroupCommitter: &GroupCommitter{}, Stall: stall,
 			Limits: Limits{BatchWrites: 2, BatchBytes: 1 << 20, Depth: 1}})
 		// The first write stays in flight, and the third fills the next batch.
 		for i, want := range []time.Duration{0, 0, time.Second} {
@@ -80,3 +79,8 @@ func TestOnlyAFullQueuedBatchCountsAsWaiting(t *testing.T) {
 		require.Equal(t, time.Second, stall.Total())
 	})
 }
+
+// nearSequencer is a sequencer whose requests do not overlap.
+type nearSequencer struct{ ownership.Sequencer }
+
+func (nearSequencer) OverlapRoundTrip() time.Duration { return 0 }

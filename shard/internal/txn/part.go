@@ -4,7 +4,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/kvd-io/kvd/internal/base/invariants"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard/internal/latchwait"
@@ -21,7 +20,6 @@ const (
 	partReserved
 	partPreparing
 	partPrepared
-	partCommitting
 )
 
 // part is the state of one cross-shard transaction in this shard: its latches, its phase and its
@@ -60,11 +58,9 @@ type part struct {
 	orphan   bool
 	prepared *kvdpb.Prepared
 	since    time.Time
-	// hold blocks the shard's queued writes while the transaction is prepared, so that they request
-	// no revisions. floor is a revision that is known to be lower than the transaction's commit
-	// revision.
-	hold  pipeline.Hold
-	floor int64
+	// hold blocks the shard's queued writes while the part is reserved or prepared, so that they
+	// request no revisions.
+	hold pipeline.Hold
 	// decided is set once the transaction's outcome is known. sent is set once that decision is in
 	// the write pipeline. lazy is set if the decision may wait for the shard's next log entry.
 	decided, sent, lazy bool
@@ -89,7 +85,7 @@ func newPart(x *Table, id string) *part {
 	return p
 }
 
-// granted reports whether the part has its latches, and has not begun to prepare or commit.
+// granted reports whether the part has its latches, and is not being logged yet.
 func (p *part) granted() bool { return p.phase == partLatched || p.phase == partReserved }
 
 // letGo releases a granted part that was removed from the table, or returns borrowed latches.
@@ -137,15 +133,4 @@ func (p *part) coverage() *latch.Coverage {
 func (p *part) unlatch() {
 	p.x.env.Latches.Release(&p.guard)
 	p.x.env.Pipeline.Discharge(p.size)
-}
-
-// maxCheckedLatches bounds the cost of checkLatched for a part with many keys.
-const maxCheckedLatches = 16
-
-// checkLatched asserts that the part's write latches have not been released.
-func (p *part) checkLatched() {
-	for _, l := range p.latches[:min(len(p.latches), maxCheckedLatches)] {
-		invariants.Assert(!l.Write || l.Span.Empty() || p.x.env.Latches.HasWriter(l.Span),
-			"txn: the write latch of %v was released too early", l.Span)
-	}
 }
