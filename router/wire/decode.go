@@ -12,9 +12,12 @@ import (
 // back to the protobuf library, which has its own limit.
 const maxDepth = 32
 
+// compareRangeEnd is the field number of Compare.range_end.
+const compareRangeEnd = 64
+
 // Unmarshal decodes b into m, which must be empty. Byte fields of m may alias b. Messages other
-// than the requests and responses of Range, Put, DeleteRange and Txn are decoded by the protobuf
-// library.
+// than the requests of Range, Put, DeleteRange and Txn, and the response of Range, are decoded by
+// the protobuf library.
 func Unmarshal(b []byte, m proto.Message) error {
 	if fast(b, m) {
 		return nil
@@ -40,12 +43,6 @@ func fast(b []byte, m proto.Message) bool {
 		return decodeTxnRequest(b, r, 0)
 	case *pb.RangeResponse:
 		return decodeRangeResponse(b, r)
-	case *pb.PutResponse:
-		return decodePutResponse(b, r)
-	case *pb.DeleteRangeResponse:
-		return decodeDeleteResponse(b, r)
-	case *pb.TxnResponse:
-		return decodeTxnResponse(b, r, 0)
 	}
 	return false
 }
@@ -334,16 +331,6 @@ func decodeKV(b []byte, m *mvccpb.KeyValue) bool {
 	}
 }
 
-// setHeader decodes a response header into *h. It returns false if *h is already set, because the
-// protobuf library would merge the two headers.
-func setHeader(b []byte, h **pb.ResponseHeader) bool {
-	if *h != nil {
-		return false
-	}
-	*h = &pb.ResponseHeader{}
-	return decodeHeader(b, *h)
-}
-
 func decodeRangeResponse(b []byte, m *pb.RangeResponse) bool {
 	f := fields{b: b}
 	for {
@@ -351,8 +338,9 @@ func decodeRangeResponse(b []byte, m *pb.RangeResponse) bool {
 		switch {
 		case !ok:
 			return !f.unsupported
-		case wt == wireBytes && field == 1:
-			if !setHeader(f.bytes(), &m.Header) {
+		case wt == wireBytes && field == 1 && m.Header == nil: // the library merges a second header
+			m.Header = &pb.ResponseHeader{}
+			if !decodeHeader(f.bytes(), m.Header) {
 				return false
 			}
 		case wt == wireBytes && field == 2:
@@ -366,118 +354,6 @@ func decodeRangeResponse(b []byte, m *pb.RangeResponse) bool {
 		case wt == wireVarint && field == 4:
 			m.Count = int64(f.varint())
 		default:
-			return false
-		}
-	}
-}
-
-func decodePutResponse(b []byte, m *pb.PutResponse) bool {
-	f := fields{b: b}
-	for {
-		field, wt, ok := f.next()
-		switch {
-		case !ok:
-			return !f.unsupported
-		case wt == wireBytes && field == 1:
-			if !setHeader(f.bytes(), &m.Header) {
-				return false
-			}
-		case wt == wireBytes && field == 2 && m.PrevKv == nil:
-			m.PrevKv = &mvccpb.KeyValue{}
-			if !decodeKV(f.bytes(), m.PrevKv) {
-				return false
-			}
-		default:
-			return false
-		}
-	}
-}
-
-func decodeDeleteResponse(b []byte, m *pb.DeleteRangeResponse) bool {
-	f := fields{b: b}
-	for {
-		field, wt, ok := f.next()
-		switch {
-		case !ok:
-			return !f.unsupported
-		case wt == wireBytes && field == 1:
-			if !setHeader(f.bytes(), &m.Header) {
-				return false
-			}
-		case wt == wireVarint && field == 2:
-			m.Deleted = int64(f.varint())
-		case wt == wireBytes && field == 3:
-			kv := &mvccpb.KeyValue{}
-			if !decodeKV(f.bytes(), kv) {
-				return false
-			}
-			m.PrevKvs = append(m.PrevKvs, kv)
-		default:
-			return false
-		}
-	}
-}
-
-func decodeTxnResponse(b []byte, m *pb.TxnResponse, depth int) bool {
-	if depth > maxDepth {
-		return false
-	}
-	f := fields{b: b}
-	for {
-		field, wt, ok := f.next()
-		switch {
-		case !ok:
-			return !f.unsupported
-		case wt == wireBytes && field == 1:
-			if !setHeader(f.bytes(), &m.Header) {
-				return false
-			}
-		case wt == wireVarint && field == 2:
-			m.Succeeded = f.varint() != 0
-		case wt == wireBytes && field == 3:
-			op := &pb.ResponseOp{}
-			if !decodeResponseOp(f.bytes(), op, depth) {
-				return false
-			}
-			m.Responses = append(m.Responses, op)
-		default:
-			return false
-		}
-	}
-}
-
-func decodeResponseOp(b []byte, m *pb.ResponseOp, depth int) bool {
-	f := fields{b: b}
-	for {
-		field, wt, ok := f.next()
-		if !ok {
-			return !f.unsupported
-		}
-		if wt != wireBytes || m.Response != nil {
-			return false
-		}
-		body := f.bytes()
-		switch field {
-		case 1:
-			r := &pb.RangeResponse{}
-			m.Response = &pb.ResponseOp_ResponseRange{ResponseRange: r}
-			ok = decodeRangeResponse(body, r)
-		case 2:
-			r := &pb.PutResponse{}
-			m.Response = &pb.ResponseOp_ResponsePut{ResponsePut: r}
-			ok = decodePutResponse(body, r)
-		case 3:
-			r := &pb.DeleteRangeResponse{}
-			m.Response = &pb.ResponseOp_ResponseDeleteRange{ResponseDeleteRange: r}
-			ok = decodeDeleteResponse(body, r)
-		case 4:
-			r := &pb.TxnResponse{}
-			m.Response = &pb.ResponseOp_ResponseTxn{ResponseTxn: r}
-			ok = decodeTxnResponse(body, r, depth+1)
-		default:
-			return false
-		}
-		if !ok {
 			return false
 		}
 	}

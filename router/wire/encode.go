@@ -8,34 +8,19 @@ import (
 // Each sizeX function has a matching appendX that appends exactly that many bytes. Nested sizes are
 // recomputed at each level, which is cheap because only nested transactions add levels.
 
-// SizeHeader returns the encoded size of a response header, without its field tag and length.
-func SizeHeader(m *pb.ResponseHeader) int {
-	if m == nil {
-		return 0
-	}
+// sizeHeader returns the encoded size of a response header, without its field tag and length.
+func sizeHeader(m *pb.ResponseHeader) int {
 	return sizeUint(1, m.ClusterId) + sizeUint(2, m.MemberId) + sizeInt(3, m.Revision) + sizeUint(4, m.RaftTerm)
-}
-
-func appendHeader(b []byte, m *pb.ResponseHeader) []byte {
-	if m == nil {
-		return b
-	}
-	b = appendUint(b, 1, m.ClusterId)
-	b = appendUint(b, 2, m.MemberId)
-	b = appendInt(b, 3, m.Revision)
-	return appendUint(b, 4, m.RaftTerm)
-}
-
-func sizeHeaderField(m *pb.ResponseHeader) int {
-	if m == nil {
-		return 0
-	}
-	return sizeMessage(1, SizeHeader(m))
 }
 
 // SizeHeaderField returns the encoded size of a response header, including its field tag and
 // length.
-func SizeHeaderField(m *pb.ResponseHeader) int { return sizeHeaderField(m) }
+func SizeHeaderField(m *pb.ResponseHeader) int {
+	if m == nil {
+		return 0
+	}
+	return sizeMessage(1, sizeHeader(m))
+}
 
 // AppendHeaderField appends a header as the first field of a response; the rest
 // of the response may follow.
@@ -43,7 +28,11 @@ func AppendHeaderField(b []byte, m *pb.ResponseHeader) []byte {
 	if m == nil {
 		return b
 	}
-	return appendHeader(appendLength(b, 1, SizeHeader(m)), m)
+	b = appendLength(b, 1, sizeHeader(m))
+	b = appendUint(b, 1, m.ClusterId)
+	b = appendUint(b, 2, m.MemberId)
+	b = appendInt(b, 3, m.Revision)
+	return appendUint(b, 4, m.RaftTerm)
 }
 
 func sizeKV(m *mvccpb.KeyValue) int {
@@ -170,7 +159,7 @@ func sizeResponse(m any) int {
 	if !ok {
 		return 0
 	}
-	return sizeHeaderField(Header(m)) + body
+	return SizeHeaderField(Header(m)) + body
 }
 
 func appendResponse(b []byte, m any) []byte {
@@ -179,16 +168,9 @@ func appendResponse(b []byte, m any) []byte {
 	return b
 }
 
-// Header returns the header of a Range, Put, DeleteRange or Txn response, or nil if it has none.
+// Header returns the header of a response, or nil if it has none.
 func Header(m any) *pb.ResponseHeader {
-	switch r := m.(type) {
-	case *pb.RangeResponse:
-		return r.GetHeader()
-	case *pb.PutResponse:
-		return r.GetHeader()
-	case *pb.DeleteRangeResponse:
-		return r.GetHeader()
-	case *pb.TxnResponse:
+	if r, ok := m.(interface{ GetHeader() *pb.ResponseHeader }); ok {
 		return r.GetHeader()
 	}
 	return nil

@@ -1,22 +1,16 @@
 package wire
 
-import "math/bits"
+import (
+	"encoding/binary"
+
+	"google.golang.org/protobuf/encoding/protowire"
+)
 
 // Wire types of protobuf that these messages use.
 const (
 	wireVarint = 0
 	wireBytes  = 2
 )
-
-func sizeVarint(v uint64) int { return (bits.Len64(v|1) + 6) / 7 }
-
-func appendVarint(b []byte, v uint64) []byte {
-	for v >= 0x80 {
-		b = append(b, byte(v)|0x80)
-		v >>= 7
-	}
-	return append(b, byte(v))
-}
 
 // tagSize is the size of a field's tag; fields above 15 take two bytes.
 func tagSize(field int) int {
@@ -27,14 +21,14 @@ func tagSize(field int) int {
 }
 
 func appendTag(b []byte, field, wireType int) []byte {
-	return appendVarint(b, uint64(field)<<3|uint64(wireType))
+	return binary.AppendUvarint(b, uint64(field)<<3|uint64(wireType))
 }
 
 func sizeUint(field int, v uint64) int {
 	if v == 0 {
 		return 0
 	}
-	return tagSize(field) + sizeVarint(v)
+	return tagSize(field) + protowire.SizeVarint(v)
 }
 
 func sizeInt(field int, v int64) int { return sizeUint(field, uint64(v)) }
@@ -54,13 +48,13 @@ func sizeBytes(field int, v []byte) int {
 }
 
 // sizeMessage is the size of a length-prefixed field with n bytes of content.
-func sizeMessage(field, n int) int { return tagSize(field) + sizeVarint(uint64(n)) + n }
+func sizeMessage(field, n int) int { return tagSize(field) + protowire.SizeVarint(uint64(n)) + n }
 
 func appendUint(b []byte, field int, v uint64) []byte {
 	if v == 0 {
 		return b
 	}
-	return appendVarint(appendTag(b, field, wireVarint), v)
+	return binary.AppendUvarint(appendTag(b, field, wireVarint), v)
 }
 
 func appendInt(b []byte, field int, v int64) []byte { return appendUint(b, field, uint64(v)) }
@@ -81,7 +75,7 @@ func appendBytes(b []byte, field int, v []byte) []byte {
 
 // appendLength begins a length-prefixed field with n bytes of content.
 func appendLength(b []byte, field, n int) []byte {
-	return appendVarint(appendTag(b, field, wireBytes), uint64(n))
+	return binary.AppendUvarint(appendTag(b, field, wireBytes), uint64(n))
 }
 
 // fields reads the fields of one protobuf message. After malformed or unsupported input, the flag
@@ -114,20 +108,13 @@ func (f *fields) varint() uint64 {
 		f.b = b[1:]
 		return uint64(b[0])
 	}
-	var v uint64
-	for i := 0; i < len(b) && i < 10; i++ {
-		c := b[i]
-		if i == 9 && c > 1 {
-			break
-		}
-		v |= uint64(c&0x7f) << (7 * i)
-		if c < 0x80 {
-			f.b = b[i+1:]
-			return v
-		}
+	v, n := protowire.ConsumeVarint(b)
+	if n < 0 {
+		f.unsupported = true
+		return 0
 	}
-	f.unsupported = true
-	return 0
+	f.b = b[n:]
+	return v
 }
 
 // bytes returns the content of a length-prefixed field; it aliases the input.

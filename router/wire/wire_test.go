@@ -64,11 +64,8 @@ func samples() []proto.Message {
 	return []proto.Message{rng, put, del, txn, rr, pr, dr, tr}
 }
 
+// encode encodes a response. ok is false for a request.
 func encode(m proto.Message) (b []byte, size int, ok bool) {
-	if b, ok = AppendRequest(nil, m); ok {
-		size, _ = SizeRequest(m)
-		return b, size, true
-	}
 	body, ok := SizeBody(m)
 	if !ok {
 		return nil, 0, false
@@ -77,22 +74,31 @@ func encode(m proto.Message) (b []byte, size int, ok bool) {
 	return b, SizeHeaderField(Header(m)) + body, true
 }
 
+func isRequest(m proto.Message) bool {
+	return strings.HasSuffix(string(proto.MessageName(m)), "Request")
+}
+
 func TestHandWrittenCodecRoundTripsWithProtobufLibrary(t *testing.T) {
 	for _, m := range samples() {
 		name := string(m.ProtoReflect().Descriptor().Name())
 		t.Run(name, func(t *testing.T) {
-			b, size, ok := encode(m)
-			require.True(t, ok)
-			require.Len(t, b, size)
-			theirs := m.ProtoReflect().New().Interface()
-			require.NoError(t, proto.Unmarshal(b, theirs))
-			require.True(t, proto.Equal(m, theirs), "%v\n%v", m, theirs)
+			if !isRequest(m) {
+				b, size, ok := encode(m)
+				require.True(t, ok)
+				require.Len(t, b, size)
+				require.Equal(t, proto.Size(m), size)
+				theirs := m.ProtoReflect().New().Interface()
+				require.NoError(t, proto.Unmarshal(b, theirs))
+				require.True(t, proto.Equal(m, theirs), "%v\n%v", m, theirs)
+			}
 
 			b, err := proto.Marshal(m)
 			require.NoError(t, err)
-			require.Len(t, b, size)
+			if isRequest(m) || name == "RangeResponse" {
+				require.True(t, fast(b, m.ProtoReflect().New().Interface()), "a sample takes the slow path")
+			}
 			ours := m.ProtoReflect().New().Interface()
-			require.True(t, fast(b, ours), "a sample takes the slow path")
+			require.NoError(t, Unmarshal(b, ours))
 			require.True(t, proto.Equal(m, ours), "%v\n%v", m, ours)
 		})
 	}
@@ -101,20 +107,13 @@ func TestHandWrittenCodecRoundTripsWithProtobufLibrary(t *testing.T) {
 func TestEmptyMessagesEncodeToNoBytesAndNilMessagesAreRejected(t *testing.T) {
 	for _, m := range kinds() {
 		b, size, ok := encode(m)
-		require.True(t, ok)
+		require.Equal(t, !isRequest(m), ok)
 		require.Empty(t, b)
 		require.Zero(t, size)
 		require.NoError(t, Unmarshal(nil, m))
 	}
 	_, ok := AppendBody(nil, (*pb.PutResponse)(nil))
 	require.False(t, ok)
-	_, ok = AppendRequest(nil, (*pb.PutRequest)(nil))
-	require.False(t, ok)
-	_, ok = AppendRequest(nil, &pb.CompactionRequest{})
-	require.False(t, ok)
-	b, ok := AppendRequest(nil, &pb.TxnRequest{Success: []*pb.RequestOp{nil, {Request: &pb.RequestOp_RequestPut{}}}, Compare: []*pb.Compare{nil}})
-	require.True(t, ok)
-	require.NoError(t, proto.Unmarshal(b, &pb.TxnRequest{}))
 }
 
 func TestUnmarshalFallsBackToProtobufLibraryForOtherMessages(t *testing.T) {
@@ -128,7 +127,7 @@ func TestUnmarshalFallsBackToProtobufLibraryForOtherMessages(t *testing.T) {
 
 // TestUnmarshalKeepsUnknownProtobufFields shows that an unknown field does not get lost.
 func TestUnmarshalKeepsUnknownProtobufFields(t *testing.T) {
-	b, _ := AppendRequest(nil, &pb.PutRequest{Key: []byte("k")})
+	b, _ := proto.Marshal(&pb.PutRequest{Key: []byte("k")})
 	b = protowire.AppendTag(b, 99, protowire.VarintType)
 	b = protowire.AppendVarint(b, 5)
 	var m pb.PutRequest
@@ -175,8 +174,12 @@ func FuzzAgainstGoogle(f *testing.F) {
 			if !proto.Equal(ours, theirs) {
 				t.Fatalf("%T: %v, google: %v", ours, ours, theirs)
 			}
-			if !fast(in, ours.ProtoReflect().New().Interface()) {
+			if isRequest(ours) {
 				continue
+			}
+			// The encoder omits unknown fields, which a response that kvd has built never has.
+			if err := (proto.UnmarshalOptions{DiscardUnknown: true}).Unmarshal(in, ours); err != nil {
+				t.Fatal(err)
 			}
 			b, size, ok := encode(ours)
 			if !ok || len(b) != size || size != proto.Size(ours) {
@@ -190,27 +193,38 @@ func FuzzAgainstGoogle(f *testing.F) {
 	})
 }
 
-func BenchmarkPutRequestDecode(b *testing.B) {
-	in, _ := proto.Marshal(&pb.PutRequest{Key: []byte("/registry/pods/default/some-pod"), Value: make([]byte, 256)})
-	b.Run("wire", func(b *testing.B) {
-		b.ReportAllocs()
-		for b.Loop() {
-			_ = Unmarshal(in, &pb.PutRequest{})
-		}
-	})
-	b.Run("google", func(b *testing.B) {
-		b.ReportAllocs()
-		for b.Loop() {
-			_ = proto.Unmarshal(in, &pb.PutRequest{})
-		}
-	})
-}
-
-func BenchmarkRangeResponseEncode(b *testing.B) {
+func hundredKeys() *pb.RangeResponse {
 	m := &pb.RangeResponse{Header: &pb.ResponseHeader{Revision: 9}, Count: 100}
 	for range 100 {
 		m.Kvs = append(m.Kvs, &mvccpb.KeyValue{Key: []byte("/registry/pods/default/some-pod"), Value: make([]byte, 256), ModRevision: 1 << 30})
 	}
+	return m
+}
+
+func BenchmarkDecode(b *testing.B) {
+	key := []byte("/registry/pods/default/some-pod")
+	put := &pb.PutRequest{Key: key, Value: make([]byte, 256)}
+	update := &pb.TxnRequest{
+		Compare: []*pb.Compare{{Target: pb.Compare_MOD, Key: key, TargetUnion: &pb.Compare_ModRevision{ModRevision: 1 << 30}}},
+		Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestPut{RequestPut: put}}},
+		Failure: []*pb.RequestOp{{Request: &pb.RequestOp_RequestRange{RequestRange: &pb.RangeRequest{Key: key}}}},
+	}
+	for _, m := range []proto.Message{put, update, hundredKeys()} {
+		in, _ := proto.Marshal(m)
+		kind := m.ProtoReflect().Type()
+		for name, unmarshal := range map[string]func([]byte, proto.Message) error{"wire": Unmarshal, "google": proto.Unmarshal} {
+			b.Run(string(kind.Descriptor().Name())+"/"+name, func(b *testing.B) {
+				b.ReportAllocs()
+				for b.Loop() {
+					_ = unmarshal(in, kind.New().Interface())
+				}
+			})
+		}
+	}
+}
+
+func BenchmarkRangeResponseEncode(b *testing.B) {
+	m := hundredKeys()
 	buf := make([]byte, 0, 64<<10)
 	b.Run("wire", func(b *testing.B) {
 		b.ReportAllocs()
