@@ -11,9 +11,8 @@ import (
 
 	"github.com/spf13/pflag"
 	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
-	"golang.org/x/text/encoding/unicode"
-	"golang.org/x/text/transform"
 
+	"github.com/kvd-io/kvd/internal/base/textfile"
 	"github.com/kvd-io/kvd/internal/cli/output"
 )
 
@@ -77,7 +76,7 @@ func (t *txnReader) decode() error {
 		return err
 	}
 	if len(first) == 1 && first[0] >= utf8.RuneSelf {
-		t.source = bufio.NewReaderSize(transform.NewReader(t.source, unicode.BOMOverride(transform.Nop)), 1<<16)
+		t.source = bufio.NewReaderSize(textfile.UTF8Reader(t.source), 1<<16)
 	}
 	return nil
 }

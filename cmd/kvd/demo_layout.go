@@ -14,7 +14,8 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/kvd-io/kvd/internal/base/shellquote"
+	"al.essio.dev/pkg/shellescape"
+
 	"github.com/kvd-io/kvd/internal/disk/durable"
 	"github.com/kvd-io/kvd/internal/net/freeport"
 )
@@ -215,5 +216,5 @@ func shellQuote(path string) string {
 	if strings.IndexFunc(path, func(r rune) bool { return !strconv.IsPrint(r) }) >= 0 {
 		return strconv.Quote(path)
 	}
-	return shellquote.Quote(path, "")
+	return shellescape.Quote(path)
 }

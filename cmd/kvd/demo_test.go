@@ -214,7 +214,7 @@ func TestLogTailReturnsFatalErrorOrEndOfLog(t *testing.T) {
 
 func TestShellQuote(t *testing.T) {
 	for path, want := range map[string]string{
-		"/tmp/kvd-demo-1": "/tmp/kvd-demo-1", "": "''", "/a b": "'/a b'", "/it's": `'/it'\''s'`, "/a\x1b[2J": `"/a\x1b[2J"`, "/żółw": "'/żółw'",
+		"/tmp/kvd-demo-1": "/tmp/kvd-demo-1", "": "''", "/a b": "'/a b'", "/it's": `'/it'"'"'s'`, "/a\x1b[2J": `"/a\x1b[2J"`, "/żółw": "'/żółw'",
 	} {
 		require.Equal(t, want, shellQuote(path))
 	}

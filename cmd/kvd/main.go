@@ -183,7 +183,7 @@ func serve(p *invocation, cfg *config.Config) int {
 		})
 	}
 
-	stopAnnouncing := announceReady(logger, p.environ, running)
+	stopAnnouncing := announceReady(logger, running)
 	code, asked := exitStopped, false
 	select {
 	case first := <-p.signals:
@@ -201,7 +201,7 @@ func serve(p *invocation, cfg *config.Config) int {
 		code = exitFailed
 		p.stopTimeout = min(p.stopTimeout, brokenStopTimeout)
 	}
-	notifySystemd(logger, p.environ, "STOPPING=1")
+	notifySystemd(logger, "STOPPING=1")
 	return max(code, endWith(p, logger, asked, running.Close))
 }
 

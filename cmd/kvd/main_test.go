@@ -233,7 +233,7 @@ func TestSystemdIsNotifiedWhenMemberIsReadyAndStopping(t *testing.T) {
 	require.NoError(t, err)
 	defer listener.Close()
 	h := newHarness(t)
-	h.environ = append(h.environ, "NOTIFY_SOCKET="+socket)
+	t.Setenv("NOTIFY_SOCKET", socket)
 	m := newFakeMember()
 	close(m.mayClose)
 	m.stopped <- errors.New("over")
@@ -245,7 +245,8 @@ func TestSystemdIsNotifiedWhenMemberIsReadyAndStopping(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, want, string(buffer[:n]))
 	}
-	notifySystemd(zap.NewNop(), []string{"NOTIFY_SOCKET=" + socket + ".none"}, "READY=1") // a missing socket is harmless
+	t.Setenv("NOTIFY_SOCKET", socket+".none")
+	notifySystemd(zap.NewNop(), "READY=1") // a missing socket is harmless
 }
 
 func TestSystemdHearsReadyOnlyAfterMemberHasCaughtUp(t *testing.T) {
@@ -256,7 +257,8 @@ func TestSystemdHearsReadyOnlyAfterMemberHasCaughtUp(t *testing.T) {
 	m := newFakeMember()
 	m.missing = make(chan error, 1)
 	m.missing <- errors.New("shard 7 is behind\nREADY=1")
-	defer announceReady(zap.NewNop(), []string{"NOTIFY_SOCKET=" + socket}, m)()
+	t.Setenv("NOTIFY_SOCKET", socket)
+	defer announceReady(zap.NewNop(), m)()
 	buffer := make([]byte, 200)
 	for _, want := range []string{"STATUS=catching up: shard 7 is behind; READY=1\nEXTEND_TIMEOUT_USEC=60000000", "READY=1\nSTATUS="} {
 		n, err := listener.Read(buffer)

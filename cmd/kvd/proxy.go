@@ -198,7 +198,7 @@ func serveProxy(p *invocation, cfg *config.Config, settings proxy.Config) int {
 		serve(port, func(l proxy.Listener) error { return servePages(l, running) })
 	}
 	logger.Info("ready to serve client requests")
-	notifySystemd(logger, p.environ, "READY=1")
+	notifySystemd(logger, "READY=1")
 	code, asked := exitStopped, false
 	select {
 	case first := <-p.signals:
@@ -208,7 +208,7 @@ func serveProxy(p *invocation, cfg *config.Config, settings proxy.Config) int {
 		plainly(logger).Error("the proxy failed", zap.Error(err))
 		code = exitFailed
 	}
-	notifySystemd(logger, p.environ, "STOPPING=1")
+	notifySystemd(logger, "STOPPING=1")
 	for _, port := range monitors {
 		_ = port.Close()
 	}

@@ -3,9 +3,10 @@ package main
 import (
 	"context"
 	"fmt"
-	"net"
+	"os"
 	"time"
 
+	"github.com/coreos/go-systemd/v22/daemon"
 	"go.uber.org/zap"
 
 	"github.com/kvd-io/kvd/internal/base/backoff"
@@ -18,15 +19,13 @@ const (
 	// startExtension is the time that each progress message adds to the unit's start timeout. A
 	// restart would only interrupt the copy that the member is waiting for.
 	startExtension = time.Minute
-	// notifyTimeout limits the sending of one message.
-	notifyTimeout = 5 * time.Second
 )
 
 // announceReady sends READY=1 to systemd once the member has its data, because a script restarts
 // the next member as soon as `systemctl restart` returns. Until then, `systemctl status` shows what
 // is missing. No message is sent after stop has returned.
-func announceReady(logger *zap.Logger, environ []string, running member) (stop func()) {
-	if lookup(environ, "NOTIFY_SOCKET") == "" {
+func announceReady(logger *zap.Logger, running member) (stop func()) {
+	if os.Getenv("NOTIFY_SOCKET") == "" {
 		return func() {}
 	}
 	ctx, cancel := context.WithCancel(context.Background())
@@ -37,10 +36,10 @@ func announceReady(logger *zap.Logger, environ []string, running member) (stop f
 		for delay := backoff.New(readyPollFirst, readyPollMax); ; {
 			missing := running.CaughtUp()
 			if missing == nil {
-				notifySystemd(logger, environ, ready)
+				notifySystemd(logger, ready)
 				return
 			}
-			notifySystemd(logger, environ,
+			notifySystemd(logger,
 				fmt.Sprintf("STATUS=catching up: %s\nEXTEND_TIMEOUT_USEC=%d", oneLine(missing.Error()), startExtension.Microseconds()))
 			ready = "READY=1\nSTATUS="
 			if !delay.Wait(ctx) {
@@ -55,20 +54,8 @@ func announceReady(logger *zap.Logger, environ []string, running member) (stop f
 }
 
 // notifySystemd reports a state to systemd, if it started this process with Type=notify.
-func notifySystemd(logger *zap.Logger, environ []string, state string) {
-	socket := lookup(environ, "NOTIFY_SOCKET")
-	if socket == "" {
-		return
-	}
-	// A leading @ means an abstract socket, both to systemd and to package net.
-	conn, err := net.Dial("unixgram", socket)
-	if err == nil {
-		// A write blocks while the receiver's queue is full, and must not delay a shutdown.
-		_ = conn.SetWriteDeadline(time.Now().Add(notifyTimeout))
-		_, err = conn.Write([]byte(state))
-		_ = conn.Close() // nothing was buffered
-	}
-	if err != nil {
+func notifySystemd(logger *zap.Logger, state string) {
+	if _, err := daemon.SdNotify(false, state); err != nil {
 		logger.Warn("failed to notify systemd", zap.String("state", state), zap.Error(err))
 	}
 }

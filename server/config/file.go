@@ -2,6 +2,7 @@ package config
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"iter"
@@ -10,9 +11,10 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"unicode/utf8"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/kvd-io/kvd/internal/base/textfile"
 )
 
 // maxFileBytes is the maximum size of a configuration file.
@@ -97,19 +99,17 @@ func fromYAML(path string, content []byte) (*Config, problems) {
 	f := &file{path: path, cfg: cfg, table: named(cfg.options()), written: make(map[string]entry)}
 	var root yaml.Node
 	if err := yaml.Unmarshal(content, &root); err != nil {
-		if line, cause := diagnoseNonYAML(content); cause != "" {
-			err = errors.New(cause)
-			f.problem(line, nil, "parsing the configuration file: %w", err)
-		} else {
-			f.problem(0, nil, "parsing the configuration file: %w", err)
-		}
+		line, cause := diagnoseNonYAML(content)
+		f.problem(line, nil, "parsing the configuration file: %w", cmp.Or(cause, err))
 		return cfg, f.wrong
 	}
 	entries, err := f.entries("", &root, f.topKeys())
 	if err != nil {
-		_, cause := diagnoseNonYAML(content)
-		f.problem(0, nil, "parsing the configuration file: it is not a YAML mapping of keys to values%s",
-			strings.TrimSuffix(": "+cause, ": "))
+		err = errors.New("it is not a YAML mapping of keys to values")
+		if _, cause := diagnoseNonYAML(content); cause != nil {
+			err = fmt.Errorf("%w: %w", err, cause)
+		}
+		f.problem(0, nil, "parsing the configuration file: %w", err)
 		return cfg, f.wrong
 	}
 	for _, e := range entries {
@@ -128,38 +128,18 @@ func fromYAML(path string, content []byte) (*Config, problems) {
 	return cfg, f.wrong
 }
 
-// diagnoseNonYAML diagnoses common reasons why a file is not a YAML mapping. cause is empty if none
-// applies, and line is 0 for the whole file.
-func diagnoseNonYAML(content []byte) (line int, cause string) {
-	if bytes.HasPrefix(content, []byte("\xff\xfe")) || bytes.HasPrefix(content, []byte("\xfe\xff")) {
-		return 0, ""
+// diagnoseNonYAML diagnoses common reasons why a file is not a YAML mapping. cause is nil if none
+// applies.
+func diagnoseNonYAML(content []byte) (line int, cause error) {
+	if at := variableLine.FindIndex(content); at != nil {
+		return 1 + bytes.Count(content[:at[0]], []byte("\n")), errors.New("this is a file of environment variables: " +
+			`write "name: m1" instead of ETCD_NAME=m1, or load the file with the shell or systemd (EnvironmentFile=)`)
 	}
-	if bytes.IndexByte(content, 0) >= 0 {
-		return 0, "it contains zero bytes, so it may be UTF-16 without a byte-order mark: save the file as UTF-8"
-	}
-	for text := range bytes.Lines(content) {
-		line++
-		indent := text[:len(text)-len(bytes.TrimLeft(text, " \t"))]
-		switch {
-		case !utf8.Valid(text):
-			return line, fmt.Sprintf("line %d is not valid UTF-8: save the file as UTF-8", line)
-		case bytes.IndexByte(indent, '\t') >= 0 && len(bytes.TrimSpace(text)) > 0:
-			return line, fmt.Sprintf("line %d is indented with a tab, which YAML does not allow: use spaces", line)
-		case bytes.HasPrefix(text, []byte("```")):
-			return line, fmt.Sprintf("line %d is a code fence, probably copied from a web page: remove it", line)
-		case bytes.Contains(text, []byte("\u00a0")):
-			return line, fmt.Sprintf("line %d contains a no-break space, probably copied from a web page: use a normal space", line)
-		case variableLine.Match(text):
-			return line,
-				"this is a file of environment variables: write \"name: m1\" instead of ETCD_NAME=m1, " +
-					"or load the file with the shell or systemd (EnvironmentFile=)"
-		}
-	}
-	return 0, ""
+	return textfile.YAMLMistake(content)
 }
 
 // variableLine matches a line of an environment file, such as NAME=value.
-var variableLine = regexp.MustCompile(`^(export )?(ETCD|KVD)_[A-Z_]+=`)
+var variableLine = regexp.MustCompile(`(?m)^(export )?(ETCD|KVD)_[A-Z_]+=`)
 
 // file is a configuration file that is being read.
 type file struct {

@@ -321,7 +321,7 @@ func TestMalformedConfigFilesAreRejected(t *testing.T) {
 		"just words":                          "it is not a YAML mapping of keys to values",
 		"a: b: c":                             "parsing the configuration file: yaml",
 		"name: a\nname: b":                    "already",
-		"\x00":                                "parsing the configuration file: it contains zero bytes",
+		"\x00":                                "parsing the configuration file: line 1 contains zero bytes",
 		strings.Repeat("#", maxFileBytes+1):   "the maximum size of a configuration file is 1048576 bytes",
 		"name: &a [*a]":                       "element 1 is not a string",
 		"name: !!binary aGFsbG8=\nwal-dir: 1": "",

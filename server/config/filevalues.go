@@ -4,9 +4,12 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/kvd-io/kvd/internal/base/textfile"
 )
 
 // resolved follows a YAML alias to the node that it refers to.
@@ -75,7 +78,9 @@ func scalar(node *yaml.Node, kind string) (string, error) {
 	}
 	switch kind {
 	case kindBool:
-		return normalizeBool(node.Value), nil
+		if on, ok := textfile.ParseYAMLBool(node.Value); ok {
+			return strconv.FormatBool(on), nil
+		}
 	case kindNumber, kindSize, kindCounted, kindDuration:
 		var value any
 		if err := node.Decode(&value); err != nil {
@@ -95,16 +100,4 @@ func scalar(node *yaml.Node, kind string) (string, error) {
 		return string(text), err
 	}
 	return node.Value, nil
-}
-
-// normalizeBool converts the YAML 1.1 booleans that etcd accepts, such as yes and off, to "true" or
-// "false".
-func normalizeBool(word string) string {
-	switch strings.ToLower(word) {
-	case "y", "yes", "on":
-		return "true"
-	case "n", "no", "off":
-		return "false"
-	}
-	return strings.ToLower(word)
 }

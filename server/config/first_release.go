@@ -4,8 +4,11 @@ import (
 	"fmt"
 	"os"
 	"slices"
+	"strconv"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/kvd-io/kvd/internal/base/textfile"
 )
 
 // kvd's first release applied YAML's type rules to string settings in the configuration file: the
@@ -19,8 +22,8 @@ func formerly(node *yaml.Node, text string) string {
 	if node.Kind != yaml.ScalarNode || node.Style != 0 || node.ShortTag() == "!!binary" {
 		return text
 	}
-	if word := normalizeBool(node.Value); word == "true" || word == "false" {
-		return word
+	if on, ok := textfile.ParseYAMLBool(node.Value); ok {
+		return strconv.FormatBool(on)
 	}
 	if number, err := scalar(node, kindNumber); err == nil {
 		return number

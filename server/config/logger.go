@@ -1,6 +1,7 @@
 package config
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"slices"
@@ -63,13 +64,12 @@ func (c *Config) NewLogger() (*zap.Logger, zap.AtomicLevel, error) {
 	keys := logutil.DefaultZapLoggerConfig.EncoderConfig
 	encoder := zapcore.NewJSONEncoder(keys)
 	if slices.Contains(c.LogOutputs, journalOutput) {
-		journal, err := newJournalWriter(os.Stderr)
-		if err != nil {
-			return nil, adjustable, fmt.Errorf("opening the journal: %w", err)
+		if !journalEnabled() {
+			return nil, adjustable, errors.New("opening the journal: cannot connect to journald: set --log-outputs to stderr or a file")
 		}
 		// Always use the JSON encoder for journald, because the journal writer parses each line to
 		// find its priority.
-		return logqueue.NewLogger(encoder, adjustable, zapcore.AddSync(journal)).WithOptions(zap.AddCaller()), adjustable, nil
+		return logqueue.NewLogger(encoder, adjustable, zapcore.AddSync(journalWriter{os.Stderr})).WithOptions(zap.AddCaller()), adjustable, nil
 	}
 	if format == "console" {
 		encoder = zapcore.NewConsoleEncoder(keys)

@@ -2,7 +2,6 @@ package config
 
 import (
 	"bytes"
-	"encoding/binary"
 	"encoding/json"
 	"net"
 	"os"
@@ -10,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/coreos/go-systemd/v22/journal"
 	"github.com/stretchr/testify/require"
 	"go.uber.org/zap"
 	"go.uber.org/zap/zapcore"
@@ -62,45 +62,45 @@ func TestLoggerReportsUnwritableOutput(t *testing.T) {
 	require.ErrorContains(t, err, "opening the log")
 }
 
+// fakeJournal replaces journald for one test.
+func fakeJournal(t *testing.T, enabled bool, send func(string, journal.Priority, map[string]string) error) {
+	oldEnabled, oldSend := journalEnabled, sendToJournal
+	t.Cleanup(func() { journalEnabled, sendToJournal = oldEnabled, oldSend })
+	journalEnabled, sendToJournal = func() bool { return enabled }, send
+}
+
 func TestLoggerWritesJournaldEntries(t *testing.T) {
-	socket := filepath.Join(t.TempDir(), "journal")
-	old := journalSocket
-	journalSocket = socket
-	t.Cleanup(func() { journalSocket = old })
+	cfg := parse(t, "--log-outputs=systemd/journal")
+	fakeJournal(t, false, nil)
+	_, _, err := cfg.NewLogger()
+	require.ErrorContains(t, err, "cannot connect to journald")
 
-	_, err := newJournalWriter(nil)
-	require.Error(t, err, "nobody listens")
-	journald, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: socket, Net: "unixgram"})
-	require.NoError(t, err)
-	defer journald.Close()
-
-	logger, _, err := parse(t, "--log-outputs=systemd/journal").NewLogger()
+	type entry struct {
+		message  string
+		priority journal.Priority
+		fields   map[string]string
+	}
+	entries := make(chan entry, 1)
+	fakeJournal(t, true, func(message string, priority journal.Priority, fields map[string]string) error {
+		entries <- entry{message, priority, fields}
+		return nil
+	})
+	logger, _, err := cfg.NewLogger()
 	require.NoError(t, err)
 	logger.Error("it\nbroke")
-	buffer := make([]byte, 4096)
-	n, err := journald.Read(buffer)
-	require.NoError(t, err)
-	head, body, ok := bytes.Cut(buffer[:n], []byte("MESSAGE\n"))
-	require.True(t, ok)
-	require.Contains(t, string(head), "PRIORITY=3\nSYSLOG_IDENTIFIER=kvd\nCODE_FILE=config/logger_test.go:")
-	length := binary.LittleEndian.Uint64(body)
-	require.Equal(t, int(length)+9, len(body))
+	got := <-entries
+	require.Equal(t, journal.PriErr, got.priority)
+	require.Equal(t, "kvd", got.fields["SYSLOG_IDENTIFIER"])
+	require.Contains(t, got.fields["CODE_FILE"], "config/logger_test.go:")
 	var line map[string]any
-	require.NoError(t, json.Unmarshal(body[8:8+length], &line))
+	require.NoError(t, json.Unmarshal([]byte(got.message), &line))
 	require.Equal(t, "it\nbroke", line["msg"])
 }
 
 func TestJournalWriterFallsBackWithoutJournald(t *testing.T) {
-	socket := filepath.Join(t.TempDir(), "journal")
-	old := journalSocket
-	journalSocket = socket
-	t.Cleanup(func() { journalSocket = old })
-	journald, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: socket, Net: "unixgram"})
-	require.NoError(t, err)
+	fakeJournal(t, true, func(string, journal.Priority, map[string]string) error { return net.ErrClosed })
 	var fallback bytes.Buffer
-	writer, err := newJournalWriter(&fallback)
-	require.NoError(t, err)
-	require.NoError(t, journald.Close())
+	writer := journalWriter{&fallback}
 	for _, line := range []string{"{\"level\":\"info\"}\n", "not JSON\n"} {
 		n, err := writer.Write([]byte(line))
 		require.NoError(t, err)

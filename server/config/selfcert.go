@@ -9,7 +9,6 @@ import (
 	"encoding/pem"
 	"errors"
 	"io/fs"
-	"math/big"
 	"net"
 	"os"
 	"path/filepath"
@@ -35,13 +34,9 @@ func makeCertificate(dir string, hosts []string, years uint) error {
 	if err != nil {
 		return err
 	}
-	serial, err := rand.Int(rand.Reader, new(big.Int).Lsh(big.NewInt(1), 128))
-	if err != nil {
-		return err
-	}
 	now := time.Now()
 	about := x509.Certificate{
-		SerialNumber: serial, Subject: pkix.Name{Organization: []string{"kvd"}},
+		Subject:   pkix.Name{Organization: []string{"kvd"}},
 		NotBefore: now, NotAfter: now.AddDate(int(years), 0, 0),
 		KeyUsage:    x509.KeyUsageDigitalSignature | x509.KeyUsageCRLSign | x509.KeyUsageCertSign,
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}, BasicConstraintsValid: true, IsCA: true,

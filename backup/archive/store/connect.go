@@ -7,6 +7,7 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"io"
 	"net/http"
 	"net/url"
 	"os"
@@ -20,6 +21,7 @@ import (
 	"golang.org/x/crypto/x509roots/fallback/bundle"
 
 	"github.com/kvd-io/kvd/backup/archive/target"
+	"github.com/kvd-io/kvd/internal/base/textfile"
 )
 
 const (
@@ -80,8 +82,9 @@ func newTransport() (*http.Transport, error) {
 	if err != nil {
 		return nil, fmt.Errorf("AWS_CA_BUNDLE: %w", err)
 	}
+	pem, _ = io.ReadAll(textfile.UTF8Reader(bytes.NewReader(pem))) // the decoders replace invalid input
 	transport.TLSClientConfig.RootCAs = x509.NewCertPool()
-	if !transport.TLSClientConfig.RootCAs.AppendCertsFromPEM(bytes.TrimPrefix(pem, []byte("\uFEFF"))) {
+	if !transport.TLSClientConfig.RootCAs.AppendCertsFromPEM(pem) {
 		return nil, fmt.Errorf("AWS_CA_BUNDLE: %s has no certificate in PEM format", path)
 	}
 	return transport, nil

@@ -2,11 +2,15 @@ package pressure
 
 import (
 	"cmp"
-	"strconv"
-	"strings"
+	"math"
 	"sync"
 	"time"
+
+	"github.com/prometheus/procfs"
 )
+
+// ticksPerSecond is the unit of Linux's CPU times, in which members report them.
+const ticksPerSecond = 100
 
 // Machine holds the cumulative CPU times of the whole machine, in clock ticks. It is zero where
 // they are unknown.
@@ -30,27 +34,12 @@ func ReadMachine() Machine {
 	return system.mu.machine
 }
 
-func readMachine(root string) (m Machine) {
-	// The columns are: cpu user nice system idle iowait irq softirq steal. Later ones repeat these.
-	const idle, iowait, steal = 4, 5, 8
-	for _, line := range lines(root + "proc/stat") {
-		if !strings.HasPrefix(line, "cpu ") {
-			if strings.HasPrefix(line, "cpu") {
-				m.CPUs++
-			}
-			continue
-		}
-		for i, column := range strings.Fields(line) {
-			if ticks, err := strconv.ParseInt(column, 10, 64); err == nil && i <= steal {
-				if m.All += ticks; i == iowait {
-					m.Waiting += ticks
-				} else if i != idle {
-					m.Busy += ticks
-				}
-			}
-		}
-	}
-	return m
+func readMachine(root string) Machine {
+	stat, _ := readProc(root, procfs.FS.Stat) // zero if it is unknown
+	cpu := stat.CPUTotal
+	ticks := func(seconds float64) int64 { return int64(math.Round(seconds * ticksPerSecond)) }
+	busy, waiting := ticks(cpu.User+cpu.Nice+cpu.System+cpu.IRQ+cpu.SoftIRQ+cpu.Steal), ticks(cpu.Iowait)
+	return Machine{CPUs: len(stat.CPU), Busy: busy, Waiting: waiting, All: busy + waiting + ticks(cpu.Idle)}
 }
 
 const (

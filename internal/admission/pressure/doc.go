@@ -18,6 +18,9 @@
 // them from cumulative counters: [CPUWait], [DiskDelay], each shard's [Stall], the process's CPU
 // time and [ReadMachine]. [Shares] tells it which tenant causes the load.
 //
+// Package procfs parses /proc. It does not read a cgroup's files, so this package does, for the
+// process's cgroup and all its ancestors, including memory.high and fractional CPU quotas.
+//
 // The package has no goroutine or timer: a caller takes a sample if the last one is too old. A
 // system that reports no CPU time has neither pressure nor a CPU quota, and nothing else is read
 // there. That keeps the simulator independent of the real machine.

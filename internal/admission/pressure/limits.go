@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/prometheus/procfs"
 )
 
 // Memory returns the machine's memory in bytes, or the cgroup's limit if that is lower. It returns
@@ -24,15 +26,20 @@ func usableMemory(root string) int64 {
 
 // machineMemory returns the machine's total memory in bytes, or math.MaxInt64 if it is unknown.
 func machineMemory(root string) int64 {
-	for _, line := range lines(root + "proc/meminfo") {
-		fields := strings.Fields(line)
-		if len(fields) >= 2 && fields[0] == "MemTotal:" {
-			if kilobytes, err := strconv.ParseInt(fields[1], 10, 53); err == nil {
-				return kilobytes << 10
-			}
-		}
+	info, err := readProc(root, procfs.FS.Meminfo)
+	if err != nil || info.MemTotalBytes == nil {
+		return math.MaxInt64
 	}
-	return math.MaxInt64
+	return int64(*info.MemTotalBytes)
+}
+
+// readProc calls read with the /proc below root.
+func readProc[T any](root string, read func(procfs.FS) (T, error)) (none T, _ error) {
+	proc, err := procfs.NewFS(root + "proc")
+	if err != nil {
+		return none, err
+	}
+	return read(proc)
 }
 
 // groupMemory returns the lowest memory limit of this process's cgroup and its ancestors. Several
@@ -71,63 +78,44 @@ func groupCPUs(dirs []string) float64 {
 	return lowest
 }
 
-// groupDirs returns the directories of the cgroups in which a controller can limit this process.
-// The process's own cgroup comes before its ancestors.
+// groupDirs returns the directories of the cgroups in which a controller can limit this process,
+// with cgroup v2 and v1. The process's own cgroup comes before its ancestors.
 func groupDirs(root, controller string) (dirs []string) {
-	for _, h := range hierarchies(root, controller) {
+	unified, legacy := ownGroups(root, controller)
+	mounts, _ := readProc(root, procfs.FS.GetMounts)
+	for _, m := range mounts {
+		group := unified
+		if _, controls := m.SuperOptions[controller]; m.FSType == "cgroup" && controls {
+			group = legacy
+		} else if m.FSType != "cgroup2" {
+			continue
+		}
 		// Walk up to the mount point. Ancestors above it are not visible to this process.
-		for dir := h.group; ; dir = path.Dir(dir) {
-			if dirs = append(dirs, path.Join(root, h.mount, dir)); dir == "/" {
+		for dir := below(unescape(m.Root), group); ; dir = path.Dir(dir) {
+			dirs = append(dirs, path.Join(root, unescape(m.MountPoint), dir))
+			if dir == "/" {
 				break
 			}
 		}
 	}
+	if len(dirs) == 0 { // procfs rejects the whole list if one mount has an option with a space
+		return []string{root + "sys/fs/cgroup", root + "sys/fs/cgroup/" + controller}
+	}
 	return dirs
 }
 
-// hierarchy is a mounted cgroup hierarchy.
-type hierarchy struct {
-	// mount is the mount point, and group is the path of this process's cgroup below it.
-	mount, group string
-}
-
-// hierarchies finds the mounts of cgroup v2 (unified) and of a controller of cgroup v1 (legacy).
-func hierarchies(root, controller string) []hierarchy {
-	unified, legacy := ownGroups(lines(root+"proc/self/cgroup"), controller)
-	var found []hierarchy
-	for _, line := range lines(root + "proc/self/mountinfo") {
-		// Example line: 36 35 98:0 /root /mount/point rw,noatime master:1 - type source rw,memory
-		before, after, _ := strings.Cut(line, " - ")
-		left, right := strings.Fields(before), strings.Fields(after)
-		if len(left) < 5 || len(right) < 3 {
-			continue
-		}
-		mounted, mount := unescape(left[3]), unescape(left[4])
-		switch {
-		case right[0] == "cgroup2":
-			found = append(found, hierarchy{mount, below(mounted, unified)})
-		case right[0] == "cgroup" && slices.Contains(strings.Split(right[2], ","), controller):
-			found = append(found, hierarchy{mount, below(mounted, legacy)})
-		}
+// ownGroups returns the process's cgroup v2 path and its path for a cgroup v1 controller.
+func ownGroups(root, controller string) (unified, legacy string) {
+	self, err := readProc(root, procfs.FS.Self)
+	if err != nil {
+		return "", ""
 	}
-	if len(found) == 0 {
-		// If /proc has no information, try the usual mount points.
-		found = []hierarchy{{"/sys/fs/cgroup", "/"}, {"/sys/fs/cgroup/" + controller, "/"}}
-	}
-	return found
-}
-
-// ownGroups returns the process's cgroup v2 path and its path for a cgroup v1 controller, from
-// lines like "0::/system.slice/kvd.service" and "4:memory:/system.slice".
-func ownGroups(lines []string, controller string) (unified, legacy string) {
-	for _, line := range lines {
-		fields := strings.SplitN(line, ":", 3)
-		switch {
-		case len(fields) < 3:
-		case fields[0] == "0" && fields[1] == "":
-			unified = fields[2]
-		case slices.Contains(strings.Split(fields[1], ","), controller):
-			legacy = fields[2]
+	groups, _ := self.Cgroups()
+	for _, g := range groups {
+		if g.HierarchyID == 0 {
+			unified = g.Path
+		} else if slices.Contains(g.Controllers, controller) {
+			legacy = g.Path
 		}
 	}
 	return unified, legacy

@@ -90,7 +90,12 @@ func TestUsableMemoryIsLowestOfMachineAndCgroupLimits(t *testing.T) {
 	require.Positive(t, usableMemory("/"), "this machine has memory")
 }
 
+// writeFiles writes files below root, where /proc/self is a link as on Linux.
 func writeFiles(t *testing.T, root string, files map[string]string) {
+	if _, err := os.Lstat(root + "proc/self"); err != nil {
+		require.NoError(t, os.MkdirAll(root+"proc/7", 0o755))
+		require.NoError(t, os.Symlink("7", root+"proc/self"))
+	}
 	for path, content := range files {
 		require.NoError(t, os.MkdirAll(filepath.Dir(root+path), 0o755))
 		require.NoError(t, os.WriteFile(root+path, []byte(content), 0o600))

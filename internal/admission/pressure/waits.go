@@ -1,11 +1,10 @@
 package pressure
 
 import (
-	"os"
-	"strconv"
-	"strings"
 	"sync"
 	"time"
+
+	"github.com/prometheus/procfs"
 )
 
 // threadsInterval is how long the threads' waiting times are cached. Each tenant asks for them, and
@@ -28,7 +27,7 @@ func CPUWait() time.Duration {
 type threadWaits struct {
 	mu     sync.Mutex
 	at     time.Time
-	byTask map[string]time.Duration
+	byTask map[int]time.Duration
 	total  time.Duration
 }
 
@@ -38,21 +37,20 @@ func (w *threadWaits) read(root string, now time.Time) time.Duration {
 	if now.Sub(w.at) < threadsInterval {
 		return w.total
 	}
-	dir := root + "proc/self/task/"
-	tasks, err := os.ReadDir(dir)
+	self, err := readProc(root, procfs.FS.Self)
 	if err != nil {
 		return w.total
 	}
-	byTask := make(map[string]time.Duration, len(tasks))
+	tasks, err := readProc(root, func(proc procfs.FS) (procfs.Procs, error) { return proc.AllThreads(self.PID) })
+	if err != nil {
+		return w.total
+	}
+	byTask := make(map[int]time.Duration, len(tasks))
 	for _, task := range tasks {
-		id := task.Name()
-		byTask[id] = w.byTask[id]
-		// The columns are the nanoseconds on a CPU, those in a run queue, and the number of runs.
-		if columns := strings.Fields(firstLine(dir + id + "/schedstat")); len(columns) > 1 {
-			if nanos, err := strconv.ParseInt(columns[1], 10, 64); err == nil {
-				byTask[id] = time.Duration(nanos)
-				w.total += max(byTask[id]-w.byTask[id], 0)
-			}
+		byTask[task.PID] = w.byTask[task.PID]
+		if stat, err := task.Schedstat(); err == nil {
+			byTask[task.PID] = time.Duration(stat.WaitingNanoseconds)
+			w.total += max(byTask[task.PID]-w.byTask[task.PID], 0)
 		}
 	}
 	w.at, w.byTask = now, byTask

@@ -17,8 +17,7 @@ func TestCPUWaitAddsUpAllThreadsAndNeverFalls(t *testing.T) {
 		return w.read(root, now)
 	}
 	set := func(task, text string) {
-		require.NoError(t, os.MkdirAll(root+"proc/self/task/"+task, 0o700))
-		require.NoError(t, os.WriteFile(root+"proc/self/task/"+task+"/schedstat", []byte(text), 0o600))
+		writeFiles(t, root, map[string]string{"proc/self/task/" + task + "/schedstat": text})
 	}
 	require.Zero(t, read(), "the system has no such files")
 	set("1", "900 100 7\n")

@@ -6,8 +6,7 @@ import (
 	"os"
 	"strings"
 
-	"golang.org/x/text/encoding/unicode"
-	"golang.org/x/text/transform"
+	"github.com/kvd-io/kvd/internal/base/textfile"
 )
 
 const (
@@ -23,7 +22,7 @@ func Read(path string) (string, error) {
 		return "", err
 	}
 	defer file.Close()
-	content, err := io.ReadAll(transform.NewReader(io.LimitReader(file, maxFileBytes), unicode.BOMOverride(transform.Nop)))
+	content, err := io.ReadAll(textfile.UTF8Reader(io.LimitReader(file, maxFileBytes)))
 	if err != nil {
 		return "", err
 	}

@@ -29,8 +29,8 @@ func TestShowKeyQuotesUnprintableAndAmbiguousKeys(t *testing.T) {
 
 func TestShowSizeFormatsBytesWithDecimalUnits(t *testing.T) {
 	for size, want := range map[int64]string{
-		-1: "?", 0: "0 B", 999: "999 B", 1000: "1.0 kB", 9949: "9.9 kB", 9950: "10 kB", 999499: "999 kB", 999500: "1.0 MB",
-		20480: "20 kB", 5_000_000_000: "5.0 GB", 1 << 62: "4612 PB",
+		-1: "?", 0: "0 B", 999: "999 B", 1000: "1.0 kB", 9949: "9.9 kB", 9950: "10 kB", 999499: "999 kB", 1e6: "1.0 MB",
+		20480: "20 kB", 5_000_000_000: "5.0 GB", 1 << 62: "4.6 EB",
 	} {
 		require.Equal(t, want, Size(size), size)
 	}

@@ -2,10 +2,14 @@ package output
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"io"
 	"os"
 	"time"
+
+	"golang.org/x/sys/unix"
+	"golang.org/x/term"
 
 	"github.com/kvd-io/kvd/internal/base/timeutil"
 )
@@ -16,11 +20,7 @@ func IsTerminal(w io.Writer) bool {
 		w = above.Writer
 	}
 	f, ok := w.(*os.File)
-	if !ok {
-		return false
-	}
-	info, err := f.Stat()
-	return err == nil && info.Mode()&os.ModeCharDevice != 0
+	return ok && term.IsTerminal(int(f.Fd()))
 }
 
 // RefreshInterval is the refresh interval of --watch.
@@ -47,4 +47,17 @@ func Redraw(ctx context.Context, out io.Writer, draw func(context.Context, io.Wr
 			return nil
 		}
 	}
+}
+
+// drawableWidth returns a terminal's width. It returns 0 if f cannot redraw a line, or if this
+// process is a background job, which must not overwrite the shell's prompt.
+func drawableWidth(f *os.File) int {
+	width, _, err := term.GetSize(int(f.Fd()))
+	if err != nil || os.Getenv("TERM") == "dumb" {
+		return 0
+	}
+	if foreground, err := unix.IoctlGetInt(int(f.Fd()), unix.TIOCGPGRP); err == nil && foreground != unix.Getpgrp() {
+		return 0
+	}
+	return cmp.Or(width, 80)
 }

@@ -5,8 +5,9 @@ import (
 	"strconv"
 	"strings"
 
+	"al.essio.dev/pkg/shellescape"
+
 	"github.com/kvd-io/kvd/internal/base/printable"
-	"github.com/kvd-io/kvd/internal/base/shellquote"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -46,7 +47,7 @@ func Traffic(t *kvdpb.Traffic) (reads, writes string) {
 // as escapes in $'...', so that the result is safe to print too.
 func ShellWord(word string) string {
 	if OneLine(word) == word {
-		return shellquote.Quote(word, ":=,")
+		return shellescape.Quote(word)
 	}
 	var out strings.Builder
 	for _, b := range []byte(word) {

@@ -3,25 +3,18 @@ package output
 import (
 	"fmt"
 	"time"
+
+	"github.com/dustin/go-humanize"
 )
 
-// Size formats a size with three digits and a decimal unit, as etcdctl formats the database
-// size.
+// Size formats a size with a decimal unit, as etcdctl formats the database size. A negative size
+// is unknown.
 func Size(size int64) string {
 	if size < 0 {
 		return "?"
 	}
-	value, unit := float64(size), 0
-	for units := len(sizeUnits) - 1; value >= 999.5 && unit < units; unit++ {
-		value /= 1000
-	}
-	if unit == 0 || value >= 9.95 {
-		return fmt.Sprintf("%.0f %s", value, sizeUnits[unit])
-	}
-	return fmt.Sprintf("%.1f %s", value, sizeUnits[unit])
+	return humanize.Bytes(uint64(size))
 }
-
-var sizeUnits = []string{"B", "kB", "MB", "GB", "TB", "PB"}
 
 // Seconds formats a duration in the largest unit that gives a value of at least 2.
 func Seconds(seconds int64) string {

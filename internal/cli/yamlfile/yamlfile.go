@@ -8,11 +8,10 @@ import (
 	"os"
 	"regexp"
 	"strings"
-	"unicode/utf8"
 
 	"go.yaml.in/yaml/v3"
-	"golang.org/x/text/encoding/unicode"
-	"golang.org/x/text/transform"
+
+	"github.com/kvd-io/kvd/internal/base/textfile"
 )
 
 const maxBytes = 1 << 20
@@ -25,7 +24,7 @@ func Read(path string, v any) (text []byte, err error) {
 		return nil, err
 	}
 	defer file.Close()
-	text, err = io.ReadAll(io.LimitReader(transform.NewReader(file, unicode.BOMOverride(transform.Nop)), maxBytes+1))
+	text, err = io.ReadAll(io.LimitReader(textfile.UTF8Reader(file), maxBytes+1))
 	if err != nil {
 		return nil, err
 	}
@@ -61,7 +60,7 @@ func Decode(text []byte, v any) error {
 	if errors.Is(err, io.EOF) {
 		return nil
 	}
-	if cause := likelyCause(text); cause != nil {
+	if _, cause := textfile.YAMLMistake(text); cause != nil {
 		return cause
 	}
 	if invalid, ok := errors.AsType[*yaml.TypeError](err); ok {
@@ -70,25 +69,6 @@ func Decode(text []byte, v any) error {
 		return errors.New(wrongType.ReplaceAllString(message, "unexpected kind of value: check the indentation"))
 	}
 	return err
-}
-
-// likelyCause looks for common mistakes, such as tab indentation, in text that failed to parse. It
-// returns an error that describes the first one, or nil.
-func likelyCause(text []byte) error {
-	for i, line := range strings.Split(string(text), "\n") {
-		content := strings.TrimLeft(line, " \t")
-		switch {
-		case !utf8.ValidString(line) || strings.Contains(line, "\x00"):
-			return fmt.Errorf("line %d is not UTF-8 text: save the file as UTF-8", i+1)
-		case content != "" && strings.Contains(line[:len(line)-len(content)], "\t"):
-			return fmt.Errorf("line %d is indented with a tab: use spaces", i+1)
-		case strings.Contains(line, "\u00a0"):
-			return fmt.Errorf("line %d contains a no-break space: use a normal space", i+1)
-		case strings.HasPrefix(content, "```"):
-			return fmt.Errorf("line %d is a code fence: remove it", i+1)
-		}
-	}
-	return nil
 }
 
 // Encode returns v as YAML with the usual indentation.

@@ -3,8 +3,9 @@ package fsid
 import (
 	"fmt"
 	"os"
-	"strings"
+	"strconv"
 
+	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
 )
 
@@ -34,30 +35,25 @@ func describe(dir string) string {
 
 // mountedDevice returns the device number of the mounted file system that holds an open file.
 func mountedDevice(fd int) (device uint64, ok bool) {
-	info, err := os.ReadFile(fmt.Sprintf("/proc/self/fdinfo/%d", fd))
+	self, err := procfs.Self()
 	if err != nil {
 		return 0, false
 	}
-	mounts, err := os.ReadFile("/proc/self/mountinfo")
+	info, err := self.FDInfo(strconv.Itoa(fd))
 	if err != nil {
 		return 0, false
 	}
-	return findDevice(string(info), string(mounts))
+	mounts, _ := self.MountInfo() // empty after an error
+	return findDevice(info.MntID, mounts)
 }
 
-// findDevice looks up the mount that a file's fdinfo names in the content of mountinfo.
-func findDevice(info, mounts string) (device uint64, ok bool) {
-	_, rest, _ := strings.Cut(info, "mnt_id:")
-	var wanted int
-	if _, err := fmt.Sscan(rest, &wanted); err != nil {
-		return 0, false
-	}
-	for line := range strings.Lines(mounts) {
-		// Example line: 53 21 0:40 /subvolume /mnt rw - btrfs /dev/sdb1 rw
-		var id, parent int
-		var major, minor uint32
-		if _, err := fmt.Sscanf(line, "%d %d %d:%d", &id, &parent, &major, &minor); err == nil && id == wanted {
-			return unix.Mkdev(major, minor), true
+// findDevice returns the device number of the mount with the given ID.
+func findDevice(id string, mounts []*procfs.MountInfo) (device uint64, ok bool) {
+	for _, m := range mounts {
+		if strconv.Itoa(m.MountID) == id {
+			var major, minor uint32
+			_, err := fmt.Sscanf(m.MajorMinorVer, "%d:%d", &major, &minor)
+			return unix.Mkdev(major, minor), err == nil
 		}
 	}
 	return 0, false

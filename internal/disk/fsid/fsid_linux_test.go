@@ -4,6 +4,7 @@ import (
 	"os"
 	"testing"
 
+	"github.com/prometheus/procfs"
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
 )
@@ -16,12 +17,12 @@ func TestIDIsEqualOnlyWithinOneFileSystem(t *testing.T) {
 }
 
 func TestMountsOfSubvolumesHaveTheDeviceOfTheirFileSystem(t *testing.T) {
-	const mounts = "5 21 8:1 / / rw - ext4 /dev/sda1 rw\n" +
-		"53 5 0:40 /a /mnt/a rw - btrfs /dev/sdb1 rw,subvol=/a\n" +
-		"54 5 0:40 /b /mnt/b rw - btrfs /dev/sdb1 rw,subvol=/b\n" +
-		"55 5 0:44 /a /mnt/c rw - btrfs /dev/sdc1 rw,subvol=/a\n"
+	mounts := []*procfs.MountInfo{
+		{MountID: 5, ParentID: 21, MajorMinorVer: "8:1"},
+		{MountID: 53, MajorMinorVer: "0:40"}, {MountID: 54, MajorMinorVer: "0:40"}, {MountID: 55, MajorMinorVer: "0:44"},
+	}
 	for mount, want := range map[string]uint64{"53": unix.Mkdev(0, 40), "54": unix.Mkdev(0, 40), "55": unix.Mkdev(0, 44), "21": 0, "": 0} {
-		device, ok := findDevice("pos:\t0\nmnt_id:\t"+mount+"\nino:\t256\n", mounts)
+		device, ok := findDevice(mount, mounts)
 		require.Equal(t, want, device, "mount %q", mount)
 		require.Equal(t, want != 0, ok)
 	}

@@ -2,7 +2,10 @@ package transfer
 
 import (
 	"context"
+	"sync"
 	"time"
+
+	"golang.org/x/time/rate"
 
 	"github.com/kvd-io/kvd/internal/base/timeutil"
 )
@@ -17,35 +20,29 @@ const (
 
 // Limiter limits the total rate of the copies in one direction.
 type Limiter struct {
-	rate func() int64
-	// turn is a lock that guards paid, the time up to which the rate has been used.
-	turn chan struct{}
-	paid time.Time
+	limit func() int64
+	// mu keeps the bucket's size from changing between its adjustment and a reservation.
+	mu     sync.Mutex
+	bucket rate.Limiter
 }
 
-// NewLimiter returns a limiter that follows rate, in bytes per second. 0 means no limit.
-func NewLimiter(rate func() int64) *Limiter {
-	return &Limiter{rate: rate, turn: make(chan struct{}, 1)}
-}
+// NewLimiter returns a limiter that follows limit, in bytes per second. 0 means no limit.
+func NewLimiter(limit func() int64) *Limiter { return &Limiter{limit: limit} }
 
 // Wait blocks for as long as the given number of bytes take at the limit.
 func (l *Limiter) Wait(ctx context.Context, bytes int64) error {
-	select {
-	case l.turn <- struct{}{}:
-		defer func() { <-l.turn }()
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-	for rate := l.rate(); rate > 0 && bytes > 0; rate = l.rate() {
-		rate = max(rate, minRate)
-		n := min(bytes, rate/int64(time.Second/limiterStep))
-		if oldest := time.Now().Add(-limiterStep); l.paid.Before(oldest) {
-			l.paid = oldest
-		}
-		l.paid, bytes = l.paid.Add(time.Duration(n)*time.Second/time.Duration(rate)), bytes-n
-		if err := timeutil.Wait(ctx, time.Until(l.paid)); err != nil {
+	for limit := l.limit(); limit > 0 && bytes > 0; limit = l.limit() {
+		limit = max(limit, minRate)
+		step := limit / int64(time.Second/limiterStep)
+		l.mu.Lock()
+		l.bucket.SetLimit(rate.Limit(limit))
+		l.bucket.SetBurst(int(step))
+		reserved := l.bucket.ReserveN(time.Now(), int(min(bytes, step)))
+		l.mu.Unlock()
+		if err := timeutil.Wait(ctx, reserved.Delay()); err != nil {
 			return err
 		}
+		bytes -= step
 	}
 	return nil
 }

@@ -17,6 +17,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/kvd-io/kvd/internal/base/bytesize"
+	"github.com/kvd-io/kvd/internal/base/textfile"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -215,7 +216,8 @@ func Parse(content []byte, setting SettingParser) (all []*Tenant, err error) {
 			break
 		} else if err != nil {
 			names := strings.NewReplacer("type tenantspec.tenant", "a tenant", "type tenantspec.file", "the file")
-			return nil, errors.New(names.Replace(err.Error()) + likelyCause(content))
+			_, cause := textfile.YAMLMistake(content)
+			return nil, errors.Join(errors.New(names.Replace(err.Error())), cause)
 		}
 		if f.Tenants == nil {
 			continue
@@ -233,24 +235,6 @@ func Parse(content []byte, setting SettingParser) (all []*Tenant, err error) {
 		return nil, errors.New(`there is no list of tenants: start the file with "tenants:", or write "tenants: []" for none`)
 	}
 	return all, errors.Join(errs...)
-}
-
-// likelyCause names the first copy-and-paste mistake in an invalid file, because the YAML parser
-// reports only the effects of such mistakes. It returns an empty string if it finds none.
-func likelyCause(content []byte) string {
-	for i, line := range strings.Split(string(content), "\n") {
-		text := strings.TrimLeft(line, " ")
-		switch {
-		case strings.HasPrefix(text, "#"), strings.TrimSpace(text) == "":
-		case strings.HasPrefix(text, "\t"):
-			return fmt.Sprintf("\nline %d is indented with a tab: use spaces", i+1)
-		case strings.HasPrefix(text, "```"):
-			return fmt.Sprintf("\nline %d is a Markdown code fence: remove it", i+1)
-		case strings.Contains(text, "\u00a0"):
-			return fmt.Sprintf("\nline %d contains a non-breaking space: replace it with a normal space", i+1)
-		}
-	}
-	return ""
 }
 
 // field calls parse with the text of a scalar YAML node, and adds the line number and key to any
@@ -288,7 +272,7 @@ func (w *tenant) parse(earlier []*Tenant, setting SettingParser) (*Tenant, error
 			return nil
 		}),
 		field("port", w.Port, func(text string) error {
-			if wanted, ok := parseBool(text); ok {
+			if wanted, ok := textfile.ParseYAMLBool(text); ok {
 				t.Port = new(strconv.FormatBool(wanted))
 				return nil
 			}
@@ -307,7 +291,7 @@ func (w *tenant) parse(earlier []*Tenant, setting SettingParser) (*Tenant, error
 			return err
 		}),
 		field("open", w.Open, func(text string) error {
-			open, ok := parseBool(text)
+			open, ok := textfile.ParseYAMLBool(text)
 			if !ok {
 				return fmt.Errorf("%.80q is neither true nor false", text)
 			}
@@ -354,21 +338,11 @@ func canonicalSetting(name, text string, parse SettingParser) (string, error) {
 	if leadingZero.MatchString(text) {
 		return "", fmt.Errorf("the leading zero in %.80q is ambiguous", text)
 	}
-	if on, ok := parseBool(text); ok {
+	if on, ok := textfile.ParseYAMLBool(text); ok {
 		text = strconv.FormatBool(on)
 	}
 	if d, err := model.ParseDuration(text); err == nil && strings.HasSuffix(name, "-seconds") {
 		text = strconv.FormatFloat(time.Duration(d).Seconds(), 'f', -1, 64)
 	}
 	return parse(name, text)
-}
-
-// parseBool accepts YAML's words for true and false, including yes, no, on and off.
-func parseBool(text string) (value, ok bool) {
-	var parsed *bool
-	node := yaml.Node{Kind: yaml.ScalarNode, Value: strings.ToLower(text)}
-	if node.Decode(&parsed) != nil || parsed == nil {
-		return false, false
-	}
-	return *parsed, true
 }

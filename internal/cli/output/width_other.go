@@ -1,7 +1,0 @@
-//go:build !unix
-
-package output
-
-import "os"
-
-func drawableWidth(*os.File) int { return 0 }
