@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"os/signal"
+	"runtime/debug"
 	"strings"
 	"syscall"
 	"time"
@@ -304,4 +305,41 @@ func endWith(p *invocation, logger *zap.Logger, asked bool, work func()) int {
 			return exitFailed
 		}
 	}
+}
+
+// panicsAbort makes a panic end the process with SIGABRT. By default, Go exits with code 2 after a
+// panic. That is also the code of a usage error, after which supervisors do not restart kvd.
+// panicsAbort also disables core dumps, because they would contain all keys. It does nothing if
+// GOTRACEBACK is set.
+func panicsAbort() {
+	if os.Getenv("GOTRACEBACK") != "" {
+		return
+	}
+	var cores syscall.Rlimit
+	if syscall.Getrlimit(syscall.RLIMIT_CORE, &cores) != nil {
+		return
+	}
+	cores.Cur = 0
+	if syscall.Setrlimit(syscall.RLIMIT_CORE, &cores) == nil {
+		debug.SetTraceback("crash")
+	}
+}
+
+// startMember starts the member that the configuration describes.
+func startMember(ctx context.Context, cfg *config.Config) (member, error) {
+	running, err := server.Start(ctx, cfg)
+	if err != nil {
+		return nil, err // a nil *server.Member would be a non-nil interface
+	}
+	return running, nil
+}
+
+// printVersion writes the output of --version. The highest supported cluster compatibility level is
+// printed last, so that scripts can keep reading the other lines by position.
+func printVersion(w io.Writer) error {
+	if err := version.Print(w); err != nil {
+		return err
+	}
+	_, err := fmt.Fprintf(w, "Compatibility Level: %d\n", version.Newest)
+	return err
 }

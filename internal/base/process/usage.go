@@ -4,7 +4,18 @@ import (
 	"fmt"
 	"os"
 	"runtime/metrics"
+	"syscall"
+	"time"
 )
+
+// CPUTime is the processor time that this process has used; zero if unknown.
+func CPUTime() time.Duration {
+	var u syscall.Rusage
+	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &u); err != nil {
+		return 0
+	}
+	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
+}
 
 // Memory returns the process's resident set size in bytes. If the operating system does not report
 // it, as on macOS, Memory returns the memory mapped by the Go runtime.

@@ -1,5 +1,0 @@
-//go:build !linux && !darwin
-
-package fsid
-
-func describe(string) string { return "" }
