@@ -214,12 +214,6 @@ func TestContextListReportsAnUnknownCurrentContext(t *testing.T) {
 	require.Contains(t, errs, `has no context "Prod"`)
 }
 
-func TestPrefixConSelectsConsoleCommandInsteadOfContext(t *testing.T) {
-	cmd, _, err := newRoot().Find([]string{"con"})
-	require.NoError(t, err)
-	require.Equal(t, "console", cmd.Name())
-}
-
 func TestMistypedCertAndContextCommandsFail(t *testing.T) {
 	ownContexts(t)
 	for _, line := range []string{"context use-context prod", "cert rotate prod"} {

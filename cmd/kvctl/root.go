@@ -82,7 +82,6 @@ func newRoot() *cobra.Command {
 	escapeNameLists(root, global)
 	trackOperations(root)
 	keepAbbreviation(root)
-	keepConsoleAbbreviation(root)
 	command.SetHelpCmdGroup(root)
 
 	// As in etcdctl, hide the many global flags from each command's help. `kvctl options` lists
@@ -137,15 +136,6 @@ func describeGroups(root *cobra.Command) {
 	for _, cmd := range root.Commands() {
 		if summary, found := summaries[cmd.Name()]; found {
 			cmd.Short, cmd.Long = summary, ""
-		}
-	}
-}
-
-// keepConsoleAbbreviation keeps "kvctl con" working, although "context" has the same prefix.
-func keepConsoleAbbreviation(root *cobra.Command) {
-	for _, cmd := range root.Commands() {
-		if cmd.Name() == "console" {
-			cmd.Aliases = append(cmd.Aliases, "con")
 		}
 	}
 }
