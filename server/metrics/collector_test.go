@@ -19,9 +19,12 @@ import (
 	"github.com/kvd-io/kvd/placement/sequencer"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/router"
+	"github.com/kvd-io/kvd/server/descriptors"
 	"github.com/kvd-io/kvd/shard"
 	"github.com/kvd-io/kvd/watch"
 )
+
+func zero[T any]() (none T) { return none }
 
 // fakeSources returns Sources with values that the test controls.
 func fakeSources(raft *multiraft.Stats) Sources {
@@ -45,6 +48,9 @@ func fakeSources(raft *multiraft.Stats) Sources {
 				CompactRevision: 6, Members: []*kvdpb.Member{{Id: 0xabc}, {Id: 0xdef}}}
 		},
 		Counters: &sequencer.Counters{}, Replicas: func(func(*shard.Replica) bool) {}, LeaderChanges: func() uint64 { return 2 },
+		Applied: zero[uint64], Leases: zero[LeaseStats], Damaged: zero[int], Fragile: zero[int], Ballast: zero[int64],
+		Descriptors: zero[descriptors.Stats], Certificates: zero[[]*kvdpb.CertificateLife], Archiver: zero[*kvdpb.ArchiverReport],
+		Limits: zero[[]*kvdpb.LimitState], Integrity: func() (compared, differed uint64) { return 0, 0 },
 	}
 }
 

@@ -110,15 +110,15 @@ var kvdScalars = []scalar{
 		"Total number of connections to any port of this member that were rejected because no file descriptor was available.",
 		counter, func(s *snapshot) float64 { return float64(s.connections.Refused) }},
 	{"kvd_disk_ballast_bytes", "Disk space in bytes that this member reserves as ballast and releases when a disk is full.",
-		gauge, func(s *snapshot) float64 { return float64(s.ballast) }},
+		gauge, func(s *snapshot) float64 { return float64(s.Ballast()) }},
 	{"kvd_log_lines_dropped_total", "Total number of log lines that were dropped because a log output was blocked or failed.",
 		counter, func(*snapshot) float64 { return float64(logqueue.Dropped()) }},
 	{"kvd_damaged_replicas", "The number of this member's replicas that are damaged and have not been replaced yet.",
-		gauge, func(s *snapshot) float64 { return float64(s.damaged) }},
+		gauge, func(s *snapshot) float64 { return float64(s.Damaged()) }},
 	{"kvd_fragile_groups",
 		"The number of raft groups that would lose quorum if one more member failed, " +
 			"although the cluster is large enough to tolerate that. Reported by the leader; 0 on other members.",
-		gauge, func(s *snapshot) float64 { return float64(s.fragile) }},
+		gauge, func(s *snapshot) float64 { return float64(s.Fragile()) }},
 	{"kvd_integrity_comparisons_total", "Total number of corruption checks of shards that this member owns.",
 		counter, func(s *snapshot) float64 { return float64(s.compared) }},
 	{"kvd_integrity_differences_total", "Total number of replicas that two consecutive corruption checks found to have diverged.",
@@ -148,7 +148,7 @@ var limitLabels = []string{"limit", "counts"}
 // the limit restricts (requests, writes or bytes). The function count selects the counter's value.
 func limitUses(count func(*kvdpb.LimitUse) uint64) func(*snapshot, func(float64, ...string)) {
 	return func(s *snapshot, show func(float64, ...string)) {
-		for _, l := range s.limits {
+		for _, l := range s.Limits() {
 			for _, u := range l.Uses {
 				show(float64(count(u)), l.Limit.Name, strings.ToLower(u.Measure.String()))
 			}
@@ -168,7 +168,7 @@ var kvdVectors = []vector{
 		"Days until a certificate of this member expires, by the setting that specifies its file. " +
 			"Negative if it has expired, and 0 if it cannot be read.",
 		gauge, []string{"setting"}, func(s *snapshot, show func(float64, ...string)) {
-			for _, c := range s.certificates {
+			for _, c := range s.Certificates() {
 				show(float64(c.LeftSeconds)/secondsOfDay, c.Setting)
 			}
 		}},

@@ -2,7 +2,9 @@ package metrics
 
 import (
 	"slices"
+	"time"
 
+	"github.com/kvd-io/kvd/internal/base/histogram"
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/multiraft/peer"
 	"github.com/kvd-io/kvd/mvcc"
@@ -15,7 +17,7 @@ import (
 	"github.com/kvd-io/kvd/watch"
 )
 
-// Sources are the components that metrics are read from. All are required unless noted.
+// Sources are the components that metrics are read from. All are required.
 type Sources struct {
 	Member   uint64
 	Raft     func() multiraft.Stats
@@ -27,33 +29,30 @@ type Sources struct {
 	Counters *sequencer.Counters
 	// Replicas calls a function with each replica of the member.
 	Replicas func(func(*shard.Replica) bool)
-	// Applied returns the Raft index of etcd's Status. If it is nil, the local replicas are summed.
+	// Applied returns the Raft index of etcd's Status.
 	Applied func() uint64
 	// LeaderChanges returns how often the leader, as reported to clients, has changed.
 	LeaderChanges func() uint64
-	// Ranges reports which replicas served clients' range requests. It may be nil.
+	// Ranges reports which replicas served clients' range requests.
 	Ranges func() router.RangeStats
-	// Leases returns statistics on client leases. It may be nil.
+	// Leases returns statistics on client leases.
 	Leases func() LeaseStats
-	// Integrity returns the number of replica comparisons, and how many found a difference. It may
-	// be nil.
+	// Integrity returns the number of replica comparisons, and how many found a difference.
 	Integrity func() (compared, differed uint64)
-	// Damaged returns the number of this member's corrupt replicas. It may be nil.
+	// Damaged returns the number of this member's corrupt replicas.
 	Damaged func() int
 	// Fragile counts the raft groups that currently tolerate no failure. Only the sequencer's
-	// member counts them. It may be nil.
+	// member counts them.
 	Fragile func() int
-	// Ballast returns the reserved disk space in bytes. It may be nil.
+	// Ballast returns the reserved disk space in bytes.
 	Ballast func() int64
-	// Descriptors returns the connection counts and limits of the file descriptor budget. It may be
-	// nil.
+	// Descriptors returns the connection counts and limits of the file descriptor budget.
 	Descriptors func() descriptors.Stats
-	// Certificates returns the validity of this member's certificates. It may be nil.
+	// Certificates returns the validity of this member's certificates.
 	Certificates func() []*kvdpb.CertificateLife
-	// Archiver reports on the continuous backup. It may be nil, and returns nil if backup is
-	// disabled.
+	// Archiver reports on the continuous backup. It returns nil if backup is disabled.
 	Archiver func() *kvdpb.ArchiverReport
-	// Limits reports how much of each rate limit this member's clients use. It may be nil.
+	// Limits reports how much of each rate limit this member's clients use.
 	Limits func() []*kvdpb.LimitState
 }
 
@@ -70,12 +69,8 @@ type snapshot struct {
 	leases  LeaseStats
 	// compared and differed are the results of Sources.Integrity.
 	compared, differed uint64
-	ballast            int64
 	connections        descriptors.Stats
-	damaged, fragile   int
-	certificates       []*kvdpb.CertificateLife
 	archiver           *kvdpb.ArchiverReport
-	limits             []*kvdpb.LimitState
 	replicas           replicaSums
 }
 
@@ -91,46 +86,16 @@ type replicaSums struct {
 func (s Sources) takeSnapshot() *snapshot {
 	snap := &snapshot{
 		Sources: s, raft: s.Raft(), stores: s.Stores(), peers: s.Peers(), links: s.Links(), watches: s.Watches(), view: s.View(),
+		ranges: s.Ranges(), leases: s.Leases(), archiver: s.Archiver(), connections: s.Descriptors(),
 	}
+	snap.compared, snap.differed = s.Integrity()
 	// Omit members that were removed. The peer mesh remembers every member that it has dialed, so
 	// the metrics would otherwise show them as down.
 	snap.peers = slices.DeleteFunc(snap.peers, func(p peer.Status) bool { return !p.Connected && snap.view.Member(p.Member) == nil })
-	if s.Ranges != nil {
-		snap.ranges = s.Ranges()
-	}
-	if s.Leases != nil {
-		snap.leases = s.Leases()
-	}
-	if s.Integrity != nil {
-		snap.compared, snap.differed = s.Integrity()
-	}
-	if s.Damaged != nil {
-		snap.damaged = s.Damaged()
-	}
-	if s.Fragile != nil {
-		snap.fragile = s.Fragile()
-	}
-	if s.Certificates != nil {
-		snap.certificates = s.Certificates()
-	}
-	if s.Archiver != nil {
-		snap.archiver = s.Archiver()
-	}
-	if s.Limits != nil {
-		snap.limits = s.Limits()
-	}
-	if s.Ballast != nil {
-		snap.ballast = s.Ballast()
-	}
-	if s.Descriptors != nil {
-		snap.connections = s.Descriptors()
-	}
 	sums := &snap.replicas
 	sums.phases = make(map[shard.Phase]int)
 	s.Replicas(func(r *shard.Replica) bool {
 		sums.phases[r.Phase()]++
-		applied, _ := r.Applied()
-		sums.applied += applied
 		st := r.Stats()
 		sums.stats.Claims += st.Claims
 		sums.stats.Ended += st.Ended
@@ -140,9 +105,20 @@ func (s Sources) takeSnapshot() *snapshot {
 		sums.stats.RevisionAlarms += st.RevisionAlarms
 		return true
 	})
-	if s.Applied != nil {
-		sums.applied = s.Applied()
-	}
-	sums.applied += snap.view.Index
+	sums.applied = s.Applied() + snap.view.Index
 	return snap
 }
+
+// LeaseStats holds the lease metrics since the member started.
+type LeaseStats struct {
+	// Granted, Revoked, Renewed and Expired count the lease operations on this member.
+	Granted, Revoked, Renewed, Expired uint64
+	// TTLs are the times to live that leases were granted with.
+	TTLs histogram.Snapshot
+}
+
+// The buckets of the lease TTL histogram are the same as etcd's: from 1 second to 3 months.
+const (
+	lowestTTL  = time.Second
+	ttlBuckets = 24
+)

@@ -55,17 +55,17 @@ type Config struct {
 	// cluster's Guard checks the disks.
 	Disks func() ([]Disk, error)
 	// Needed reports whether a full disk must stop writes, because the other members cannot store
-	// them without this member. It must be cheap. If it is nil, a full disk always stops writes.
+	// them without this member. It must be cheap. It is nil if Disks is.
 	Needed func() bool
 	// Size returns the size of the data in this member's replicas, in bytes.
 	Size func() int64
 	// Reclaim frees as much space as possible, to lower the result of Size. It is called while an
 	// alarm is active, and when an alarm is disarmed.
 	Reclaim func()
-	// FreeGarbage, which may be nil, frees the space of rows that are already deleted. It is called
-	// before an alarm is raised for the quota.
+	// FreeGarbage frees the space of rows that are already deleted. It is called before an alarm is
+	// raised for the quota.
 	FreeGarbage func()
-	// Removed, which may be nil, reports whether a member has left the cluster.
+	// Removed reports whether a member has left the cluster.
 	Removed func(member uint64) bool
 	Alarms  Alarms
 	Logger  *zap.Logger
@@ -148,7 +148,7 @@ func (g *Guard) Grow(ctx context.Context, bytes int) error {
 }
 
 func (g *Guard) diskStopsWrites() bool {
-	return g.full.Load() && (g.cfg.Needed == nil || g.cfg.Needed())
+	return g.full.Load() && g.cfg.Needed()
 }
 
 // Change returns etcd's ErrCorrupt while a CORRUPT alarm is active. Call it before a request that
@@ -221,7 +221,7 @@ func (g *Guard) observeAlarmLocked() (stands bool) {
 // returns false for clearGrace after an alarm was cleared.
 func (g *Guard) overLocked(bytes int64) bool {
 	left := g.quota.Load() - g.cfg.Size()
-	if left < bytes && g.cfg.FreeGarbage != nil && !g.mu.wasActive && time.Since(g.mu.cleared) >= clearGrace {
+	if left < bytes && !g.mu.wasActive && time.Since(g.mu.cleared) >= clearGrace {
 		g.cfg.FreeGarbage()
 		left = g.quota.Load() - g.cfg.Size()
 	}
@@ -283,7 +283,7 @@ func (g *Guard) checkDisks() {
 		case a.Type != kvdpb.Alarm_NO_SPACE || a.Cause != kvdpb.Alarm_DISK:
 		case a.Member == g.cfg.Member:
 			stands = true
-		case g.cfg.Removed != nil && g.cfg.Removed(a.Member):
+		case g.cfg.Removed(a.Member):
 			// A removed member cannot clear its own alarm, which would block writes forever.
 			g.clear(a)
 		}
@@ -329,4 +329,34 @@ func (g *Guard) report(what string, err error) {
 	if g.ctx.Err() == nil && !errors.Is(err, context.Canceled) {
 		g.log.Warn(what, zap.Error(err))
 	}
+}
+
+// Reserved is a disk and the space that the member keeps free on it.
+type Reserved struct {
+	Disk
+	Reserve int64
+}
+
+// Rooms returns the member's disks with their reserves.
+func (g *Guard) Rooms() ([]Reserved, error) {
+	if g.cfg.Disks == nil {
+		return nil, nil
+	}
+	disks, err := g.cfg.Disks()
+	if err != nil {
+		return nil, err
+	}
+	rooms := make([]Reserved, len(disks))
+	for i, d := range disks {
+		rooms[i] = Reserved{Disk: d, Reserve: g.reserve(d)}
+	}
+	return rooms, nil
+}
+
+// ReserveOf returns the space to keep free on a disk, for the given value of Config.Reserve.
+func ReserveOf(d Disk, configured int64) int64 {
+	if configured != 0 {
+		return max(configured, 0)
+	}
+	return min(maxReserve, d.Total/reserveShare)
 }

@@ -66,6 +66,7 @@ func (w *world) causes() (causes []kvdpb.Alarm_Cause) {
 func (w *world) guard(quota, reserve int64) *Guard {
 	return New(Config{
 		Member: 7, Quota: quota, Reserve: reserve,
+		Needed: func() bool { return true }, FreeGarbage: func() {}, Removed: func(uint64) bool { return false },
 		Disks: func() ([]Disk, error) {
 			w.Lock()
 			defer w.Unlock()
