@@ -157,11 +157,7 @@ func (r *checkReport) addProblems(err error) {
 	if err == nil {
 		return
 	}
-	wrong := []error{err}
-	if invalid, ok := errors.AsType[*config.InvalidError](err); ok {
-		wrong = invalid.Problems
-	}
-	for _, err := range wrong {
+	for _, err := range problemsIn(err) {
 		finding := checkFinding{Text: err.Error()}
 		if problem, ok := errors.AsType[*config.Problem](err); ok {
 			finding.File, finding.Line = problem.Source.File, problem.Source.Line

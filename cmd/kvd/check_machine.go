@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"crypto/x509"
-	"encoding/pem"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -227,11 +226,12 @@ func (r *checkReport) certificates(cfg *config.Config) {
 		if port.path == "" {
 			continue
 		}
-		certificate, err := firstCertificate(port.path)
-		if err != nil {
-			r.wrong(port.flag, err)
+		chain := certfile.Certificates(port.path)
+		if len(chain) == 0 {
+			r.wrong(port.flag, fmt.Errorf("%s contains no certificate", port.path))
 			continue
 		}
+		certificate := chain[0]
 		left := time.Until(certificate.NotAfter)
 		r.means("certificate", "%s is valid until %s, %d days from now",
 			port.path, certificate.NotAfter.UTC().Format(time.DateOnly), int(left/(24*time.Hour)))
@@ -262,20 +262,6 @@ func (r *checkReport) tenantNames(cfg *config.Config, certificate *x509.Certific
 		r.warn("tenant-domain", "the certificate %s is not valid for *.%s, so clients cannot verify a tenant that it does not name",
 			cfg.ClientTLS.CertFile, t.Domain)
 	}
-}
-
-// firstCertificate returns the leaf certificate of a file that may also hold CA certificates.
-func firstCertificate(path string) (*x509.Certificate, error) {
-	content, err := os.ReadFile(path)
-	if err != nil {
-		return nil, err
-	}
-	for block, rest := pem.Decode(content); block != nil; block, rest = pem.Decode(rest) {
-		if block.Type == "CERTIFICATE" {
-			return x509.ParseCertificate(block.Bytes)
-		}
-	}
-	return nil, fmt.Errorf("%s contains no certificate", path)
 }
 
 // access adds the access control settings to the report. It warns if the peer port would accept

@@ -30,16 +30,12 @@ const (
 )
 
 // gcTuner lowers GOGC as the live heap grows, to keep the bytes allocated between collections
-// roughly constant. It runs after every collection, from the finalizer of an unreachable object.
+// roughly constant. It runs after every collection, from the cleanup of an unreachable object.
 type gcTuner struct {
 	growth  uint64
 	percent int
 	sample  []metrics.Sample
 }
-
-// sentinel is the object whose finalizer runs the tuner. It contains a pointer, so that the runtime
-// does not combine it with other tiny objects in one allocation.
-type sentinel struct{ t *gcTuner }
 
 // tuneGC adjusts GOGC now and after every collection.
 func tuneGC(growth uint64) {
@@ -49,10 +45,12 @@ func tuneGC(growth uint64) {
 }
 
 func (t *gcTuner) arm() {
-	runtime.SetFinalizer(&sentinel{t}, func(s *sentinel) {
-		s.t.adjust()
-		s.t.arm()
-	})
+	// The object contains a pointer, so that the runtime does not combine it with other tiny
+	// objects in one allocation.
+	runtime.AddCleanup(new(*gcTuner), func(t *gcTuner) {
+		t.adjust()
+		t.arm()
+	}, t)
 }
 
 // adjust sets GOGC for the live heap size that the last collection measured. Setting GOGC briefly

@@ -117,14 +117,18 @@ func exitWith(code int, err error) int {
 
 // refuse prints the configuration's problems, one per line.
 func refuse(stderr io.Writer, err error) int {
-	wrong := []error{err}
-	if invalid, ok := errors.AsType[*config.InvalidError](err); ok {
-		wrong = invalid.Problems
-	}
-	for _, problem := range wrong {
+	for _, problem := range problemsIn(err) {
 		fmt.Fprintf(stderr, "kvd: failed to verify flags: %s\n", oneLine(problem.Error()))
 	}
 	return exitFailed
+}
+
+// problemsIn splits a config.InvalidError into its problems. Any other error is one problem.
+func problemsIn(err error) []error {
+	if invalid, ok := errors.AsType[*config.InvalidError](err); ok {
+		return invalid.Problems
+	}
+	return []error{err}
 }
 
 // logGRPC redirects gRPC's log to kvd's logger. gRPC's entries below the error level only repeat

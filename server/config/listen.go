@@ -27,7 +27,7 @@ func (l *Listener) Secure() bool { return l.URL.Scheme == "https" || l.URL.Schem
 // completed the handshake and passed the client certificate, revocation and SAN checks. Call
 // SetupTLS first. On error, no listener stays open.
 func (c *Config) ListenPeers() ([]Listener, error) {
-	opened, err := c.listen("peer", c.ListenPeerURLs, transport.WithSkipTLSInfoCheck(true))
+	opened, err := c.listen("peer", c.ListenPeerURLs)
 	if err != nil || !Secure(c.ListenPeerURLs) {
 		return opened, err
 	}
@@ -79,7 +79,7 @@ func (c *Config) listenPlain(port string, urls types.URLs) ([]Listener, error) {
 			places[i] = u
 		}
 	}
-	opened, err := c.listen(port, places, transport.WithSkipTLSInfoCheck(true))
+	opened, err := c.listen(port, places)
 	if err != nil {
 		return nil, err
 	}
@@ -97,10 +97,10 @@ func place(u url.URL) string {
 	return u.Host
 }
 
-func (c *Config) listen(port string, urls types.URLs, tlsOption transport.ListenerOption) ([]Listener, error) {
+func (c *Config) listen(port string, urls types.URLs) ([]Listener, error) {
 	var opened []Listener
 	for _, u := range urls {
-		listener, err := c.listenAt(u, tlsOption)
+		listener, err := c.listenAt(u)
 		if err != nil {
 			return nil, errors.Join(fmt.Errorf("listening for %ss on %s: %w", port, u.String(), err), closeAll(opened))
 		}
@@ -109,11 +109,11 @@ func (c *Config) listen(port string, urls types.URLs, tlsOption transport.Listen
 	return opened, nil
 }
 
-func (c *Config) listenAt(u url.URL, tlsOption transport.ListenerOption) (net.Listener, error) {
+func (c *Config) listenAt(u url.URL) (net.Listener, error) {
 	if c.Listen != nil {
 		return c.Listen(place(u))
 	}
-	options := []transport.ListenerOption{tlsOption}
+	options := []transport.ListenerOption{transport.WithSkipTLSInfoCheck(true)}
 	if !c.Socket.Empty() {
 		options = append(options, transport.WithSocketOpts(&c.Socket))
 	}

@@ -320,9 +320,6 @@ func parseKeys(s string) ([][]byte, error) {
 	}
 	var parsed [][]byte
 	for _, element := range strings.Split(s, ",") {
-		if element == "" {
-			return nil, errors.New("an empty key cannot be a shard boundary")
-		}
 		key, err := strconv.Unquote(`"` + element + `"`)
 		if err != nil {
 			return nil, fmt.Errorf("key %s is not valid as the contents of a Go string", strconv.Quote(element))

@@ -80,8 +80,6 @@ func (d *directory) Put(ctx context.Context, name string, content io.Reader, siz
 	return errors.Join(f.Close(), durable.SyncDir(dir))
 }
 
-// makeDir creates dir and its missing parents below the root directory. It fails if the root itself
-// does not exist.
 // explainReadOnly adds the most likely cause to the error of a read-only file system. The operator
 // sees a writable directory, because the packaged unit changes the mounts only for the service.
 func explainReadOnly(err error) error {
@@ -91,6 +89,8 @@ func explainReadOnly(err error) error {
 	return err
 }
 
+// makeDir creates dir and its missing parents below the root directory. It fails if the root itself
+// does not exist.
 func (d *directory) makeDir(dir string) error {
 	if _, err := os.Stat(dir); !errors.Is(err, fs.ErrNotExist) {
 		return err

@@ -23,8 +23,8 @@ func PeerPortAcceptsClients(client, peer *transport.TLSInfo) bool {
 	if len(peer.AllowedCNs) > 0 || len(peer.AllowedHostnames) > 0 {
 		return false
 	}
-	peerCAs := certificates(peer.TrustedCAFile)
-	for _, clientCA := range certificates(client.TrustedCAFile) {
+	peerCAs := Certificates(peer.TrustedCAFile)
+	for _, clientCA := range Certificates(client.TrustedCAFile) {
 		for _, peerCA := range peerCAs {
 			// The peer port accepts clients if both CAs have the same key. It also does if the peer
 			// CA has signed the client CA, because a client can send the client CA as an
@@ -38,8 +38,8 @@ func PeerPortAcceptsClients(client, peer *transport.TLSInfo) bool {
 	return false
 }
 
-// certificates returns the valid certificates in a PEM file, or none if it cannot be read.
-func certificates(path string) (all []*x509.Certificate) {
+// Certificates returns the valid certificates in a PEM file, or none if it cannot be read.
+func Certificates(path string) (all []*x509.Certificate) {
 	content, _ := os.ReadFile(path)
 	for block, rest := pem.Decode(content); block != nil; block, rest = pem.Decode(rest) {
 		if certificate, err := x509.ParseCertificate(block.Bytes); err == nil {
