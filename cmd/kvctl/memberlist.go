@@ -24,7 +24,7 @@ import (
 )
 
 // listVersions adds each member's kvd version to the table and JSON output of `member list`. The
-// other formats are unchanged. If the endpoint is etcd or an older kvd, all formats are unchanged.
+// other formats are unchanged. If the endpoint is etcd, all formats are unchanged.
 func listVersions(cmd *cobra.Command, global *command.GlobalFlags) {
 	cmd.Long = strings.TrimSpace(cmd.Long) + "\nThe table and json formats also show each member's kvd version.\n"
 	cmd.Run = nil

@@ -117,7 +117,6 @@ func unfinishedRemoval(s *kvdpb.StatusResponse, member uint64) string {
 	if slices.ContainsFunc(s.GetRemovals(), func(r *kvdpb.MemberRemoval) bool { return r.MemberId == member }) {
 		return fmt.Sprintf("The removal of member %x continues: keep the member running while kvctl member list shows it; %s", member, again)
 	}
-	// The member list proves nothing here, because older releases unlist a member immediately.
 	return fmt.Sprintf("The removal of member %x continues if the cluster has accepted it: keep the member running until it exits; %s", member, again)
 }
 

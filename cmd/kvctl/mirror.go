@@ -40,19 +40,11 @@ func newMirrorCommand(global *command.GlobalFlags) *cobra.Command {
 
 // destinationConfig returns the client configuration for the mirror's destination cluster.
 func destinationConfig(cmd *cobra.Command, endpoint string) (*clientv3.Config, error) {
-	secure := &clientv3.SecureConfig{}
-	for name, value := range map[string]*string{"dest-cert": &secure.Cert, "dest-key": &secure.Key, "dest-cacert": &secure.Cacert} {
-		text, err := cmd.Flags().GetString(name)
-		if err != nil {
-			return nil, err
-		}
-		*value = text
+	flag := func(name string) string { return cmd.Flag(name).Value.String() }
+	secure := &clientv3.SecureConfig{
+		Cert: flag("dest-cert"), Key: flag("dest-key"), Cacert: flag("dest-cacert"),
+		InsecureTransport: flag("dest-insecure-transport") == "true",
 	}
-	insecure, err := cmd.Flags().GetBool("dest-insecure-transport")
-	if err != nil {
-		return nil, err
-	}
-	secure.InsecureTransport = insecure
 	config, err := clientv3.NewClientConfig(&clientv3.ConfigSpec{Endpoints: []string{endpoint}, Secure: secure}, zap.NewNop())
 	if err != nil {
 		return nil, err

@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -107,13 +108,9 @@ func serves(life context.Context, url string) bool {
 // withoutSettings removes the variables that would configure the members, so that the demo behaves
 // the same everywhere.
 func withoutSettings(environ []string) []string {
-	var rest []string
-	for _, entry := range environ {
-		if !strings.HasPrefix(entry, "ETCD_") && !strings.HasPrefix(entry, "KVD_") && !strings.HasPrefix(entry, "NOTIFY_SOCKET=") {
-			rest = append(rest, entry)
-		}
-	}
-	return rest
+	return slices.DeleteFunc(slices.Clone(environ), func(entry string) bool {
+		return strings.HasPrefix(entry, "ETCD_") || strings.HasPrefix(entry, "KVD_") || strings.HasPrefix(entry, "NOTIFY_SOCKET=")
+	})
 }
 
 // logTail returns the fatal error at the end of a member's log. If there is none, for example after

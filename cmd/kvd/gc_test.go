@@ -1,13 +1,17 @@
 package main
 
 import (
+	"fmt"
 	"runtime"
 	"runtime/debug"
 	"runtime/metrics"
+	"slices"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/kvd-io/kvd/internal/base/process"
 )
 
 func TestGCPercentDependsOnLiveHeap(t *testing.T) {
@@ -46,4 +50,41 @@ func TestGOGCIsLoweredWhileLiveHeapIsLarge(t *testing.T) {
 	runtime.KeepAlive(much)
 	much = nil
 	collectUntil(func() bool { return setting() > defaultGCPercent })
+}
+
+var garbage []byte
+
+// BenchmarkGOGC compares the tuner's GOGC with fixed values. An operation allocates 1 MiB. The live
+// heap consists of small linked objects, and of buffers like those of the store.
+func BenchmarkGOGC(b *testing.B) {
+	type node struct {
+		next *node
+		_    [56]byte
+	}
+	for _, heap := range []struct{ objectsMiB, storeMiB uint64 }{{16, 0}, {100, 300}} {
+		tuned := percentWithStore((heap.objectsMiB+heap.storeMiB)<<20, heap.storeMiB<<20, heapGrowth)
+		for _, percent := range slices.Compact([]int{defaultGCPercent, gcPercent, tuned}) {
+			b.Run(fmt.Sprintf("%d+%dMiB/GOGC=%d", heap.objectsMiB, heap.storeMiB, percent), func(b *testing.B) {
+				var objects *node
+				for range heap.objectsMiB << 20 / 64 {
+					objects = &node{next: objects}
+				}
+				store := make([]byte, heap.storeMiB<<20)
+				runtime.GC()
+				defer debug.SetGCPercent(debug.SetGCPercent(percent))
+				began := process.CPUTime()
+				for b.Loop() {
+					for range 1 << 10 {
+						garbage = make([]byte, 1<<10)
+					}
+				}
+				b.ReportMetric(float64((process.CPUTime()-began).Microseconds())/float64(b.N), "cpu-us/op")
+				goal := []metrics.Sample{{Name: "/gc/heap/goal:bytes"}}
+				metrics.Read(goal)
+				b.ReportMetric(float64(goal[0].Value.Uint64()>>20), "heap-goal-MiB")
+				runtime.KeepAlive(objects)
+				runtime.KeepAlive(store)
+			})
+		}
+	}
 }

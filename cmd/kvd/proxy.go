@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"crypto/tls"
 	"errors"
 	"flag"
@@ -79,13 +80,6 @@ func (s *sideFlags) side(name, user string) (side proxy.Side, err error) {
 	return side, nil
 }
 
-// boolFlag is a flag that may be given without a value.
-type boolFlag struct{ text string }
-
-func (b *boolFlag) String() string     { return b.text }
-func (b *boolFlag) Set(s string) error { b.text = s; return nil }
-func (b *boolFlag) IsBoolFlag() bool   { return true }
-
 // runProxy runs "kvd proxy" and returns the exit code.
 func runProxy(p *invocation) int {
 	usage := fmt.Sprintf(proxyUsage, "--"+strings.Join(shared, ", --"))
@@ -97,7 +91,7 @@ func runProxy(p *invocation) int {
 	user := flags.String("user", "", "")
 	for _, name := range shared {
 		if name == "client-cert-auth" {
-			flags.Var(&boolFlag{}, name, "")
+			flags.Bool(name, false, "")
 		} else {
 			flags.String(name, "", "")
 		}
@@ -116,13 +110,7 @@ func runProxy(p *invocation) int {
 		fmt.Fprintf(p.stderr, "kvd proxy: %v\n\n%s", err, usage)
 		return exitUsage
 	}
-	if *user == "" {
-		for _, variable := range p.environ {
-			if value, ok := strings.CutPrefix(variable, "KVD_PROXY_USER="); ok {
-				*user = value
-			}
-		}
-	}
+	*user = cmp.Or(*user, lookup(p.environ, "KVD_PROXY_USER"))
 
 	// A proxy advertises no URL, but config.Parse requires one if listen URLs are set.
 	args := []string{"--advertise-client-urls=http://localhost:2379"}

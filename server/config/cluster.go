@@ -1,6 +1,7 @@
 package config
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -51,10 +52,7 @@ func (c *Config) JoinsByItself() bool {
 // that are spelled differently. These settings apply only to a new data directory and are ignored
 // once it is initialized.
 func (c *Config) Bootstrap(ctx context.Context) (*Bootstrap, error) {
-	lg := c.Logger
-	if lg == nil {
-		lg = zap.NewNop()
-	}
+	lg := cmp.Or(c.Logger, zap.NewNop())
 	initial := c.InitialCluster
 	if c.DiscoverySRV != "" {
 		var err error
@@ -145,13 +143,7 @@ func (c *Config) checkAdvertised(ctx context.Context, lg *zap.Logger, initial ty
 
 // without returns the elements of a that are not in b.
 func without(a, b []string) []string {
-	var rest []string
-	for _, element := range a {
-		if !slices.Contains(b, element) {
-			rest = append(rest, element)
-		}
-	}
-	return rest
+	return slices.DeleteFunc(slices.Clone(a), func(element string) bool { return slices.Contains(b, element) })
 }
 
 // discoverSRV looks up the members in the domain's _etcd-server-ssl._tcp and _etcd-server._tcp SRV

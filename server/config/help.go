@@ -1,6 +1,7 @@
 package config
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"strings"
@@ -100,9 +101,4 @@ func (o *option) help() string {
 	return text
 }
 
-func (o *option) defaultText() string {
-	if o.shown != "" {
-		return o.shown
-	}
-	return o.value.String()
-}
+func (o *option) defaultText() string { return cmp.Or(o.shown, o.value.String()) }

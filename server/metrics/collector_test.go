@@ -24,7 +24,7 @@ import (
 	"github.com/kvd-io/kvd/watch"
 )
 
-func zero[T any]() (none T) { return none }
+func nothing[T any]() (zero T) { return zero }
 
 // fakeSources returns Sources with values that the test controls.
 func fakeSources(raft *multiraft.Stats) Sources {
@@ -48,9 +48,9 @@ func fakeSources(raft *multiraft.Stats) Sources {
 				CompactRevision: 6, Members: []*kvdpb.Member{{Id: 0xabc}, {Id: 0xdef}}}
 		},
 		Counters: &sequencer.Counters{}, Replicas: func(func(*shard.Replica) bool) {}, LeaderChanges: func() uint64 { return 2 },
-		Applied: zero[uint64], Leases: zero[LeaseStats], Damaged: zero[int], Fragile: zero[int], Ballast: zero[int64],
-		Descriptors: zero[descriptors.Stats], Certificates: zero[[]*kvdpb.CertificateLife], Archiver: zero[*kvdpb.ArchiverReport],
-		Limits: zero[[]*kvdpb.LimitState], Integrity: func() (compared, differed uint64) { return 0, 0 },
+		Applied: nothing[uint64], Leases: nothing[LeaseStats], Damaged: nothing[int], Fragile: nothing[int], Ballast: nothing[int64],
+		Descriptors: nothing[descriptors.Stats], Certificates: nothing[[]*kvdpb.CertificateLife], Archiver: nothing[*kvdpb.ArchiverReport],
+		Limits: nothing[[]*kvdpb.LimitState], Integrity: func() (compared, differed uint64) { return 0, 0 },
 	}
 }
 

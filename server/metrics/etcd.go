@@ -83,17 +83,11 @@ var scalars = append([]scalar{
 	{"etcd_server_snapshot_apply_in_progress_total", "The number of replicas that are applying an incoming snapshot.",
 		gauge, func(s *snapshot) float64 { return float64(s.raft.Restoring) }},
 	{"os_fd_used", "The number of used file descriptors.", gauge, func(*snapshot) float64 {
-		used, err := etcdruntime.FDUsage()
-		if err != nil {
-			return 0
-		}
+		used, _ := etcdruntime.FDUsage() // 0 if it is unknown
 		return float64(used)
 	}},
 	{"os_fd_limit", "The file descriptor limit.", gauge, func(*snapshot) float64 {
-		limit, err := etcdruntime.FDLimit()
-		if err != nil {
-			return 0
-		}
+		limit, _ := etcdruntime.FDLimit() // 0 if it is unknown
 		return float64(limit)
 	}},
 

@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 )
@@ -49,4 +50,22 @@ func TestNilHistogramCountsNothing(t *testing.T) {
 func TestObserveAllocatesNothing(t *testing.T) {
 	h := New(time.Millisecond, 14)
 	require.Zero(t, testing.AllocsPerRun(100, func() { h.Observe(3 * time.Millisecond) }))
+}
+
+func BenchmarkAgainstPrometheus(b *testing.B) {
+	options := prometheus.HistogramOpts{Name: "h", Buckets: prometheus.ExponentialBuckets(1e-4, 2, 20)}
+	own, theirs := New(100*time.Microsecond, 20), prometheus.NewHistogram(options)
+	for name, op := range map[string]func(time.Duration){
+		"observe/own":        func(d time.Duration) { own.Observe(d) },
+		"observe/prometheus": func(d time.Duration) { theirs.Observe(d.Seconds()) },
+		"new/own":            func(time.Duration) { own = New(100*time.Microsecond, 20) },
+		"new/prometheus":     func(time.Duration) { theirs = prometheus.NewHistogram(options) },
+	} {
+		b.Run(name, func(b *testing.B) {
+			b.ReportAllocs()
+			for d := time.Duration(0); b.Loop(); d += 997 {
+				op(d % (10 * time.Millisecond))
+			}
+		})
+	}
 }

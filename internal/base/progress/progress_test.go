@@ -10,7 +10,6 @@ import (
 
 func TestStallIsReportedOnlyWhilePendingWorkMakesNoProgress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		began = time.Now()
 		var w Work
 		time.Sleep(time.Hour)
 		require.Zero(t, w.Stands(), "idle is not stuck")
