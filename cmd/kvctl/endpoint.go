@@ -2,11 +2,18 @@ package main
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
+	"strconv"
+	"strings"
+	"sync"
 	"time"
 
+	"github.com/olekukonko/tablewriter"
+	"github.com/olekukonko/tablewriter/tw"
 	"github.com/spf13/cobra"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
 	"go.etcd.io/etcd/pkg/v3/cobrautl"
@@ -110,4 +117,111 @@ func eachEndpoint(cmd *cobra.Command, global *command.GlobalFlags) (*clientv3.Co
 	}
 	// Turn --cluster off, because the endpoints now list all members.
 	return config, cli.Unpinned(cluster.Value).Set("false")
+}
+
+// health is the health check result of one endpoint, in etcdctl's JSON format.
+type health struct {
+	Endpoint string `json:"endpoint"`
+	Healthy  bool   `json:"health"`
+	Took     string `json:"took"`
+	Error    string `json:"error,omitempty"`
+}
+
+// endpointHealth reimplements `etcdctl endpoint health` and adds the cause of each failure. It
+// reproduces etcdctl's output, because etcdctl's printer accepts only its own result type.
+func endpointHealth(cmd *cobra.Command, global *command.GlobalFlags) error {
+	config, err := eachEndpoint(cmd, global)
+	if err != nil {
+		return err
+	}
+	if err := cli.AddCredentials(config, global); err != nil {
+		return err
+	}
+	all := make([]health, len(config.Endpoints))
+	var wait sync.WaitGroup
+	for i, endpoint := range config.Endpoints {
+		wait.Go(func() {
+			one := *config
+			one.Endpoints = []string{endpoint}
+			begin := time.Now()
+			trouble := checkHealth(cmd.Context(), one, global)
+			all[i] = health{Endpoint: endpoint, Healthy: trouble == "", Took: time.Since(begin).String(), Error: trouble}
+		})
+	}
+	wait.Wait()
+	if err := showHealth(cmd, global.OutputFormat, all); err != nil {
+		return err
+	}
+	for _, one := range all {
+		if !one.Healthy {
+			return errors.New("unhealthy cluster")
+		}
+	}
+	return nil
+}
+
+// checkHealth reads a key at one endpoint, which needs a quorum, and checks for alarms. It returns
+// the problem with the same text as etcdctl, or "" if the endpoint is healthy.
+func checkHealth(ctx context.Context, config clientv3.Config, global *command.GlobalFlags) string {
+	anonymous := config
+	anonymous.Username, anonymous.Password, anonymous.Token = "", "", ""
+	if err := reach.Each(ctx, anonymous, reach.Timeout(global))[0]; err != nil {
+		return err.Error()
+	}
+	client, err := clientv3.New(config)
+	if err != nil {
+		return err.Error()
+	}
+	defer client.Close()
+	ctx, cancel := context.WithTimeout(ctx, global.CommandTimeOut)
+	defer cancel()
+	// A permission error also proves that there is a quorum.
+	if _, err := client.Get(ctx, "health"); err != nil && !errors.Is(err, rpctypes.ErrPermissionDenied) {
+		return err.Error()
+	}
+	response, err := client.AlarmList(ctx)
+	if err != nil {
+		return "Unable to fetch the alarm list"
+	}
+	if len(response.Alarms) == 0 {
+		return ""
+	}
+	var alarms strings.Builder
+	for _, alarm := range response.Alarms {
+		alarms.WriteString(alarm.Alarm.String() + " ")
+	}
+	return "Active Alarm(s): " + alarms.String()
+}
+
+func showHealth(cmd *cobra.Command, format string, all []health) error {
+	out := cmd.OutOrStdout()
+	switch format {
+	case "simple":
+		for _, one := range all {
+			if one.Error == "" {
+				fmt.Fprintf(out, "%s is healthy: successfully committed proposal: took = %s\n", one.Endpoint, one.Took)
+			} else {
+				fmt.Fprintf(cmd.ErrOrStderr(), "%s is unhealthy: failed to commit proposal: %s\n", one.Endpoint, one.Error)
+			}
+		}
+		return nil
+	case "json":
+		return json.NewEncoder(out).Encode(all)
+	case "fields":
+		for _, one := range all {
+			fmt.Fprintf(out, "\"Endpoint\" : %q\n\"Health\" : %t\n\"Took\" : %s\n\"Error\" : %s\n\n", one.Endpoint, one.Healthy, one.Took, one.Error)
+		}
+		return nil
+	case "table":
+		table := tablewriter.NewTable(out, tablewriter.WithRowAlignment(tw.AlignRight))
+		table.Header("endpoint", "health", "took", "error")
+		for _, one := range all {
+			if err := table.Append(one.Endpoint, strconv.FormatBool(one.Healthy), one.Took, one.Error); err != nil {
+				return err
+			}
+		}
+		return table.Render()
+	default:
+		return exitcode.Wrap(cobrautl.ExitBadFeature, errors.New(format+" not supported as output format"))
+	}
 }

@@ -4,13 +4,18 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"text/tabwriter"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
+	"go.etcd.io/etcd/pkg/v3/flags"
 
+	"github.com/kvd-io/kvd/internal/base/passwordfile"
 	"github.com/kvd-io/kvd/internal/cli/contexts"
 )
 
@@ -149,4 +154,166 @@ func setContext(cmd *cobra.Command, args []string) error {
 		}
 		return e.Set(name, c)
 	})
+}
+
+const (
+	ContextFlag      = "context"
+	contextsFileFlag = "contexts-file"
+	passwordFileFlag = "password-file"
+	// appliedContext is the key of an annotation on the root command. Its value is the name of the
+	// kvctl context in use, or "" for none.
+	appliedContext = "applied-context"
+)
+
+// globalSetting returns a global flag's value from the command line or the environment.
+func globalSetting(cmd *cobra.Command, name string) (value string, given bool) {
+	flag := cmd.Root().PersistentFlags().Lookup(name)
+	if !flag.Changed {
+		value = os.Getenv(flags.FlagToEnv(EtcdctlPrefix, name))
+		return value, value != ""
+	}
+	if list, ok := flag.Value.(pflag.SliceValue); ok {
+		return strings.Join(list.GetSlice(), ","), true
+	}
+	return flag.Value.String(), true
+}
+
+// anyGiven reports whether the command line or the environment sets one of the global flags.
+func anyGiven(cmd *cobra.Command, names ...string) bool {
+	return slices.ContainsFunc(names, func(name string) bool { _, given := globalSetting(cmd, name); return given })
+}
+
+func contextsPath(cmd *cobra.Command) (string, error) {
+	if path, _ := globalSetting(cmd, contextsFileFlag); path != "" {
+		return path, nil
+	}
+	return contexts.DefaultPath()
+}
+
+// selectedContext is the context that applies to a command. The zero value means none.
+type selectedContext struct {
+	contexts.Context
+	name string
+	// emptyTenant is true if the context has the key "tenant" without a value.
+	emptyTenant bool
+	// tenantUnknown is true if the context could not be read, and may have selected a tenant.
+	tenantUnknown bool
+}
+
+// selectContext returns the context that a command should use. A context is never used with
+// endpoints that it does not list, or with explicit endpoints unless it is named. Even with an
+// error, the result holds what is known about the context's tenant.
+func selectContext(cmd *cobra.Command) (selectedContext, error) {
+	name, named := globalSetting(cmd, ContextFlag)
+	elsewhere := anyGiven(cmd, "endpoints", "discovery-srv")
+	switch {
+	case named && name == "": // for example, from an unset shell variable
+		return selectedContext{tenantUnknown: true}, errors.New("--context is empty: specify a context, or omit the flag")
+	case !named && emptyVariable(ContextFlag) != "":
+		return selectedContext{tenantUnknown: true}, fmt.Errorf("%s is empty: specify a context, or unset the variable", emptyVariable(ContextFlag))
+	case elsewhere && !named:
+		return selectedContext{}, nil
+	}
+	path, err := contextsPath(cmd)
+	if err == nil {
+		_, err = os.Stat(path)
+	}
+	if err != nil && !named && !anyGiven(cmd, contextsFileFlag) {
+		return selectedContext{}, nil // the user has no contexts file
+	} else if err != nil {
+		return selectedContext{tenantUnknown: true}, fmt.Errorf("cannot read the contexts: %w", err)
+	}
+	file, err := contexts.Load(path)
+	if !named {
+		name = file.Current
+	}
+	if err != nil || name == "" {
+		return selectedContext{tenantUnknown: err != nil && (named || file.MentionsTenant())}, err
+	}
+	stored, found := file.Contexts[name]
+	saved := selectedContext{
+		Context: stored, name: name, emptyTenant: file.HasEmptyTenant(name), tenantUnknown: !found && (named || file.MentionsTenant()),
+	}
+	c, err := file.Get(name)
+	if err != nil {
+		return saved, err
+	}
+	saved.Context = *c
+	list, _ := globalSetting(cmd, "endpoints")
+	foreign := func(endpoint string) bool { return !slices.Contains(c.Endpoints, endpoint) }
+	if !anyGiven(cmd, "discovery-srv") && !slices.ContainsFunc(contexts.SplitEndpoints(list), foreign) {
+		return saved, nil
+	}
+	switch typed := cmd.Root().PersistentFlags().Changed; {
+	case typed(ContextFlag) && !typed("endpoints") && !typed("discovery-srv"):
+		return saved, fmt.Errorf("--context %s conflicts with the endpoints in the environment: "+
+			"unset the ENDPOINTS and DISCOVERY_SRV variables of ETCDCTL and KVCTL", name)
+	case c.Tenant != "" && !anyGiven(cmd, TenantFlag): // without the tenant, the command would change the host cluster's keys
+		return saved, fmt.Errorf("context %s selects tenant %s, but does not list the given endpoints: "+
+			"use one of %s, or omit the context", name, c.Tenant, strings.Join(c.Endpoints, ","))
+	}
+	fmt.Fprintf(cmd.ErrOrStderr(), "Note: not using context %s, because it does not list the given endpoints\n", name)
+	return selectedContext{}, nil
+}
+
+// applyContext takes the endpoints and credentials that the user did not set from the context.
+func applyContext(cmd *cobra.Command, global *command.GlobalFlags, c selectedContext) error {
+	if c.name == "" {
+		return nil
+	}
+	if !anyGiven(cmd, "endpoints") {
+		global.Endpoints = c.Endpoints
+	}
+	for _, setting := range []struct {
+		flag, value string
+		// rivals lists the flags that conflict with this setting. If the user gives one of them,
+		// the saved context's value is ignored, so that the credentials of two users are not mixed.
+		rivals []string
+	}{
+		{"cacert", c.CACert, nil},
+		{"cert", c.Cert, []string{"key"}},
+		{"key", c.Key, []string{"cert"}},
+		{"user", c.User, []string{"auth-jwt-token", "cert"}},
+		{passwordFileFlag, c.PasswordFile, []string{"auth-jwt-token", "cert", "user", "password"}},
+	} {
+		if !anyGiven(cmd, append(setting.rivals, setting.flag)...) {
+			if err := cmd.Root().PersistentFlags().Lookup(setting.flag).Value.Set(setting.value); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// ContextName returns the name of the context that the command uses, or "" for none.
+func ContextName(cmd *cobra.Command) string { return cmd.Root().Annotations[appliedContext] }
+
+// InContext returns " in context NAME" for a prompt, or "" if the command uses no context.
+func InContext(cmd *cobra.Command) string {
+	if name := ContextName(cmd); name != "" {
+		return " in context " + name
+	}
+	return ""
+}
+
+// preferPasswordFile makes --password-file on the command line take precedence over a password in
+// the environment.
+func preferPasswordFile(cmd *cobra.Command) {
+	global := cmd.Root().PersistentFlags()
+	if password := global.Lookup("password"); global.Changed(passwordFileFlag) {
+		password.Value = pinnedValue{password.Value}
+	}
+}
+
+// applyPasswordFile reads the password from --password-file, unless a password was given in another
+// way.
+func applyPasswordFile(cmd *cobra.Command, global *command.GlobalFlags) (err error) {
+	path := cmd.Root().PersistentFlags().Lookup(passwordFileFlag).Value.String()
+	if path == "" || global.User == "" || global.Password != "" || strings.Contains(global.User, ":") {
+		return nil
+	}
+	if global.Password, err = passwordfile.Read(path); err != nil {
+		return fmt.Errorf("--%s: %w", passwordFileFlag, err)
+	}
+	return nil
 }

@@ -1,16 +1,21 @@
 package config
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
+	"maps"
 	"os"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/coreos/go-systemd/v22/journal"
 	"go.etcd.io/etcd/client/pkg/v3/logutil"
 	"go.uber.org/zap"
 	"go.uber.org/zap/zapcore"
+	"gopkg.in/natefinch/lumberjack.v2"
 
 	"github.com/kvd-io/kvd/internal/request/logqueue"
 	"github.com/kvd-io/kvd/internal/request/remote"
@@ -133,4 +138,92 @@ func (c sampledCore) Check(entry zapcore.Entry, checked *zapcore.CheckedEntry) *
 		return checked.AddCore(entry, c.Core)
 	}
 	return c.Core.Check(entry, checked)
+}
+
+// journalEnabled and sendToJournal reach journald's socket. Tests replace them.
+var journalEnabled, sendToJournal = journal.Enabled, journal.Send
+
+// journalPriority maps the level of a log line to journald's priority.
+var journalPriority = map[zapcore.Level]journal.Priority{
+	zapcore.DebugLevel:  journal.PriDebug,
+	zapcore.InfoLevel:   journal.PriInfo,
+	zapcore.WarnLevel:   journal.PriWarning,
+	zapcore.ErrorLevel:  journal.PriErr,
+	zapcore.DPanicLevel: journal.PriCrit,
+	zapcore.PanicLevel:  journal.PriCrit,
+	zapcore.FatalLevel:  journal.PriCrit,
+}
+
+// journalWriter sends each JSON log line to journald as one entry. It writes the line to fallback
+// if that fails, for example while journald restarts.
+type journalWriter struct{ fallback io.Writer }
+
+func (w journalWriter) Write(line []byte) (int, error) {
+	var head struct {
+		Level  zapcore.Level `json:"level"`
+		Caller string        `json:"caller"`
+	}
+	if err := json.Unmarshal(line, &head); err != nil {
+		return w.fallback.Write(line)
+	}
+	fields := map[string]string{"SYSLOG_IDENTIFIER": "kvd", "CODE_FILE": head.Caller}
+	if err := sendToJournal(strings.TrimRight(string(line), "\n"), journalPriority[head.Level], fields); err != nil {
+		return w.fallback.Write(line)
+	}
+	return len(line), nil
+}
+
+// ErrRotationNeedsOneFile means that log rotation is enabled without exactly one log file. The
+// message is etcd's.
+var ErrRotationNeedsOneFile = errors.New("--log-outputs requires a single file path when --log-rotate-config-json is defined")
+
+// rotatedFile returns the log file to rotate, which must be the only file among the log outputs.
+func (c *Config) rotatedFile() (string, error) {
+	var files []string
+	for _, output := range c.LogOutputs {
+		if !slices.Contains([]string{"default", "stderr", "stdout", journalOutput}, output) {
+			files = append(files, output)
+		}
+	}
+	if len(files) != 1 {
+		return "", ErrRotationNeedsOneFile
+	}
+	return files[0], nil
+}
+
+// rotation parses --log-rotation-config-json, using etcd's error messages.
+func (c *Config) rotation() (*lumberjack.Logger, error) {
+	file, err := c.rotatedFile()
+	if err != nil {
+		return nil, err
+	}
+	rotated := &lumberjack.Logger{}
+	var wrongType *json.UnmarshalTypeError
+	switch err := json.Unmarshal([]byte(c.logRotation), rotated); {
+	case errors.As(err, &wrongType):
+		return nil, fmt.Errorf("invalid log rotation config: %w", err)
+	case err != nil:
+		return nil, fmt.Errorf("improperly formatted log rotation config: %w", err)
+	case rotated.MaxSize < 0 || rotated.MaxAge < 0 || rotated.MaxBackups < 0:
+		return nil, errors.New("invalid log rotation config: maxsize, maxage and maxbackups must not be negative")
+	}
+	rotated.Filename = file
+	return rotated, nil
+}
+
+// rotationKeys are the valid keys of --log-rotation-config-json.
+var rotationKeys = []string{"filename", "maxsize", "maxage", "maxbackups", "localtime", "compress"}
+
+// warnOfRotation warns about unknown keys in --log-rotation-config-json.
+func (c *Config) warnOfRotation() {
+	var keys map[string]json.RawMessage
+	if !c.enableLogRotation || json.Unmarshal([]byte(c.logRotation), &keys) != nil {
+		return // Validate reports invalid JSON
+	}
+	for _, key := range slices.Sorted(maps.Keys(keys)) {
+		if !slices.Contains(rotationKeys, strings.ToLower(key)) {
+			near, _ := nearest(key, slices.Values(rotationKeys))
+			c.warn("log-rotation-config-json", fmt.Sprintf("unknown key %q: did you mean %s?", key, near))
+		}
+	}
 }

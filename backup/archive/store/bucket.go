@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net/http"
 	"strings"
 	"sync"
 	"time"
@@ -213,4 +214,132 @@ func (b *bucket) Clean(ctx context.Context, before time.Time) error {
 		}
 	}
 	return ctx.Err()
+}
+
+// List implements Store. It requests and retries each page separately. minio's iterator hides the
+// pages, and so cannot tell a stalled server from the pages without keys that a versioned bucket
+// returns while it skips delete markers.
+func (b *bucket) List(ctx context.Context, prefix string, fn func(File) error) error {
+	for token := ""; ; {
+		page, err := b.listPage(ctx, manyAttempts, prefix, token, 0)
+		if err != nil {
+			return b.explain("list objects", err)
+		}
+		for _, object := range page.Contents {
+			name, ok := strings.CutPrefix(object.Key, b.prefix)
+			if !ok || strings.HasSuffix(name, "/") {
+				continue
+			}
+			if err := fn(File{Name: name, Size: object.Size}); err != nil {
+				return b.explain("list objects", err)
+			}
+		}
+		if !page.IsTruncated {
+			return nil
+		}
+		if page.NextContinuationToken == token {
+			return b.explain("list objects", errors.New("the server returned the same page again"))
+		}
+		token = page.NextContinuationToken
+	}
+}
+
+// listPage returns the page of a listing that a continuation token names, or the first page. keys
+// is the page size, or 0 for the server's default.
+func (b *bucket) listPage(ctx context.Context, attempts int, prefix, token string, keys int) (page minio.ListBucketV2Result, err error) {
+	err = b.timing.retry(ctx, attempts, func() (err error) {
+		ctx, cancel := context.WithTimeoutCause(ctx, b.timing.stall, errStalled)
+		defer cancel()
+		if page, err = b.requestPage(ctx, prefix, token, keys); err != nil {
+			return cmp.Or(context.Cause(ctx), err)
+		}
+		return nil
+	})
+	return page, err
+}
+
+// requestPage uses a client of its own, whose transport applies ctx, because minio's call for one
+// page takes no context. That client shares the connections, the credentials and the region.
+func (b *bucket) requestPage(ctx context.Context, prefix, token string, keys int) (page minio.ListBucketV2Result, err error) {
+	options := b.options
+	options.Transport = contextTransport{ctx, options.Transport}
+	if options.Region, err = b.core.GetBucketLocation(ctx, b.name); err != nil { // configured or cached
+		return page, err
+	}
+	core, err := newCore(b.endpoint, options)
+	if err != nil {
+		return page, permanent{err}
+	}
+	return core.ListObjectsV2(b.name, b.prefix+prefix, "", token, "", keys)
+}
+
+// contextTransport sends every request with the same context.
+type contextTransport struct {
+	ctx  context.Context
+	next http.RoundTripper
+}
+
+// RoundTrip implements http.RoundTripper.
+func (t contextTransport) RoundTrip(req *http.Request) (*http.Response, error) {
+	return t.next.RoundTrip(req.WithContext(t.ctx))
+}
+
+const (
+	// minPartBytes is the usual part size of a multipart upload, and so how much of a file is held
+	// in memory at once. S3 allows maxParts parts.
+	minPartBytes = 16 << 20
+	maxParts     = 10000
+	// A file of unknown size begins with equalParts equal parts, which hold at least 64 GiB. Some
+	// servers, such as Cloudflare R2, accept only equal parts, so these are made large enough for
+	// one and a half times the estimated size, up to maxEqualBytes each. Later parts grow by the
+	// usual size every growEvery parts, which allows for at least 2.2 TiB.
+	equalParts    = 4096
+	maxEqualBytes = 1 << 30
+	growEvery     = 128
+)
+
+// partSource cuts a file into the parts of an upload.
+type partSource struct {
+	content io.Reader
+	// size is negative if it is unknown. estimate is then the expected size, or 0.
+	size, estimate, minBytes int64
+	// buffer is the current part. parts and read include it, and ended is set if it is the last.
+	buffer      []byte
+	parts, read int64
+	ended       bool
+}
+
+func (p *partSource) nextSize() int64 {
+	if p.size < 0 {
+		equal := max(p.minBytes, min(p.estimate/equalParts*3/2, maxEqualBytes))
+		return equal + p.minBytes*(max(p.parts-equalParts+growEvery, 0)/growEvery)
+	}
+	return min(max(p.minBytes, (p.size+maxParts-1)/maxParts), p.size-p.read)
+}
+
+// next reads the next part, which is empty after the end.
+func (p *partSource) next() error {
+	if p.buffer = p.buffer[:0]; p.ended {
+		return nil
+	}
+	size := int(p.nextSize())
+	if size > cap(p.buffer) {
+		p.buffer = make([]byte, 0, size)
+	}
+	// io.ReadFull would confuse the end with a source that fails with io.ErrUnexpectedEOF.
+	for len(p.buffer) < size && !p.ended {
+		n, err := p.content.Read(p.buffer[len(p.buffer):size])
+		p.buffer, p.read, p.ended = p.buffer[:len(p.buffer)+n], p.read+int64(n), err == io.EOF
+		if err != nil && !p.ended {
+			return err
+		}
+	}
+	switch p.parts++; {
+	case p.ended && p.read < p.size:
+		return io.ErrUnexpectedEOF
+	case p.parts > maxParts && len(p.buffer) > 0:
+		return fmt.Errorf("the file has more than %d bytes, which exceeds the %d parts that S3 allows", p.read-int64(len(p.buffer)), maxParts)
+	}
+	p.ended = p.ended || p.read == p.size
+	return nil
 }

@@ -2,16 +2,21 @@ package grants
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"regexp"
 	"slices"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
 
 	"github.com/kvd-io/kvd/internal/base/suggest"
 	"github.com/kvd-io/kvd/internal/cli/output"
+	"github.com/kvd-io/kvd/internal/request/remote"
 )
 
 // User is a user and the key prefixes that it may use.
@@ -127,6 +132,88 @@ func addRole(ctx context.Context, auth clientv3.Auth, cluster suggest.Cluster, n
 	if err == nil && len(role.Perm) > 0 {
 		return fmt.Errorf("a role named %s already has permissions, which the user would get too: "+
 			"choose another name, or delete that role (%s)", name, cluster.Command("role delete %s", output.ShellWord(name)))
+	}
+	return err
+}
+
+// Apply is like Add, but also revokes the permissions of the user's role that u does not list, and
+// updates the password. An empty password removes the user's password. Apply skips whatever is
+// already up to date, so that repeating it does not invalidate clients' tokens.
+func Apply(ctx context.Context, auth *clientv3.Client, cluster suggest.Cluster, u User, password string) error {
+	if err := Add(ctx, auth, cluster, u, password); err != nil {
+		return err
+	}
+	role, err := auth.RoleGet(ctx, u.Name)
+	if err != nil {
+		return err
+	}
+	wanted := u.permissions()
+	for _, p := range role.Perm {
+		key, end := string(p.Key), string(p.RangeEnd)
+		if _, listed := wanted[key]; !listed || end != clientv3.GetPrefixRangeEnd(key) {
+			if _, err := auth.RoleRevokePermission(ctx, u.Name, key, end); err != nil {
+				return err
+			}
+		}
+	}
+	if password == "" {
+		return removePassword(ctx, auth, u.Name)
+	}
+	return setPassword(ctx, auth, cluster, u.Name, password)
+}
+
+// OtherRoles returns the user's roles other than the one named after the user, which Apply manages.
+// Those roles may grant access to further keys.
+func OtherRoles(ctx context.Context, auth clientv3.Auth, name string) ([]string, error) {
+	user, err := auth.UserGet(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	return slices.DeleteFunc(user.Roles, func(role string) bool { return role == name }), nil
+}
+
+// HasPassword reports whether a user has a password. known is false if the server does not say.
+func HasPassword(ctx context.Context, client *clientv3.Client, name string) (has, known bool, err error) {
+	var header metadata.MD
+	_, err = clientv3.RetryAuthClient(client).UserGet(ctx, &pb.AuthUserGetRequest{Name: name}, grpc.Header(&header))
+	values := header.Get(remote.HasPasswordHeader)
+	return slices.Contains(values, "true"), len(values) > 0, rpctypes.Error(err)
+}
+
+// removePassword invalidates a user's password and tokens. The user keeps its roles, so clients
+// with its certificate are not interrupted.
+func removePassword(ctx context.Context, client *clientv3.Client, name string) error {
+	has, known, err := HasPassword(ctx, client, name)
+	if err != nil || known && !has {
+		return err
+	}
+	replacement := ""
+	if !known {
+		// The server may be etcd 3.4, which would accept the empty password at login.
+		replacement = rand.Text()
+	}
+	_, err = client.UserChangePassword(ctx, name, replacement)
+	return err
+}
+
+func setPassword(ctx context.Context, auth *clientv3.Client, cluster suggest.Cluster, name, password string) error {
+	_, err := auth.Authenticate(ctx, name, password)
+	if !errors.Is(err, rpctypes.ErrAuthFailed) && !errors.Is(err, rpctypes.ErrAuthNotEnabled) {
+		return err
+	}
+	if _, err := auth.UserChangePassword(ctx, name, password); err != nil {
+		return err
+	}
+	_, err = auth.Authenticate(ctx, name, password)
+	ignored := errors.Is(err, rpctypes.ErrAuthFailed)
+	if errors.Is(err, rpctypes.ErrAuthNotEnabled) {
+		var has, known bool
+		has, known, err = HasPassword(ctx, auth, name)
+		ignored = known && !has
+	}
+	if ignored {
+		return fmt.Errorf("the user was created without a password, and cannot get one: run %s, and %s",
+			cluster.Command("user delete %s", output.ShellWord(name)), cluster.Command("role delete %s", output.ShellWord(name)))
 	}
 	return err
 }

@@ -24,3 +24,6 @@ func (c Cluster) Command(format string, args ...any) string {
 
 // AskHostAdministrator is the advice for a problem that a tenant's users cannot fix.
 const AskHostAdministrator = "contact the administrator of the host cluster"
+
+// CheckInodes is the shell command that shows which disk is out of inodes.
+const CheckInodes = "df -i"

@@ -2,11 +2,14 @@ package transfer
 
 import (
 	"cmp"
+	"fmt"
 	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
 const (
@@ -173,4 +176,19 @@ func (t *Tracker) update(group uint64, fn func(*tracked, time.Time)) {
 
 func (t *Tracker) pruneLocked(now time.Time) {
 	maps.DeleteFunc(t.copies, func(_ uint64, c *tracked) bool { return !c.ended.IsZero() && now.Sub(c.ended) > repeatWindow })
+}
+
+// placementShard is the shard ID of the placement group.
+const placementShard = 1
+
+// Subject names what is being copied, such as "shard 7 of tenant a".
+func Subject(c *kvdpb.ReplicaCopy) string {
+	what := fmt.Sprint("shard ", c.Shard)
+	if c.Shard == placementShard {
+		what = "the cluster state"
+	}
+	if c.Tenant != "" {
+		what += " of tenant " + c.Tenant
+	}
+	return what
 }
