@@ -1,6 +1,7 @@
 // Package codec is the gRPC codec of the client port. The format is protobuf. Package wire encodes
 // and decodes the KV service's messages in pooled buffers, and Google's library handles all other
-// messages.
+// messages. gRPC's own codec cannot use package wire, which needs about half the CPU time per
+// message (see its measurements), and cannot send bytes that are already encoded.
 //
 // # Guarantees
 //

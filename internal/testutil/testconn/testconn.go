@@ -10,7 +10,7 @@ import (
 )
 
 // Func is a grpc.ClientConnInterface that handles each unary call. A nil Func behaves like a member
-// of an earlier release that does not have the method.
+// that does not have the method.
 type Func func(ctx context.Context, req any) (proto.Message, error)
 
 // Invoke calls f and copies its response into reply.
