@@ -98,7 +98,7 @@ func TestEveryCommandExplainsConnectionFailure(t *testing.T) {
 		case "backup", "shard", "cluster", "migrate", "snapshot", "txn", "undo", "history", "limit", "tenant": // these validate arguments first
 			return
 		case "recover":
-			path = append(path, "--lost", "m2")
+			path = append(path, "--lost", "m2", "--dry-run")
 		}
 		_, errs, code := kvctl(append(path, "--endpoints", clitest.UnreachableEndpoint)...)
 		require.NotZero(t, code, path)
