@@ -30,16 +30,18 @@ const (
 )
 
 // gcTuner lowers GOGC as the live heap grows, to keep the bytes allocated between collections
-// roughly constant. It runs after every collection, from the finalizer of an unreachable object.
+// roughly constant. It runs after every collection, from the cleanup of an unreachable object.
+//
+// No fixed GOGC suits both small and large heaps (BenchmarkGOGC, -cpu 1, AMD EPYC, median of three
+// runs). With a live heap of 16 MiB, the tuner's GOGC needs 400 µs of CPU time per allocated MiB,
+// and 100 needs 610 µs. With 400 MiB, of which 300 MiB are the store's buffers, the heap goal is
+// 610 MiB, instead of 1,130 MiB with 100 and 1,910 MiB with 200. That saving costs CPU time: 600 µs
+// per allocated MiB, instead of 300 µs and 180 µs.
 type gcTuner struct {
 	growth  uint64
 	percent int
 	sample  []metrics.Sample
 }
-
-// sentinel is the object whose finalizer runs the tuner. It contains a pointer, so that the runtime
-// does not combine it with other tiny objects in one allocation.
-type sentinel struct{ t *gcTuner }
 
 // tuneGC adjusts GOGC now and after every collection.
 func tuneGC(growth uint64) {
@@ -49,10 +51,12 @@ func tuneGC(growth uint64) {
 }
 
 func (t *gcTuner) arm() {
-	runtime.SetFinalizer(&sentinel{t}, func(s *sentinel) {
-		s.t.adjust()
-		s.t.arm()
-	})
+	// The object contains a pointer, so that the runtime does not combine it with other tiny
+	// objects in one allocation.
+	runtime.AddCleanup(new(*gcTuner), func(t *gcTuner) {
+		t.adjust()
+		t.arm()
+	}, t)
 }
 
 // adjust sets GOGC for the live heap size that the last collection measured. Setting GOGC briefly

@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"os/signal"
+	"runtime/debug"
 	"strings"
 	"syscall"
 	"time"
@@ -116,14 +117,18 @@ func exitWith(code int, err error) int {
 
 // refuse prints the configuration's problems, one per line.
 func refuse(stderr io.Writer, err error) int {
-	wrong := []error{err}
-	if invalid, ok := errors.AsType[*config.InvalidError](err); ok {
-		wrong = invalid.Problems
-	}
-	for _, problem := range wrong {
+	for _, problem := range problemsIn(err) {
 		fmt.Fprintf(stderr, "kvd: failed to verify flags: %s\n", oneLine(problem.Error()))
 	}
 	return exitFailed
+}
+
+// problemsIn splits a config.InvalidError into its problems. Any other error is one problem.
+func problemsIn(err error) []error {
+	if invalid, ok := errors.AsType[*config.InvalidError](err); ok {
+		return invalid.Problems
+	}
+	return []error{err}
 }
 
 // logGRPC redirects gRPC's log to kvd's logger. gRPC's entries below the error level only repeat
@@ -183,7 +188,7 @@ func serve(p *invocation, cfg *config.Config) int {
 		})
 	}
 
-	stopAnnouncing := announceReady(logger, p.environ, running)
+	stopAnnouncing := announceReady(logger, running)
 	code, asked := exitStopped, false
 	select {
 	case first := <-p.signals:
@@ -201,7 +206,7 @@ func serve(p *invocation, cfg *config.Config) int {
 		code = exitFailed
 		p.stopTimeout = min(p.stopTimeout, brokenStopTimeout)
 	}
-	notifySystemd(logger, p.environ, "STOPPING=1")
+	notifySystemd(logger, "STOPPING=1")
 	return max(code, endWith(p, logger, asked, running.Close))
 }
 
@@ -304,4 +309,41 @@ func endWith(p *invocation, logger *zap.Logger, asked bool, work func()) int {
 			return exitFailed
 		}
 	}
+}
+
+// panicsAbort makes a panic end the process with SIGABRT. By default, Go exits with code 2 after a
+// panic. That is also the code of a usage error, after which supervisors do not restart kvd.
+// panicsAbort also disables core dumps, because they would contain all keys. It does nothing if
+// GOTRACEBACK is set.
+func panicsAbort() {
+	if os.Getenv("GOTRACEBACK") != "" {
+		return
+	}
+	var cores syscall.Rlimit
+	if syscall.Getrlimit(syscall.RLIMIT_CORE, &cores) != nil {
+		return
+	}
+	cores.Cur = 0
+	if syscall.Setrlimit(syscall.RLIMIT_CORE, &cores) == nil {
+		debug.SetTraceback("crash")
+	}
+}
+
+// startMember starts the member that the configuration describes.
+func startMember(ctx context.Context, cfg *config.Config) (member, error) {
+	running, err := server.Start(ctx, cfg)
+	if err != nil {
+		return nil, err // a nil *server.Member would be a non-nil interface
+	}
+	return running, nil
+}
+
+// printVersion writes the output of --version. The highest supported cluster compatibility level is
+// printed last, so that scripts can keep reading the other lines by position.
+func printVersion(w io.Writer) error {
+	if err := version.Print(w); err != nil {
+		return err
+	}
+	_, err := fmt.Fprintf(w, "Compatibility Level: %d\n", version.Newest)
+	return err
 }

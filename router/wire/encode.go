@@ -8,34 +8,19 @@ import (
 // Each sizeX function has a matching appendX that appends exactly that many bytes. Nested sizes are
 // recomputed at each level, which is cheap because only nested transactions add levels.
 
-// SizeHeader returns the encoded size of a response header, without its field tag and length.
-func SizeHeader(m *pb.ResponseHeader) int {
-	if m == nil {
-		return 0
-	}
+// sizeHeader returns the encoded size of a response header, without its field tag and length.
+func sizeHeader(m *pb.ResponseHeader) int {
 	return sizeUint(1, m.ClusterId) + sizeUint(2, m.MemberId) + sizeInt(3, m.Revision) + sizeUint(4, m.RaftTerm)
-}
-
-func appendHeader(b []byte, m *pb.ResponseHeader) []byte {
-	if m == nil {
-		return b
-	}
-	b = appendUint(b, 1, m.ClusterId)
-	b = appendUint(b, 2, m.MemberId)
-	b = appendInt(b, 3, m.Revision)
-	return appendUint(b, 4, m.RaftTerm)
-}
-
-func sizeHeaderField(m *pb.ResponseHeader) int {
-	if m == nil {
-		return 0
-	}
-	return sizeMessage(1, SizeHeader(m))
 }
 
 // SizeHeaderField returns the encoded size of a response header, including its field tag and
 // length.
-func SizeHeaderField(m *pb.ResponseHeader) int { return sizeHeaderField(m) }
+func SizeHeaderField(m *pb.ResponseHeader) int {
+	if m == nil {
+		return 0
+	}
+	return sizeMessage(1, sizeHeader(m))
+}
 
 // AppendHeaderField appends a header as the first field of a response; the rest
 // of the response may follow.
@@ -43,7 +28,11 @@ func AppendHeaderField(b []byte, m *pb.ResponseHeader) []byte {
 	if m == nil {
 		return b
 	}
-	return appendHeader(appendLength(b, 1, SizeHeader(m)), m)
+	b = appendLength(b, 1, sizeHeader(m))
+	b = appendUint(b, 1, m.ClusterId)
+	b = appendUint(b, 2, m.MemberId)
+	b = appendInt(b, 3, m.Revision)
+	return appendUint(b, 4, m.RaftTerm)
 }
 
 func sizeKV(m *mvccpb.KeyValue) int {
@@ -170,7 +159,7 @@ func sizeResponse(m any) int {
 	if !ok {
 		return 0
 	}
-	return sizeHeaderField(Header(m)) + body
+	return SizeHeaderField(Header(m)) + body
 }
 
 func appendResponse(b []byte, m any) []byte {
@@ -179,16 +168,9 @@ func appendResponse(b []byte, m any) []byte {
 	return b
 }
 
-// Header returns the header of a Range, Put, DeleteRange or Txn response, or nil if it has none.
+// Header returns the header of a response, or nil if it has none.
 func Header(m any) *pb.ResponseHeader {
-	switch r := m.(type) {
-	case *pb.RangeResponse:
-		return r.GetHeader()
-	case *pb.PutResponse:
-		return r.GetHeader()
-	case *pb.DeleteRangeResponse:
-		return r.GetHeader()
-	case *pb.TxnResponse:
+	if r, ok := m.(interface{ GetHeader() *pb.ResponseHeader }); ok {
 		return r.GetHeader()
 	}
 	return nil
@@ -249,4 +231,67 @@ func SizeNested(m any) int { return sizeMessage(1, sizeResponse(m)) }
 // message.
 func AppendNested(b []byte, m any) []byte {
 	return appendResponse(appendLength(b, 1, sizeResponse(m)), m)
+}
+
+// pieceBytes is the size of the buffers into which small key-values are packed.
+const pieceBytes = 64 << 10
+
+// pieces builds an encoded message as a list of byte slices.
+type pieces struct {
+	all [][]byte
+	// chunk is the buffer being filled. Its first "begun" bytes have already been appended to the
+	// list in the field "all".
+	chunk []byte
+	begun int
+}
+
+// Pieces encodes a large response, without its header, as a list of byte slices. It clears the
+// elements of m.Kvs as it goes, so that they can be freed. Large values are referenced instead of
+// copied. The parameter "shared" is the smallest size, in bytes, that counts as large.
+func Pieces(m *pb.RangeResponse, shared int) [][]byte {
+	var p pieces
+	for i, kv := range m.Kvs {
+		p.keyValue(kv, shared)
+		m.Kvs[i] = nil
+	}
+	p.reserve(sizeBool(3, m.More) + sizeInt(4, m.Count))
+	p.chunk = appendInt(appendBool(p.chunk, 3, m.More), 4, m.Count)
+	p.cut()
+	return p.all
+}
+
+func (p *pieces) keyValue(kv *mvccpb.KeyValue, shared int) {
+	size := sizeKV(kv)
+	if len(kv.GetValue()) < shared {
+		p.reserve(sizeMessage(2, size))
+		p.chunk = appendKV(p.chunk, 2, kv)
+		return
+	}
+	p.reserve(sizeMessage(2, size) - len(kv.Value))
+	b := appendLength(p.chunk, 2, size)
+	b = appendBytes(b, 1, kv.Key)
+	b = appendInt(b, 2, kv.CreateRevision)
+	b = appendInt(b, 3, kv.ModRevision)
+	b = appendInt(b, 4, kv.Version)
+	p.chunk = appendLength(b, 5, len(kv.Value))
+	p.cut()
+	p.all = append(p.all, kv.Value)
+	p.chunk = appendInt(p.chunk, 6, kv.Lease)
+}
+
+// reserve ensures that chunk has capacity for n more bytes.
+func (p *pieces) reserve(n int) {
+	if cap(p.chunk)-len(p.chunk) < n {
+		p.cut()
+		p.chunk, p.begun = make([]byte, 0, max(pieceBytes, n)), 0
+	}
+}
+
+// cut ends the current slice of the encoded message. It appends the bytes that were written to
+// p.chunk since the last cut to the list p.all.
+func (p *pieces) cut() {
+	if n := len(p.chunk); n > p.begun {
+		p.all = append(p.all, p.chunk[p.begun:n:n])
+		p.begun = n
+	}
 }
