@@ -44,7 +44,7 @@ func AlarmMembers(standing []*kvdpb.Alarm) []*pb.AlarmMember {
 func (s *maintenanceServer) Alarm(ctx context.Context, req *pb.AlarmRequest) (*pb.AlarmResponse, error) {
 	wait, cancel := context.WithTimeout(ctx, s.timeout)
 	defer cancel()
-	resp := &pb.AlarmResponse{Header: s.header(s.storage().Revision)}
+	resp := &pb.AlarmResponse{Header: s.header(s.store.Report().Revision)}
 	kind, known := alarmTypes[req.Alarm]
 	alarm := &kvdpb.Alarm{Member: req.MemberID, Type: kind}
 	var err error

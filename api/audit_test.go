@@ -23,7 +23,7 @@ import (
 
 func TestAuditLogRecordsLoginOnlyIfCredentialsAreRejected(t *testing.T) {
 	core, logs := observer.New(zap.InfoLevel)
-	a := &auditor{admit: &admission.Control{}, log: zap.New(core)}
+	a := &auditor{admit: &admission.Control{Auth: authOff(t)}, log: zap.New(core)}
 	for result, lines := range map[error]int{
 		nil: 0, context.Canceled: 0, status.Error(codes.DeadlineExceeded, "late"): 0, rpctypes.ErrGRPCTimeout: 0, errNoMajority: 0,
 		rpctypes.ErrGRPCAuthNotEnabled: 0, rpctypes.ErrGRPCAuthFailed: 1, errLoginWithoutQuorum: 1,

@@ -20,9 +20,9 @@ import (
 type authServer struct {
 	pb.UnsafeAuthServer
 	headers
-	auth    *auth.Service
-	storage func() Storage
-	// checkDisable returns an error if authentication must stay enabled. It may be nil.
+	auth  *auth.Service
+	store Store
+	// checkDisable returns an error if authentication must stay enabled.
 	checkDisable func() error
 }
 
@@ -32,7 +32,7 @@ func (s *authServer) head(err error) *pb.ResponseHeader {
 	if err != nil {
 		return nil
 	}
-	return s.header(s.storage().Revision)
+	return s.header(s.store.Report().Revision)
 }
 
 // AuthEnable implements pb.AuthServer.
@@ -51,10 +51,8 @@ func (s *authServer) AuthDisable(ctx context.Context, _ *pb.AuthDisableRequest) 
 		}
 		return s.checkDisable()
 	}
-	if s.checkDisable != nil {
-		if err := s.auth.Look(ctx, (*auth.Caller).Root, check); err != nil {
-			return nil, err
-		}
+	if err := s.auth.Look(ctx, (*auth.Caller).Root, check); err != nil {
+		return nil, err
 	}
 	err := s.auth.Turn(ctx, false)
 	return &pb.AuthDisableResponse{Header: s.head(err)}, err

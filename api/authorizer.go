@@ -46,7 +46,7 @@ func (a *authorizer) interceptUnary(ctx context.Context, req any, info *grpc.Una
 	case *pb.LeaseLeasesRequest:
 		return a.leases(ctx, m, handler)
 	}
-	if a.Auth == nil || r.Check == nil || (a.Auth.Off() && !r.Confirm) {
+	if r.Check == nil || (a.Auth.Off() && !r.Confirm) {
 		return handler(ctx, req)
 	}
 	if availability(req, a.policies.of(info.FullMethod).Availability) != feature.WithQuorum {
@@ -58,9 +58,9 @@ func (a *authorizer) interceptUnary(ctx context.Context, req any, info *grpc.Una
 // call runs the handler if the caller has the permission p, and returns the permission error
 // otherwise.
 func (a *authorizer) call(ctx context.Context, p *feature.Permission, req any, handler grpc.UnaryHandler) (resp any, err error) {
-	run := a.Run
+	run := a.Auth.Run
 	if p.Confirm {
-		run = a.RunConfirmed
+		run = a.Auth.RunConfirmed
 	}
 	err = run(ctx, func(c *auth.Caller) error { return p.Check(c, req) }, func(ctx context.Context) error {
 		resp, err = handler(ctx, req)
@@ -101,7 +101,7 @@ func (a *authorizer) leaseCheck(ctx context.Context, lease int64) func(*auth.Cal
 
 // timeToLive returns the keys of a lease only to a caller who may read all of them.
 func (a *authorizer) timeToLive(ctx context.Context, m *pb.LeaseTimeToLiveRequest, handler grpc.UnaryHandler) (resp any, err error) {
-	if a.AuthOff() && !m.Keys || a.Auth == nil {
+	if a.Auth.Off() && !m.Keys {
 		return handler(ctx, m)
 	}
 	if resp, err = a.call(ctx, confirmedUser, m, handler); err != nil {
@@ -119,9 +119,6 @@ func (a *authorizer) timeToLive(ctx context.Context, m *pb.LeaseTimeToLiveReques
 // leases serves LeaseLeases. As in etcd, the caller must have read permission for the keys attached
 // to every lease.
 func (a *authorizer) leases(ctx context.Context, m *pb.LeaseLeasesRequest, handler grpc.UnaryHandler) (resp any, err error) {
-	if a.Auth == nil {
-		return handler(ctx, m)
-	}
 	if resp, err = a.call(ctx, confirmedUser, m, handler); err != nil {
 		return nil, err
 	}
@@ -152,9 +149,6 @@ func (a *authorizer) leases(ctx context.Context, m *pb.LeaseLeasesRequest, handl
 }
 
 func (a *authorizer) interceptStream(srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) error {
-	if a.Auth == nil {
-		return handler(srv, ss)
-	}
 	if info.FullMethod == pb.Lease_LeaseKeepAlive_FullMethodName {
 		return handler(srv, &keepAliveStream{ServerStream: ss, authorizer: a})
 	}
@@ -184,7 +178,7 @@ func (a *authorizer) interceptStream(srv any, ss grpc.ServerStream, info *grpc.S
 	if entersTenant && user != "" {
 		ss = &rootStream{ServerStream: ss, auth: a.Auth, user: user}
 	}
-	if info.FullMethod == pb.Maintenance_Snapshot_FullMethodName && !a.AuthOff() {
+	if info.FullMethod == pb.Maintenance_Snapshot_FullMethodName && !a.Auth.Off() {
 		ss = a.wrapSnapshot(ss, r)
 	}
 	return handler(srv, ss)
@@ -213,7 +207,7 @@ type keepAliveStream struct {
 }
 
 func (s *keepAliveStream) RecvMsg(m any) error {
-	if err := s.ServerStream.RecvMsg(m); err != nil || s.authorizer.AuthOff() {
+	if err := s.ServerStream.RecvMsg(m); err != nil || s.authorizer.Auth.Off() {
 		return err
 	}
 	req, ok := m.(*pb.LeaseKeepAliveRequest)
@@ -221,7 +215,7 @@ func (s *keepAliveStream) RecvMsg(m any) error {
 		return nil
 	}
 	check := s.authorizer.leaseCheck(s.Context(), req.ID)
-	return s.authorizer.Run(s.Context(), func(c *auth.Caller) error { return check(c, nil) }, doNothing)
+	return s.authorizer.Auth.Run(s.Context(), func(c *auth.Caller) error { return check(c, nil) }, doNothing)
 }
 
 // rejectsWatch reports whether an error rejects one watch, as opposed to ending the stream.

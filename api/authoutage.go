@@ -14,6 +14,7 @@ import (
 
 	"github.com/kvd-io/kvd/api/codec"
 	"github.com/kvd-io/kvd/auth"
+	"github.com/kvd-io/kvd/internal/base/atomicmax"
 	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/internal/feature"
 	"github.com/kvd-io/kvd/internal/request/reqctx"
@@ -66,7 +67,6 @@ func isClosed(c <-chan struct{}) bool {
 // outageGuard tracks the periods (outages) in which this member cannot confirm with the sequencer
 // that its users and roles are current.
 type outageGuard struct {
-	// auth is nil on a server without authentication.
 	auth *auth.Service
 	// revision returns the largest revision that this member has applied.
 	revision func() int64
@@ -76,16 +76,14 @@ type outageGuard struct {
 	last atomic.Pointer[outage]
 }
 
-// guardOutages creates the server's outageGuard, and starts it if the server has an auth service.
+// guardOutages creates and starts the server's outageGuard.
 func (s *Server) guardOutages() *outageGuard {
 	g := &outageGuard{
 		auth:     s.cfg.Auth,
-		revision: func() int64 { return s.cfg.Storage().Revision },
+		revision: func() int64 { return s.cfg.Store.Report().Revision },
 		spawn:    func(f func(context.Context)) { s.wg.Go(func() { f(s.ctx) }) },
 	}
-	if g.auth != nil {
-		g.spawn(g.run)
-	}
+	g.spawn(g.run)
 	return g
 }
 
@@ -169,9 +167,7 @@ func (o *outage) awaitRevision(revision int64) error {
 			if isClosed(o.regained) {
 				return rpctypes.ErrGRPCNoLeader
 			}
-			for old := o.revision.Load(); old < revision && !o.revision.CompareAndSwap(old, revision); {
-				old = o.revision.Load()
-			}
+			atomicmax.Raise(&o.revision, revision)
 			return nil
 		}
 	}
@@ -269,11 +265,11 @@ func (a *authorizer) wrapSnapshot(ss grpc.ServerStream, p *feature.Permission) g
 		ctx, cancel := context.WithTimeout(ss.Context(), confirmTimeout)
 		defer cancel()
 		check := func(c *auth.Caller) error { return p.Check(c, nil) }
-		err := a.RunConfirmed(ctx, check, doNothing)
+		err := a.Auth.RunConfirmed(ctx, check, doNothing)
 		if !errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, rpctypes.ErrGRPCTimeout) {
 			return err
 		}
-		return a.RunConfirmed(reqctx.AllowWithoutQuorum(ss.Context()), check, doNothing)
+		return a.Auth.RunConfirmed(reqctx.AllowWithoutQuorum(ss.Context()), check, doNothing)
 	})}
 }
 

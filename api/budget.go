@@ -28,7 +28,7 @@ func (b *budget) interceptUnary(ctx context.Context, req any, info *grpc.UnarySe
 	if policy.Cost == feature.ByHandler || policy.Cost == feature.Free || admission.Traffic.Exempt(ctx, req) {
 		return handler(ctx, req)
 	}
-	if policy.Storage == feature.StoresAuth && b.admitAuth != nil {
+	if policy.Storage == feature.StoresAuth {
 		if err := b.admitAuth(); err != nil {
 			return nil, err
 		}

@@ -19,10 +19,13 @@ import (
 
 	"github.com/kvd-io/kvd/api/codec"
 	"github.com/kvd-io/kvd/api/limit"
-	"github.com/kvd-io/kvd/auth"
+	"github.com/kvd-io/kvd/api/usage"
 	"github.com/kvd-io/kvd/internal/admission"
 	"github.com/kvd-io/kvd/internal/admission/memlimit"
 	"github.com/kvd-io/kvd/internal/feature"
+	diagnosticsservice "github.com/kvd-io/kvd/internal/feature/diagnostics/service"
+	historyservice "github.com/kvd-io/kvd/internal/feature/history/service"
+	migrateservice "github.com/kvd-io/kvd/internal/feature/migrate/service"
 	tenantservice "github.com/kvd-io/kvd/internal/feature/tenant/service"
 	"github.com/kvd-io/kvd/internal/request/remote"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -32,13 +35,13 @@ import (
 // implementations are stubs that must not be called.
 func withAllFeatures(t *testing.T) Config {
 	cfg := newFixture(t, nil).server.cfg
-	cfg.Usage = nil // the fixture's server is running this recorder
-	users, err := auth.NewService(auth.Config{Placement: newFakeUsers(t), Token: "simple"})
-	require.NoError(t, err)
-	t.Cleanup(users.Close)
-	cfg.Ports, cfg.Features, cfg.Auth, cfg.Past, cfg.Undoer = nil, nil, users, struct{ Past }{}, struct{ Undoer }{}
-	cfg.Standby, cfg.Tenancy.Admin = kvdpb.UnimplementedStandbyAdminServer{}, kvdpb.UnimplementedTenantAdminServer{}
-	cfg.Gateway, cfg.Console, cfg.Debug, cfg.EnablePprof = true, true, true, true
+	cfg.Ports, cfg.Usage = nil, usage.New(usage.Config{}) // the fixture's server is running its recorder
+	cfg.add(
+		historyservice.New(struct{ historyservice.Store }{}, nil), historyservice.NewUndo(struct{ historyservice.Router }{}, cfg.Leases, nil),
+		migrateservice.New(kvdpb.UnimplementedStandbyAdminServer{}), tenantservice.New(kvdpb.UnimplementedTenantAdminServer{}),
+	)
+	withConsole(&cfg)
+	withDebug(&cfg, diagnosticsservice.DebugConfig{Pprof: true, Traces: true})
 	return cfg
 }
 
@@ -153,7 +156,7 @@ func TestAuditLogRecordsAdminCallsAndFailedLogins(t *testing.T) {
 	core, logs := observer.New(zap.InfoLevel)
 	features, err := combine([]feature.Feature{tenantservice.New(kvdpb.UnimplementedTenantAdminServer{})})
 	require.NoError(t, err)
-	a := &auditor{admit: &admission.Control{}, policies: features.policies, log: zap.New(core)}
+	a := &auditor{admit: &admission.Control{Auth: authOff(t)}, policies: features.policies, log: zap.New(core)}
 	call := func(method string, req any, result error) []observer.LoggedEntry {
 		_, _ = a.interceptUnary(asAdministrator(t.Context()), req, &grpc.UnaryServerInfo{FullMethod: method},
 			func(context.Context, any) (any, error) { return nil, result })

@@ -5,6 +5,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/kvd-io/kvd/internal/feature/webconsole"
 )
 
 func TestConsoleIsServedOnlyWithJSONGatewayEnabled(t *testing.T) {
@@ -17,7 +19,10 @@ func TestConsoleIsServedOnlyWithJSONGatewayEnabled(t *testing.T) {
 		{false, true, 404, "--enable-grpc-gateway=false"},
 		{true, false, 404, "404 page not found"},
 	} {
-		f := newFixture(t, func(c *Config) { c.Gateway, c.Console = row.gateway, row.console })
+		f := newFixture(t, func(c *Config) {
+			c.Gateway = row.gateway
+			c.add(webconsole.New(row.console, row.gateway))
+		})
 		code, body := f.ask(http.MethodGet, "/console/", "")
 		require.Equal(t, row.code, code, row)
 		require.Contains(t, body, row.text)

@@ -15,7 +15,7 @@ import (
 
 func TestHealthFailsIfAnyShardHasNoOwner(t *testing.T) {
 	f := newFixture(t, func(c *Config) {
-		c.ShardsServed = func(context.Context) error { return errors.New("shard 7 has no owner") }
+		c.Health = fakeMember{shardsErr: errors.New("shard 7 has no owner")}
 	})
 	defer http.DefaultClient.CloseIdleConnections()
 	code, body := f.ask(http.MethodGet, "/health", "")

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"net"
 	"slices"
 	"sync"
@@ -19,20 +20,35 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/goleak"
 	"go.uber.org/zap"
+	"golang.org/x/crypto/bcrypt"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/mem"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/kvd-io/kvd/api/limit"
+	"github.com/kvd-io/kvd/api/usage"
+	"github.com/kvd-io/kvd/auth"
+	"github.com/kvd-io/kvd/backup"
+	"github.com/kvd-io/kvd/internal/admission"
+	"github.com/kvd-io/kvd/internal/admission/memlimit"
+	"github.com/kvd-io/kvd/internal/feature"
+	diagnosticsservice "github.com/kvd-io/kvd/internal/feature/diagnostics/service"
+	healthservice "github.com/kvd-io/kvd/internal/feature/health/service"
+	"github.com/kvd-io/kvd/internal/feature/ratelimits"
+	"github.com/kvd-io/kvd/internal/feature/shards"
+	"github.com/kvd-io/kvd/internal/feature/webconsole"
 	"github.com/kvd-io/kvd/lease"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
+	"github.com/kvd-io/kvd/placement/authstate"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/router"
 	"github.com/kvd-io/kvd/router/wire"
 	"github.com/kvd-io/kvd/shard"
 	"github.com/kvd-io/kvd/shard/ownership"
+	"github.com/kvd-io/kvd/version"
 	"github.com/kvd-io/kvd/watch"
 )
 
@@ -167,8 +183,8 @@ func fakeInfo() router.ShardInfo {
 	}
 }
 
-func (r *fakeRouter) Shards(ctx context.Context) ([]router.ShardInfo, uint64, error) {
-	return r.ShardsAmong(ctx, func(all []*kvdpb.Descriptor) []*kvdpb.Descriptor { return all })
+func (r *fakeRouter) Oldest(context.Context) (int64, ownership.Grant, error) {
+	return 1, ownership.Grant{}, nil
 }
 
 func (r *fakeRouter) ShardsAmong(_ context.Context, choose func([]*kvdpb.Descriptor) []*kvdpb.Descriptor) ([]router.ShardInfo, uint64, error) {
@@ -263,6 +279,10 @@ func (c *fakeCluster) setLeader(id uint64) {
 
 func (c *fakeCluster) Barrier(context.Context) error { return c.barrier }
 
+func (c *fakeCluster) Current(context.Context) (ownership.Grant, error) {
+	return ownership.Grant{}, c.barrier
+}
+
 func (c *fakeCluster) Learner() bool { return c.learner.Load() }
 
 // fakeMembership returns fixed member lists, together with err.
@@ -343,6 +363,85 @@ type noResolver struct{}
 
 func (noResolver) Resolve(context.Context, int64, []uint64, func(shard.Resolved)) {}
 
+type emptyMap struct{}
+
+func (emptyMap) Overlapping(keyspace.Span) []*kvdpb.Descriptor { return nil }
+
+func newHub(t testing.TB, revisions watch.Revisions) *watch.Hub {
+	no := func(uint64) bool { return false }
+	hub := watch.NewHub(watch.Config{
+		MemberID: 5, Stores: noStores{}, Resolver: noResolver{}, Revisions: revisions, Leaves: no, Fenced: no,
+		Map: func() watch.RangeMap { return emptyMap{} }, Owner: func(uint64) uint64 { return 0 },
+		AwaitTurn: (*admission.Tenant)(nil).AwaitStreamRead,
+	})
+	t.Cleanup(hub.Close)
+	return hub
+}
+
+// authOff returns an auth service for a cluster that has never enabled authentication.
+func authOff(t testing.TB) *auth.Service {
+	service, err := auth.NewService(auth.Config{Placement: &fakeUsers{state: authstate.New()}, Token: "simple", BcryptCost: bcrypt.MinCost})
+	require.NoError(t, err)
+	t.Cleanup(service.Close)
+	return service
+}
+
+// fakeMember is the Store and the Health of a member that has all its data.
+type fakeMember struct{ shardsErr error }
+
+func (fakeMember) Report() Storage {
+	return Storage{DiskBytes: 100, LiveBytes: 50, Applied: 30, Revision: 20}
+}
+
+func (m fakeMember) Progress() Storage                 { return m.Report() }
+func (fakeMember) HoldsKey([]byte) bool                { return true }
+func (fakeMember) Defragment(context.Context) error    { return nil }
+func (fakeMember) AwaitReady(context.Context) error    { return nil }
+func (m fakeMember) CheckShards(context.Context) error { return m.shardsErr }
+
+type noSnapshots struct{}
+
+func (noSnapshots) Begin(context.Context) (*backup.Begun, error) {
+	return nil, status.Error(codes.Unimplemented, "no snapshots")
+}
+
+// withShardAdmin adds the features that make up the ShardAdmin service. Only the methods that
+// package shards and status provide may be called.
+func withShardAdmin(c *Config, status healthservice.Sources, operations shards.Operations) {
+	r := c.Router.(*fakeRouter)
+	c.Features = []feature.Feature{
+		shards.New(shards.Config{
+			Router: r, Cluster: c.Cluster, Operations: operations, SplitAt: r.Split, Remove: c.Membership.RemoveMember,
+			Alive: func(uint64) bool { return true },
+		}),
+		healthservice.New(status),
+		diagnosticsservice.New(struct{ diagnosticsservice.Reports }{}, c.Leases, nil, nil),
+		ratelimits.New(struct{ ratelimits.Store }{}, nil),
+	}
+}
+
+// isReady is the status of a member whose replicas have caught up.
+var isReady = healthservice.Sources{Ready: func() error { return nil }}
+
+func (c *Config) add(f ...feature.Feature) { c.Features = append(c.Features, f...) }
+
+// withConsole enables the console and the JSON gateway.
+func withConsole(c *Config) {
+	c.Gateway = true
+	c.add(webconsole.New(true, true))
+}
+
+// withDebug adds the debug endpoints. Call it after setting c.Auth and c.Logger.
+func withDebug(c *Config, debug diagnosticsservice.DebugConfig) {
+	debug.Auth, debug.Logger = c.Auth, c.Logger
+	c.add(diagnosticsservice.NewDebug(debug))
+}
+
+// withMemory gives the server a tenant's memory budget.
+func withMemory(c *Config, budget *memlimit.Budget) {
+	c.Tenancy.Memory, c.Tenancy.Bulk = budget, admission.NewHost(0).Tenant()
+}
+
 type fakeRevisions struct{ r *fakeRouter }
 
 func (f fakeRevisions) Current(context.Context) (ownership.Grant, error) {
@@ -374,17 +473,22 @@ func newFixture(t testing.TB, edit func(*Config)) *fixture {
 
 func newFixtureStartedBy(t testing.TB, edit func(*Config), start func(*Server) error) *fixture {
 	f := &fixture{t: t, router: newFakeRouter(), cluster: &fakeCluster{leader: 5}, operations: &fakeOperations{}}
-	f.hub = watch.NewHub(watch.Config{MemberID: 5, Stores: noStores{}, Resolver: noResolver{}, Revisions: fakeRevisions{f.router}})
-	t.Cleanup(f.hub.Close)
+	f.hub = newHub(t, fakeRevisions{f.router})
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	f.addr = l.Addr().String()
 	cfg := Config{
-		Member: 5, Router: f.router, Watcher: f.hub, Leases: noLeases{}, Cluster: f.cluster, Membership: &fakeMembership{}, Operations: f.operations,
-		Storage:         func() Storage { return Storage{DiskBytes: 100, LiveBytes: 50, Applied: 30, Revision: 20} },
+		Member: 5, Router: f.router, Watcher: f.hub, Leases: noLeases{}, Cluster: f.cluster, Membership: &fakeMembership{},
+		Store: fakeMember{}, Health: fakeMember{}, Snapshots: noSnapshots{}, Auth: authOff(t), Guard: noGuard{}, Limiter: limit.New(),
+		Usage: usage.New(usage.Config{Member: 5}), Logger: zap.NewNop(),
+		CertificateNames: never, Removed: never, Level: func() version.Level { return version.Level10 },
+		Tenancy: Tenancy{
+			Room: memlimit.New(0), CheckAuthDisable: func() error { return nil }, CheckRequest: func(context.Context, any) error { return nil },
+		},
 		Ports:           []Port{{Listener: l, GRPC: true, HTTP: true}},
 		ElectionTimeout: 20 * time.Millisecond, RequestTimeout: time.Minute,
 	}
+	withShardAdmin(&cfg, isReady, f.operations)
 	if edit != nil {
 		edit(&cfg)
 	}
@@ -400,6 +504,16 @@ func newFixtureStartedBy(t testing.TB, edit func(*Config), start func(*Server) e
 	}
 	return f
 }
+
+func never() bool { return false }
+
+// noGuard admits everything.
+type noGuard struct{}
+
+func (noGuard) Change() error                   { return nil }
+func (noGuard) Grow(context.Context, int) error { return nil }
+func (noGuard) Cleared()                        {}
+func (noGuard) Quota() int64                    { return math.MaxInt64 }
 
 // noLeases is a fake Leases implementation that has no leases.
 type noLeases struct{}

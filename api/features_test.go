@@ -52,7 +52,7 @@ func TestRegisteredFeatureIsServedAndItsWorkersRun(t *testing.T) {
 	events := make(chan string, 2)
 	f := newFixture(t, func(c *Config) {
 		c.Features = []feature.Feature{example(feature.Policy{Cost: feature.Essential, Audit: feature.AuditAll}, events)}
-		c.Operations, c.Auth, c.Gateway, c.Tenancy.Audit = nil, users, true, zap.New(core)
+		c.Auth, c.Gateway, c.Tenancy.Audit = users, true, zap.New(core)
 	})
 	defer http.DefaultClient.CloseIdleConnections()
 	require.Equal(t, "started", <-events)

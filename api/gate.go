@@ -91,8 +91,8 @@ type pendingCall struct {
 	cancel context.CancelCauseFunc
 }
 
-func newGate(cluster Cluster, p policies, onQuorum ...func(lost bool)) *gate {
-	g := &gate{cluster: cluster, policies: p, onQuorum: onQuorum, ready: make(chan struct{})}
+func newGate(cluster Cluster, p policies, removed func() bool, onQuorum ...func(lost bool)) *gate {
+	g := &gate{cluster: cluster, policies: p, removed: removed, onQuorum: onQuorum, ready: make(chan struct{})}
 	g.open = sync.OnceFunc(func() { close(g.ready) })
 	g.mu.calls = make(map[*pendingCall]struct{})
 	g.mu.watches = make(map[*pendingCall]struct{})
@@ -107,11 +107,9 @@ func wantsLeader(ctx context.Context) bool {
 // alone reports whether this member has lost quorum.
 func (g *gate) alone() bool { return g.lost.Load() && g.cluster.SequencerMember() == 0 }
 
-func (g *gate) isRemoved() bool { return g.removed != nil && g.removed() }
-
 // noLeader returns the error for a call that needs a leader while this member has none.
 func (g *gate) noLeader() error {
-	if g.isRemoved() {
+	if g.removed() {
 		return errRemoved
 	}
 	return errNoMajority
@@ -307,7 +305,7 @@ func (g *gate) checkLeader(minAge time.Duration, log *zap.Logger) {
 	if g.checks.leaderless++; g.checks.leaderless < leaderlessTicks {
 		return
 	}
-	if g.setLost(true) && !g.isRemoved() {
+	if g.setLost(true) && !g.removed() {
 		log.Warn("quorum is lost: this member cannot reach a majority of the members, and serves only requests that need no quorum" +
 			recoveryHint)
 	}

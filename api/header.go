@@ -4,6 +4,8 @@ import (
 	"sync/atomic"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/kvd-io/kvd/internal/base/atomicmax"
 )
 
 // headers creates the response headers of a member.
@@ -16,14 +18,7 @@ type headers struct {
 }
 
 // note must be called before a revision is sent to a client.
-func (h headers) note(revision int64) {
-	for {
-		old := h.returned.Load()
-		if revision <= old || h.returned.CompareAndSwap(old, revision) {
-			return
-		}
-	}
-}
+func (h headers) note(revision int64) { atomicmax.Raise(h.returned, revision) }
 
 // fill sets the fields of a header. revision is 0 for a response without a revision.
 func (h headers) fill(to *pb.ResponseHeader, revision int64) {

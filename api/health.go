@@ -54,11 +54,11 @@ func (s *Server) serveHealth(w http.ResponseWriter, r *http.Request) {
 	// member. Skip the test read if this member has no replica of the key that it reads.
 	if reason == "" && (!serializable || s.holdsFirstKey()) {
 		err := s.readCheck(serializable)(r.Context())
-		if err == nil && !serializable && s.cfg.ShardsServed != nil {
-			err = s.cfg.ShardsServed(r.Context())
+		if err == nil && !serializable {
+			err = s.cfg.Health.CheckShards(r.Context())
 		}
 		if err == nil && !serializable {
-			err = s.cfg.CaughtUp(r.Context())
+			err = s.cfg.Health.AwaitReady(r.Context())
 		}
 		if err != nil {
 			reason = fmt.Sprintf("RANGE ERROR:%s", err)
@@ -92,7 +92,7 @@ func isHealthProbe(req any) bool {
 
 // alarmReason names the first alarm that is not excluded.
 func (s *Server) alarmReason(excluded []string) string {
-	for _, alarm := range s.cfg.Alarms() {
+	for _, alarm := range AlarmMembers(s.cfg.Cluster.StandingAlarms()) {
 		name := alarm.Alarm.String()
 		if slices.Contains(excluded, name) {
 			continue
@@ -109,9 +109,7 @@ func (s *Server) alarmReason(excluded []string) string {
 // firstKey is the lowest possible key.
 const firstKey = "\x00"
 
-func (s *Server) holdsFirstKey() bool {
-	return s.cfg.HoldsKey == nil || s.cfg.HoldsKey([]byte(firstKey))
-}
+func (s *Server) holdsFirstKey() bool { return s.cfg.Store.HoldsKey([]byte(firstKey)) }
 
 // readCheck returns a health check that reads the lowest possible key, as etcd's checks do. The
 // read bypasses authentication.
@@ -140,9 +138,9 @@ const firstKeyTimeout = 250 * time.Millisecond
 // timeout, the check passes as long as the cluster responds. For a linearizable check, the
 // sequencer must respond as well.
 func (s *Server) readyCheck(serializable bool) feature.Check {
-	read, responds := s.readCheck(serializable), s.cfg.Sequenced
-	if serializable || responds == nil {
-		responds = func(ctx context.Context) error { return s.cfg.Cluster.Barrier(ctx) }
+	read, responds := s.readCheck(serializable), s.cfg.Cluster.Barrier
+	if !serializable {
+		responds = func(ctx context.Context) error { _, err := s.cfg.Cluster.Current(ctx); return err }
 	}
 	return func(ctx context.Context) error {
 		// As in etcd, the serializable check tests only this member's storage and needs no quorum.
@@ -166,7 +164,7 @@ func (s *Server) readyCheck(serializable bool) feature.Check {
 }
 
 func (s *Server) corruptionCheck(context.Context) error {
-	for _, alarm := range s.cfg.Alarms() {
+	for _, alarm := range AlarmMembers(s.cfg.Cluster.StandingAlarms()) {
 		if alarm.Alarm == pb.AlarmType_CORRUPT {
 			return fmt.Errorf("alarm activated: %s", alarm.Alarm)
 		}

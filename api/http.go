@@ -73,13 +73,9 @@ func (s *Server) serveVersion(w http.ResponseWriter, _ *http.Request) {
 	v := struct {
 		etcd.Versions
 		// KVD is kvd's own version, and Level is the cluster compatibility level.
-		KVD   string         `json:"kvd,omitempty"`
-		Level *version.Level `json:"kvd_level,omitempty"`
-	}{Versions: etcd.Versions{Server: version.Etcd(), Cluster: version.Cluster(), Storage: version.Cluster()}}
-	if s.cfg.Level != nil {
-		level := s.cfg.Level()
-		v.KVD, v.Level = version.Version, &level
-	}
+		KVD   string        `json:"kvd"`
+		Level version.Level `json:"kvd_level"`
+	}{etcd.Versions{Server: version.Etcd(), Cluster: version.Cluster(), Storage: version.Cluster()}, version.Version, s.cfg.Level()}
 	w.Header().Set("Content-Type", "application/json")
 	// Ignore both errors: marshaling this struct cannot fail, and the client may have disconnected.
 	b, _ := json.Marshal(&v)

@@ -13,6 +13,11 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"go.uber.org/zap"
 	"go.uber.org/zap/zaptest/observer"
+
+	"github.com/kvd-io/kvd/internal/feature"
+	diagnosticsservice "github.com/kvd-io/kvd/internal/feature/diagnostics/service"
+	healthservice "github.com/kvd-io/kvd/internal/feature/health/service"
+	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
 // ask sends a plain HTTP request to the server, and returns the status code and the body.
@@ -32,8 +37,7 @@ func (f *fixture) ask(method, path, body string) (int, string) {
 }
 
 func TestActiveAlarmsFailHealthChecksUnlessExcluded(t *testing.T) {
-	var alarms []*pb.AlarmMember
-	f := newFixture(t, func(c *Config) { c.Alarms = func() []*pb.AlarmMember { return alarms } })
+	f := newFixture(t, nil)
 	defer http.DefaultClient.CloseIdleConnections()
 	for _, row := range []struct {
 		alarms []pb.AlarmType
@@ -53,9 +57,9 @@ func TestActiveAlarmsFailHealthChecksUnlessExcluded(t *testing.T) {
 		{[]pb.AlarmType{pb.AlarmType_CORRUPT}, "/readyz/data_corruption", 503, "[-]data_corruption failed: alarm activated: CORRUPT\n\n"},
 		{[]pb.AlarmType{pb.AlarmType_CORRUPT}, "/readyz?exclude=data_corruption&exclude=nonsense", 200, "ok\n"},
 	} {
-		alarms = nil
+		require.NoError(t, f.cluster.ClearAlarm(t.Context(), nil, true))
 		for _, a := range row.alarms {
-			alarms = append(alarms, &pb.AlarmMember{MemberID: 5, Alarm: a})
+			require.NoError(t, f.cluster.RaiseAlarm(t.Context(), &kvdpb.Alarm{Member: 5, Type: alarmTypes[a]}))
 		}
 		code, body := f.ask(http.MethodGet, row.path, "")
 		require.Equal(t, row.code, code, row)
@@ -86,8 +90,8 @@ func TestReadyzFailsOnLearners(t *testing.T) {
 func TestReadyzFailsUntilReplicasHaveCaughtUp(t *testing.T) {
 	lacks, stuck := errors.New("the replica of shard 7 has not caught up"), error(nil)
 	f := newFixture(t, func(c *Config) {
-		c.Ready = func() error { return lacks }
-		c.Progresses = func(context.Context) error { return stuck }
+		withShardAdmin(c, healthservice.Sources{Ready: func() error { return lacks }}, &fakeOperations{})
+		c.add(feature.Feature{Liveness: map[string]feature.Check{"progress": func(context.Context) error { return stuck }}})
 	})
 	defer http.DefaultClient.CloseIdleConnections()
 	code, body := f.ask(http.MethodGet, "/readyz", "")
@@ -107,7 +111,10 @@ func TestReadyzFailsUntilReplicasHaveCaughtUp(t *testing.T) {
 func TestLogLevelChangesAtRunTime(t *testing.T) {
 	level := zap.NewAtomicLevelAt(zap.InfoLevel)
 	core, logs := observer.New(level)
-	f := newFixture(t, func(c *Config) { c.Logger, c.LogLevel = zap.New(core), &level })
+	f := newFixture(t, func(c *Config) {
+		c.Logger = zap.New(core)
+		withDebug(c, diagnosticsservice.DebugConfig{Level: &level})
+	})
 	defer http.DefaultClient.CloseIdleConnections()
 	code, body := f.ask(http.MethodGet, "/config/local/log", "")
 	require.Equal(t, 200, code)
@@ -127,7 +134,7 @@ func TestLogLevelChangesAtRunTime(t *testing.T) {
 
 func TestDebugTraceEndpointsAreServedOnlyWhenEnabled(t *testing.T) {
 	for _, debug := range []bool{false, true} {
-		f := newFixture(t, func(c *Config) { c.Debug = debug })
+		f := newFixture(t, func(c *Config) { withDebug(c, diagnosticsservice.DebugConfig{Traces: debug}) })
 		want := 404
 		if debug {
 			want = 200

@@ -8,7 +8,6 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/kvd-io/kvd/api/busy"
@@ -26,6 +25,7 @@ import (
 type kvServer struct {
 	headers
 	router          Router
+	health          Health
 	gate            *gate
 	admit           *admission.Control
 	writes          *overload.Shedder
@@ -35,10 +35,6 @@ type kvServer struct {
 	routeQueries    *atomic.Int64
 	maxTxnOps       int
 	maxRequestBytes int
-	// caughtUp is Config.CaughtUp.
-	caughtUp func(context.Context) error
-	// turn, if not nil, waits until the tenant may run another request. See Tenancy.Turn.
-	turn func(context.Context) (done func(), err error)
 }
 
 // kvDesc returns a copy of pb.KV_ServiceDesc with hand-written handlers. These handlers keep the
@@ -108,7 +104,7 @@ func (s *kvServer) serve(ctx context.Context, m proto.Message, raw []byte, reply
 		return err
 	}
 	if isHealthProbe(m) {
-		if err := s.caughtUp(ctx); err != nil {
+		if err := s.health.AwaitReady(ctx); err != nil {
 			return errCatchingUp
 		}
 	}
@@ -155,16 +151,6 @@ func (s *kvServer) withFloor(ctx context.Context, m proto.Message) context.Conte
 // do waits until the request is admitted, and then passes it to the router. It stores the response
 // in res, which it leaves empty after an error.
 func (s *kvServer) do(ctx context.Context, r *admission.Request, m proto.Message, raw []byte, res *router.Response) error {
-	if s.turn != nil && !admission.Concurrency.Exempt(ctx, m) {
-		done, err := s.turn(ctx)
-		switch {
-		case err != nil && ctx.Err() != nil:
-			return status.FromContextError(ctx.Err()).Err()
-		case err != nil:
-			return advised(rpctypes.ErrGRPCRequestTooManyRequests, err.Error())
-		}
-		defer done()
-	}
 	discard := func() {
 		if res.Body != nil {
 			res.Body.Free()
@@ -227,7 +213,7 @@ func (s *kvServer) compact(ctx context.Context, req *pb.CompactionRequest, dec f
 	if err := s.admit.Guard.Change(); err != nil {
 		return nil, err
 	}
-	err = s.admit.RunConfirmed(ctx, (*auth.Caller).ChangeAsRoot, func(ctx context.Context) (err error) {
+	err = s.admit.Auth.RunConfirmed(ctx, (*auth.Caller).ChangeAsRoot, func(ctx context.Context) (err error) {
 		if resp, err = s.router.Compact(ctx, req); err == nil {
 			s.fill(resp.Header, resp.Header.Revision)
 		}

@@ -25,7 +25,7 @@ func (s *maintenanceServer) MoveLeader(ctx context.Context, req *pb.MoveLeaderRe
 			return nil, clusterError(ctx, err)
 		}
 	}
-	return &pb.MoveLeaderResponse{Header: s.header(s.storage().Revision)}, nil
+	return &pb.MoveLeaderResponse{Header: s.header(s.store.Report().Revision)}, nil
 }
 
 // Downgrade implements pb.MaintenanceServer. kvd's storage format does not depend on the etcd API
@@ -63,7 +63,7 @@ func (s *maintenanceServer) Downgrade(ctx context.Context, req *pb.DowngradeRequ
 	default:
 		return nil, status.Errorf(codes.InvalidArgument, "kvd: unknown downgrade action %d", req.Action)
 	}
-	return &pb.DowngradeResponse{Header: s.header(s.storage().Revision), Version: majorMinor(version.Cluster())}, nil
+	return &pb.DowngradeResponse{Header: s.header(s.store.Report().Revision), Version: majorMinor(version.Cluster())}, nil
 }
 
 // downgradeTarget validates a version such as "3.6" or "3.6.0", and returns its long form. As in

@@ -7,7 +7,6 @@ import (
 	"net/http"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -32,7 +31,7 @@ func exhausted(t *testing.T) *limit.Limiter {
 	l := limit.New()
 	l.Set([]*kvdpb.Limit{{Name: "team", Prefix: []byte("a/"), Writes: 1, Bytes: 1}, {Name: "leases", Writes: 1 << 40}}, 1)
 	bill := l.Payer(nil).Charge(nil, []byte("a/"), limit.Amount{1, 1, 1})
-	require.NoError(t, l.Enter(t.Context(), bill, 0, time.Minute))
+	require.NoError(t, second(l.Admit(t.Context(), bill, 0, time.Minute)))
 	for range 1 << 6 {
 		bill.Read(1 << 20)
 	}
@@ -146,30 +145,4 @@ func TestTxnOperationsCountAgainstRateLimits(t *testing.T) {
 			}
 		})
 	}
-}
-
-// With Tenancy.Turn set, an admitted request calls its done function, a rejected request gets the
-// reason as an error detail, and deletes skip the queue.
-func TestFullTenantQueueRejectsReadsButNotDeletes(t *testing.T) {
-	var full atomic.Bool
-	var done atomic.Int64
-	f := newFixture(t, func(c *Config) {
-		c.Tenancy.Turn = func(context.Context) (func(), error) {
-			if full.Load() {
-				return nil, errors.New("the line is long")
-			}
-			return func() { done.Add(1) }, nil
-		}
-	})
-	ctx, kv, key := t.Context(), pb.NewKVClient(f.client.ActiveConnection()), []byte("k")
-	_, err := kv.Put(ctx, &pb.PutRequest{Key: key})
-	require.NoError(t, err)
-	require.EqualValues(t, 1, done.Load())
-
-	full.Store(true)
-	_, err = kv.Range(ctx, &pb.RangeRequest{Key: key})
-	require.Equal(t, rpctypes.ErrorDesc(rpctypes.ErrGRPCRequestTooManyRequests), rpctypes.ErrorDesc(err))
-	require.Equal(t, "the line is long", status.Convert(err).Details()[0].(*errdetails.LocalizedMessage).Message)
-	_, err = kv.DeleteRange(ctx, &pb.DeleteRangeRequest{Key: key})
-	require.NoError(t, err)
 }

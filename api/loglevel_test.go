@@ -14,6 +14,7 @@ import (
 	"golang.org/x/crypto/bcrypt"
 
 	"github.com/kvd-io/kvd/auth"
+	diagnosticsservice "github.com/kvd-io/kvd/internal/feature/diagnostics/service"
 	"github.com/kvd-io/kvd/placement/authstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard/ownership"
@@ -65,7 +66,10 @@ func TestOnlyRootChangesTheLogLevel(t *testing.T) {
 	require.NoError(t, err)
 	defer service.Close()
 	level := zap.NewAtomicLevelAt(zap.InfoLevel)
-	f := newFixture(t, func(c *Config) { c.LogLevel, c.Auth = &level, service })
+	f := newFixture(t, func(c *Config) {
+		c.Auth = service
+		withDebug(c, diagnosticsservice.DebugConfig{Level: &level})
+	})
 	defer http.DefaultClient.CloseIdleConnections()
 	token := func(user string) string {
 		token, err := service.Authenticate(context.Background(), user, "pw")

@@ -16,20 +16,17 @@ type maintenanceServer struct {
 	pb.UnimplementedMaintenanceServer
 	headers
 	router    Router
-	storage   func() Storage
+	store     Store
+	health    Health
 	snapshots Snapshots
 	guard     Guard
-	// defragment frees the disk space of compacted data. It may be nil.
-	defragment func(context.Context) error
 	// timeout limits cluster operations: Alarm, MoveLeader and Downgrade.
 	timeout time.Duration
-	// progress is Config.Progress.
-	progress func() Storage
 }
 
 // Status implements pb.MaintenanceServer. It works without quorum.
 func (s *maintenanceServer) Status(context.Context, *pb.StatusRequest) (*pb.StatusResponse, error) {
-	st := s.progress()
+	st := s.health.Progress()
 	resp := &pb.StatusResponse{
 		Header:           s.header(st.Revision),
 		Version:          version.Etcd(),
@@ -62,10 +59,8 @@ func (s *maintenanceServer) Status(context.Context, *pb.StatusRequest) (*pb.Stat
 // Defragment implements pb.MaintenanceServer. It frees the disk space of compacted data, and blocks
 // no other request. As in etcd, the response has no header.
 func (s *maintenanceServer) Defragment(ctx context.Context, _ *pb.DefragmentRequest) (*pb.DefragmentResponse, error) {
-	if s.defragment != nil {
-		if err := s.defragment(ctx); err != nil {
-			return nil, err
-		}
+	if err := s.store.Defragment(ctx); err != nil {
+		return nil, err
 	}
 	return &pb.DefragmentResponse{}, nil
 }

@@ -34,7 +34,8 @@ func startWithPlainHTTP2(s *Server) error {
 func proxiedTenant(t *testing.T, edit func(*Config)) (*fixture, *memlimit.Budget) {
 	budget := memlimit.NewPools(256 << 20).Open()
 	return newFixtureStartedBy(t, func(c *Config) {
-		c.Tenancy.Memory, c.Gateway = budget, true
+		withMemory(c, budget)
+		c.Gateway = true
 		edit(c)
 	}, startWithPlainHTTP2), budget
 }
@@ -152,17 +153,23 @@ func TestUnreadStreamsDoNotBlockASharedConnection(t *testing.T) {
 	require.NoError(t, err)
 }
 
+// heldWrites closes arrived at the only write, and holds that write until release is closed.
+type heldWrites struct {
+	noGuard
+	arrived, release chan struct{}
+}
+
+func (g heldWrites) Change() error {
+	close(g.arrived)
+	<-g.release
+	return nil
+}
+
 func TestHeadersOfAGRPCCallOverHTTPAreChargedOnce(t *testing.T) {
 	const headerSize = 512 << 10
 	release := make(chan struct{})
 	arrived := make(chan struct{})
-	f, budget := proxiedTenant(t, func(c *Config) {
-		c.Tenancy.Turn = func(context.Context) (func(), error) {
-			close(arrived)
-			<-release
-			return func() {}, nil
-		}
-	})
+	f, budget := proxiedTenant(t, func(c *Config) { c.Guard = heldWrites{arrived: arrived, release: release} })
 	conn, body := f.sharedConnection(), grpcFrame(t, &pb.PutRequest{Key: []byte("k")})
 	var client sync.WaitGroup
 	defer client.Wait()

@@ -26,6 +26,7 @@ import (
 
 	"github.com/kvd-io/kvd/internal/admission"
 	"github.com/kvd-io/kvd/internal/admission/memlimit"
+	migrateservice "github.com/kvd-io/kvd/internal/feature/migrate/service"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/router"
 )
@@ -34,7 +35,9 @@ import (
 func smallTenant(t *testing.T, edit func(*Config)) (*fixture, *memlimit.Budget, *grpc.ClientConn) {
 	budget := memlimit.NewPools(256 << 20).Open()
 	f := newFixture(t, func(c *Config) {
-		c.Tenancy.Memory, c.AnswerBytes, c.Gateway, c.Console = budget, 128<<20, true, true
+		withMemory(c, budget)
+		withConsole(c)
+		c.Tenancy.Room = memlimit.New(128 << 20)
 		if edit != nil {
 			edit(c)
 		}
@@ -56,7 +59,7 @@ func isZero(bytes int64) bool { return bytes == 0 }
 // with a budget that is used up.
 func TestEveryMethodAndRouteIsRejectedWhenTenantMemoryIsUsedUp(t *testing.T) {
 	cfg, budget := withAllFeatures(t), memlimit.NewPools(256<<20).Open()
-	cfg.Tenancy.Memory = budget
+	withMemory(&cfg, budget)
 	s, err := New(cfg)
 	require.NoError(t, err)
 	defer s.Stop(0)
@@ -150,7 +153,7 @@ func (endlessStream) RangeStream(_ context.Context, _ *pb.RangeRequest, send fun
 }
 
 func TestStalledRangeStreamsStayWithinResponseMemoryBudget(t *testing.T) {
-	f, _, conn := smallTenant(t, func(c *Config) { c.Router, c.AnswerBytes = endlessStream{c.Router.(*fakeRouter)}, 8<<20 })
+	f, _, conn := smallTenant(t, func(c *Config) { c.Router, c.Tenancy.Room = endlessStream{c.Router.(*fakeRouter)}, memlimit.New(8<<20) })
 	for range 20 {
 		_, err := pb.NewKVClient(conn).RangeStream(t.Context(), &pb.RangeRequest{Key: []byte("a"), RangeEnd: []byte("b")})
 		require.NoError(t, err)
@@ -164,7 +167,9 @@ func TestStalledRangeStreamsStayWithinResponseMemoryBudget(t *testing.T) {
 // A stream has two chunks in memory while it sends the encoding of the first.
 func TestRangeStreamsOfLargeValuesFitIntoTheResponseMemory(t *testing.T) {
 	const streams, streamBytes, roomBytes, exemptBytes = 40, 3 * (2 << 20), 48 << 20, 4 << 20
-	f, _, conn := smallTenant(t, func(c *Config) { c.Router, c.AnswerBytes = endlessStream{c.Router.(*fakeRouter)}, roomBytes })
+	f, _, conn := smallTenant(t, func(c *Config) {
+		c.Router, c.Tenancy.Room = endlessStream{c.Router.(*fakeRouter)}, memlimit.New(roomBytes)
+	})
 	for range streams {
 		_, err := pb.NewKVClient(conn).RangeStream(t.Context(), &pb.RangeRequest{Key: []byte("a"), RangeEnd: []byte("b")})
 		require.NoError(t, err)
@@ -173,7 +178,7 @@ func TestRangeStreamsOfLargeValuesFitIntoTheResponseMemory(t *testing.T) {
 }
 
 func TestJSONGatewayBuffersCountAgainstTenantMemoryBudget(t *testing.T) {
-	f, _, _ := smallTenant(t, func(c *Config) { c.Router, c.AnswerBytes = longLists{c.Router.(*fakeRouter)}, 8<<20 })
+	f, _, _ := smallTenant(t, func(c *Config) { c.Router, c.Tenancy.Room = longLists{c.Router.(*fakeRouter)}, memlimit.New(8<<20) })
 	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
 	list := func(limit int64) (int, []byte) {
 		req, err := json.Marshal(&pb.RangeRequest{Key: []byte("a"), RangeEnd: []byte("b"), Limit: limit})
@@ -211,7 +216,7 @@ func withConn(ctx context.Context, c *trackedConn) context.Context {
 }
 
 func TestRequestIsChargedForItsDecodedSize(t *testing.T) {
-	f, _, conn := smallTenant(t, func(c *Config) { c.Features, c.Standby = nil, kvdpb.UnimplementedStandbyAdminServer{} })
+	f, _, conn := smallTenant(t, func(c *Config) { c.add(migrateservice.New(kvdpb.UnimplementedStandbyAdminServer{})) })
 	send := func(users int) error {
 		req := &kvdpb.StandbyUsersRequest{Users: &kvdpb.AuthState{Users: make([]*kvdpb.AuthUser, users)}}
 		_, err := kvdpb.NewStandbyAdminClient(conn).Users(t.Context(), req)

@@ -127,7 +127,7 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	flag(hasLeaderDesc, leader != 0)
 	flag(isLeaderDesc, leader == c.s.cfg.Member)
 	flag(isLearnerDesc, isLearner(c.s.cfg.Cluster, c.s.cfg.Member))
-	st := c.s.cfg.Progress()
+	st := c.s.cfg.Health.Progress()
 	gauge(dbSizeDesc, float64(st.DiskBytes))
 	gauge(dbInUseDesc, float64(st.LiveBytes))
 	gauge(quotaDesc, float64(c.s.cfg.Guard.Quota()))
@@ -199,7 +199,7 @@ func (c collector) collectRequests(ch chan<- prometheus.Metric) {
 	} {
 		ch <- Histogram(d, h.Snapshot())
 	}
-	for _, a := range c.s.cfg.Alarms() {
+	for _, a := range AlarmMembers(c.s.cfg.Cluster.StandingAlarms()) {
 		ch <- prometheus.MustNewConstMetric(alarmsDesc, prometheus.GaugeValue, 1, fmt.Sprintf("%x", a.MemberID), a.Alarm.String())
 	}
 }

@@ -69,13 +69,14 @@ func TestShardAdminRPCsCallBackendAndReturnItsResults(t *testing.T) {
 // The admin service reports each member's version, and /version reports this member's.
 func TestVersionsRPCAndEndpointReportKVDVersions(t *testing.T) {
 	f := newFixture(t, func(c *Config) {
-		c.Level = func() version.Level { return version.Level1 }
-		c.Versions = func(context.Context) placement.Levels {
+		sources := isReady
+		sources.Versions = func(context.Context) placement.Levels {
 			return placement.Levels{Level: 1, HeldBack: "a reason", Members: []placement.MemberLevel{
 				{Member: &kvdpb.Member{Id: 5, Name: "five"}, Version: "v9", Newest: 2, Stamped: 1},
 				{Member: &kvdpb.Member{Id: 6, Name: "six"}, Err: context.Canceled},
 			}}
 		}
+		withShardAdmin(c, sources, &fakeOperations{})
 	})
 	defer http.DefaultClient.CloseIdleConnections()
 	all, err := kvdpb.NewShardAdminClient(f.client.ActiveConnection()).Versions(t.Context(), &kvdpb.VersionsRequest{})
@@ -89,7 +90,7 @@ func TestVersionsRPCAndEndpointReportKVDVersions(t *testing.T) {
 	page := map[string]any{}
 	require.NoError(t, json.NewDecoder(resp.Body).Decode(&page))
 	require.Equal(t, map[string]any{"etcdserver": version.Etcd(), "etcdcluster": version.Cluster(), "storage": version.Cluster(),
-		"kvd": version.Version, "kvd_level": 1.0}, page)
+		"kvd": version.Version, "kvd_level": 10.0}, page)
 }
 
 func second[T any](_ T, err error) error { return err }

@@ -17,7 +17,10 @@ import (
 func TestCrossOriginRequestsAreRejectedOnlyOnKVDSpecificRoutes(t *testing.T) {
 	const evil, named = "https://evil.example", "https://ops.example"
 	for _, cors := range [][]string{{"*"}, nil, {"*", named}, {named}} {
-		f := newFixture(t, func(c *Config) { c.Gateway, c.Console, c.CORS = true, true, cors })
+		f := newFixture(t, func(c *Config) {
+			withConsole(c)
+			c.CORS = cors
+		})
 		trusted := http.StatusForbidden
 		if len(cors) > 0 && cors[len(cors)-1] == named {
 			trusted = http.StatusOK

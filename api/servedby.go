@@ -34,13 +34,13 @@ func (s *kvServer) reportServedBy(ctx context.Context, req proto.Message, res *r
 		return
 	}
 	end, _ := keyspace.UserKey(res.Shard.End)
-	if !s.admit.AuthOff() {
+	if !s.admit.Auth.Off() {
 		var from, to []byte
 		around := func(c *auth.Caller) error {
 			from, to = c.Around(admission.FirstKey(req))
 			return nil
 		}
-		if s.admit.Run(ctx, around, func(context.Context) error { return nil }) != nil {
+		if s.admit.Auth.Run(ctx, around, func(context.Context) error { return nil }) != nil {
 			return
 		}
 		start, end = intersect(start, end, from, to)

@@ -103,17 +103,12 @@ func New(cfg Config) (*Server, error) {
 	cfg, policies := s.cfg, s.features.policies
 	s.admit = cfg.admission()
 	s.authorizer = &authorizer{Control: s.admit, policies: policies, outages: s.guardOutages()}
-	s.gate = newGate(cfg.Cluster, policies, s.features.onQuorum...)
-	s.gate.removed = cfg.Removed
+	s.gate = newGate(cfg.Cluster, policies, cfg.Removed, s.features.onQuorum...)
 	s.auditor = &auditor{admit: s.admit, policies: policies, log: cmp.Or(cfg.Tenancy.Audit, cfg.Logger), tenant: cfg.Tenancy.Name}
 	if cfg.Tenancy.Tenant {
 		s.budget = &budget{admit: s.admit, policies: policies, admitAuth: cfg.Tenancy.AdmitAuth, stopping: s.ctx}
 	}
-	memory := cfg.Tenancy.Room
-	if memory == nil {
-		memory = memlimit.New(cfg.AnswerBytes)
-	}
-	s.room = memory.Share()
+	s.room = cfg.Tenancy.Room.Share()
 	context.AfterFunc(s.ctx, s.room.Close)
 	if s.admit.Responses = s.room; cfg.Tenancy.Memory != nil {
 		s.admit.Tenant.Control = s.admit
@@ -123,9 +118,7 @@ func New(cfg Config) (*Server, error) {
 	}
 	s.Recorder = cfg.Usage
 	s.stats.slow = &slowLog{log: cfg.Logger, after: cfg.SlowRequest, recent: s.Slow, user: s.admit.User}
-	if cfg.Auth != nil {
-		s.Busy.User = s.admit.User
-	}
+	s.Busy.User = s.admit.User
 	s.meters.prepare()
 	s.Count(s.meters.requests[:])
 	if !cfg.Tenancy.Tenant {
@@ -246,15 +239,13 @@ func (s *Server) options() []grpc.ServerOption {
 		grpc.ChainUnaryInterceptor(s.unaryInterceptors()...),
 		grpc.ChainStreamInterceptor(s.streamInterceptors()...),
 		grpc.UnknownServiceHandler(s.unimplemented),
+		grpc.InTapHandle(s.tap),
 	}
 	if s.memory != nil {
 		opts = append(opts, grpc.StreamInterceptor(s.memory.interceptStream)) // runs before the chain
 	}
 	if !s.cfg.Tenancy.Tenant {
 		opts = append(opts, grpc.NumStreamWorkers(streamWorkers))
-	}
-	if s.cfg.Tenancy.Whose != nil || s.memory != nil || s.writes != nil {
-		opts = append(opts, grpc.InTapHandle(s.tap))
 	}
 	if s.cfg.Calls != nil {
 		opts = append(opts, grpc.StatsHandler(s.cfg.Calls))
@@ -297,13 +288,11 @@ func (s *Server) register() {
 	both := registrars{outer, s.inner}
 	both.RegisterService(s.auditor.wrapKV(kvDesc()), &kvServer{
 		headers: h, router: outageRouter{s.cfg.Router, s.authorizer.outages}, gate: s.gate, admit: s.admit, writes: s.writes,
-		stats: &s.stats, meters: &s.meters, busy: &s.Busy, routeQueries: &s.routeQueries, caughtUp: s.cfg.CaughtUp,
-		turn: s.cfg.Tenancy.Turn, maxTxnOps: int(s.cfg.MaxTxnOps), maxRequestBytes: int(s.cfg.MaxRequestBytes),
+		stats: &s.stats, meters: &s.meters, busy: &s.Busy, routeQueries: &s.routeQueries, health: s.cfg.Health,
+		maxTxnOps: int(s.cfg.MaxTxnOps), maxRequestBytes: int(s.cfg.MaxRequestBytes),
 	})
-	if s.cfg.Auth != nil {
-		s.watches = newGuardedStreams(s.cfg.Auth)
-		pb.RegisterAuthServer(outer, &authServer{headers: h, auth: s.cfg.Auth, storage: s.cfg.Storage, checkDisable: s.cfg.Tenancy.CheckAuthDisable})
-	}
+	s.watches = newGuardedStreams(s.cfg.Auth)
+	pb.RegisterAuthServer(outer, &authServer{headers: h, auth: s.cfg.Auth, store: s.cfg.Store, checkDisable: s.cfg.Tenancy.CheckAuthDisable})
 	watches := watchServer{
 		headers: h, watcher: s.cfg.Watcher, meters: &s.meters.watches, admission: s.admit, streams: s.watches,
 		admit: s.cfg.Tenancy.AdmitWatch, router: s.cfg.Router,
@@ -318,8 +307,8 @@ func (s *Server) register() {
 	pb.RegisterLeaseServer(both, &leaseServer{headers: h, leases: s.cfg.Leases, guard: s.cfg.Guard, admit: s.admit, shedders: s.shedders, stopping: s.ctx})
 	pb.RegisterClusterServer(outer, &clusterServer{headers: h, membership: s.cfg.Membership})
 	pb.RegisterMaintenanceServer(outer, &maintenanceServer{
-		headers: h, router: s.cfg.Router, storage: s.cfg.Storage, snapshots: s.cfg.Snapshots, guard: s.cfg.Guard, timeout: s.cfg.RequestTimeout,
-		defragment: s.cfg.Defragment, progress: s.cfg.Progress,
+		headers: h, router: s.cfg.Router, store: s.cfg.Store, health: s.cfg.Health, snapshots: s.cfg.Snapshots, guard: s.cfg.Guard,
+		timeout: s.cfg.RequestTimeout,
 	})
 	for _, desc := range s.features.services {
 		outer.RegisterService(desc, nil)
@@ -361,9 +350,6 @@ func (s *Server) streamInterceptors() []grpc.StreamServerInterceptor {
 	return all
 }
 
-// Alone reports whether this member has lost quorum.
-func (s *Server) Alone() bool { return s.gate.alone() }
-
 // CheckQuorum notices a loss of quorum, and its end, on a server that has not been started yet. The
 // caller repeats it periodically. Start begins its own checks, so CheckQuorum then does nothing.
 func (s *Server) CheckQuorum() {
@@ -396,9 +382,7 @@ func (s *Server) Start() error {
 	}
 	s.gate.open()
 	s.spawn("record of what clients do", func() error { s.Recorder.Run(s.ctx); return nil })
-	if s.watches != nil {
-		s.spawn("watch on auth", func() error { s.watches.run(s.ctx); return nil })
-	}
+	s.spawn("watch on auth", func() error { s.watches.run(s.ctx); return nil })
 	for _, worker := range s.features.Workers {
 		s.wg.Go(func() { worker(s.ctx) })
 	}

@@ -24,9 +24,11 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvd-io/kvd/internal/feature"
+	diagnosticsservice "github.com/kvd-io/kvd/internal/feature/diagnostics/service"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard"
+	"github.com/kvd-io/kvd/version"
 )
 
 func TestKVResponsesHaveCorrectDataAndHeaders(t *testing.T) {
@@ -193,9 +195,9 @@ func TestRequestsThatNeedLeaderFailAfterQuorumLoss(t *testing.T) {
 	require.Equal(t, errNoMajority.Error(), err.Error())
 	_, err = kv.Range(plain, &pb.RangeRequest{Key: []byte("a"), Serializable: true})
 	require.NoError(t, err)
-	require.True(t, f.server.Alone())
+	require.True(t, f.server.gate.alone())
 	f.cluster.setLeader(5)
-	require.False(t, f.server.Alone())
+	require.False(t, f.server.gate.alone())
 	_, err = kv.Put(plain, &pb.PutRequest{Key: []byte("a")})
 	require.NoError(t, err)
 }
@@ -231,8 +233,7 @@ func TestMemberThatStartedWithoutQuorumServesNoKeysUntilItIsReady(t *testing.T) 
 
 func TestRemovedMemberDoesNotAdviseARecovery(t *testing.T) {
 	core, logs := observer.New(zap.WarnLevel)
-	g := newGate(&fakeCluster{}, nil)
-	g.removed = func() bool { return true }
+	g := newGate(&fakeCluster{}, nil, func() bool { return true })
 	for range leaderlessTicks {
 		g.checkLeader(0, zap.New(core))
 	}
@@ -243,7 +244,7 @@ func TestRemovedMemberDoesNotAdviseARecovery(t *testing.T) {
 // When quorum is lost, calls in progress fail with an unknown outcome. Lock waiters keep waiting.
 func TestQuorumLossCancelsPendingCalls(t *testing.T) {
 	cluster := &fakeCluster{leader: 5}
-	g := newGate(cluster, nil)
+	g := newGate(cluster, nil, never)
 	began, block := make(chan struct{}), make(chan struct{})
 	call := func(method string) chan error {
 		ended := make(chan error, 1)
@@ -310,8 +311,9 @@ func TestClusterAndMaintenanceRPCsReportMemberState(t *testing.T) {
 	require.NoError(t, err)
 	require.Empty(t, alarms.Alarms)
 
-	_, err = f.client.AuthEnable(ctx)
-	require.Equal(t, codes.Unimplemented, status.Code(err))
+	users, err := f.client.AuthStatus(ctx)
+	require.NoError(t, err)
+	require.False(t, users.Enabled)
 	check, err := healthpb.NewHealthClient(f.client.ActiveConnection()).Check(ctx, &healthpb.HealthCheckRequest{})
 	require.NoError(t, err)
 	require.Equal(t, healthpb.HealthCheckResponse_SERVING, check.Status)
@@ -348,7 +350,10 @@ func TestShardAdminListsAndSplitsShards(t *testing.T) {
 }
 
 func TestHealthVersionAndMetricsEndpointsReportMemberState(t *testing.T) {
-	f := newFixture(t, func(c *Config) { c.EnablePprof = true })
+	f := newFixture(t, func(c *Config) {
+		withDebug(c, diagnosticsservice.DebugConfig{Pprof: true})
+		c.add(feature.Feature{Liveness: map[string]feature.Check{"progress": doNothing, "serializable_read": doNothing}})
+	})
 	get := func(path string) (int, string) {
 		t.Helper()
 		resp, err := http.Get("http://" + f.addr + path)
@@ -365,7 +370,7 @@ func TestHealthVersionAndMetricsEndpointsReportMemberState(t *testing.T) {
 		"/readyz":                   "ok\n",
 		"/livez?verbose":            "[+]progress ok\n[+]serializable_read ok\nok\n",
 		"/readyz/linearizable_read": "ok\n",
-		"/version":                  `{"etcdserver":"` + etcd.Version + `","etcdcluster":"3.7.0","storage":"3.7.0"}`,
+		"/version":                  `{"etcdserver":"` + etcd.Version + `","etcdcluster":"3.7.0","storage":"3.7.0","kvd":"` + version.Version + `","kvd_level":10}`,
 	} {
 		code, body := get(path)
 		require.Equal(t, 200, code, path)
@@ -452,6 +457,5 @@ func TestSlowRequestsAreLogged(t *testing.T) {
 func TestNewRejectsIncompleteConfig(t *testing.T) {
 	_, err := New(Config{Ports: []Port{{Secure: true, Listener: closedListener(t)}}})
 	require.ErrorContains(t, err, "member id is zero")
-	require.ErrorContains(t, err, "Router, Watcher, Leases, Cluster, Membership, Operations and Storage")
 	require.ErrorContains(t, err, "secure port without TLS")
 }

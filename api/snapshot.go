@@ -24,9 +24,6 @@ const snapshotChunk = 255 << 10
 
 // Snapshot implements pb.MaintenanceServer. It sends the file in chunks, and then its SHA-256.
 func (s *maintenanceServer) Snapshot(_ *pb.SnapshotRequest, stream grpc.ServerStreamingServer[pb.SnapshotResponse]) error {
-	if s.snapshots == nil {
-		return status.Error(codes.Unimplemented, "kvd: this member does not support saving snapshots")
-	}
 	ctx := stream.Context()
 	w := &snapshotWriter{send: stream.Send, sum: sha256.New()}
 	f, err := s.save(ctx, w)
@@ -58,13 +55,9 @@ func (s *maintenanceServer) Snapshot(_ *pb.SnapshotRequest, stream grpc.ServerSt
 // sending the first page byte by byte. That is possible because the first page is the same in every
 // snapshot file.
 func (s *maintenanceServer) save(ctx context.Context, w *snapshotWriter) (*backup.File, error) {
-	early, ok := s.snapshots.(EarlySnapshots)
-	if !ok {
-		return s.snapshots.Save(ctx)
-	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	begun, err := early.Begin(ctx)
+	begun, err := s.snapshots.Begin(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -80,7 +73,7 @@ func (s *maintenanceServer) save(ctx context.Context, w *snapshotWriter) (*backu
 		finish()
 	}()
 	page := etcdfile.FirstPage()
-	w.version, w.left = begun.Version(), max(s.storage().LiveBytes, int64(len(page)))
+	w.version, w.left = begun.Version(), max(s.store.Report().LiveBytes, int64(len(page)))
 	err = w.trickle(finished, page)
 	if err != nil {
 		cancel()

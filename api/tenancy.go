@@ -18,23 +18,19 @@ import (
 	"github.com/kvd-io/kvd/internal/admission/memlimit"
 	"github.com/kvd-io/kvd/internal/base/suggest"
 	"github.com/kvd-io/kvd/internal/net/clientport"
-	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Tenancy configures a server for multi-tenancy, either as the host cluster or as a tenant. The
-// zero value is a cluster without tenants.
+// Tenancy configures a server for multi-tenancy, either as the host cluster or as a tenant.
+// CheckAuthDisable, CheckRequest and Room are required. A tenant also requires AdmitWatch,
+// AdmitAuth, Name, Memory and Bulk.
 type Tenancy struct {
-	// Deprecated: kvd sets Config.Features instead (package internal/feature/tenant/service). Admin
-	// applies only if Config.Features is nil.
-	Admin kvdpb.TenantAdminServer
 	// Divert routes connections that arrive at the host cluster's port. It returns the tenant that
 	// should serve a connection, given the host name that the client requested.
 	Divert func(name string) clientport.Destination
-	// CheckAuthDisable returns an error if the cluster must keep authentication enabled. It may be
-	// nil.
+	// CheckAuthDisable returns an error if the cluster must keep authentication enabled.
 	CheckAuthDisable func() error
 	// CheckRequest returns an error if a request is unsafe because the host cluster has no
-	// authentication. It sees all unary requests except those of the KV service, and may be nil.
+	// authentication. It sees all unary requests except those of the KV service.
 	CheckRequest func(ctx context.Context, req any) error
 	// Tenant is true if this server belongs to a tenant. A tenant's server has no ports of its own,
 	// and receives its connections through Server.Take. It exposes no process-wide data, such as Go
@@ -43,11 +39,9 @@ type Tenancy struct {
 	// Whose reports which cluster a host name refers to. The name may include a port. If Whose is
 	// nil, no name identifies a particular cluster (see AnybodysName).
 	Whose func(host string) Name
-	// AdmitWatch returns an error if no watch may be created now. If it is nil, all watches are
-	// admitted.
+	// AdmitWatch returns an error if no watch may be created now.
 	AdmitWatch func() error
-	// AdmitAuth returns an error if the tenant may not add users, roles or permissions. If it is
-	// nil, there is no restriction.
+	// AdmitAuth returns an error if the tenant may not add users, roles or permissions.
 	AdmitAuth func() error
 	// Limit is the name of the rate limit that the hosts impose on a tenant.
 	Limit string
@@ -56,18 +50,13 @@ type Tenancy struct {
 	// tenant had when the server started.
 	Name  func() string
 	Audit *zap.Logger
-	// Turn, if not nil, is an optional hook for queuing. It is called before each KV request except
-	// deletions, and may block. The function that it returns is called after the request. kvd
-	// itself queues requests with the field Bulk instead.
-	Turn func(context.Context) (done func(), err error)
-	// Room is the memory budget for large responses. Set it if several clusters in one process
-	// share that budget.
+	// Room is the memory budget for large responses, which all clusters in the process share.
 	Room *memlimit.Room
 	// Memory is a tenant's budget for all memory that its clients occupy, other than large
 	// responses.
 	Memory *memlimit.Budget
 	// Bulk limits how many of the tenant's requests run concurrently, and queues the others (see
-	// package admission). It may be nil.
+	// package admission).
 	Bulk *admission.Tenant
 }
 
@@ -115,7 +104,7 @@ func (t Tenancy) tap(ctx context.Context, info *tap.Info) (context.Context, erro
 // announce adds the tenant's name as a gRPC header to MemberList responses, which every user may
 // request. The console and kvctl use the header to tell which tenant they are connected to.
 func (t Tenancy) announce(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
-	if t.Name != nil && info.FullMethod == pb.Cluster_MemberList_FullMethodName {
+	if info.FullMethod == pb.Cluster_MemberList_FullMethodName {
 		_ = grpc.SetHeader(ctx, metadata.Pairs(suggest.TenantHeader, t.Name())) // fails only if the call has ended
 	}
 	return handler(ctx, req)
@@ -123,10 +112,8 @@ func (t Tenancy) announce(ctx context.Context, req any, info *grpc.UnaryServerIn
 
 // checkRequest is the interceptor that applies CheckRequest.
 func (t Tenancy) checkRequest(ctx context.Context, req any, _ *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
-	if t.CheckRequest != nil {
-		if err := t.CheckRequest(ctx, req); err != nil {
-			return nil, err
-		}
+	if err := t.CheckRequest(ctx, req); err != nil {
+		return nil, err
 	}
 	return handler(ctx, req)
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/kvd-io/kvd/api/codec"
 	"github.com/kvd-io/kvd/auth"
 	"github.com/kvd-io/kvd/internal/admission"
+	"github.com/kvd-io/kvd/internal/request/reqctx"
 	"github.com/kvd-io/kvd/watch"
 )
 
@@ -28,8 +29,7 @@ type watchServer struct {
 	router    Router
 	meters    *watchMeters
 	admission *admission.Control
-	// streams is nil on a server without authentication.
-	streams *guardedStreams
+	streams   *guardedStreams
 	// stopping is canceled when the server begins to shut down. That ends the watch streams, so
 	// that clients resume them on other members while this member is still running. It may be nil.
 	stopping context.Context
@@ -49,10 +49,8 @@ func (s *watchServer) Watch(stream grpc.BidiStreamingServer[pb.WatchRequest, pb.
 	defer ws.Close()
 	guarded := &guardedStream{stream: ws, ctx: ctx, end: cancel, client: busy.Remote(ctx)}
 	ws.Label(guarded.client, "")
-	if s.streams != nil {
-		s.streams.add(guarded)
-		defer s.streams.remove(guarded)
-	}
+	s.streams.add(guarded)
+	defer s.streams.remove(guarded)
 	go func() {
 		// A client that has closed its side of the stream still receives events.
 		if err := s.receive(ctx, stream, guarded); !errors.Is(err, io.EOF) {
@@ -148,20 +146,18 @@ func (s *watchServer) create(ctx context.Context, guarded *guardedStream, req *p
 			return guarded.stream.Refuse(ctx, err.Error())
 		}
 	}
-	if service := s.admission.Auth; service != nil {
-		// When users or roles change, the permissions of all watches are checked again. That check
-		// can miss a watch that is still being created. So if users or roles change while this
-		// function runs, repeat the check before returning.
-		before := service.Rules().Version()
-		defer func() {
-			if rules := service.Rules(); rules.Version() != before {
-				guarded.recheck(service, rules)
-			}
-		}()
-	}
-	off := s.admission.AuthOff()
-	if off {
-		if err := s.start(ctx, guarded.stream, req); s.admission.Auth == nil || !auth.IsOld(err) {
+	// When users or roles change, the permissions of all watches are checked again. That check can
+	// miss a watch that is still being created. So if users or roles change while this function
+	// runs, repeat the check before returning.
+	service := s.admission.Auth
+	before := service.Rules().Version()
+	defer func() {
+		if rules := service.Rules(); rules.Version() != before {
+			guarded.recheck(service, rules)
+		}
+	}()
+	if service.Off() {
+		if err := s.start(ctx, guarded.stream, req); !auth.IsOld(err) {
 			return err
 		}
 	}
@@ -172,8 +168,8 @@ func (s *watchServer) create(ctx context.Context, guarded *guardedStream, req *p
 		guarded.user(c.Name())
 		return nil
 	}
-	err := s.admission.Auth.Run(ctx, check, func(ctx context.Context) error {
-		err := s.admission.Auth.Fresh()
+	err := service.Run(ctx, check, func(ctx context.Context) error {
+		err := service.Fresh()
 		if err == nil {
 			err = s.start(ctx, guarded.stream, req)
 		}
@@ -183,4 +179,18 @@ func (s *watchServer) create(ctx context.Context, guarded *guardedStream, req *p
 		return guarded.stream.Refuse(ctx, err.Error())
 	}
 	return err
+}
+
+// start creates a watch that has passed its permission check. If the client asks for it (see
+// reqctx.RequestRetained), the watch may start below the compaction revision, in the history that
+// replicas still retain. That needs the root role.
+func (s *watchServer) start(ctx context.Context, stream *watch.Stream, req *pb.WatchCreateRequest) error {
+	if req.StartRevision <= 0 || !reqctx.RetainedRequested(ctx) {
+		return stream.Create(ctx, req)
+	}
+	oldest, _, err := s.router.Oldest(s.admission.ForHistory(ctx))
+	if err != nil {
+		return err
+	}
+	return stream.CreatePast(ctx, req, oldest)
 }

@@ -49,10 +49,9 @@ func (w *remoteWatch) Recv() (*pb.WatchRequest, error) {
 func startRemoteWatch(t *testing.T) *remoteWatch {
 	w := &remoteWatch{requests: make(chan *pb.WatchRequest, 1000), responses: make(chan watch.Response, 1000), respond: make(chan struct{})}
 	w.revision.Store(1)
-	hub := watch.NewHub(watch.Config{Stores: noStores{}, Resolver: noResolver{}, Revisions: w})
-	t.Cleanup(hub.Close)
+	hub := newHub(t, w)
 	ctx, end := context.WithCancelCause(t.Context())
-	server, stream := &watchServer{admission: &admission.Control{}}, hub.NewStream()
+	server, stream := &watchServer{admission: &admission.Control{Auth: authOff(t)}}, hub.NewStream()
 	go func() { _ = server.receive(ctx, w, &guardedStream{stream: stream, ctx: ctx, end: end}) }()
 	go func() {
 		_ = stream.Run(ctx, func(r *watch.Response) error {

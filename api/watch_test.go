@@ -16,7 +16,6 @@ import (
 	"github.com/kvd-io/kvd/placement/authstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard/ownership"
-	"github.com/kvd-io/kvd/watch"
 )
 
 // changingUsers is a placement group in which alice loses her role once changed is set.
@@ -61,8 +60,7 @@ func watchAsAlice(t *testing.T, n int, onWatch func(*changingUsers) uint64) pb.W
 	t.Cleanup(service.Close)
 	users.service = service
 	service.Changed()
-	hub := watch.NewHub(watch.Config{Stores: noStores{}, Resolver: noResolver{}, Revisions: users})
-	t.Cleanup(hub.Close)
+	hub := newHub(t, users)
 	f := newFixture(t, func(c *Config) { c.Watcher, c.Auth = hub, service })
 	token, err := service.Authenticate(t.Context(), "alice", "pw")
 	require.NoError(t, err)

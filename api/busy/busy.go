@@ -30,13 +30,10 @@ const (
 
 // Sampler counts requests by prefix, client and user. The zero value samples all requests.
 type Sampler struct {
-	// Seen, if set, is called with the first key of each sampled request, and the number of
-	// requests that the sample represents. It must be set before the first request, and must not
-	// keep the key.
-	Seen func(key []byte, write bool, weight float64)
-	// SeenFrom is a callback for each sampled request, like the field Seen. It also receives the
-	// client's host and user name, which are empty if unknown.
-	SeenFrom func(key []byte, write bool, weight float64, client, user string)
+	// Seen, if set, is called with the first key of each sampled request, the number of requests
+	// that the sample represents, and the client's host and user name, which are empty if unknown.
+	// It must be set before the first request, and must not keep the key.
+	Seen func(key []byte, write bool, weight float64, client, user string)
 
 	// User, if set, returns the user of a sampled request, or "". It must be set before the first
 	// request.
@@ -83,10 +80,7 @@ func (s *Sampler) Note(ctx context.Context, req any) {
 	from := client(ctx)
 	s.note(Prefix(key), from, user, write, weight)
 	if s.Seen != nil {
-		s.Seen(key, write, weight)
-	}
-	if s.SeenFrom != nil {
-		s.SeenFrom(key, write, weight, from, user)
+		s.Seen(key, write, weight, from, user)
 	}
 }
 

@@ -113,7 +113,7 @@ func BenchmarkCounters(b *testing.B) {
 	defer cancel()
 	recorder := heat.New(time.Now())
 	go recorder.Run(ctx)
-	s := Sampler{SeenFrom: func(key []byte, write bool, weight float64, client, user string) {
+	s := Sampler{Seen: func(key []byte, write bool, weight float64, client, user string) {
 		recorder.AddFrom(key, write, weight, heat.Client{Address: client, User: user})
 	}}
 	caller, now, n := from("10.0.0.1:1000"), time.Now(), 0

@@ -104,16 +104,10 @@ func (l *Limiter) find(name string) *limit {
 // None reports whether there are no limits.
 func (l *Limiter) None() bool { return l == nil || l.table.Load() == nil }
 
-// Enter waits until the rate limits admit a request, and counts its cost b against them. It returns
+// Admit waits until the rate limits admit a request, and counts its cost b against them. It returns
 // an *Exceeded error after timeout, or the context's error if ctx is canceled first. size is the
-// memory in bytes that the request occupies while it is queued.
-func (l *Limiter) Enter(ctx context.Context, b Bill, size int, timeout time.Duration) error {
-	_, err := l.Admit(ctx, b, size, timeout)
-	return err
-}
-
-// Admit waits until the rate limits admit a request, like Enter. It also returns the time at which
-// the request was queued, or the zero time if the request did not wait.
+// memory in bytes that the request occupies while it is queued. queued is when the request was
+// queued, or the zero time if the request did not wait.
 func (l *Limiter) Admit(ctx context.Context, b Bill, size int, timeout time.Duration) (queued time.Time, err error) {
 	if len(b) == 0 {
 		return queued, nil

@@ -24,7 +24,7 @@ func one(limits ...*kvdpb.Limit) *Limiter {
 }
 
 func enter(ctx context.Context, l *Limiter, key string, amount Amount) error {
-	return l.Enter(ctx, l.Payer(func() string { return "" }).Charge(nil, []byte(key), amount), 0, Patience)
+	return l.admit(ctx, l.Payer(func() string { return "" }).Charge(nil, []byte(key), amount), 0, Patience)
 }
 
 func TestWriteLimitQueuesWritesButNotReads(t *testing.T) {
@@ -103,11 +103,11 @@ func TestResponseThatExceedsByteRateLimitDelaysLaterRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := one(&kvdpb.Limit{Name: "a", Bytes: 1000})
 		bill := l.Payer(nil).Charge(nil, []byte("x"), read)
-		require.NoError(t, l.Enter(t.Context(), bill, 0, Patience))
+		require.NoError(t, l.admit(t.Context(), bill, 0, Patience))
 		bill.Read(5250)
 		require.Error(t, enter(t.Context(), l, "x", read))
 		began := time.Now()
-		require.NoError(t, l.Enter(t.Context(), bill, 0, time.Minute), "a patient one")
+		require.NoError(t, l.admit(t.Context(), bill, 0, time.Minute), "a patient one")
 		require.InDelta(t, 4, time.Since(began).Seconds(), 0.01)
 	})
 }
@@ -277,4 +277,10 @@ func TestIdleLimiterStopsReportingDemand(t *testing.T) {
 		require.NoError(t, enter(t.Context(), l, "x", write))
 		<-l.Begun()
 	})
+}
+
+// admit returns only the error of Admit.
+func (l *Limiter) admit(ctx context.Context, b Bill, size int, timeout time.Duration) error {
+	_, err := l.Admit(ctx, b, size, timeout)
+	return err
 }

@@ -18,7 +18,6 @@ import (
 // Control decides whether and when the requests of one cluster's clients may run. A Control may be
 // copied, and all copies use the same limits and budgets.
 type Control struct {
-	// Auth is nil on a server without authentication, and Limiter on one without rate limits.
 	Auth    *auth.Service
 	Limiter *limit.Limiter
 	// TenantLimit is the name of the rate limit that the host cluster imposes on a tenant.
@@ -34,47 +33,30 @@ type Control struct {
 
 // Guard rejects the writes that an alarm or a lack of disk space rules out.
 type Guard interface {
+	// Change admits a request that changes data or history. It returns etcd's ErrCorrupt while the
+	// alarm CORRUPT is active.
 	Change() error
+	// Grow admits a request that stores about the given number of bytes. It returns etcd's
+	// ErrNoSpace if there is no space.
 	Grow(ctx context.Context, bytes int) error
 }
-
-// AuthOff reports whether authentication is disabled, as far as this member knows.
-func (c *Control) AuthOff() bool { return c.Auth == nil || c.Auth.Off() }
 
 // User returns the name of the caller, or "" if there is none. It is for logs and accounting; no
 // permission may depend on it.
 func (c *Control) User(ctx context.Context) string {
-	if c.AuthOff() {
+	if c.Auth.Off() {
 		return ""
 	}
 	name, _ := c.Auth.CallerName(ctx, c.Auth.Rules())
 	return name
 }
 
-// Run calls do if check permits the caller. See [auth.Service.Run].
-func (c *Control) Run(ctx context.Context, check auth.Check, do func(context.Context) error) error {
-	if c.Auth == nil {
-		return do(ctx)
-	}
-	return c.Auth.Run(ctx, check, do)
-}
-
-// RunConfirmed is like Run, but first confirms with the sequencer that this member's users and
-// roles are current. Use it for work that does not contact the sequencer itself. See
-// [auth.Service.RunConfirmed].
-func (c *Control) RunConfirmed(ctx context.Context, check auth.Check, do func(context.Context) error) error {
-	if c.Auth == nil {
-		return do(ctx)
-	}
-	return c.Auth.RunConfirmed(ctx, check, do)
-}
-
 // RunKV calls do if the caller may make a request of the KV service.
 func (c *Control) RunKV(ctx context.Context, req proto.Message, do func(context.Context) error) error {
-	if c.AuthOff() {
+	if c.Auth.Off() {
 		// The shard's owner can learn that authentication was enabled before this member does. It
 		// then rejects the request, which must run again with a permission check.
-		if err := do(ctx); c.Auth == nil || !auth.IsOld(err) {
+		if err := do(ctx); !auth.IsOld(err) {
 			return err
 		}
 	}
