@@ -344,16 +344,3 @@ func (s *Service) run(ctx context.Context) {
 		}
 	}
 }
-
-// Stats holds the service's metrics.
-type Stats struct {
-	// Revision is the auth revision that this member has applied.
-	Revision uint64
-	Enabled  bool
-}
-
-// Stats returns the current metrics.
-func (s *Service) Stats() Stats {
-	state := s.cfg.Placement.Auth()
-	return Stats{Revision: state.Revision(), Enabled: state.Enabled()}
-}

@@ -14,30 +14,12 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Deleter deletes the keys of a lease, provided that a check succeeds. The check runs while the
-// keys are latched, so they cannot change between the check and the deletion. Package router
-// implements it.
-type Deleter interface {
-	// TxnIf runs a transaction unless check fails, and returns its revision.
-	TxnIf(ctx context.Context, req *pb.TxnRequest, check func(context.Context) error) (int64, error)
-	// CanDeleteLeased reports whether the cluster compatibility level is high enough for
-	// DeleteLeased.
-	CanDeleteLeased() bool
-	// DeleteLeased deletes the keys in spans that are attached to a lease, all in one revision,
-	// unless check fails. spans must be sorted and disjoint.
-	DeleteLeased(ctx context.Context, lease int64, spans []keyspace.Span, check func(context.Context) error) (int64, error)
-}
-
 // If a lease has more than maxNamedKeys keys, or more than maxNamedBytes bytes of keys, the
 // transaction that deletes them names key ranges instead of listing each key.
 const (
 	maxNamedKeys  = 1024
 	maxNamedBytes = 256 << 10
 )
-
-// errKeysChanged means that one of a lease's keys was written after the keys were listed and before
-// they could be deleted.
-var errKeysChanged = errors.New("a key of the lease was written meanwhile")
 
 // fenced is the result of [Manager.fence]: the keys that are attached to a lease, after further
 // attachments have been blocked.
@@ -57,7 +39,7 @@ type fenced struct {
 // the keys that are already attached.
 func (m *Manager) fence(ctx context.Context, info Info) (fenced, error) {
 	var f fenced
-	size, canSpan := 0, m.cfg.Deleter != nil && m.cfg.Deleter.CanDeleteLeased()
+	size := 0
 	err := m.pages(ctx, info, true, func(page *kvdpb.LeaseAnswer) (restOfShard bool) {
 		f.revision = max(f.revision, page.Revision)
 		if len(page.Keys) == 0 {
@@ -68,8 +50,8 @@ func (m *Manager) fence(ctx context.Context, info Info) (fenced, error) {
 			size += len(key)
 		}
 		span := keyspace.Span{Start: page.Keys[0], End: keyspace.Key(page.Keys[len(page.Keys)-1]).End}
-		if f.bySpan = f.bySpan || (canSpan && (len(f.keys) > maxNamedKeys || size > maxNamedBytes)); f.bySpan {
-			f.keys = nil
+		if f.bySpan || len(f.keys) > maxNamedKeys || size > maxNamedBytes {
+			f.bySpan, f.keys = true, nil
 			if page.More {
 				span.End = page.End
 			}
@@ -129,17 +111,17 @@ func (m *Manager) deleteFenced(ctx context.Context, info Info, f fenced) (revisi
 		return err
 	}
 	defer func() {
-		// If sameLease found that the lease has ended, return errEnded itself. The Deleter has
+		// If sameLease found that the lease has ended, return errEnded itself. The router has
 		// converted that error into an error of the client API.
 		if ended {
 			err = errEnded
 		}
 	}()
 	if f.bySpan {
-		// The Deleter calls sameLease while the spans are latched. If the original lease still
+		// The router calls sameLease while the spans are latched. If the original lease still
 		// exists at that point, the attached keys belong to it and not to a later lease with the
 		// same ID.
-		return m.cfg.Deleter.DeleteLeased(ctx, info.ID, f.spans, sameLease)
+		return m.cfg.Router.DeleteLeased(ctx, info.ID, f.spans, sameLease)
 	}
 	// Make sure that the listed keys do not belong to a later lease with the same ID. First check
 	// that the original lease still exists. If it does, a later lease can only get keys after
@@ -150,17 +132,14 @@ func (m *Manager) deleteFenced(ctx context.Context, info Info, f fenced) (revisi
 	}
 	deletes := deleteAttached(info.ID, f.keys)
 	txn, err := m.cfg.Router.Txn(ctx, &pb.TxnRequest{Compare: unchangedSince(f.revision, f.keys), Success: deletes.Success})
-	switch {
-	case err != nil || txn.Succeeded:
+	if err != nil || txn.Succeeded {
 		return txn.GetHeader().GetRevision(), err
-	case m.cfg.Deleter == nil:
-		return 0, errKeysChanged
 	}
 	// The transaction's compares failed, because a key was written after the keys were listed.
 	// Delete the keys without those compares. Instead, check that the original lease still exists
 	// while the keys are latched. Retrying with compares could fail forever if a client keeps
 	// writing a key, as with ignore_lease.
-	return m.cfg.Deleter.TxnIf(ctx, deletes, sameLease)
+	return m.cfg.Router.TxnIf(ctx, deletes, sameLease)
 }
 
 // unchangedSince returns transaction compares that succeed if none of the encoded keys was put

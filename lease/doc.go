@@ -16,9 +16,8 @@
 //     registrations, and notifies this member (Shards.Revoke). A fence request then visits every
 //     registered span and returns the attached keys. No key can be attached after that. One
 //     transaction deletes all keys that are still attached, at a single revision across all shards.
-//     From cluster compatibility level 5 on, the transaction of a lease with many keys names only
-//     their spans (Deleter). Finally the record is deleted. A revocation returns without waiting
-//     for that last step.
+//     The transaction of a lease with many keys names only their spans (Router.DeleteLeased).
+//     Finally the record is deleted. A revocation returns without waiting for that last step.
 //   - If a client revokes a lease with few keys that are all in the record's shard, the owner runs
 //     these steps itself, and the mark and the deletion share one Raft round trip (package lessor).
 //   - The first call of a grant or revocation carries the client's auth version, which the owner

@@ -102,7 +102,7 @@ func (m *Manager) work() {
 		done := m.tryEnd(r)
 		timer.Stop()
 		if done {
-			m.notifyObserver()
+			m.cfg.Observer.LeasesChanged()
 		}
 		m.mu.Lock()
 		over = true

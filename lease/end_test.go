@@ -180,7 +180,7 @@ func markedLease(t *testing.T, f *fakeRouter, n int) {
 
 func TestLeaseWithManyKeysIsDeletedByKeyRange(t *testing.T) {
 	f := newFake(t, "k5")
-	f.bySpan, f.page = true, maxNamedKeys+1
+	f.page = maxNamedKeys + 1
 	markedLease(t, f, 5*maxNamedKeys)
 	f.attached[string(keyspace.User([]byte("k3")))] = 8
 	require.NoError(t, f.m.end(t.Context(), &revocation{id: 7}))
@@ -196,7 +196,7 @@ func TestStalledRevocationDoesNotDeleteKeysOfNewLeaseWithSameID(t *testing.T) {
 	for _, keys := range []int{2, 2 * maxNamedKeys} {
 		synctest.Test(t, func(t *testing.T) {
 			f := newFake(t)
-			f.bySpan, f.page, f.gate = true, keys, make(chan struct{})
+			f.page, f.gate = keys, make(chan struct{})
 			markedLease(t, f, keys)
 			Shards{f.m}.Revoke(7)
 			synctest.Wait()

@@ -26,10 +26,7 @@ type fakeRouter struct {
 	records  map[int64]*kvdpb.LeaseRecord
 	attached map[string]int64
 	// mod holds the revisions of keys that were written by put.
-	mod map[string]int64
-	// bySpan is the result of CanDeleteLeased. It lets the Manager delete a lease's keys by key
-	// range.
-	bySpan   bool
+	mod      map[string]int64
 	revision int64
 	// deleted is the revision of the key deletion, as reported by the last call that removed a
 	// lease record.
@@ -59,7 +56,7 @@ func newFake(t interface{ Cleanup(func()) }, cuts ...string) *fakeRouter {
 	for _, c := range cuts {
 		f.cuts = append(f.cuts, keyspace.User([]byte(c)))
 	}
-	f.m = New(Config{Router: f, Deleter: f, MinTTL: 1500e6})
+	f.m = New(Config{Router: f, Observer: f, MinTTL: 1500e6})
 	t.Cleanup(f.m.Close)
 	return f
 }
@@ -247,7 +244,7 @@ func (f *fakeRouter) TxnIf(ctx context.Context, req *pb.TxnRequest, check func(c
 	return resp.GetHeader().GetRevision(), err
 }
 
-func (f *fakeRouter) CanDeleteLeased() bool { return f.bySpan }
+func (f *fakeRouter) LeasesChanged() {}
 
 func (f *fakeRouter) DeleteLeased(ctx context.Context, id int64, spans []keyspace.Span, check func(context.Context) error) (int64, error) {
 	f.waitAtGate(ctx)

@@ -31,15 +31,19 @@ type Router interface {
 	Lease(ctx context.Context, key []byte, call *kvdpb.LeaseCall) (answer *kvdpb.LeaseAnswer, unsure bool, err error)
 	// Txn runs a transaction, which may span shards.
 	Txn(ctx context.Context, req *pb.TxnRequest) (*pb.TxnResponse, error)
+	// TxnIf runs a transaction unless check fails, and returns its revision. The check runs while
+	// the keys are latched, so they cannot change between the check and the transaction.
+	TxnIf(ctx context.Context, req *pb.TxnRequest, check func(context.Context) error) (int64, error)
+	// DeleteLeased deletes the keys in spans that are attached to a lease, all in one revision,
+	// unless check fails. It runs the check like TxnIf. spans must be sorted and disjoint.
+	DeleteLeased(ctx context.Context, lease int64, spans []keyspace.Span, check func(context.Context) error) (int64, error)
 }
 
 // Config configures a Manager.
 type Config struct {
 	Router Router
-	// Deleter is optional. Without it, all keys of a lease must fit into one transaction.
-	Deleter Deleter
-	// Observer is optional. Its LeasesChanged method is called after this member has granted or
-	// ended a lease, and must not block.
+	// Observer.LeasesChanged is called after this member has granted or ended a lease, and must not
+	// block.
 	Observer interface{ LeasesChanged() }
 	// MinTTL is the minimum TTL, to which shorter TTLs are raised. etcd uses 1.5 election timeouts.
 	MinTTL time.Duration
@@ -140,7 +144,7 @@ func (m *Manager) Grant(ctx context.Context, id, ttl int64) (Info, error) {
 		}
 		m.stats.granted.Add(1)
 		m.stats.observe(ttl)
-		m.notifyObserver()
+		m.cfg.Observer.LeasesChanged()
 		return Info{ID: id, TTL: ttl, Remaining: time.Duration(ttl) * time.Second, Revision: answer.GetRevision()}, nil
 	}
 }
@@ -278,10 +282,4 @@ func (m *Manager) pages(ctx context.Context, info Info, fence bool, fn func(*kvd
 func sortedKeys(keys [][]byte) [][]byte {
 	slices.SortFunc(keys, bytes.Compare)
 	return slices.CompactFunc(keys, bytes.Equal)
-}
-
-func (m *Manager) notifyObserver() {
-	if m.cfg.Observer != nil {
-		m.cfg.Observer.LeasesChanged()
-	}
 }

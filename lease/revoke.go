@@ -43,7 +43,7 @@ func (m *Manager) Revoke(ctx context.Context, id int64) (revision int64, err err
 	}
 	if err == nil {
 		m.stats.revoked.Add(1)
-		m.notifyObserver()
+		m.cfg.Observer.LeasesChanged()
 	}
 	return answer.GetRevision(), err
 }

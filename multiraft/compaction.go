@@ -155,7 +155,7 @@ func (c *compactor) compactLongest() bool {
 // snapshot makes a replica take a snapshot, and reports success. If the snapshot's sync will block
 // Apply, it flushes the state machine first, so that the sync is short.
 func (c *compactor) snapshot(r *replica, overhead uint64) bool {
-	if r.flush != nil && !r.machine.Load().defersSync() {
+	if m := r.machine.Load(); m != nil && !m.defersSync() {
 		r.flush()
 	}
 	c.h.cfg.Room() // the snapshot would wait for disk space while it blocks Apply

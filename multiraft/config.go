@@ -84,7 +84,8 @@ type Config struct {
 	// jitter. CompactionOverhead is the number of older entries kept for lagging followers. The
 	// defaults are 20000 and 5000.
 	SnapshotEntries, CompactionOverhead uint64
-	// Level returns the data directory's compatibility level. Nil means level 0.
+	// Level returns the data directory's compatibility level, which selects the format of the log
+	// (see logstore.Options). Nil means level 0.
 	Level func() version.Level
 	// SnapshotBytes limits the total size of the commands that all replicas have applied since
 	// their last snapshots. The limit bounds the work of a restart, which reads those commands
@@ -141,10 +142,6 @@ type Config struct {
 	// then, it rejects copies of files. They could occupy all snapshot connections of a sender that
 	// also has to send the cluster state.
 	Joined <-chan struct{}
-	// Throttled is ignored.
-	//
-	// Deprecated: Tenants are throttled before their writes reach the log.
-	Throttled func(tenant uint32) bool
 	// LogMemtableBytes is the memtable size of the Pebble database that stores the Raft log. A
 	// restart has to write the memtable's contents to disk again. Zero means MaxLogMemtable.
 	LogMemtableBytes int64
@@ -158,7 +155,7 @@ type Config struct {
 	// idleAfter is how long a group must be idle before it sends fewer heartbeats (see
 	// filter.Config.IdleAfter). Zero means the election timeout.
 	idleAfter time.Duration
-	// flushEvery is how often each Flusher is flushed; 0 means defaultFlushEvery.
+	// flushEvery is how often each state machine is flushed; 0 means defaultFlushEvery.
 	flushEvery time.Duration
 	// files stores Dragonboat's own files; nil means the operating system's file system.
 	files vfs.FS

@@ -61,7 +61,7 @@ func (c *copier) Offer(ctx context.Context, offer *kvdpb.CopyOffer) (*kvdpb.Copy
 	}
 	r := c.h.replica(chunks[0].ShardID)
 	switch {
-	case r == nil || !r.ready.Load() || !c.h.copiesFiles():
+	case r == nil || !r.ready.Load():
 		return nil, status.Error(codes.Unavailable, "the replica is not ready for a copy")
 	case r.id != chunks[0].ReplicaID || r.store == nil && !r.broken.Load():
 		return nil, status.Error(codes.NotFound, ErrNotFound.Error())

@@ -18,7 +18,6 @@ import (
 	"github.com/kvd-io/kvd/internal/disk/transfer"
 	"github.com/kvd-io/kvd/multiraft/peer"
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/version"
 )
 
 const (
@@ -46,7 +45,7 @@ func (r *replica) beginCopy() *hold {
 			h.compactor.schedule(r)
 		}
 	})
-	if r.store != nil && h.copiesFiles() {
+	if r.store != nil {
 		if o.checkpoint = r.beginCheckpoint(o.ctx); o.checkpoint != nil {
 			o.id = rand.Uint64() | 1
 		}
@@ -86,8 +85,6 @@ func (r *replica) completeCheckpoint(o *hold) error {
 	}
 	return err
 }
-
-func (h *Host) copiesFiles() bool { return h.cfg.Level != nil && h.cfg.Level() >= version.Level7 }
 
 // send copies the checkpoint that a snapshot refers to, and then delivers the snapshot.
 //

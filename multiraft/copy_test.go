@@ -20,7 +20,6 @@ import (
 
 	"github.com/kvd-io/kvd/internal/disk/transfer"
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/version"
 )
 
 // filed is a state machine that is copied as one file.
@@ -32,6 +31,9 @@ type filed struct {
 func (m filed) Copies() transfer.Store { return m }
 
 func (m filed) Checkpoint() *transfer.Checkpoint {
+	if m.c.asRows.Load() {
+		return nil
+	}
 	var b bytes.Buffer
 	state, _ := m.PrepareSnapshot()
 	_ = m.SaveSnapshot(state, &b, nil)
@@ -59,23 +61,23 @@ func (m filed) Install(index uint64) error {
 
 func (m filed) Discard(uint64) error { return nil }
 
-func (m filed) SyncInBackground() error { return m.Sync() }
-
 // copyCluster has one voter, which keeps almost no log, and a learner that needs a copy.
 type copyCluster struct {
 	*cluster
 	sender, joiner    *testNode
 	want              []string
 	checkpoints, free atomic.Int64
-	commit            func() error
-	complete          func(context.Context) error
+	// asRows makes the state machine offer no checkpoint, as a corrupt store does.
+	asRows   atomic.Bool
+	commit   func() error
+	complete func(context.Context) error
 }
 
-func newCopyCluster(t *testing.T, level version.Level, stateBytes int) *copyCluster {
+func newCopyCluster(t *testing.T, stateBytes int) *copyCluster {
 	c := &copyCluster{commit: func() error { return nil }, complete: func(context.Context) error { return nil }}
 	c.free.Store(1 << 40)
 	c.cluster = newTestCluster(t, 2, func(cfg *Config) {
-		cfg.SnapshotEntries, cfg.CompactionOverhead, cfg.Level = 4, 1, func() version.Level { return level }
+		cfg.SnapshotEntries, cfg.CompactionOverhead = 4, 1
 		if cfg.MemberID == 2 {
 			cfg.Disks = func() []transfer.Disk { return []transfer.Disk{{Free: c.free.Load()}} }
 		}
@@ -103,7 +105,7 @@ func (c *copyCluster) write(cmd string) {
 }
 
 func TestCopyOutlastsLogTruncationAndAReceiverRestart(t *testing.T) {
-	c := newCopyCluster(t, version.Level7, 1000)
+	c := newCopyCluster(t, 1000)
 	fetched, host := make(chan struct{}), c.joiner.host
 	c.commit = func() error {
 		close(fetched)
@@ -131,7 +133,7 @@ func TestCopyOutlastsLogTruncationAndAReceiverRestart(t *testing.T) {
 }
 
 func TestLeaderAppliesEntriesWhileItCompletesACheckpoint(t *testing.T) {
-	c := newCopyCluster(t, version.Level7, 1000)
+	c := newCopyCluster(t, 1000)
 	var begun atomic.Bool
 	flushing, flushed := context.WithCancel(t.Context())
 	defer flushed()
@@ -156,7 +158,7 @@ func TestLeaderAppliesEntriesWhileItCompletesACheckpoint(t *testing.T) {
 func TestCopySucceedsIfItsCheckpointsKeepFailing(t *testing.T) {
 	for name, broken := range map[string]bool{"overtaken": false, "broken": true} {
 		t.Run(name, func(t *testing.T) {
-			c := newCopyCluster(t, version.Level7, 1000)
+			c := newCopyCluster(t, 1000)
 			var asFiles atomic.Bool
 			c.commit = func() error { asFiles.Store(true); return nil }
 			r := c.sender.host.replica(1)
@@ -182,7 +184,7 @@ func TestCopySucceedsIfItsCheckpointsKeepFailing(t *testing.T) {
 }
 
 func TestOnlyTheSyncThatFollowsACopyBlocksTheReceiver(t *testing.T) {
-	c := newCopyCluster(t, version.Level7, 1000)
+	c := newCopyCluster(t, 1000)
 	c.join()
 	c.converged(1, c.want, c.joiner)
 	r := c.joiner.host.replica(1)
@@ -194,7 +196,7 @@ func TestOnlyTheSyncThatFollowsACopyBlocksTheReceiver(t *testing.T) {
 
 // A sender repeats a copy if the reply was lost. The member is not ready while a copy is listed.
 func TestFailedCopyIsNotListedOnceTheReplicaHasItsData(t *testing.T) {
-	c := newCopyCluster(t, version.Level7, 1000)
+	c := newCopyCluster(t, 1000)
 	c.join()
 	c.converged(1, c.want, c.joiner)
 	h := c.joiner.host
@@ -214,8 +216,9 @@ func TestFailedCopyIsNotListedOnceTheReplicaHasItsData(t *testing.T) {
 }
 
 func TestCopyWaitsForDiskSpace(t *testing.T) {
-	for _, level := range []version.Level{version.Level6, version.Level7} {
-		c := newCopyCluster(t, level, 7<<20)
+	for _, asRows := range []bool{true, false} {
+		c := newCopyCluster(t, 7<<20)
+		c.asRows.Store(asRows)
 		c.free.Store(5 << 20)
 		c.join()
 		eventually(t, "the copy is rejected and leaves no file", func() bool {
@@ -230,7 +233,7 @@ func TestCopyWaitsForDiskSpace(t *testing.T) {
 		require.Empty(t, c.joiner.machine(1).commands())
 		c.free.Store(1 << 40)
 		c.converged(1, c.want, c.joiner)
-		require.Equal(t, level == version.Level7, c.checkpoints.Load() > 0)
+		require.Equal(t, !asRows, c.checkpoints.Load() > 0)
 	}
 }
 

@@ -48,8 +48,8 @@
 //
 // # Replica copies
 //
-// A replica that needs entries which the leader's log no longer has gets a copy of the state. From
-// level 7 on, a shard is copied as files (package internal/disk/transfer):
+// A replica that needs entries which the leader's log no longer has gets a copy of the state. A
+// shard is copied as files (package internal/disk/transfer):
 //
 //  1. The leader begins a checkpoint. The Raft snapshot holds only a reference to it.
 //  2. The transport holds the snapshot back, completes the checkpoint while the leader continues to

@@ -47,10 +47,11 @@ func checkMessage(m *raftpb.Message) error {
 		entries = true
 	case raftpb.NoOP, raftpb.Ping, raftpb.Pong, raftpb.ReplicateResp, raftpb.RequestVote, raftpb.RequestVoteResp, raftpb.Heartbeat,
 		raftpb.HeartbeatResp, raftpb.ReadIndex, raftpb.ReadIndexResp, raftpb.SnapshotReceived, raftpb.LeaderTransfer, raftpb.TimeoutNow,
-		raftpb.RateLimit, raftpb.RequestPreVote, raftpb.RequestPreVoteResp:
+		raftpb.RequestPreVote, raftpb.RequestPreVoteResp:
 	default:
-		// Reject all other types: Raft's local message types, Dragonboat's quiescence messages
-		// (which kvd never uses), and snapshots (which arrive as chunks on a separate stream).
+		// Reject all other types: Raft's local message types, Dragonboat's quiescence and rate limit
+		// messages (which kvd never uses), and snapshots (which arrive as chunks on a separate
+		// stream).
 		return fmt.Errorf("%w: type %d", errBatch, m.Type)
 	}
 	if !raftpb.IsEmptySnapshot(m.Snapshot) {

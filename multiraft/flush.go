@@ -6,24 +6,13 @@ import (
 	"github.com/kvd-io/kvd/internal/base/timeutil"
 )
 
-// Flusher is a StateMachine that can make its state durable without blocking Apply. The host calls
-// Flush every few minutes. It also calls Flush shortly before a Sync for a periodic snapshot, so
-// that Sync, which does block Apply, has little left to write.
-//
-// Without it, the state becomes durable only at snapshots, and each Sync takes longer.
-type Flusher interface {
-	// Flush makes the applied state durable. It may be called at any time after Open, even after
-	// Close. It returns no error, so if it fails, Sync must fail too.
-	Flush()
-}
-
 // defaultFlushEvery is the default interval at which each state machine is flushed. A state
 // machine's data on disk is thus at most two intervals out of date. That limits how much data the
 // member loses if its Raft log is lost.
 const defaultFlushEvery = 3 * time.Minute
 
-// flushPeriodically flushes each state machine that is a Flusher once per Config.flushEvery, until
-// the host closes. It spreads the flushes evenly over that interval.
+// flushPeriodically flushes each state machine once per Config.flushEvery, until the host closes.
+// It spreads the flushes evenly over that interval.
 func (h *Host) flushPeriodically() {
 	for h.ctx.Err() == nil {
 		var shards []uint64
@@ -36,10 +25,18 @@ func (h *Host) flushPeriodically() {
 			if !timeutil.Sleep(h.ctx, turn) {
 				return
 			}
-			if r := h.replica(shard); r != nil && r.ready.Load() && !r.broken.Load() && r.flush != nil {
+			if r := h.replica(shard); r != nil && r.ready.Load() && !r.broken.Load() {
 				r.flush()
 			}
 		}
+	}
+}
+
+// flush makes the applied state durable without blocking Apply. It ignores errors, because the next
+// Sync reports them.
+func (r *replica) flush() {
+	if m := r.machine.Load(); m != nil {
+		_ = m.sm.SyncInBackground()
 	}
 }
 

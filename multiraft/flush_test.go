@@ -9,19 +9,20 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// slowDisk is a state machine whose Flush blocks until letGo is closed.
+// slowDisk is a state machine whose SyncInBackground blocks until letGo is closed.
 type slowDisk struct {
 	*memory
 	flushing, letGo chan struct{}
 	syncs           atomic.Int64
 }
 
-func (m *slowDisk) Flush() {
+func (m *slowDisk) SyncInBackground() error {
 	select {
 	case m.flushing <- struct{}{}:
 	case <-m.letGo:
 	}
 	<-m.letGo
+	return nil
 }
 
 func (m *slowDisk) Sync() error {

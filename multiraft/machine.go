@@ -44,8 +44,12 @@ type StateMachine interface {
 	// shard that shares the worker.
 	Apply(entries []Entry) error
 	// Sync makes all applied entries durable. It is called after RecoverFromSnapshot, and before
-	// each snapshot that a [BackgroundSyncer] cannot sync instead.
+	// each snapshot that SyncInBackground cannot sync instead.
 	Sync() error
+	// SyncInBackground is like Sync, but may be called at any time after Open, even after Close.
+	// Its errors do not exit the process: before a snapshot, the host then calls Sync, and handles
+	// only that result.
+	SyncInBackground() error
 	// PrepareSnapshot captures the current state, and must be fast. Its result is always passed to
 	// SaveSnapshot.
 	PrepareSnapshot() (any, error)
@@ -115,9 +119,6 @@ func (m *machine) Open(stop <-chan struct{}) (uint64, error) {
 		return 0, fmt.Errorf("%w: %w", sm.ErrOpenStopped, err)
 	}
 	m.r.machine.Store(m)
-	if f, ok := m.sm.(Flusher); ok {
-		m.r.flush = f.Flush
-	}
 	if c, ok := m.sm.(transfer.Copyable); ok {
 		m.r.store = c.Copies()
 		m.r.inbox.keepFor(resumeTimeout) // a restart may have interrupted a copy

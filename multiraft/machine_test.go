@@ -21,6 +21,7 @@ type failing struct{ err error }
 func (f *failing) Open(<-chan struct{}) (uint64, error) { return 0, f.err }
 func (f *failing) Apply([]Entry) error                  { return f.err }
 func (f *failing) Sync() error                          { return f.err }
+func (f *failing) SyncInBackground() error              { return f.err }
 func (f *failing) PrepareSnapshot() (any, error)        { return nil, f.err }
 func (f *failing) SaveSnapshot(_ any, w io.Writer, _ <-chan struct{}) error {
 	if _, err := w.Write([]byte("x")); err != nil {
@@ -52,7 +53,7 @@ func TestStateMachineErrorsAreFatal(t *testing.T) {
 	_, openErr := m.Open(nil)
 	_, updateErr := m.Update([]sm.Entry{{Index: 1}})
 	_, prepareErr := m.PrepareSnapshot()
-	all := []error{openErr, updateErr, prepareErr, m.Sync(), m.SaveSnapshot(capture{hold: &hold{}}, io.Discard, nil),
+	all := []error{openErr, updateErr, prepareErr, m.syncExclusively(), m.SaveSnapshot(capture{hold: &hold{}}, io.Discard, nil),
 		m.RecoverFromSnapshot(strings.NewReader(""), nil), m.Close()}
 	for _, err := range all {
 		require.ErrorIs(t, err, disk)

@@ -86,6 +86,8 @@ func (m *memory) Sync() error {
 	return m.saveLocked()
 }
 
+func (m *memory) SyncInBackground() error { return m.Sync() }
+
 func (m *memory) saveLocked() error {
 	b, err := json.Marshal(m.mu.state)
 	if err != nil {

@@ -12,27 +12,15 @@ import (
 // truncated. Invariant: the state machine is durable up to the snapshot before that record is
 // written.
 //
-// Dragonboat calls Sync for this purpose, and applies nothing until Sync returns. If the state
-// machine can sync while it applies entries, that call does nothing. logDB.SaveSnapshots then syncs
-// the state machine instead, outside Dragonboat's lock. After a crash in between, Dragonboat
-// deletes the snapshot's directory, because the snapshot has no record.
-
-// BackgroundSyncer is an optional interface of a StateMachine.
-//
-// Without it, each snapshot blocks Apply for the duration of a Sync.
-type BackgroundSyncer interface {
-	// SyncInBackground is like Sync, but may run concurrently with Apply. If it fails, the host
-	// calls Sync, and handles only that result.
-	SyncInBackground() error
-}
+// Dragonboat calls Sync for this purpose, and applies nothing until Sync returns. That call
+// therefore normally does nothing. logDB.SaveSnapshots syncs the state machine instead, outside
+// Dragonboat's lock. After a crash in between, Dragonboat deletes the snapshot's directory, because
+// the snapshot has no record.
 
 // defersSync reports whether Dragonboat's call of Sync can be skipped. That is not so if the newest
 // snapshot came from another member and is not yet synced, because Dragonboat discards its data
 // after the call.
 func (m *machine) defersSync() bool {
-	if _, ok := m.sm.(BackgroundSyncer); !ok {
-		return false
-	}
 	newest, err := m.r.host.logs.Load().GetSnapshot(m.r.shard, m.r.id)
 	return err == nil && (newest.Dummy || raftpb.IsEmptySnapshot(newest) || newest.OnDiskIndex <= m.synced.Load())
 }
@@ -54,10 +42,8 @@ func (m *machine) Sync() error {
 // syncBeforeRecord does the sync that Sync may have skipped. It reports whether the snapshot may be
 // recorded.
 func (m *machine) syncBeforeRecord() bool {
-	if s, ok := m.sm.(BackgroundSyncer); ok && !m.r.broken.Load() {
-		if s.SyncInBackground() != nil && m.syncExclusively() != nil {
-			return false
-		}
+	if !m.r.broken.Load() && m.sm.SyncInBackground() != nil && m.syncExclusively() != nil {
+		return false
 	}
 	return !m.r.broken.Load()
 }

@@ -11,6 +11,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/kvd-io/kvd/internal/admission/pacer"
+	"github.com/kvd-io/kvd/internal/base/atomicmax"
 )
 
 // idleCheckInterval is how often idle stores are checked for background work.
@@ -215,7 +216,7 @@ func (s *Store) beginFlush() {
 		defer s.engine.keeper.wg.Done()
 		select {
 		case <-done:
-			g.raiseFlushed(writes)
+			atomicmax.Raise(&g.flushed, writes)
 		case <-s.failing:
 		case <-s.closing:
 		}

@@ -11,7 +11,7 @@ import (
 // BulkDelete turns an Effect into the deletion of all live keys in [Effect.Key, End). A large
 // delete then need not list its keys in the Raft log. Instead, each replica looks up the keys and
 // writes one tombstone per key (Snapshot.Expand). The keys must therefore not change between the
-// planning of the delete and its application. BulkDelete requires cluster compatibility level 5.
+// planning of the delete and its application.
 type BulkDelete struct {
 	// End is exclusive.
 	End []byte

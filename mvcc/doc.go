@@ -103,7 +103,7 @@
 //
 // Store.Copies sends the files of a checkpoint to another member (copy_send.go). The receiver
 // verifies them (copy_verify.go) and makes their directory its database (copy_receive.go).
-// WriteSnapshot and ReadSnapshot copy the rows instead, for older releases and from corrupt stores.
+// WriteSnapshot and ReadSnapshot copy the rows instead, if no checkpoint can be made.
 //
 // # Building directories
 //

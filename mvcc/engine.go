@@ -36,10 +36,6 @@ type EngineOptions struct {
 	DiskFull func() bool
 	// OnDiscard, if set, is called with the size of each file that Discard has removed.
 	OnDiscard func(bytes int64)
-	// Contended is ignored.
-	//
-	// Deprecated: Flushes and compactions no longer pause for requests.
-	Contended func() bool
 	// OpenTables bounds the sstables that all stores together keep open; 0 means
 	// DefaultOpenTables.
 	OpenTables int

@@ -9,7 +9,6 @@ import (
 type earlyStore struct {
 	done  chan struct{}
 	store *Store
-	err   error
 }
 
 // OpenAhead opens the store in dir in the background. The next Open of dir returns that store. If
@@ -26,7 +25,7 @@ func (e *Engine) OpenAhead(dir string) {
 	go func() {
 		defer e.opening.Done()
 		defer close(a.done)
-		a.store, a.err = e.open(dir)
+		a.store, _ = e.open(dir) // after a failure, Open tries again and reports the error
 	}()
 }
 

@@ -8,7 +8,7 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-// RangeOptions selects the revision, filters and order of a Range.
+// RangeOptions selects the revision, size and order of a Range.
 type RangeOptions struct {
 	// Rev is the revision to read at; 0 is the newest.
 	Rev int64
@@ -16,15 +16,8 @@ type RangeOptions struct {
 	Limit int64
 	// KeysOnly leaves the values out.
 	KeysOnly bool
-	// Inclusive bounds on the revisions of the returned keys. 0 means no bound.
-	MinMod, MaxMod, MinCreate, MaxCreate int64
 	// Desc returns the keys in descending order.
 	Desc bool
-}
-
-func (o *RangeOptions) matchesRevisions(create, mod int64) bool {
-	return mod >= o.MinMod && (o.MaxMod == 0 || mod <= o.MaxMod) &&
-		create >= o.MinCreate && (o.MaxCreate == 0 || create <= o.MaxCreate)
 }
 
 // Range calls fn with the live keys of span, in key order, until fn returns false. Keys are
@@ -40,7 +33,7 @@ func (sn *Snapshot) Range(ctx context.Context, span keyspace.Span, o RangeOption
 		if !ok {
 			return false, corruptVersion(key, mod)
 		}
-		if v.tombstone || !o.matchesRevisions(v.create, mod) {
+		if v.tombstone {
 			return true, nil
 		}
 		if o.KeysOnly {

@@ -258,18 +258,13 @@ func (w *twin) hash(span keyspace.Span, rev, compact int64) (sum uint32) {
 	return sum
 }
 
-// checkOptions checks that Range applies limits, descending order and revision filters as the model
-// does.
+// checkOptions checks that Range applies limits and descending order as the model does.
 func (w *twin) checkOptions(t require.TestingT, sn *Snapshot, span keyspace.Span, rev int64, all []twinKV) {
-	middle := w.last / 2
 	for _, o := range []RangeOptions{
 		{Desc: true},
 		{Limit: 2},
 		{Limit: 3, Desc: true},
-		{MinMod: middle, KeysOnly: true},
-		{MaxMod: middle, Limit: 1},
-		{MinCreate: middle, MaxMod: w.last - 1, Desc: true},
-		{MaxCreate: middle},
+		{KeysOnly: true},
 	} {
 		o.Rev = rev
 		var want, got []twinKV
@@ -277,9 +272,6 @@ func (w *twin) checkOptions(t require.TestingT, sn *Snapshot, span keyspace.Span
 			kv := all[i]
 			if o.Desc {
 				kv = all[len(all)-1-i]
-			}
-			if kv.Mod < o.MinMod || (o.MaxMod > 0 && kv.Mod > o.MaxMod) || kv.Create < o.MinCreate || (o.MaxCreate > 0 && kv.Create > o.MaxCreate) {
-				continue
 			}
 			if o.KeysOnly {
 				kv.Value = ""

@@ -11,6 +11,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs/atomicfs"
+
+	"github.com/kvd-io/kvd/internal/base/atomicmax"
 )
 
 // Store is the multi-version state of one key range on disk. Only one goroutine may write
@@ -324,7 +326,7 @@ func (s *Store) startFlush(g *generation) (wait func(context.Context) error, err
 		case <-ctx.Done():
 			return ctx.Err()
 		}
-		g.raiseFlushed(writes)
+		atomicmax.Raise(&g.flushed, writes)
 		return nil
 	}, nil
 }

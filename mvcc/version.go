@@ -32,7 +32,7 @@ type Effect struct {
 	// true, they assume the opposite.
 	Gap bool
 	// Ended is set on the tombstone of a key that one transaction has put and then deleted. It
-	// holds that put. It is always nil below cluster compatibility level 1.
+	// holds that put.
 	Ended *Put
 	// Bulk, on a tombstone, makes the effect stand for the deletion of many keys from Key on. Such
 	// an effect must be expanded before it is written to a Batch.

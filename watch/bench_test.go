@@ -58,7 +58,7 @@ func BenchmarkFanout(b *testing.B) {
 
 func fanout(b *testing.B, watches, streams, shards int) {
 	r := &benchResolver{rev: 1, applied: map[uint64]uint64{}, spans: map[uint64]keyspace.Span{}}
-	h := NewHub(Config{Stores: noStores{}, Resolver: r, Revisions: r})
+	h := newTestHub(Config{Stores: noStores{}, Resolver: r, Revisions: r})
 	defer h.Close()
 	for i := range shards {
 		span := keyspace.Span{Start: keyspace.User([]byte{byte('a' + i)}), End: keyspace.User([]byte{byte('b' + i)})}

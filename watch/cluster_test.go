@@ -64,7 +64,7 @@ func newCluster(t *testing.T, cfg Config, opts ...grpc.ServerOption) *cluster {
 	cfg.Map = func() RangeMap { return c }
 	near := cfg
 	near.MemberID = 1
-	c.hub = NewHub(near)
+	c.hub = newTestHub(near)
 	w.hub = c.hub
 	lis := bufconn.Listen(1 << 20)
 	c.server = grpc.NewServer(opts...)
@@ -76,7 +76,7 @@ func newCluster(t *testing.T, cfg Config, opts ...grpc.ServerOption) *cluster {
 	require.NoError(t, err)
 	far := cfg
 	far.MemberID, far.Peers, far.Stores = 2, c, noStores{}
-	c.far = NewHub(far)
+	c.far = newTestHub(far)
 	return c
 }
 

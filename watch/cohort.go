@@ -184,7 +184,7 @@ func exceeds(held []contents, pos, to int64, maxBytes int) bool {
 // change during the read.
 func (g *group) readOn(out *outcome) {
 	h := g.hub
-	if g.bulk && h.cfg.AwaitTurn != nil {
+	if g.bulk {
 		release, err := h.cfg.AwaitTurn(h.ctx)
 		if err != nil {
 			return // the hub is closing

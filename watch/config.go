@@ -47,17 +47,6 @@ type Resolver interface {
 	Resolve(ctx context.Context, revision int64, shards []uint64, answer func(shard.Resolved))
 }
 
-// TryResolver is a Resolver with a non-blocking fast path for idle shards that this member owns.
-//
-// Without it, every query goes through Resolve. That is how kvd itself runs: its router has no such
-// fast path.
-type TryResolver interface {
-	Resolver
-	// TryResolve calls answer synchronously for each shard that is known to be resolved up to
-	// revision. It never blocks.
-	TryResolve(revision int64, shards []uint64, answer func(shard.Resolved))
-}
-
 // Revisions provides the current revision. Every ownership.Sequencer implements it.
 type Revisions interface {
 	Current(ctx context.Context) (ownership.Grant, error)
@@ -76,7 +65,7 @@ type Peers interface {
 	Conn(member uint64) (*grpc.ClientConn, error)
 }
 
-// Config configures a Hub. Stores, Resolver and Revisions are required.
+// Config configures a Hub. The fields from Stores through AwaitTurn are required.
 type Config struct {
 	// MemberID is this member's ID. The hub never requests a stream of events (feed) from its own
 	// member.
@@ -84,23 +73,26 @@ type Config struct {
 	Stores    Stores
 	Resolver  Resolver
 	Revisions Revisions
-	// Map returns this member's current range map. If nil, only keys with a local replica are
-	// served.
+	// Map returns this member's current range map.
 	Map func() RangeMap
-	// Peers connects to other members, which stream the events of shards that have no replica on
-	// this member. If nil, only keys with a local replica are served.
-	Peers Peers
 	// Owner returns the member that owns a shard, or 0 if that is unknown, unreachable or this
 	// member. Events of shards without a local replica come from that member. A call of Resolver
-	// must bring the result up to date. Call OwnerChanged when the result changes. If Owner is nil,
-	// the events come from any replica.
+	// must bring the result up to date. Call OwnerChanged when the result changes.
 	Owner func(shard uint64) (member uint64)
-	// Leaves reports whether another member has announced that it is stopping. It may be nil.
+	// Leaves reports whether another member has announced that it is stopping.
 	Leaves func(member uint64) bool
 	// Fenced reports whether the local replica of a shard has diverged from the other replicas, so
 	// that the events of its keys must come from another member. Call MapChanged when the result
-	// changes. It may be nil.
+	// changes.
 	Fenced func(shard uint64) bool
+	// AwaitTurn implements fair queuing of CPU time among the tenants of a host. A watch that
+	// catches up on a long history calls it before each read after the first, and calls release
+	// after the read.
+	AwaitTurn func(context.Context) (release func(), err error)
+
+	// Peers connects to other members, which stream the events of shards that have no replica on
+	// this member. If nil, only keys with a local replica are served.
+	Peers Peers
 	// Election is Raft's election timeout. The hub scales its own timeouts with it. Zero means the
 	// default.
 	Election time.Duration
@@ -129,10 +121,6 @@ type Config struct {
 	// Memory is the tenant's memory budget, to which watches and queued events are charged. It may
 	// be nil.
 	Memory *memlimit.Budget
-	// AwaitTurn implements fair queuing of CPU time among the tenants of a host. A watch that
-	// catches up on a long history calls it before each read after the first, and calls release
-	// after the read. It may be nil.
-	AwaitTurn func(context.Context) (release func(), err error)
 
 	// manual lets tests control all scheduling. The hub then sets no timers, runs tasks only in
 	// scheduler.drain, and passes background work to the spawn field instead of starting
@@ -155,12 +143,6 @@ const (
 func (c *Config) setDefaults() {
 	if c.Logger == nil {
 		c.Logger = zap.NewNop()
-	}
-	if c.Leaves == nil {
-		c.Leaves = func(uint64) bool { return false }
-	}
-	if c.Fenced == nil {
-		c.Fenced = func(uint64) bool { return false }
 	}
 	if c.RingBytes <= 0 {
 		c.RingBytes = defaultRingBytes

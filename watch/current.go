@@ -5,6 +5,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/kvd-io/kvd/internal/base/atomicmax"
 	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/shard/ownership"
 )
@@ -27,7 +28,7 @@ type reading struct {
 // compacted values, even though replicas and buffered events may still hold them.
 func (h *Hub) recordGrant(g ownership.Grant) reading {
 	h.saw(g.First)
-	raise(&h.compacted, g.Stamp.CompactRevision)
+	atomicmax.Raise(&h.compacted, g.Stamp.CompactRevision)
 	return reading{revision: g.First, compacted: g.Stamp.CompactRevision, asked: true, auth: g.Stamp.AuthVersion}
 }
 

@@ -26,7 +26,7 @@ func (r *remoteSequencer) Current(context.Context) (ownership.Grant, error) {
 func TestBatchSharesSequencerResponseOnlyWhileItIsRecent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := &remoteSequencer{auth: 1}
-		h := NewHub(Config{Stores: noStores{}, Resolver: &benchResolver{}, Revisions: r})
+		h := newTestHub(Config{Stores: noStores{}, Resolver: &benchResolver{}, Revisions: r})
 		defer h.Close()
 		s := h.NewStream()
 		create := func() error { return s.Create(t.Context(), createRequest(0, "a", "", 0)) }

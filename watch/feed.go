@@ -41,9 +41,8 @@ type feeds struct {
 }
 
 type feed struct {
-	segment *segment
-	refs    int
-	cancel  context.CancelFunc
+	refs   int
+	cancel context.CancelFunc
 }
 
 func (f *feeds) init(h *Hub) {
@@ -65,7 +64,7 @@ func (f *feeds) want(s *segment) {
 		return
 	}
 	ctx, cancel := context.WithCancel(f.hub.ctx)
-	f.mu.open[s] = &feed{segment: s, refs: 1, cancel: cancel}
+	f.mu.open[s] = &feed{refs: 1, cancel: cancel}
 	f.hub.spawn(func() { f.run(ctx, s) })
 }
 
@@ -86,7 +85,7 @@ func (f *feeds) unwant(s *segment) {
 }
 
 func (f *feeds) needed(s *segment) bool {
-	return !s.source.local && s.source.shard != 0 && f.hub.cfg.Peers != nil && f.hub.cfg.Map != nil
+	return !s.source.local && s.source.shard != 0 && f.hub.cfg.Peers != nil
 }
 
 // dropFrozen cancels the event streams from other members for the given segments, which a topology
@@ -160,9 +159,7 @@ func (f *feeds) follow(ctx context.Context, s *segment, member uint64) (err erro
 	}
 	ctx, done := f.beginCall(ctx, s.source.shard, member)
 	defer func() { err = done(err) }()
-	if f.hub.cfg.Owner != nil {
-		f.hub.spawn(func() { f.seekOwner(ctx, s.source.shard, member) })
-	}
+	f.hub.spawn(func() { f.seekOwner(ctx, s.source.shard, member) })
 	stream, err := kvdpb.NewFeedClient(conn).Follow(ctx, &kvdpb.FollowRequest{
 		Shard: s.source.shard, Start: s.span.Start, End: s.span.End, From: s.resolved() + 1,
 	})

@@ -29,9 +29,6 @@ type feedCall struct {
 
 // owner returns the owner of a shard if it can supply events, and otherwise 0.
 func (f *feeds) owner(shard uint64) uint64 {
-	if f.hub.cfg.Owner == nil {
-		return 0
-	}
 	if member := f.hub.cfg.Owner(shard); !f.hub.cfg.Leaves(member) {
 		return member
 	}

@@ -230,7 +230,7 @@ func FuzzFeedFrame(f *testing.F) {
 	seed(&kvdpb.FollowFrame{Events: []*kvdpb.FeedEvent{{Revision: -1, Key: []byte("\x01a")}, nil}})
 	seed(&kvdpb.FollowFrame{Events: []*kvdpb.FeedEvent{{Revision: 5, Key: []byte("\x01a")}, {Revision: 4, Key: []byte("\x01a")}}})
 	seed(&kvdpb.FollowFrame{Events: []*kvdpb.FeedEvent{{Revision: 5, Key: []byte("\x02a")}}})
-	h := NewHub(Config{Stores: noStores{}, Resolver: &benchResolver{}, Revisions: &benchResolver{}, manual: true})
+	h := newTestHub(Config{Stores: noStores{}, Resolver: &benchResolver{}, Revisions: &benchResolver{}, manual: true})
 	f.Cleanup(h.Close)
 	f.Fuzz(func(t *testing.T, data []byte) {
 		var frame kvdpb.FollowFrame

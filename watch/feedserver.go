@@ -139,7 +139,7 @@ func (f *feedServer) await(ctx context.Context, req *kvdpb.FollowRequest) (*segm
 
 // coming reports whether this member should have a replica of a shard but does not have it yet.
 func (f *feedServer) coming(id uint64, span keyspace.Span) bool {
-	if span.Empty() || f.hub.cfg.Map == nil || f.hub.local(id) != nil {
+	if span.Empty() || f.hub.local(id) != nil {
 		return false
 	}
 	for _, d := range f.hub.cfg.Map().Overlapping(span) {

@@ -16,7 +16,7 @@ const historyShards = 40
 func worldWithHistory(t *testing.T, cfg Config, puts, valueBytes int, shardOf func(put int) int) *world {
 	w := newWorld(t, cfg)
 	t.Cleanup(w.close)
-	w.owner = true
+	w.prompt = true
 	for i := range historyShards {
 		w.addShard(uint64(i+1), fmt.Sprintf("%02d", i), fmt.Sprintf("%02d", i+1))
 	}

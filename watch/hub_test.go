@@ -87,7 +87,7 @@ func TestOnlyInternalWatchesReadCompactedHistory(t *testing.T) {
 // shard owners starts without those shards.
 func TestUnresponsiveOwnerDoesNotBlockQueriesToOtherShards(t *testing.T) {
 	r := &stuckResolver{rounds: make(chan []uint64, 10)}
-	h := NewHub(Config{Stores: noStores{}, Resolver: r, Revisions: &benchResolver{rev: 1}})
+	h := newTestHub(Config{Stores: noStores{}, Resolver: r, Revisions: &benchResolver{rev: 1}})
 	defer h.Close()
 	for i, span := range []keyspace.Span{
 		{Start: keyspace.Min(), End: keyspace.User([]byte("f"))},
@@ -124,7 +124,7 @@ func TestFailedQueryForResolvedRevisionIsRetried(t *testing.T) {
 			answer(shard.Resolved{Shard: shards[0], Generation: 1, Span: keyspace.All(), Revision: rev})
 		}
 	})
-	h := NewHub(Config{Stores: noStores{}, Resolver: r, Revisions: &benchResolver{rev: 1}})
+	h := newTestHub(Config{Stores: noStores{}, Resolver: r, Revisions: &benchResolver{rev: 1}})
 	defer h.Close()
 	h.Opened(1, &kvdpb.Descriptor{Shard: 1, Start: keyspace.Min(), End: keyspace.Max(), Generation: 1}, 0, 1)
 	seg := h.topology.Load().segments[0]
@@ -171,7 +171,7 @@ func TestClientThatDoesNotReadGetsBackpressure(t *testing.T) {
 // If a send fails, Run returns its error and the queued responses are discarded.
 func TestStreamEndsWithErrorIfSendFails(t *testing.T) {
 	r := &benchResolver{rev: 1}
-	h := NewHub(Config{Stores: noStores{}, Resolver: r, Revisions: r})
+	h := newTestHub(Config{Stores: noStores{}, Resolver: r, Revisions: r})
 	defer h.Close()
 	s := h.NewStream()
 	require.NoError(t, s.Create(context.Background(), createRequest(1, "a", "", 0)))
@@ -186,7 +186,7 @@ func TestStreamEndsWithErrorIfSendFails(t *testing.T) {
 // Stats and States report only the streams of clients, not those that kvd itself uses.
 func TestStatsExcludeInternalStreams(t *testing.T) {
 	r := &benchResolver{rev: 1}
-	h := NewHub(Config{Stores: noStores{}, Resolver: r, Revisions: r})
+	h := newTestHub(Config{Stores: noStores{}, Resolver: r, Revisions: r})
 	defer h.Close()
 	s := h.NewInnerStream()
 	defer s.Close()
@@ -200,7 +200,7 @@ func TestStatsExcludeInternalStreams(t *testing.T) {
 // Closing the hub ends all streams immediately. Streams that are opened later are already closed.
 func TestClosingHubEndsAllStreams(t *testing.T) {
 	r := &benchResolver{rev: 1}
-	h := NewHub(Config{Stores: noStores{}, Resolver: r, Revisions: r})
+	h := newTestHub(Config{Stores: noStores{}, Resolver: r, Revisions: r})
 	s := h.NewStream()
 	require.NoError(t, s.Create(context.Background(), createRequest(1, "a", "", 0)))
 	done := make(chan error)
@@ -218,7 +218,7 @@ func TestClosingHubEndsAllStreams(t *testing.T) {
 // If the sequencer is unreachable, only the first new watch waits for it.
 func TestOnlyFirstWatchWaitsForUnreachableSequencer(t *testing.T) {
 	r := &lostSequencer{}
-	h := NewHub(Config{Stores: noStores{}, Resolver: &benchResolver{}, Revisions: r})
+	h := newTestHub(Config{Stores: noStores{}, Resolver: &benchResolver{}, Revisions: r})
 	defer h.Close()
 	m, err := h.now(context.Background())
 	require.NoError(t, err)
@@ -238,7 +238,7 @@ func TestOnlyFirstWatchWaitsForUnreachableSequencer(t *testing.T) {
 
 func TestCanceledWatchDoesNotMakeOthersSkipTheSequencer(t *testing.T) {
 	r := &lostSequencer{}
-	h := NewHub(Config{Stores: noStores{}, Resolver: &benchResolver{}, Revisions: r})
+	h := newTestHub(Config{Stores: noStores{}, Resolver: &benchResolver{}, Revisions: r})
 	defer h.Close()
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()

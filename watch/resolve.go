@@ -92,13 +92,16 @@ func (r *resolver) close() {
 // want requests that the segments' resolved revision be advanced to rev, which the sequencer must
 // already have assigned. It never blocks: the segments advance when their shard owners respond.
 func (r *resolver) want(segments []*segment, rev int64) {
-	segments = r.try(segments, rev)
-	if len(segments) == 0 {
+	behind := func(s *segment) bool { return s.readable() < rev }
+	if !slices.ContainsFunc(segments, behind) {
 		return
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, s := range segments {
+		if !behind(s) {
+			continue
+		}
 		w := r.mu.wanted[s]
 		if w == nil {
 			w = &want{}
@@ -107,33 +110,6 @@ func (r *resolver) want(segments []*segment, rev int64) {
 		w.rev = max(w.rev, rev)
 	}
 	r.startLocked()
-}
-
-// try attempts to resolve the segments up to rev without blocking, which works for idle shards that
-// this member owns. It returns the segments that still need a query.
-func (r *resolver) try(segments []*segment, rev int64) (left []*segment) {
-	var shards []uint64
-	for _, s := range segments {
-		if s.readable() >= rev {
-			continue
-		}
-		left = append(left, s)
-		if s.source.local {
-			shards = append(shards, s.source.shard)
-		}
-	}
-	at, ok := r.hub.cfg.Resolver.(TryResolver)
-	if !ok || len(shards) == 0 {
-		return left
-	}
-	at.TryResolve(rev, shards, func(res shard.Resolved) {
-		// The response comes from an owner on this member, so pass it to the shard's local replica.
-		// That replica is missing only if it is being removed at this moment.
-		if src := r.hub.local(res.Shard); src != nil {
-			src.answer(res)
-		}
-	})
-	return slices.DeleteFunc(left, func(s *segment) bool { return s.readable() >= rev || s.source.awaits(s, rev) })
 }
 
 // startLocked starts a batch of queries to shard owners (a round) if one is needed and none is in

@@ -37,7 +37,6 @@ import (
 //	answer id=N [rev=R applied=I gen=G span=a-m]   the owner responds to the pending query
 //	end                                    end the pending batch of queries to owners
 //	sequencer down|up
-//	owner                                  this member owns all shards from now on
 //	sole                                   shards flag single-shard transactions
 //	late                                   time out the waits for missing revisions
 //	state                                  print the segments and the number of groups
@@ -139,8 +138,6 @@ func (st *story) run(t *testing.T, d *datadriven.TestData) string {
 		st.asked--
 	case "sequencer":
 		st.down = d.HasArg("down")
-	case "owner":
-		st.owner = true
 	case "sole":
 		st.sole = true
 		st.hub.revisions.timeout = time.Minute

@@ -271,9 +271,6 @@ func (h *Hub) localClaimsLocked() []claim {
 }
 
 func (h *Hub) remoteClaims() []claim {
-	if h.cfg.Map == nil {
-		return nil
-	}
 	var out []claim
 	for _, d := range h.cfg.Map().Overlapping(keyspace.Users()) {
 		span := keyspace.Span{Start: d.Start, End: d.End}.Intersect(keyspace.Users())

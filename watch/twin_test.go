@@ -450,7 +450,6 @@ func TestHubMatchesReferenceModel(t *testing.T) {
 		}
 		tw := &twin{t: t, w: newWorld(t, cfg), watches: map[string]*twinWatch{}, streams: 3, child: 10}
 		defer tw.w.close()
-		tw.w.owner = rapid.Bool().Draw(t, "owner")
 		tw.w.sole, tw.dense = rapid.Bool().Draw(t, "sole"), rapid.Bool().Draw(t, "dense")
 		if rapid.Bool().Draw(t, "patient") {
 			tw.w.hub.revisions.timeout, tw.w.hub.revisions.cooldown = time.Minute, 0

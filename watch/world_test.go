@@ -58,8 +58,8 @@ type world struct {
 	// spawned holds the goroutines that the hub has requested and the test has not run yet.
 	spawned []func()
 	open    []*simRound
-	// owner makes this member the owner of all shards, which enables the TryResolve fast path.
-	owner bool
+	// prompt makes dispatch respond to all queries to shard owners.
+	prompt bool
 	// sole makes shards mark the events of single-shard transactions (shard.Event.Sole).
 	sole bool
 	// onRead is called when history is read from a disk.
@@ -107,11 +107,37 @@ type simRound struct {
 	done   chan struct{}
 }
 
+type emptyMap struct{}
+
+func (emptyMap) Overlapping(keyspace.Span) []*kvdpb.Descriptor { return nil }
+
+// newTestHub fills in the dependencies that a test leaves out. By default, the range map is empty
+// and no owner is known.
+func newTestHub(cfg Config) *Hub {
+	if cfg.Map == nil {
+		cfg.Map = func() RangeMap { return emptyMap{} }
+	}
+	if cfg.Owner == nil {
+		cfg.Owner = func(uint64) uint64 { return 0 }
+	}
+	never := func(uint64) bool { return false }
+	if cfg.Leaves == nil {
+		cfg.Leaves = never
+	}
+	if cfg.Fenced == nil {
+		cfg.Fenced = never
+	}
+	if cfg.AwaitTurn == nil {
+		cfg.AwaitTurn = func(context.Context) (func(), error) { return func() {}, nil }
+	}
+	return NewHub(cfg)
+}
+
 func newWorld(t require.TestingT, cfg Config) *world {
 	w := &world{t: t, shards: map[uint64]*simShard{}, streams: map[string]*simStream{}, rounds: make(chan *simRound, 64), rev: 1}
 	cfg.Stores, cfg.Resolver, cfg.Revisions = w, w, w
 	cfg.manual, cfg.spawn = true, w.spawn
-	w.hub = NewHub(cfg)
+	w.hub = newTestHub(cfg)
 	return w
 }
 
@@ -130,18 +156,6 @@ func (w *world) Resolve(ctx context.Context, rev int64, shards []uint64, answer 
 	sort.Slice(r.shards, func(i, j int) bool { return r.shards[i] < r.shards[j] })
 	w.rounds <- r
 	<-r.end
-}
-
-// TryResolve implements TryResolver.
-func (w *world) TryResolve(rev int64, shards []uint64, answer func(shard.Resolved)) {
-	for _, id := range shards {
-		if w.shards[id].dead {
-			continue
-		}
-		if r := w.resolved(id); w.owner && w.shards[id].opened && r.Revision >= rev {
-			answer(r)
-		}
-	}
 }
 
 // Current implements Revisions.
@@ -163,6 +177,14 @@ func (w *world) dispatch() {
 		}
 		w.collectRounds()
 		progress := len(w.spawned) > 0
+		for w.prompt && len(w.open) > 0 {
+			r := w.open[0]
+			for _, id := range r.shards {
+				r.answer(w.resolved(id))
+			}
+			w.endRound(r)
+			progress = true
+		}
 		for _, name := range w.streamNames() {
 			st := w.streams[name]
 			if st.blocked {

@@ -66,12 +66,12 @@ func (s *Lessor) next() bool {
 		return false
 	}
 	changed, errs := s.decide(batch)
-	if s.shard == nil || len(changed) == 0 {
-		s.finish(batch, changed, errs, s.env.Records.Change(changed))
+	if len(changed) == 0 {
+		s.finish(batch, changed, errs, nil)
 		return true
 	}
 	sent := time.Now()
-	wait, leads := s.shard.Start(changed, slices.ContainsFunc(batch, func(d *leaseChange) bool { return d.onLead != nil }))
+	wait, leads := s.env.Records.Start(changed, slices.ContainsFunc(batch, func(d *leaseChange) bool { return d.onLead != nil }))
 	for _, d := range batch {
 		if leads && d.onLead != nil {
 			d.onLead()

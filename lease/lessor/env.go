@@ -10,7 +10,6 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard/ownership"
-	"github.com/kvd-io/kvd/version"
 )
 
 // Env holds a lessor's dependencies.
@@ -43,8 +42,6 @@ type Tenure interface {
 	Confirmed(ctx context.Context) (ownership.Grant, error)
 	// Exclude latches a span exclusively until release is called.
 	Exclude(ctx context.Context, span keyspace.Span) (release func(), err error)
-	// Level returns the cluster compatibility level that the shard's Raft log has reached.
-	Level() version.Level
 	// These methods build the errors that the lessor returns. NotOwner is for an operation that had
 	// no effect, because this replica does not own the shard. Ambiguous is for an operation that
 	// may have taken effect. ReadError is for a failed read.
@@ -53,18 +50,30 @@ type Tenure interface {
 	ReadError(cause error) error
 }
 
-// Records stores the leases in the shard's log. Only the lessor's goroutine calls it.
+// Records stores the leases in the shard's log.
 type Records interface {
 	Scan(each func(record []byte) error) error
-	// Change writes lease records, keyed by lease ID, and returns once they are applied. A nil
-	// record deletes the lease.
-	Change(map[int64]*kvdpb.LeaseRecord) error
+	// Start proposes changes of lease records, keyed by lease ID, after all earlier proposals. A
+	// nil record deletes the lease. The caller must call wait, which returns once the changes are
+	// applied. Only the lessor's goroutine calls Start.
+	//
+	// If the argument lead is true, Start tries to guarantee that the changes apply before the
+	// shard's later writes. A write that is evaluated after Start then applies only if the changes
+	// have applied. The result leads reports whether Start could give that guarantee.
+	Start(changed map[int64]*kvdpb.LeaseRecord, lead bool) (wait func() error, leads bool)
+	// DeleteKeys deletes, in one write, the keys of a lease that is marked as being revoked and
+	// whose spans are all in this shard. It first blocks further attachments to the lease. It
+	// returns the write's revision, or 0 if there are no keys. The callback current reports whether
+	// the lease still exists. After an error, the keys may or may not have been deleted.
+	DeleteKeys(ctx context.Context, record *kvdpb.LeaseRecord, current func() bool) (revision int64, err error)
 }
 
-// Endings receives the lessor's notifications. Revoke is called for a lease that is marked as being
-// revoked, so that its keys are deleted. Expired is called for each lease that expires. The methods
-// must not block.
+// Endings receives the lessor's notifications. Its methods must not block or call the lessor.
 type Endings interface {
+	// Revoke is called for a lease that is marked as being revoked, so that its keys are deleted.
 	Revoke(lease int64)
+	// Stuck reports whether the deletion of a revoked lease waits for shards that do not respond.
+	Stuck(lease int64) bool
+	// Expired is called for each lease that expires.
 	Expired()
 }

@@ -13,7 +13,6 @@ import (
 
 	"github.com/kvd-io/kvd/internal/admission/memlimit"
 	"github.com/kvd-io/kvd/internal/base/notify"
-	"github.com/kvd-io/kvd/internal/store/extension"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard/ownership"
@@ -23,12 +22,6 @@ import (
 // replica owns the shard (a [Tenure]).
 type Lessor struct {
 	env Env
-	// shard provides the optional methods of Env.Records. It is nil if Env.Records does not
-	// implement extension.LeaseShard. In that case, the lessor proposes only one Raft command at a
-	// time.
-	shard extension.LeaseShard
-	// stuck is nil if Env.Endings does not implement it.
-	stuck extension.StuckLeases
 	// memory tracks what the leases are charged to the tenant's memory budget. It is nil unless the
 	// cluster is a tenant.
 	memory *memlimit.Hold
@@ -107,7 +100,7 @@ type leaseChange struct {
 	change func(*kvdpb.LeaseRecord) (*kvdpb.LeaseRecord, error)
 	// onLead is optional, and the change function may set it. Setting it requests that this
 	// change's Raft command apply before any later write to the shard. onLead is called if the
-	// shard guarantees that order (see extension.LeaseShard.Start).
+	// shard guarantees that order (see Records.Start).
 	onLead func()
 	// applied is called with Lessor.mu held after the change was applied. The lease may be nil.
 	applied func(*lease)
@@ -147,8 +140,6 @@ func New(env Env) *Lessor {
 	if env.Memory != nil {
 		s.memory = env.Memory.Sessions.Hold()
 	}
-	s.stuck, _ = env.Endings.(extension.StuckLeases)
-	s.shard, _ = env.Records.(extension.LeaseShard)
 	s.mu.leases, s.mu.busy, s.mu.marked = make(map[int64]*lease), make(map[int64]bool), make(map[int64]bool)
 	return s
 }
@@ -301,8 +292,8 @@ func (s *Lessor) processDue(now time.Time) {
 	}
 	var ended, checkpoints []*lease
 	s.mu.Lock()
-	if s.stuck != nil && len(s.mu.marked)+maxExpiriesPerTick > maxMarked {
-		maps.DeleteFunc(s.mu.marked, func(id int64, _ bool) bool { return s.stuck.Stuck(id) })
+	if len(s.mu.marked)+maxExpiriesPerTick > maxMarked {
+		maps.DeleteFunc(s.mu.marked, func(id int64, _ bool) bool { return s.env.Endings.Stuck(id) })
 	}
 	for len(s.mu.dueHeap) > 0 && len(ended) < maxExpiriesPerTick && len(checkpoints) < maxCheckpoints {
 		l := s.mu.dueHeap[0]

@@ -23,13 +23,21 @@ const (
 // slowLog is a fake Raft log in which each change of lease records takes one second.
 type slowLog struct{ Records }
 
-func (slowLog) Change(map[int64]*kvdpb.LeaseRecord) error {
-	<-time.After(time.Second)
-	return nil
+func (slowLog) Start(map[int64]*kvdpb.LeaseRecord, bool) (wait func() error, leads bool) {
+	return func() error {
+		<-time.After(time.Second)
+		return nil
+	}, false
+}
+
+// commitNext proposes the next batch of changes, and waits until it is applied.
+func (s *Lessor) commitNext() bool {
+	defer s.background.Wait()
+	return s.next()
 }
 
 // agedLease returns a lessor with one lease, whose record shows 10 seconds remaining. The lessor is
-// not running, so the test processes each batch of changes by calling [Lessor.next].
+// not running, so the test processes each batch of changes by calling commitNext.
 func agedLease(t *testing.T) (*Lessor, *lease) {
 	s := New(Env{Ctx: t.Context(), Now: time.Now, Records: slowLog{}})
 	record := &kvdpb.LeaseRecord{Id: testLease, Ttl: int64(testTTL.Seconds()), RemainingMs: 10_000}
@@ -53,7 +61,7 @@ func TestCheckpointRecordsFullTTLAfterKeepAliveInSameBatch(t *testing.T) {
 		s, l := agedLease(t)
 		renewed := startKeepAlive(t, s)
 		s.checkpoint([]*lease{l})
-		s.next()
+		s.commitNext()
 		require.NoError(t, <-renewed)
 		require.Equal(t, testTTL, remaining(l.record), "the next owner counts down from the record")
 	})
@@ -64,17 +72,15 @@ func TestKeepAliveRestoresFullTTLDespiteOverlappingCheckpoints(t *testing.T) {
 		s, l := agedLease(t)
 		s.checkpoint([]*lease{l})
 		renewed := startKeepAlive(t, s)
-		go s.next()
-		synctest.Wait()
+		s.next()
 		s.checkpoint([]*lease{l})
 		require.NoError(t, <-renewed)
 
 		<-time.After(5 * time.Second)
-		go s.next()
-		synctest.Wait()
+		s.next()
 		renewed = startKeepAlive(t, s)
 		<-time.After(2 * time.Second)
-		s.next()
+		s.commitNext()
 		require.NoError(t, <-renewed)
 		require.Equal(t, testTTL, remaining(l.record))
 	})
@@ -88,7 +94,7 @@ func TestLeaseDeletedAndRegrantedInOneBatchGetsFullTTL(t *testing.T) {
 			s.submit(&leaseChange{id: testLease, change: func(*kvdpb.LeaseRecord) (*kvdpb.LeaseRecord, error) { return record, nil }})
 		}
 		s.checkpoint([]*lease{old})
-		s.next()
+		s.commitNext()
 
 		l := s.find(testLease)
 		require.False(t, l.ending)
@@ -112,7 +118,7 @@ func TestCanceledKeepAliveStillRenewsLease(t *testing.T) {
 	cancel()
 	var applying sync.WaitGroup
 	applying.Go(func() {
-		for !s.next() {
+		for !s.commitNext() {
 			runtime.Gosched()
 		}
 	})

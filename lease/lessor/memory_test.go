@@ -47,7 +47,7 @@ func TestImportedLeasesRespectTenantMemoryBudget(t *testing.T) {
 			done := make(chan error, 1)
 			go func() { done <- s.take(t.Context(), c) }()
 			synctest.Wait()
-			s.next()
+			s.commitNext()
 			return <-done
 		}
 		require.ErrorIs(t, take(&kvdpb.LeaseTake{Id: 1, Ttl: 60}), memlimit.ErrExhausted)

@@ -9,7 +9,6 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/version"
 )
 
 // isForOtherLease reports whether a call is meant for a different lease that had the same ID as
@@ -31,10 +30,7 @@ func (s *Lessor) mark(record *kvdpb.LeaseRecord, revoker []byte) *kvdpb.LeaseRec
 		return nil
 	}
 	next := cloneRecord(record)
-	next.Revoking = true
-	if s.env.Level() >= version.Level3 {
-		next.Revoker = revoker
-	}
+	next.Revoking, next.Revoker = true, revoker
 	return next
 }
 
@@ -176,7 +172,7 @@ func (r *revocation) finish(err error) {
 func (r *revocation) endLocally(record *kvdpb.LeaseRecord) {
 	s := r.s
 	// A timeout would only replace a slow deletion with a more expensive one.
-	deleted, err := s.shard.DeleteKeys(s.env.Ctx, record, func() bool { return s.find(record.Id) == r.l })
+	deleted, err := s.env.Records.DeleteKeys(s.env.Ctx, record, func() bool { return s.find(record.Id) == r.l })
 	if <-r.done; r.err != nil {
 		// This replica is losing its ownership of the shard. If the lease was marked as being
 		// revoked, the next owner completes the revocation.

@@ -9,6 +9,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"github.com/kvd-io/kvd/internal/base/atomicmax"
 	"github.com/kvd-io/kvd/internal/base/notify"
 	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/internal/disk/lineage"
@@ -128,7 +129,7 @@ func (w *lineageWriter) commit(b *pebble.Batch, worker uint64, sync func() error
 	if err != nil {
 		return err
 	}
-	raise(&w.saved, version)
+	atomicmax.Raise(&w.saved, version)
 	position := uint64(b.SeqNum())
 	if position == 0 {
 		// The batch has no sequence number, because Pebble clears it for a batch that is larger
@@ -149,7 +150,7 @@ func (w *lineageWriter) synced(position uint64, writes []unsyncedWrite) {
 		return
 	}
 	for _, write := range writes {
-		raise(&w.saved, write.lineage)
+		atomicmax.Raise(&w.saved, write.lineage)
 	}
 	w.table.Synced(position)
 }
@@ -163,7 +164,7 @@ func (w *lineageWriter) flush(b *pebble.Batch) error {
 	if err != nil {
 		return fmt.Errorf("logstore: writing: %w", err)
 	}
-	raise(&w.saved, version)
+	atomicmax.Raise(&w.saved, version)
 	return nil
 }
 
@@ -197,17 +198,11 @@ func (w *lineageWriter) save(b *pebble.Batch, worker uint64, commit func() error
 	return version, nil
 }
 
-func raise(v *atomic.Uint64, to uint64) {
-	for old := v.Load(); old < to && !v.CompareAndSwap(old, to); {
-		old = v.Load()
-	}
-}
-
 // entryCommitted schedules a write of the lineage table, because a Raft entry has committed. In a
 // busy store, the next write of entries carries the table, so no extra write is needed.
 func (w *lineageWriter) entryCommitted() {
 	if w != nil {
-		raise(&w.needed, w.table.Version())
+		atomicmax.Raise(&w.needed, w.table.Version())
 		notify.Wake(w.wake)
 	}
 }

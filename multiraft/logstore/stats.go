@@ -16,8 +16,6 @@ type Stats struct {
 	// WrittenBytes is the number of bytes written to the write-ahead log and to the files of large
 	// commands.
 	WrittenBytes uint64
-	// Committed is the sum of the commit indexes of all replicas that are in use.
-	Committed uint64
 }
 
 // Stands returns how long the store has been stalled: writes are in progress, and none has finished
@@ -39,13 +37,6 @@ func (s *Store) Stats() Stats {
 		if err := m.LogWriter.FsyncLatency.Write(&latency); err == nil {
 			stats.Fsyncs = convertHistogram(latency.GetHistogram())
 		}
-	}
-	s.mu.RLock()
-	defer s.mu.RUnlock()
-	for _, r := range s.mu.replicas {
-		r.mu.Lock()
-		stats.Committed += r.mu.record.commit
-		r.mu.Unlock()
 	}
 	return stats
 }

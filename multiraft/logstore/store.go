@@ -76,10 +76,6 @@ type Options struct {
 	// Lineage is the table that detects rolled-back Raft logs. If it is not nil, Open loads it, and
 	// the store keeps it up to date. It must be nil with NoSync.
 	Lineage *lineage.Table
-	// Yields is ignored.
-	//
-	// Deprecated: Log writes no longer pause for other groups.
-	Yields func(shard uint64) bool
 	// Busy is called when a write stall begins or ends, from one of the store's goroutines.
 	Busy   func(bool)
 	Logger *zap.Logger

@@ -7,7 +7,6 @@ import "fmt"
 
 // Unsaved is the part of a replica's log that its newest snapshot does not contain.
 type Unsaved struct {
-	Shard, Replica uint64
 	// Entries is the number of entries. Bytes estimates their size on disk, including overwritten
 	// entries.
 	Entries uint64
@@ -18,7 +17,7 @@ type Unsaved struct {
 // cheap.
 func (s *Store) UnsavedBytes() int64 { return s.unsaved.Load() }
 
-// MostUnsaved returns the replica with the most log bytes that no snapshot covers. It considers
+// MostUnsaved returns the largest part of a replica's log that no snapshot covers. It considers
 // only the replicas for which ok returns true, and returns the zero value if there is none.
 func (s *Store) MostUnsaved(ok func(shard, replica uint64) bool) Unsaved {
 	s.mu.RLock()
@@ -36,7 +35,7 @@ func (s *Store) MostUnsaved(ok func(shard, replica uint64) bool) Unsaved {
 func (r *replica) unsaved() Unsaved {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	u := Unsaved{Shard: r.id.ShardID, Replica: r.id.ReplicaID, Bytes: r.mu.unsaved}
+	u := Unsaved{Bytes: r.mu.unsaved}
 	if r.mu.record.last > r.mu.snapshot {
 		u.Entries = r.mu.record.last - r.mu.snapshot
 	}

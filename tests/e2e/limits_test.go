@@ -37,14 +37,7 @@ func TestRateLimitThrottlesOnlyMatchingClientsAcrossMembers(t *testing.T) {
 	onlyKvd(t)
 	c := testcluster.Start(t, cluster.Options{Members: 3, Args: noFsync("--bcrypt-cost=4")})
 	e := &env{cluster: c, cli: testcluster.Client(t, c)}
-	// The command is rejected until the cluster's compatibility level has risen.
-	testcluster.Eventually(t, func(context.Context) error {
-		out, err := e.kvctl(t, "limit", "set", "loud", "--prefix", "loud/", "--writes", fmt.Sprint(limitWrites))
-		if err != nil {
-			return fmt.Errorf("%w: %s", err, out)
-		}
-		return nil
-	})
+	e.must(t, "limit", "set", "loud", "--prefix", "loud/", "--writes", fmt.Sprint(limitWrites))
 	shown := fmt.Sprintf("loud (keys loud/): %d writes per second\n", limitWrites)
 	if out := e.must(t, "limit", "set", "loud", "--prefix", "loud/"); out != shown {
 		t.Errorf("limit set printed %q, want %q", out, shown)

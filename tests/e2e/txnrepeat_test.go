@@ -1,7 +1,6 @@
 package e2e
 
 import (
-	"context"
 	"fmt"
 	"maps"
 	"math/rand/v2"
@@ -12,11 +11,8 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
-	"github.com/kvd-io/kvd/version"
 )
 
 // repeatModel is a simple model of how etcd handles transactions that change a key more than once.
@@ -60,8 +56,8 @@ func (a *repeatModel) list() string {
 // txn generates a random transaction that etcd accepts, and applies it to the model. An open-ended
 // delete (WithFromKey) may come before or after puts of the same keys. A single-key delete may
 // follow a put of that key but never precede one, and etcd accepts that only in nested
-// transactions. Unless ended is set, the transaction never deletes a key that it has put.
-func (a *repeatModel) txn(r *rand.Rand, ended bool) (ops []clientv3.Op, answers []string) {
+// transactions.
+func (a *repeatModel) txn(r *rand.Rand) (ops []clientv3.Op, answers []string) {
 	a.before = maps.Clone(a.keys)
 	a.rev++
 	put, dead, deleted := map[string]bool{}, map[string]bool{}, false
@@ -92,17 +88,9 @@ func (a *repeatModel) txn(r *rand.Rand, ended bool) (ops []clientv3.Op, answers 
 			ops = append(ops, clientv3.OpPut(a.p+k, string(kv.Value)))
 			answers = append(answers, "put")
 		case 2:
-			// Unless ended is set, skip a delete that would cover a key that this transaction has
-			// put.
-			if !ended && slices.ContainsFunc(slices.Collect(maps.Keys(put)), func(o string) bool { return o >= k }) {
-				continue
-			}
 			remove(func(o string) bool { return o >= k })
 			ops = append(ops, clientv3.OpDelete(a.p+k, clientv3.WithFromKey()))
 		case 3:
-			if !ended && put[k] {
-				continue
-			}
 			dead[k] = true
 			remove(func(o string) bool { return o == k })
 			ops = append(ops, clientv3.OpDelete(a.p+k))
@@ -122,39 +110,10 @@ func (a *repeatModel) txn(r *rand.Rand, ended bool) (ops []clientv3.Op, answers 
 	return ops, answers
 }
 
-// deletesItsPuts reports whether the cluster accepts a transaction that deletes a key that it has
-// just put. kvd rejects such transactions until the cluster has reached compatibility level 1,
-// which happens automatically.
-func deletesItsPuts(t *testing.T, e *env, p string) (accepted bool) {
-	before := e.put(t, p+"x", "1")
-	testcluster.Eventually(t, func(ctx context.Context) error {
-		_, err := e.cli.Txn(ctx).Then(clientv3.OpPut(p+"x", "2"), clientv3.OpDelete(p+"x", clientv3.WithFromKey())).Commit()
-		if accepted = err == nil; accepted {
-			return nil
-		}
-		if !binaries.kvd || status.Code(grpcError(err)) != codes.InvalidArgument || !strings.Contains(err.Error(), "level is 1: upgrade") {
-			t.Fatal(err)
-		}
-		if got := e.get(t, p, clientv3.WithPrefix()); got.Header.Revision != before || values(got.Kvs) != "x=1" {
-			t.Fatalf("the refused transaction was carried out: %v", got)
-		}
-		if version.Settled < version.Level1 {
-			return nil
-		}
-		return err
-	})
-	if !accepted {
-		e.del(t, p+"x")
-	}
-	return accepted
-}
-
 // testTxnRepeatedChanges runs transactions that delete to the end of the key space and put the same
 // keys again, across all shards. It checks live and historical watches of one key and of many.
 func testTxnRepeatedChanges(t *testing.T, e *env, p string) {
 	const seed, txns = 7, 60
-	ended := deletesItsPuts(t, e, p)
-	t.Logf("seed %d; deletions of what was put: %v", seed, ended)
 	e.split(t, p+"c", p+"f")
 	ctx := testcluster.Context(t)
 	r := rand.New(rand.NewPCG(seed, 0))
@@ -163,7 +122,7 @@ func testTxnRepeatedChanges(t *testing.T, e *env, p string) {
 	live := e.pinned[1].Watch(ctx, p, clientv3.WithPrefix(), clientv3.WithPrevKV(), clientv3.WithRev(first))
 	lists := map[int64]string{}
 	for range txns {
-		ops, want := m.txn(r, ended)
+		ops, want := m.txn(r)
 		resp := e.commit(t, e.pinned[r.IntN(3)].Txn(ctx).Then(ops...))
 		var got []string
 		for _, o := range resp.Responses {

@@ -25,7 +25,7 @@ func TestKvctlUndoRestoresDeletedPrefixAcrossShards(t *testing.T) {
 	testcluster.Eventually(t, func(ctx context.Context) error {
 		resp, err := admin.Status(ctx, &kvdpb.StatusRequest{})
 		if err == nil && resp.HistoryFrom == nil {
-			err = errors.New("what is compacted now is gone: the cluster's level has yet to rise")
+			err = errors.New("the cluster retains no history yet")
 		}
 		return err
 	})

@@ -61,19 +61,19 @@ func entryBytes(entries []raftpb.Entry) (bytes int64) {
 	return bytes
 }
 
-// limitBacklog strips the entries from incoming appends if they do not fit into the [Backlog]. It
-// also drops the RateLimit messages in which followers of older releases report their memory use,
-// because those would make the local leader stop proposing.
+// limitBacklog strips the entries from incoming appends if they do not fit into the [Backlog].
 func (c *Chain) limitBacklog(b Batch) Batch {
-	return b.without(func(m *raftpb.Message) bool {
-		if m.Type == raftpb.Replicate && len(m.Entries) > 0 {
-			if r := c.cfg.Replica(m.ShardID); r != nil && r.ID == m.To && !c.Backlog.admit(r, entryBytes(m.Entries)) {
-				m.Entries = nil
-				c.Deferred.Add(1)
-			}
+	for i := range b.Messages {
+		m := &b.Messages[i]
+		if m.Type != raftpb.Replicate || len(m.Entries) == 0 {
+			continue
 		}
-		return m.Type == raftpb.RateLimit
-	})
+		if r := c.cfg.Replica(m.ShardID); r != nil && r.ID == m.To && !c.Backlog.admit(r, entryBytes(m.Entries)) {
+			m.Entries = nil
+			c.Deferred.Add(1)
+		}
+	}
+	return b
 }
 
 // Bytes returns the current size of the backlog.

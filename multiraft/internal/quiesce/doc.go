@@ -25,7 +25,7 @@
 // # Liveness
 //
 //   - An idle or throttled leader sends a heartbeat every 3/5 of an election timeout, so even
-//     followers that get every tick do not time out. That includes followers on older releases.
+//     followers that get every tick do not time out.
 //   - Any request causes messages other than plain heartbeats, which make all replicas active.
 //   - A replica that hears nothing for longer than expected becomes active. Replacing a stalled
 //     leader therefore takes one or two ticks longer if the group is idle, 3 seconds longer if it
@@ -39,8 +39,8 @@
 // A group sleeps only if all replicas agree. An idle follower without clients flags its heartbeat
 // responses as "ready to sleep" ([SleepMark]). An idle leader without clients waits until all
 // responses to its last heartbeats have that flag. It then flags its next heartbeats, which
-// announces the longer heartbeat interval. Older releases neither send nor read the flag, so their
-// groups stay awake. A group also stays awake if one of its replicas does not respond.
+// announces the longer heartbeat interval. A group stays awake if one of its replicas does not
+// respond.
 //
 // A follower wakes the leader by responding to the last heartbeat again, without the flag. It does
 // that before it gets ticks again, so one lost heartbeat does not cause an election.

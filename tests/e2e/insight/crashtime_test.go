@@ -10,7 +10,6 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/tests/cluster"
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
-	"github.com/kvd-io/kvd/version"
 )
 
 // A key is written just before the member crashes. When the History service resolves a time during
@@ -18,10 +17,6 @@ import (
 func TestRevisionLookedUpByTimeIncludesLastWriteBeforeCrash(t *testing.T) {
 	o := start(t, cluster.Options{Members: 1})
 	ctx := testcluster.Context(t)
-	require.Eventually(t, func() bool {
-		resp, err := o.admin.Status(ctx, &kvdpb.StatusRequest{})
-		return err == nil && version.Level(resp.Level) >= version.Level5
-	}, testcluster.Timeout, 50*time.Millisecond)
 	put, err := o.cli.Put(ctx, "k", "v")
 	require.NoError(t, err)
 	require.NoError(t, o.Members[0].Kill())

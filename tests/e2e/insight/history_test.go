@@ -25,7 +25,7 @@ func TestCompactedKeysRemainReadableThroughHistoryService(t *testing.T) {
 	o := start(t, cluster.Options{Members: 3, Args: []string{"--unsafe-no-fsync", "--initial-split-keys=/apps/m"}})
 	ctx := t.Context()
 	history := kvdpb.NewHistoryClient(o.cli.ActiveConnection())
-	require.Eventually(t, func() bool { // history starts once the level has risen
+	require.Eventually(t, func() bool { // history starts shortly after the cluster
 		resp, err := o.admin.Status(ctx, &kvdpb.StatusRequest{})
 		return err == nil && resp.HistoryFrom != nil
 	}, testcluster.Timeout, 50*time.Millisecond)

@@ -34,7 +34,7 @@ func TestFullDiskStopsWritesOnlyWithoutAQuorumWithSpace(t *testing.T) {
 	full, other := p.Members[0], p.Members[1]
 	full.SetArgs("--data-dir=" + filepath.Join(disk, "data"))
 	require.NoError(t, p.StartAll(testcluster.Context(t)))
-	testcluster.AwaitNewestLevel(t, p.Cluster) // below level 8, any full disk raises the alarm
+	testcluster.AwaitNewestLevel(t, p.Cluster)
 	p.waitForStatus(t, 0, "MB more fits")
 	cli, err := p.Client(full)
 	require.NoError(t, err)

@@ -16,8 +16,7 @@ import (
 )
 
 // TestReplicasSpreadOverZonesAndSurviveLossOfOneZone checks that a new cluster learns its members'
-// zones once its compatibility level has risen, spreads each shard's replicas over the zones, and
-// then survives the loss of one zone.
+// zones, spreads each shard's replicas over the zones, and then survives the loss of one zone.
 func TestReplicasSpreadOverZonesAndSurviveLossOfOneZone(t *testing.T) {
 	c := testcluster.New(t, cluster.Options{Members: 5, Args: []string{"--unsafe-no-fsync", "--initial-split-keys=b,c,d,e"}})
 	zone := map[string]string{}
