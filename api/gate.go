@@ -14,11 +14,15 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
 
 	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/internal/feature"
 	"github.com/kvd-io/kvd/internal/net/clientport"
+	"github.com/kvd-io/kvd/internal/request/reqctx"
+	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
 // leaderlessTicks is how many election timeouts without a leader count as loss of quorum, as in
@@ -330,4 +334,75 @@ func (g *gate) end() {
 	for b := range g.mu.calls {
 		b.cancel(b.cause)
 	}
+}
+
+// errLoginWithoutQuorum is returned while quorum is lost, if a login does not match this member's
+// local copy of the users. That copy may be outdated, so the error is "no leader", which makes the
+// client try another member.
+var errLoginWithoutQuorum = advised(rpctypes.ErrGRPCNoLeader,
+	"quorum is lost, and the user name or password does not match this member's copy of the users"+recoveryHint)
+
+// hasFallback reports whether a call that normally needs quorum is served from this member's own
+// state once quorum is lost. An operator needs these calls to diagnose the loss.
+func hasFallback(ctx context.Context, method string) bool {
+	return method == pb.Auth_Authenticate_FullMethodName ||
+		method == kvdpb.ShardAdmin_Settings_FullMethodName && reqctx.AcceptsStale(ctx)
+}
+
+// serveAlone serves a call from this member's own state while quorum is lost. It is used only for
+// calls for which hasFallback is true.
+func (g *gate) serveAlone(ctx context.Context, req any, handler grpc.UnaryHandler) (any, error) {
+	resp, err := handler(reqctx.AllowWithoutQuorum(ctx), req)
+	switch {
+	case errors.Is(err, rpctypes.ErrGRPCAuthFailed):
+		return nil, errLoginWithoutQuorum
+	case errors.Is(err, rpctypes.ErrGRPCNoLeader):
+		return nil, g.noLeader()
+	}
+	return resp, err
+}
+
+// SetCutOff tells the server that this member cannot reach the owner of a shard that other members
+// can reach. A nil reason means that all owners are reachable again. While a reason is set, /health
+// and /readyz fail, and watch streams are closed.
+func (s *Server) SetCutOff(reason error) {
+	switch was := s.gate.setCutOff(reason); {
+	case reason != nil && !was:
+		s.cfg.Logger.Warn("this member is unhealthy and ends its watches", zap.Error(reason))
+	case reason == nil && was:
+		s.cfg.Logger.Info("this member is no longer cut off from a shard's owner")
+	}
+}
+
+func (g *gate) setCutOff(reason error) (was bool) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	was, g.mu.cutOff = g.mu.cutOff != nil, nil
+	if reason != nil {
+		g.mu.cutOff = status.Error(codes.Unavailable, "kvd: "+reason.Error())
+		for w := range g.mu.watches {
+			w.cancel(g.mu.cutOff)
+		}
+	}
+	return was
+}
+
+func (g *gate) cutOff() error {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.mu.cutOff
+}
+
+// admitWatch registers a new watch stream. It returns a context that is canceled when this member
+// becomes unable to reach a shard's owner (see Server.SetCutOff), or an error if that is already
+// the case.
+func (g *gate) admitWatch(ctx context.Context) (_ context.Context, done func(), _ error) {
+	ctx, done = g.track(ctx, g.mu.watches, nil)
+	// Register the stream before this check. A concurrent setCutOff then either cancels the stream,
+	// or has already set the error that is read here.
+	if err := g.cutOff(); err != nil {
+		done()
+		return nil, nil, err
+	}
+	return ctx, done, nil
 }

@@ -2,6 +2,7 @@ package api
 
 import (
 	"cmp"
+	"context"
 	"strings"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/kvd-io/kvd/auth"
 	"github.com/kvd-io/kvd/internal/feature"
+	"github.com/kvd-io/kvd/internal/request/reqctx"
 )
 
 var (
@@ -146,4 +148,16 @@ func (s *Server) unimplemented(_ any, stream grpc.ServerStream) error {
 		return status.Errorf(codes.Unimplemented, "unknown method %s for service %s", name, service)
 	}
 	return status.Errorf(codes.Unimplemented, "unknown service %s", service)
+}
+
+// hideContextErrors replaces internal context errors with etcd's timeout error
+// (reqctx.HideInternalError), so that clientv3 does not repeat a write. It skips kvd's own
+// services, which deliberately return DeadlineExceeded, with an explanation, for operations that
+// are safe to repeat.
+func hideContextErrors(ctx context.Context, req any, info *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (any, error) {
+	resp, err := handle(ctx, req)
+	if strings.HasPrefix(info.FullMethod, "/kvdpb.") {
+		return resp, err
+	}
+	return resp, reqctx.HideInternalError(ctx, err)
 }

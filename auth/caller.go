@@ -2,6 +2,8 @@ package auth
 
 import (
 	"context"
+	"net"
+	"net/netip"
 	"strings"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -9,9 +11,12 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/peer"
+	"google.golang.org/grpc/status"
 
 	"github.com/kvd-io/kvd/internal/request/remote"
+	"github.com/kvd-io/kvd/mvcc/writers"
 	"github.com/kvd-io/kvd/placement/authstate"
+	"github.com/kvd-io/kvd/shard/ownership"
 )
 
 // gatewayHeader is a header that only the JSON gateway sets. A request with this header carries the
@@ -89,4 +94,71 @@ func (s *Service) KeysOf(ctx context.Context) func(lease int64) ([][]byte, error
 		return nil
 	}
 	return func(lease int64) ([][]byte, error) { return (*f)(Exempt(ctx), lease) }
+}
+
+type markKey struct{}
+
+// mark is stored in the context of an authorized request. It records how the request was
+// authorized.
+type mark struct {
+	// version is the auth version under which the request's permissions were checked.
+	version uint64
+	// user is the name of the authenticated user, or empty if there is none.
+	user string
+}
+
+func withMark(ctx context.Context, m mark) context.Context {
+	return context.WithValue(ctx, markKey{}, m)
+}
+
+func markOf(ctx context.Context) mark {
+	m, _ := ctx.Value(markKey{}).(mark)
+	return m
+}
+
+// Exempt returns a context for one of kvd's internal requests, which are exempt from permission
+// checks.
+func Exempt(ctx context.Context) context.Context {
+	return withMark(ctx, mark{version: ownership.AuthExempt})
+}
+
+// Version returns the version of the users and roles under which a request was authorized. Callers
+// pass it to the shard in shard.Request.Auth. It is zero if authentication was disabled.
+func Version(ctx context.Context) uint64 { return markOf(ctx).version }
+
+// IsOld reports whether an error means that a request was not executed because it was authorized
+// under an outdated auth version.
+func IsOld(err error) bool {
+	if err == nil {
+		return false
+	}
+	st, ok := status.FromError(err)
+	return ok && st.Message() == oldText
+}
+
+var oldText = status.Convert(ownership.ErrOldAuth).Message()
+
+// Writer returns the author of the writes that are made with ctx. For a client request, the author
+// consists of the client's address and a name: the authenticated user, or else the common name of
+// the client's certificate. For kvd's internal writes, it is the value set by writers.As.
+func Writer(ctx context.Context) writers.Writer {
+	w := writers.Of(ctx)
+	p, ok := peer.FromContext(ctx)
+	if !ok {
+		return w
+	}
+	if w.User = markOf(ctx).user; w.User == "" {
+		w.User = commonName(ctx)
+	}
+	switch a := p.Addr.(type) {
+	case nil:
+	case *net.TCPAddr:
+		w.Address = a.AddrPort().Addr().Unmap().WithZone("")
+	case *net.UnixAddr:
+		w.Socket = true
+	default:
+		// The address of a JSON gateway client may be unknown.
+		w.Address, _ = netip.ParseAddr(remote.Of(ctx))
+	}
+	return w
 }

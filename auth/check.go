@@ -6,6 +6,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/kvd-io/kvd/mvcc/keyspace"
@@ -282,4 +284,81 @@ func (c *Caller) Readable() ([]keyspace.Span, error) {
 		}
 	}
 	return spans, nil
+}
+
+// Around returns the largest key range that contains key and that the caller may read. If the
+// caller may not read key, it returns the largest such range that the caller may write. If the
+// caller may do neither, the range contains only key. A nil end means no upper bound.
+func (c *Caller) Around(key []byte) (start, end []byte) {
+	if c.Root() == nil {
+		return nil, nil
+	}
+	if p := c.rules.permissionsOf(c.name); p != nil {
+		for _, granted := range []ranges{p.read, p.write} {
+			if in, ok := granted.around(key); ok {
+				return in.start, in.end
+			}
+		}
+	}
+	in := intervalOf(key, nil)
+	return in.start, in.end
+}
+
+// The following checks apply to a standby cluster (see package clusterstate). A standby serves
+// Range requests. It rejects writes and watches, which clients must send to the source cluster.
+
+const restoring = "kvd: a backup is being restored into this cluster: retry when the restore is complete"
+
+// Change returns an error if the cluster is a standby. It is the check for requests that change
+// data or leases.
+func (c *Caller) Change() error {
+	b := c.rules.state.Standby()
+	if b == nil {
+		return nil
+	}
+	if b.Restoring {
+		return status.Error(codes.FailedPrecondition, restoring)
+	}
+	return status.Errorf(codes.FailedPrecondition,
+		"kvd: this cluster is a standby of cluster %x at %q: send the request there until the cutover", b.Source, b.Name)
+}
+
+// ChangeAsRoot checks that the cluster is not a standby and that the caller has the root role.
+func (c *Caller) ChangeAsRoot() error {
+	if err := c.Change(); err != nil {
+		return err
+	}
+	return c.Root()
+}
+
+// changeUsers checks that the caller may change users and roles. A standby allows that only if it
+// does not copy them from its source.
+func (c *Caller) changeUsers() error {
+	if b := c.rules.state.Standby(); b != nil && b.OwnUsers {
+		return c.Root()
+	}
+	return c.ChangeAsRoot()
+}
+
+// disableAuth checks that the caller may disable authentication.
+func (c *Caller) disableAuth() error {
+	if err := c.changeUsers(); err != nil || c.rules.state.Standby() == nil {
+		return err
+	}
+	return status.Error(codes.FailedPrecondition, "kvd: cannot disable authentication on a standby: retry after the cutover")
+}
+
+// checkStandby rejects the requests that a standby does not serve.
+func (c *Caller) checkStandby(m proto.Message) error {
+	b := c.rules.state.Standby()
+	if _, reads := m.(*pb.RangeRequest); b == nil || (reads && !b.Copying) {
+		return nil
+	} else if reads && b.Restoring {
+		return status.Error(codes.Unavailable, restoring)
+	} else if reads {
+		return status.Errorf(codes.Unavailable,
+			"kvd: this cluster is still copying cluster %x at %q: send the request there until the copy is complete",
+			b.Source, b.Name)
+	}
+	return c.Change()
 }

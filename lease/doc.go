@@ -35,7 +35,7 @@
 //   - When many leases end together, only a few are processed at a time, so that other writes are
 //     not delayed.
 //   - Leases with keys in an unavailable shard delay the end of other leases by at most a quarter
-//     of the request timeout (end_queue.go).
+//     of the request timeout (end.go).
 //
 // # What it must never do
 //

@@ -6,9 +6,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/bits"
 	"math/rand/v2"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -17,6 +19,7 @@ import (
 
 	"github.com/kvd-io/kvd/auth"
 	"github.com/kvd-io/kvd/internal/admission/memlimit"
+	"github.com/kvd-io/kvd/internal/request/remote"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
@@ -282,4 +285,61 @@ func (m *Manager) pages(ctx context.Context, info Info, fence bool, fn func(*kvd
 func sortedKeys(keys [][]byte) [][]byte {
 	slices.SortFunc(keys, bytes.Compare)
 	return slices.CompactFunc(keys, bytes.Equal)
+}
+
+// Take copies a lease from a migration's source cluster to this standby. It grants the lease for
+// ttl seconds, or removes the lease if ttl is 0. auth is the auth version of the migration session.
+// The call fails if the standby now has a different auth version. In a tenant, a new lease must
+// fit into the memory budget, unless an administrator of the host cluster imports it.
+func (m *Manager) Take(ctx context.Context, id, ttl int64, auth uint64) error {
+	_, _, err := m.cfg.Router.Lease(ctx, keyspace.Lease(id), &kvdpb.LeaseCall{Step: &kvdpb.LeaseCall_Take{
+		Take: &kvdpb.LeaseTake{Id: id, Ttl: ttl, Auth: auth, Exempt: remote.IsAdministrator(ctx)}}})
+	return err
+}
+
+// ttlBuckets is the number of buckets of the TTL histogram. As in etcd, their bounds are powers of
+// two, starting at 1 second.
+const ttlBuckets = 24
+
+// counters holds this member's lease metrics.
+type counters struct {
+	granted, renewed, revoked, expired atomic.Uint64
+	ttlSum                             atomic.Int64
+	// ttl is a histogram of granted TTLs by powers of two. The last bucket is the overflow.
+	ttl [ttlBuckets + 1]atomic.Uint64
+}
+
+// observe counts a granted TTL, in seconds.
+func (c *counters) observe(ttl int64) {
+	c.ttlSum.Add(ttl)
+	bucket := 0
+	if ttl > 1 {
+		bucket = min(bits.Len64(uint64(ttl-1)), ttlBuckets)
+	}
+	c.ttl[bucket].Add(1)
+}
+
+// Stats counts operations since the member started. Granted, Renewed and Revoked count its clients'
+// requests, and Expired the leases that expired on its shards.
+type Stats struct {
+	Granted, Renewed, Revoked, Expired uint64
+	// TTLSum is the sum of the granted TTLs in seconds. TTL is their cumulative histogram, with the
+	// bounds 1, 2, 4 … 2^23 seconds and infinity.
+	TTLSum int64
+	TTL    []uint64
+}
+
+// Stats returns the member's counts.
+func (m *Manager) Stats() Stats {
+	c := &m.stats
+	s := Stats{
+		Granted: c.granted.Load(), Renewed: c.renewed.Load(), Revoked: c.revoked.Load(), Expired: c.expired.Load(),
+		TTLSum: c.ttlSum.Load(), TTL: make([]uint64, len(c.ttl)),
+	}
+	sum := uint64(0)
+	for i := range s.TTL {
+		sum += c.ttl[i].Load()
+		s.TTL[i] = sum
+	}
+	return s
 }

@@ -39,12 +39,12 @@
 //   - Package internal/quiesce has the state machine that gives idle tenants, and active tenants on
 //     an overloaded host, fewer ticks. clock.go delivers the ticks.
 //   - When a leader's process exits, its groups elect a new leader immediately (failover.go). A new
-//     group (campaign.go) and a restarted tenant (restart.go) do not wait for a timeout either.
+//     group and a restarted tenant do not wait for a timeout either (campaign.go).
 //   - When a leader's member goes silent, its groups elect a new leader after exactly one election
-//     timeout (silence.go), over connections that are already open (neighbors.go).
+//     timeout (failover.go), over connections that are already open (neighbors.go).
 //   - A leader never waits for its slowest follower. A member with a slow disk limits its own
 //     memory by dropping entries, which the leader sends again later (filter.Backlog).
-//   - A snapshot is recorded only after the batch of entries in which it began (snapshot_race.go).
+//   - A snapshot is recorded only after the batch of entries in which it began (logdb.go).
 //
 // # Replica copies
 //

@@ -236,3 +236,16 @@ func (h *Host) replica(shard uint64) *replica {
 	}
 	return v.(*replica)
 }
+
+// HeardFrom returns when the last Raft message from a member arrived, or zero if none has.
+func (h *Host) HeardFrom(member uint64) time.Time { return h.filters.HeardFrom(member) }
+
+// FlushLog flushes the memtables of the Raft log store, so that the store no longer needs its
+// current write-ahead log (*.log) files. See logstore.Store.Flush.
+func (h *Host) FlushLog() error {
+	if err := h.enter(); err != nil {
+		return err
+	}
+	defer h.leave()
+	return h.logs.Load().Flush()
+}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"time"
 
 	"github.com/lni/dragonboat/v4"
@@ -192,4 +193,99 @@ func ctxError(ctx context.Context) error {
 		return fmt.Errorf("%w: %w", ErrTimeout, ctx.Err())
 	}
 	return ctx.Err()
+}
+
+// ProposeAfter is like Propose, but guarantees that cmd enters a log only if all commands in the
+// argument first precede it there, in their given order. Separate calls of Propose do not guarantee
+// that, because Raft may drop one proposal and accept the next. The commands in first may be
+// appended even if cmd is not, and their outcomes are not reported.
+func (h *Host) ProposeAfter(shard uint64, first [][]byte, cmd []byte) (Proposal, error) {
+	r := h.replica(shard)
+	if r == nil {
+		return Proposal{}, ErrNotFound
+	}
+	in := r.inside.Load()
+	if in == nil || !r.leading.Load() {
+		return Proposal{}, ErrNotLeader
+	}
+	cmds := append(first[:len(first):len(first)], cmd)
+	for _, c := range cmds {
+		if len(c) == 0 || len(c) > MaxCommand {
+			return Proposal{}, fmt.Errorf("%w: %d bytes", ErrTooLarge, len(c))
+		}
+	}
+	if err := h.enter(); err != nil {
+		return Proposal{}, err
+	}
+	var last *dragonboat.RequestState
+	var err error
+	in.BetweenSteps(func() {
+		for _, c := range cmds {
+			last, err = submit(r, growProposals, func() (*dragonboat.RequestState, error) { return h.nh.Propose(r.session, c, proposeTimeout) })
+			if err != nil {
+				return
+			}
+			h.counters.proposed.Add(1)
+		}
+	})
+	h.leave()
+	if err != nil {
+		h.counters.failed.Add(1)
+		return Proposal{}, translate(err)
+	}
+	return r.newProposal(last), nil
+}
+
+// pendingProposals counts the proposals that are waiting for their outcome.
+//
+// Only the caller receives a proposal's outcome, and a caller may drop its Proposal, for example
+// when its context ends. Proposals are therefore counted by the second in which they began, and
+// each count expires after proposeTimeout, like the proposals themselves.
+//
+// All times are durations since the start of the host.
+type pendingProposals struct {
+	mu struct {
+		sync.Mutex
+		ring [proposeTimeout / time.Second]pendingSecond
+	}
+}
+
+type pendingSecond struct {
+	start time.Duration
+	count uint64
+}
+
+func (p *pendingProposals) secondLocked(at time.Duration) *pendingSecond {
+	return &p.mu.ring[at%proposeTimeout/time.Second]
+}
+
+func (p *pendingProposals) add(began time.Duration) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	switch s, start := p.secondLocked(began), began.Truncate(time.Second); {
+	case start > s.start:
+		*s = pendingSecond{start: start, count: 1}
+	case start == s.start:
+		s.count++
+	}
+}
+
+// remove undoes the call of add with the same argument, unless its count has expired.
+func (p *pendingProposals) remove(began time.Duration) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if s := p.secondLocked(began); s.start == began.Truncate(time.Second) && s.count > 0 {
+		s.count--
+	}
+}
+
+func (p *pendingProposals) count(now time.Duration) (n uint64) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, s := range p.mu.ring {
+		if now-s.start < proposeTimeout {
+			n += s.count
+		}
+	}
+	return n
 }

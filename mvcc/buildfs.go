@@ -353,3 +353,67 @@ func (f lazyFile) SyncTo(length int64) (fullSync bool, err error) {
 	}
 	return f.File.SyncTo(length)
 }
+
+// dirFile is a directory handle that is open only during Sync. Pebble holds six directory handles
+// per store just to sync them. They would use most of the file descriptors of a member with
+// thousands of stores.
+type dirFile struct {
+	// File is already closed, so every method except Sync and Close fails.
+	vfs.File
+	open func() (vfs.File, error)
+}
+
+// OpenDir implements vfs.FS.
+func (b *buildFS) OpenDir(name string) (vfs.File, error) {
+	open := func() (vfs.File, error) { return b.openDir(name) }
+	f, err := open()
+	if err != nil {
+		return nil, err
+	}
+	return dirFile{f, open}, f.Close()
+}
+
+// Sync implements vfs.File.
+func (d dirFile) Sync() error {
+	f, err := d.open()
+	if err != nil {
+		return err
+	}
+	return errors.Join(f.Sync(), f.Close())
+}
+
+// Close implements vfs.File.
+func (dirFile) Close() error { return nil }
+
+// logCategory is Pebble's disk write category for the write-ahead log.
+const logCategory = "pebble-wal"
+
+// trailerBytes is the largest write that emptyLog accepts. It is larger than the trailer record
+// that Pebble writes when it closes a log, and smaller than any batch.
+const trailerBytes = 20
+
+// emptyLog is a stub for the write-ahead log file, which Pebble creates and keeps open even with
+// DisableWAL. The real file is closed immediately and stays empty. An empty log is valid, because a
+// crash can leave one too.
+type emptyLog struct{ vfs.File }
+
+func closedLog(f vfs.File, err error) (vfs.File, error) {
+	if err != nil {
+		return nil, err
+	}
+	return emptyLog{f}, f.Close()
+}
+
+func (emptyLog) Write(b []byte) (int, error) {
+	if len(b) > trailerBytes {
+		return 0, errors.New("mvcc: a store has no write-ahead log")
+	}
+	return len(b), nil
+}
+
+func (emptyLog) Preallocate(int64, int64) error { return nil }
+func (emptyLog) Sync() error                    { return nil }
+func (emptyLog) SyncData() error                { return nil }
+func (emptyLog) SyncTo(int64) (bool, error)     { return true, nil }
+func (emptyLog) Fd() uintptr                    { return vfs.InvalidFd }
+func (emptyLog) Close() error                   { return nil }

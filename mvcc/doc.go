@@ -61,7 +61,7 @@
 // Keys are counted by in-memory counters, in buckets of about 500 keys (counters.go), so the count
 // in every limited range response needs no scan. The counters are saved with the data for the next
 // start (saved_counts.go). With the build tag "invariants", the package checks the counters against
-// the data on every count. Lists at older revisions get counters of their own (past_counts.go).
+// the data on every count. Lists at older revisions get counters of their own (count.go).
 // Scans skip the runs of deleted keys that earlier scans have found (gaps.go).
 //
 // # What must never happen
@@ -89,7 +89,7 @@
 //
 // # Dropped, staged and absorbed spans
 //
-// DropSpan deletes a span's rows immediately. A background cleanup (a sweep, see sweep_index.go)
+// DropSpan deletes a span's rows immediately. A background cleanup (a sweep, see sweep.go)
 // later removes the span's revision index entries, up to the revision of the drop.
 //
 // For a shard merge, Stage copies a neighbor's history into a span, and Absorb later makes that
@@ -102,7 +102,7 @@
 // # Copies
 //
 // Store.Copies sends the files of a checkpoint to another member (copy_send.go). The receiver
-// verifies them (copy_verify.go) and makes their directory its database (copy_receive.go).
+// verifies them and makes their directory its database (copy_receive.go).
 // WriteSnapshot and ReadSnapshot copy the rows instead, if no checkpoint can be made.
 //
 // # Building directories

@@ -145,3 +145,13 @@ func (h *historyHash) version(key []byte, mod int64, v version) {
 	sum := h.digest.Sum64()
 	h.sum += uint32(sum) ^ uint32(sum>>32)
 }
+
+// HistorySum returns the contribution of a version or tombstone to [Snapshot.Hash], modulo 2^32.
+func HistorySum(v *Version) uint32 {
+	if !v.Tombstone {
+		return StateSum(v)
+	}
+	h := historyHash{digest: xxhash.New()}
+	h.version(v.Key, v.Revision, version{tombstone: true})
+	return h.sum
+}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"math"
 	"slices"
+	"time"
 )
 
 // liveRounds limits how many chunks of events a live group delivers in a row, before it lets its
@@ -275,4 +276,81 @@ func (g *group) pendingLocked() int64 {
 		g.mu.scanned[i] = v.resolved
 	}
 	return g.mu.pending
+}
+
+const (
+	// denseRevisions is how many consecutive revisions must be complete before a member without all
+	// replicas expects the next one. At most one wait in that many revisions is therefore in vain.
+	denseRevisions = 256
+	// maxFeedWait limits a wait, because the measured duration of queries may be outdated.
+	maxFeedWait = 500 * time.Millisecond
+)
+
+// feedWait is a live group's deadline for reaching a revision without querying the shard owners.
+type feedWait struct {
+	rev      int64
+	deadline time.Time
+}
+
+// awaitFeedsLocked decides whether a group waits for a missing revision or queries the owners, on a
+// member that lacks some replicas. want is the revision that the group must reach. The decision
+// affects only cost and latency, never which events are delivered.
+//
+// The member has feeds only for watched shards, so it never receives a revision of any other remote
+// shard. Feeds for all shards would make its cost grow with the cluster. The group instead waits
+// only if the member has recently received every revision.
+//
+// A query waits for the same writes as the group, so its duration shows how late a revision can be
+// with the current network, disks and load. The group waits twice that long. The deadline is for
+// want and not for each missing revision, or a slow feed of other keys could delay the group
+// without limit.
+func (g *group) awaitFeedsLocked(missing, want int64) revisionState {
+	w := &g.mu.feedWait
+	if w.rev < missing {
+		timeout := min(2*time.Duration(g.hub.resolve.roundTime.Load()), maxFeedWait)
+		*w = feedWait{rev: want, deadline: time.Now().Add(timeout)}
+	}
+	return g.hub.revisions.awaitUntil(missing, g.task, w.deadline)
+}
+
+const (
+	// maxHeaderWait limits how long a new watch's first past events are delayed. The watch waits
+	// for its shards' resolved revisions to reach the revision at which it was created (see
+	// [headerWait]). The limit ensures that the events are delivered even if a shard has no owner.
+	maxHeaderWait = 500 * time.Millisecond
+	headerPoll    = 20 * time.Millisecond
+)
+
+// headerWait keeps the header revisions of a new watch from going backward. The watch's "created"
+// response reports the cluster's current revision. If the watch starts in the past, the response
+// with its first events could report a lower revision. A new group therefore delays those events
+// until its segments are resolved up to the revision of the "created" response.
+//
+// A segment can lag for two reasons. An idle shard advances only if its owner is queried. And a new
+// stream from another member begins by replaying history.
+type headerWait struct {
+	// first is the watcher's start revision. The field born is the cluster's revision at the time
+	// when the watcher was created. It is reset to zero once the watcher's events are no longer
+	// delayed.
+	first, born int64
+	until       time.Time
+}
+
+// awaitsHeaderLocked reports whether the group must delay its delivery, because the resolved
+// revision is still below the revision at which its first watcher was created (see [headerWait]).
+// If so, it arranges for the group to be woken again.
+func (g *group) awaitsHeaderLocked(resolved int64, out *outcome) bool {
+	w := &g.mu.headerWait
+	switch {
+	case resolved < w.first || resolved >= w.born:
+		return false
+	case w.until.IsZero():
+		w.until = time.Now().Add(maxHeaderWait)
+	case g.hub.cfg.manual || time.Now().After(w.until):
+		*w = headerWait{}
+		return false
+	}
+	out.want, out.segments = w.born, g.mu.segments
+	g.hub.after(headerPoll, g.task)
+	return true
 }

@@ -1,6 +1,7 @@
 package busy
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"math/rand/v2"
@@ -251,4 +252,30 @@ func (t tally) first(n int) []string {
 		return cmp.Or(cmp.Compare(y[0]+y[1], x[0]+x[1]), cmp.Compare(a, b))
 	})
 	return names[:min(n, len(names))]
+}
+
+// maxPrefix is the maximum length of a prefix in bytes.
+const maxPrefix = 64
+
+// Prefix returns the prefix that a key is counted under. It depends only on the key, so all members
+// agree. It ends at the second separator (a slash or colon, ignoring a leading one), or else at the
+// only separator, or else before the first digit. Otherwise it is the whole key.
+func Prefix(key []byte) []byte {
+	end, separators := 0, 0
+	for i, c := range key[:min(len(key), maxPrefix)] {
+		if i == 0 || (c != '/' && c != ':') {
+			continue
+		}
+		end = i + 1
+		if separators++; separators == 2 {
+			break
+		}
+	}
+	if end == 0 {
+		end = bytes.IndexAny(key, "0123456789")
+	}
+	if end <= 0 {
+		end = len(key)
+	}
+	return key[:min(end, maxPrefix)]
 }

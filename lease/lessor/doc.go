@@ -27,7 +27,7 @@
 //     The record's owner is responsible for completing the revocation (Endings.Revoke).
 //  6. The owner does not respond about a lease whose record is outside the span that it serves,
 //     because a split may have moved the record.
-//  7. Lease timers do not run in a standby (standby.go).
+//  7. Lease timers do not run in a standby (Lessor.hold).
 //  8. Keys are deleted only after the mark has been applied, or by a write in the same log that
 //     applies only if the mark has applied before it (endLocally). From the moment such a mark is
 //     proposed, every call treats the lease as marked or waits for the mark. If the write fails,

@@ -430,3 +430,61 @@ func (s *Lessor) installLocked(id int64, record *kvdpb.LeaseRecord) {
 		l.record = record
 	}
 }
+
+// dueHeap orders leases by their next expiry or checkpoint.
+type dueHeap []*lease
+
+func (a dueHeap) Len() int           { return len(a) }
+func (a dueHeap) Less(i, j int) bool { return a[i].dueAt.Before(a[j].dueAt) }
+func (a dueHeap) Swap(i, j int) {
+	a[i], a[j] = a[j], a[i]
+	a[i].heapIndex, a[j].heapIndex = i, j
+}
+
+// Push implements heap.Interface.
+func (a *dueHeap) Push(x any) {
+	l := x.(*lease)
+	l.heapIndex = len(*a)
+	*a = append(*a, l)
+}
+
+// Pop implements heap.Interface.
+func (a *dueHeap) Pop() any {
+	old := *a
+	n := len(old) - 1
+	l := old[n]
+	l.heapIndex = -1
+	old[n] = nil
+	*a = old[:n]
+	return l
+}
+
+// leaseBytes is the number of bytes that one lease is charged to the tenant's memory budget, on the
+// member that owns its record.
+const leaseBytes = 512
+
+// admit charges a new lease to the tenant's memory budget, and returns an error if the budget is
+// exhausted. Existing leases are never dropped, even if a new owner of the shard has less memory
+// for them.
+func (s *Lessor) admit() error {
+	if s.memory == nil {
+		return nil
+	}
+	return s.memory.Grow(leaseBytes, memlimit.ForState)
+}
+
+// syncMemory sets the charge against the tenant's memory budget to match the current number of
+// leases, including grants in flight.
+func (s *Lessor) syncMemory() {
+	if s.memory != nil {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		count := len(s.mu.leases)
+		for id := range s.mu.busy {
+			if s.mu.leases[id] == nil {
+				count++
+			}
+		}
+		s.memory.Set(leaseBytes * int64(count))
+	}
+}

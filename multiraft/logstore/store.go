@@ -457,3 +457,7 @@ func (l *pebbleLogger) Errorf(format string, args ...any) {
 func (l *pebbleLogger) Fatalf(format string, args ...any) {
 	process.End(l.s.opts.Logger, l.s.opts.Fatal, fmt.Errorf("logstore: "+format, args...))
 }
+
+// Flush writes the memtables to tables and starts a new write-ahead log. Afterward, the store no
+// longer needs the earlier *.log files.
+func (s *Store) Flush() error { return s.db.Flush() }

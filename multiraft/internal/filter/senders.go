@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"sync"
+	"time"
 
 	"github.com/lni/dragonboat/v4/raftpb"
 )
@@ -86,4 +87,14 @@ func (s *senders) forget(shard uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.shards, shard)
+}
+
+// HeardFrom returns when the last Raft message from a member arrived, or zero if none has.
+func (c *Chain) HeardFrom(member uint64) time.Time {
+	c.heartbeats.mu.Lock()
+	defer c.heartbeats.mu.Unlock()
+	if m := c.heartbeats.members[member]; m != nil {
+		return m.heard
+	}
+	return time.Time{}
 }

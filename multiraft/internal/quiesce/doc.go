@@ -3,7 +3,7 @@
 // cluster's groups get every tick.
 //
 // A replica is in one [State]. At each tick, [Tracker.Step] looks the state up in the table in
-// states.go. With the default timeouts, a tick is 200 ms and the states have these effects:
+// tracker.go. With the default timeouts, a tick is 200 ms and the states have these effects:
 //
 //	state      meaning                                       leader ticks  follower ticks
 //	-----      -------                                       ------------  --------------
