@@ -379,3 +379,6 @@ func never(t testing.TB, what string, lasting time.Duration, cond func() bool) {
 		return time.Now().After(until)
 	})
 }
+
+// Running reports whether a replica of the shard is running or stopping here.
+func (h *Host) Running(shard uint64) bool { return h.replica(shard) != nil }

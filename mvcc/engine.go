@@ -192,11 +192,8 @@ func (e *Engine) CacheBytes() int64 {
 	return e.opts.CacheBytes
 }
 
-// OpenStores returns the number of open stores, or 0 if e is nil.
+// OpenStores returns the number of open stores.
 func (e *Engine) OpenStores() int {
-	if e == nil {
-		return 0
-	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return len(e.mu.stores)

@@ -4,7 +4,6 @@ import (
 	"sync"
 	"sync/atomic"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/protobuf/encoding/protowire"
@@ -59,19 +58,6 @@ func (r *Response) Events() []*mvccpb.Event {
 		out = append(out, b.Events...)
 	}
 	return out
-}
-
-// Message builds etcd's message. The events in it are shared and must not be
-// changed.
-func (r *Response) Message(h Header) *pb.WatchResponse {
-	return &pb.WatchResponse{
-		Header: &pb.ResponseHeader{
-			ClusterId: h.ClusterID, MemberId: h.MemberID, RaftTerm: h.RaftTerm, Revision: r.Revision,
-		},
-		WatchId: r.WatchID, Created: r.Created, Canceled: r.Canceled,
-		CompactRevision: r.CompactRevision, CancelReason: r.CancelReason, Fragment: r.Fragment,
-		Events: r.Events(),
-	}
 }
 
 // AppendEnvelope appends the encoded WatchResponse without its events. To complete the message,

@@ -80,3 +80,16 @@ func TestLargeResponseIsSplitIntoFragments(t *testing.T) {
 		require.Equal(t, r.Events(), got)
 	})
 }
+
+// Message builds etcd's message. The events in it are shared and must not be
+// changed.
+func (r *Response) Message(h Header) *pb.WatchResponse {
+	return &pb.WatchResponse{
+		Header: &pb.ResponseHeader{
+			ClusterId: h.ClusterID, MemberId: h.MemberID, RaftTerm: h.RaftTerm, Revision: r.Revision,
+		},
+		WatchId: r.WatchID, Created: r.Created, Canceled: r.Canceled,
+		CompactRevision: r.CompactRevision, CancelReason: r.CancelReason, Fragment: r.Fragment,
+		Events: r.Events(),
+	}
+}

@@ -124,21 +124,6 @@ func (s *scheduler) runNextLocked() {
 	}
 }
 
-// drain runs up to limit queued tasks on the caller's goroutine, including tasks that are woken
-// meanwhile. It reports whether it ran any.
-func (s *scheduler) drain(limit int) (ran bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for n := 0; s.mu.head < len(s.mu.queue) && !s.mu.closed; n++ {
-		if n == limit {
-			panic("watch: tasks wake each other without end")
-		}
-		s.runNextLocked()
-		ran = true
-	}
-	return ran
-}
-
 // close stops the workers, and waits for the running tasks to return.
 func (s *scheduler) close() {
 	s.mu.Lock()

@@ -670,3 +670,18 @@ func (h *Hub) dump() string {
 	}
 	return b.String()
 }
+
+// drain runs up to limit queued tasks on the caller's goroutine, including tasks that are woken
+// meanwhile. It reports whether it ran any.
+func (s *scheduler) drain(limit int) (ran bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for n := 0; s.mu.head < len(s.mu.queue) && !s.mu.closed; n++ {
+		if n == limit {
+			panic("watch: tasks wake each other without end")
+		}
+		s.runNextLocked()
+		ran = true
+	}
+	return ran
+}

@@ -114,7 +114,7 @@ func BenchmarkCounters(b *testing.B) {
 	recorder := heat.New(time.Now())
 	go recorder.Run(ctx)
 	s := Sampler{Seen: func(key []byte, write bool, weight float64, client, user string) {
-		recorder.AddFrom(key, write, weight, heat.Client{Address: client, User: user})
+		recorder.Add(key, write, weight, heat.Client{Address: client, User: user})
 	}}
 	caller, now, n := from("10.0.0.1:1000"), time.Now(), 0
 	requests := make([]*pb.PutRequest, 1<<16)

@@ -57,7 +57,7 @@ func TestRateAndLatencyHistorySurvivesRestartAndDownsampling(t *testing.T) {
 			c.all.Observe(took)
 		}
 		c.failed += 6
-		r.Add([]byte("k"), true, 30)
+		r.addAnonymous([]byte("k"), true, 30)
 	}
 	r, c := start()
 	for i := range 30 {

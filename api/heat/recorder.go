@@ -75,14 +75,9 @@ func New(now time.Time) *Recorder {
 	return r
 }
 
-// Add is like AddFrom, for a request whose client is unknown.
-func (r *Recorder) Add(key []byte, write bool, weight float64) {
-	r.AddFrom(key, write, weight, Client{})
-}
-
-// AddFrom records a sampled request of a client. weight is the number of requests that the sample
+// Add records a sampled request of a client. weight is the number of requests that the sample
 // represents.
-func (r *Recorder) AddFrom(key []byte, write bool, weight float64, client Client) {
+func (r *Recorder) Add(key []byte, write bool, weight float64, client Client) {
 	name := string(key[:min(len(key), maxKey)])
 	one := spot{first: name, last: name}
 	if write {

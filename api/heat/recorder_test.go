@@ -31,9 +31,9 @@ func TestHotKeyGetsItsOwnRangeInHeatReport(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 1))
 	for i := range 4000 {
 		if i%4 == 0 {
-			r.Add([]byte("hot/key"), true, 2)
+			r.addAnonymous([]byte("hot/key"), true, 2)
 		} else {
-			r.Add(fmt.Appendf(nil, "k%05d", random.IntN(100_000)), false, 2)
+			r.addAnonymous(fmt.Appendf(nil, "k%05d", random.IntN(100_000)), false, 2)
 		}
 	}
 	now := begin.Add(20 * time.Second)
@@ -65,7 +65,7 @@ func TestOldHistoryIsDownsampled(t *testing.T) {
 	begin := time.Now()
 	r, now := New(begin), begin
 	for minute := range 15 * 24 * 60 {
-		r.Add(fmt.Appendf(nil, "k%d", minute%10), false, 60)
+		r.addAnonymous(fmt.Appendf(nil, "k%d", minute%10), false, 60)
 		now = now.Add(time.Minute)
 		r.flush(now, false)
 	}
@@ -92,12 +92,12 @@ func TestHeatReportListsBusiestClientsOfAKeyRange(t *testing.T) {
 		// Add many clients with few requests each. Their keys sort first, but they must not
 		// displace the busy clients from the report.
 		for i := range 400 {
-			r.AddFrom(fmt.Appendf(nil, "k%03d", random.IntN(1000)), false, 1, Client{Address: fmt.Sprintf("10.0.1.%d", i%200)})
+			r.Add(fmt.Appendf(nil, "k%03d", random.IntN(1000)), false, 1, Client{Address: fmt.Sprintf("10.0.1.%d", i%200)})
 		}
 		for i := range 400 {
-			r.AddFrom(fmt.Appendf(nil, "k%03d", i), true, 1, Client{Address: "10.0.0.1"})
+			r.Add(fmt.Appendf(nil, "k%03d", i), true, 1, Client{Address: "10.0.0.1"})
 			if minute < 30 {
-				r.AddFrom(fmt.Appendf(nil, "m%03d", i), false, 3, Client{Address: "10.0.0.2", User: "eve"})
+				r.Add(fmt.Appendf(nil, "m%03d", i), false, 3, Client{Address: "10.0.0.2", User: "eve"})
 			}
 		}
 		now = now.Add(time.Minute)
@@ -134,7 +134,7 @@ func TestReportIsEmptyWithoutRequests(t *testing.T) {
 func BenchmarkAdd(b *testing.B) {
 	r, key, client := New(time.Now()), []byte("/registry/pods/default/a"), Client{Address: "10.0.0.7", User: "system"}
 	for b.Loop() {
-		r.AddFrom(key, true, 1, client)
+		r.Add(key, true, 1, client)
 		if len(r.mu.fresh) == maxFresh {
 			r.mu.fresh = r.mu.fresh[:0]
 		}
@@ -145,7 +145,7 @@ func BenchmarkAdd(b *testing.B) {
 func TestSuccessiveHeatReportsShowSameCountForTrafficPeak(t *testing.T) {
 	begin := time.Unix(1_000_000_020, 0)
 	r := New(begin)
-	r.Add([]byte("k"), true, 600)
+	r.addAnonymous([]byte("k"), true, 600)
 	for second := 5; second <= 300; second += 5 {
 		now := begin.Add(time.Duration(second) * time.Second)
 		r.flush(now, false)
@@ -176,7 +176,7 @@ func TestHistorySurvivesRestart(t *testing.T) {
 		}
 		for range minutes {
 			for i := range 5 {
-				r.AddFrom(fmt.Appendf(nil, "/registry/pods/%d", i), true, 12, Client{Address: "10.0.0.1"})
+				r.Add(fmt.Appendf(nil, "/registry/pods/%d", i), true, 12, Client{Address: "10.0.0.1"})
 			}
 			now = now.Add(time.Minute)
 			r.flush(now, false)
@@ -218,4 +218,9 @@ func TestDownsamplingDoesNotMergeIntervalsAcrossDowntime(t *testing.T) {
 	for _, c := range past[1] {
 		require.LessOrEqual(t, c.to.Sub(c.from), 5*time.Minute)
 	}
+}
+
+// addAnonymous records a request whose client is unknown.
+func (r *Recorder) addAnonymous(key []byte, write bool, weight float64) {
+	r.Add(key, write, weight, Client{})
 }

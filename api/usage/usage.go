@@ -55,7 +55,7 @@ func New(cfg Config) *Recorder {
 	}
 	r.heat.Count(r.Work)
 	r.Busy.Seen = func(key []byte, write bool, weight float64, client, user string) {
-		r.heat.AddFrom(key, write, weight, heat.Client{Address: client, User: user})
+		r.heat.Add(key, write, weight, heat.Client{Address: client, User: user})
 	}
 	return r
 }

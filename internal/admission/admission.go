@@ -120,7 +120,8 @@ func (c *Control) CheckAlarms(ctx context.Context, req proto.Message, size int) 
 // unless the caller has the root role: etcd's users expect that a compaction makes values
 // unreadable, also for users who get access later.
 //
-// Call it within auth.Service.Run or RunKV, so that it is repeated if the users and roles were outdated.
+// Call it within auth.Service.Run or RunKV, so that it is repeated if the users and roles were
+// outdated.
 func (c *Control) ForHistory(ctx context.Context) context.Context {
 	root := true // Run calls no check if authentication was never enabled
 	err := c.Auth.Run(ctx, func(caller *auth.Caller) error {
