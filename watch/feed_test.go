@@ -268,8 +268,7 @@ func TestRemoteEventsAreStreamedFromVotingReplicasFirst(t *testing.T) {
 		{Member: 1, Replica: 1, Leaving: true}, {Member: 2, Replica: 2}, {Member: 3, Replica: 3, Leaving: true},
 		{Member: 4, Replica: 4, NonVoting: true}, {Member: 5, Replica: 5},
 	}}
-	h := &Hub{}
-	h.cfg.setDefaults()
+	h := &Hub{cfg: withTestDefaults(Config{})}
 	h.cfg.MemberID, h.cfg.Map = 1, func() RangeMap { return fixedMap{d} }
 	f, s := &feeds{hub: h}, &segment{span: keyspace.All(), source: &source{shard: 7}}
 	require.False(t, f.isReplica(s), "it is gone from here before the range map says so")

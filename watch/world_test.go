@@ -111,9 +111,11 @@ type emptyMap struct{}
 
 func (emptyMap) Overlapping(keyspace.Span) []*kvdpb.Descriptor { return nil }
 
-// newTestHub fills in the dependencies that a test leaves out. By default, the range map is empty
-// and no owner is known.
-func newTestHub(cfg Config) *Hub {
+func newTestHub(cfg Config) *Hub { return NewHub(withTestDefaults(cfg)) }
+
+// withTestDefaults fills in the dependencies that a test leaves out. By default, the range map is
+// empty and no owner is known.
+func withTestDefaults(cfg Config) Config {
 	if cfg.Map == nil {
 		cfg.Map = func() RangeMap { return emptyMap{} }
 	}
@@ -130,7 +132,7 @@ func newTestHub(cfg Config) *Hub {
 	if cfg.AwaitTurn == nil {
 		cfg.AwaitTurn = func(context.Context) (func(), error) { return func() {}, nil }
 	}
-	return NewHub(cfg)
+	return cfg
 }
 
 func newWorld(t require.TestingT, cfg Config) *world {
