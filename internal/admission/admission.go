@@ -18,6 +18,7 @@ import (
 // Control decides whether and when the requests of one cluster's clients may run. A Control may be
 // copied, and all copies use the same limits and budgets.
 type Control struct {
+	// Auth and Limiter may be nil if the Control only reserves memory and concurrency slots.
 	Auth    *auth.Service
 	Limiter *limit.Limiter
 	// TenantLimit is the name of the rate limit that the host cluster imposes on a tenant.
