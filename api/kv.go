@@ -1,6 +1,7 @@
 package api
 
 import (
+	"bytes"
 	"context"
 	"sync/atomic"
 	"time"
@@ -8,7 +9,6 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/kvd-io/kvd/api/busy"
@@ -18,6 +18,8 @@ import (
 	"github.com/kvd-io/kvd/internal/admission"
 	"github.com/kvd-io/kvd/internal/admission/overload"
 	"github.com/kvd-io/kvd/internal/request/reqctx"
+	"github.com/kvd-io/kvd/mvcc/keyspace"
+	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/proto/servedby"
 	"github.com/kvd-io/kvd/router"
 )
@@ -26,6 +28,7 @@ import (
 type kvServer struct {
 	headers
 	router          Router
+	health          Health
 	gate            *gate
 	admit           *admission.Control
 	writes          *overload.Shedder
@@ -35,10 +38,6 @@ type kvServer struct {
 	routeQueries    *atomic.Int64
 	maxTxnOps       int
 	maxRequestBytes int
-	// caughtUp is Config.CaughtUp.
-	caughtUp func(context.Context) error
-	// turn, if not nil, waits until the tenant may run another request. See Tenancy.Turn.
-	turn func(context.Context) (done func(), err error)
 }
 
 // kvDesc returns a copy of pb.KV_ServiceDesc with hand-written handlers. These handlers keep the
@@ -108,7 +107,7 @@ func (s *kvServer) serve(ctx context.Context, m proto.Message, raw []byte, reply
 		return err
 	}
 	if isHealthProbe(m) {
-		if err := s.caughtUp(ctx); err != nil {
+		if err := s.health.AwaitReady(ctx); err != nil {
 			return errCatchingUp
 		}
 	}
@@ -155,16 +154,6 @@ func (s *kvServer) withFloor(ctx context.Context, m proto.Message) context.Conte
 // do waits until the request is admitted, and then passes it to the router. It stores the response
 // in res, which it leaves empty after an error.
 func (s *kvServer) do(ctx context.Context, r *admission.Request, m proto.Message, raw []byte, res *router.Response) error {
-	if s.turn != nil && !admission.Concurrency.Exempt(ctx, m) {
-		done, err := s.turn(ctx)
-		switch {
-		case err != nil && ctx.Err() != nil:
-			return status.FromContextError(ctx.Err()).Err()
-		case err != nil:
-			return advised(rpctypes.ErrGRPCRequestTooManyRequests, err.Error())
-		}
-		defer done()
-	}
 	discard := func() {
 		if res.Body != nil {
 			res.Body.Free()
@@ -227,7 +216,7 @@ func (s *kvServer) compact(ctx context.Context, req *pb.CompactionRequest, dec f
 	if err := s.admit.Guard.Change(); err != nil {
 		return nil, err
 	}
-	err = s.admit.RunConfirmed(ctx, (*auth.Caller).ChangeAsRoot, func(ctx context.Context) (err error) {
+	err = s.admit.Auth.RunConfirmed(ctx, (*auth.Caller).ChangeAsRoot, func(ctx context.Context) (err error) {
 		if resp, err = s.router.Compact(ctx, req); err == nil {
 			s.fill(resp.Header, resp.Header.Revision)
 		}
@@ -263,4 +252,49 @@ func rangeStreamMethod(srv any, stream grpc.ServerStream) error {
 		}
 		return stream.SendMsg(&pb.RangeStreamResponse{RangeResponse: m})
 	})
+}
+
+// KVRequests counts the KV requests of this member's clients, and those among them that asked for
+// the owner, as clients of package direct do every second.
+func (s *Server) KVRequests() (all, routeQueries int64) {
+	return int64(s.Work().Requests), s.routeQueries.Load()
+}
+
+// reportServedBy tells a client which member executed its request, and which key range that member
+// owns. The range is narrowed to the keys that the user may read.
+func (s *kvServer) reportServedBy(ctx context.Context, req proto.Message, res *router.Response) {
+	s.routeQueries.Add(1)
+	m := &kvdpb.ServedBy{GatewayMemberId: s.member}
+	defer func() { servedby.Answer(ctx, m) }()
+	if res.Shard == nil || res.Owner == 0 {
+		return
+	}
+	start, ok := keyspace.UserKey(res.Shard.Start)
+	if !ok {
+		return
+	}
+	end, _ := keyspace.UserKey(res.Shard.End)
+	if !s.admit.Auth.Off() {
+		var from, to []byte
+		around := func(c *auth.Caller) error {
+			from, to = c.Around(admission.FirstKey(req))
+			return nil
+		}
+		if s.admit.Auth.Run(ctx, around, func(context.Context) error { return nil }) != nil {
+			return
+		}
+		start, end = intersect(start, end, from, to)
+	}
+	m.OwnerMemberId, m.Start, m.End = res.Owner, start, end
+}
+
+// intersect returns the intersection of two key ranges. An empty end means no upper bound.
+func intersect(start, end, from, to []byte) (first, behind []byte) {
+	if bytes.Compare(from, start) > 0 {
+		start = from
+	}
+	if len(to) > 0 && (len(end) == 0 || bytes.Compare(to, end) < 0) {
+		end = to
+	}
+	return start, end
 }

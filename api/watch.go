@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"sync"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -12,11 +13,14 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/kvd-io/kvd/api/busy"
 	"github.com/kvd-io/kvd/api/codec"
 	"github.com/kvd-io/kvd/auth"
 	"github.com/kvd-io/kvd/internal/admission"
+	"github.com/kvd-io/kvd/internal/base/notify"
+	"github.com/kvd-io/kvd/internal/request/reqctx"
 	"github.com/kvd-io/kvd/watch"
 )
 
@@ -28,8 +32,7 @@ type watchServer struct {
 	router    Router
 	meters    *watchMeters
 	admission *admission.Control
-	// streams is nil on a server without authentication.
-	streams *guardedStreams
+	streams   *guardedStreams
 	// stopping is canceled when the server begins to shut down. That ends the watch streams, so
 	// that clients resume them on other members while this member is still running. It may be nil.
 	stopping context.Context
@@ -49,10 +52,8 @@ func (s *watchServer) Watch(stream grpc.BidiStreamingServer[pb.WatchRequest, pb.
 	defer ws.Close()
 	guarded := &guardedStream{stream: ws, ctx: ctx, end: cancel, client: busy.Remote(ctx)}
 	ws.Label(guarded.client, "")
-	if s.streams != nil {
-		s.streams.add(guarded)
-		defer s.streams.remove(guarded)
-	}
+	s.streams.add(guarded)
+	defer s.streams.remove(guarded)
 	go func() {
 		// A client that has closed its side of the stream still receives events.
 		if err := s.receive(ctx, stream, guarded); !errors.Is(err, io.EOF) {
@@ -148,20 +149,18 @@ func (s *watchServer) create(ctx context.Context, guarded *guardedStream, req *p
 			return guarded.stream.Refuse(ctx, err.Error())
 		}
 	}
-	if service := s.admission.Auth; service != nil {
-		// When users or roles change, the permissions of all watches are checked again. That check
-		// can miss a watch that is still being created. So if users or roles change while this
-		// function runs, repeat the check before returning.
-		before := service.Rules().Version()
-		defer func() {
-			if rules := service.Rules(); rules.Version() != before {
-				guarded.recheck(service, rules)
-			}
-		}()
-	}
-	off := s.admission.AuthOff()
-	if off {
-		if err := s.start(ctx, guarded.stream, req); s.admission.Auth == nil || !auth.IsOld(err) {
+	// When users or roles change, the permissions of all watches are checked again. That check can
+	// miss a watch that is still being created. So if users or roles change while this function
+	// runs, repeat the check before returning.
+	service := s.admission.Auth
+	before := service.Rules().Version()
+	defer func() {
+		if rules := service.Rules(); rules.Version() != before {
+			guarded.recheck(service, rules)
+		}
+	}()
+	if service.Off() {
+		if err := s.start(ctx, guarded.stream, req); !auth.IsOld(err) {
 			return err
 		}
 	}
@@ -172,8 +171,8 @@ func (s *watchServer) create(ctx context.Context, guarded *guardedStream, req *p
 		guarded.user(c.Name())
 		return nil
 	}
-	err := s.admission.Auth.Run(ctx, check, func(ctx context.Context) error {
-		err := s.admission.Auth.Fresh()
+	err := service.Run(ctx, check, func(ctx context.Context) error {
+		err := service.Fresh()
 		if err == nil {
 			err = s.start(ctx, guarded.stream, req)
 		}
@@ -183,4 +182,92 @@ func (s *watchServer) create(ctx context.Context, guarded *guardedStream, req *p
 		return guarded.stream.Refuse(ctx, err.Error())
 	}
 	return err
+}
+
+// start creates a watch that has passed its permission check. If the client asks for it (see
+// reqctx.RequestRetained), the watch may start below the compaction revision, in the history that
+// replicas still retain. That needs the root role.
+func (s *watchServer) start(ctx context.Context, stream *watch.Stream, req *pb.WatchCreateRequest) error {
+	if req.StartRevision <= 0 || !reqctx.RetainedRequested(ctx) {
+		return stream.Create(ctx, req)
+	}
+	oldest, _, err := s.router.Oldest(s.admission.ForHistory(ctx))
+	if err != nil {
+		return err
+	}
+	return stream.CreatePast(ctx, req, oldest)
+}
+
+const (
+	// A watch stream reads no further request while maxWatchQueueBytes are not handled yet. That is
+	// about 100 requests, and a tenant's charge for the stream (streamBytes) covers it. A larger
+	// request stays charged, because the stream reads the next one only after it is handled.
+	maxWatchQueueBytes = 16 << 10
+	// watchRequestBytes is the memory of a decoded request, apart from its keys and filters.
+	watchRequestBytes = 144
+)
+
+// watchQueue passes the requests of one watch stream to a handler, in order. Requests that arrive
+// during a call of the handler form the next batch. An empty queue has no goroutine.
+type watchQueue struct {
+	handle func(batch []*pb.WatchRequest)
+	// handled is signaled after each batch.
+	handled chan struct{}
+
+	mu struct {
+		sync.Mutex
+		waiting []*pb.WatchRequest
+		// bytes is the size of the waiting requests and of the batch that is being handled. The
+		// goroutine runs while it is not zero.
+		bytes int
+	}
+}
+
+func newWatchQueue(handle func([]*pb.WatchRequest)) *watchQueue {
+	return &watchQueue{handle: handle, handled: make(chan struct{}, 1)}
+}
+
+// add queues a request, and then waits until the queue has capacity for more.
+func (q *watchQueue) add(ctx context.Context, req *pb.WatchRequest) error {
+	size := watchRequestBytes + proto.Size(req) + 4*cap(req.GetCreateRequest().GetFilters())
+	q.mu.Lock()
+	if q.mu.bytes == 0 {
+		go q.run()
+	}
+	q.mu.waiting, q.mu.bytes = append(q.mu.waiting, req), q.mu.bytes+size
+	q.mu.Unlock()
+	return q.awaitBelow(ctx, maxWatchQueueBytes)
+}
+
+// drain waits until all requests are handled.
+func (q *watchQueue) drain(ctx context.Context) error { return q.awaitBelow(ctx, 1) }
+
+func (q *watchQueue) awaitBelow(ctx context.Context, limit int) error {
+	for {
+		q.mu.Lock()
+		bytes := q.mu.bytes
+		q.mu.Unlock()
+		if bytes < limit {
+			return nil
+		}
+		select {
+		case <-q.handled:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
+
+func (q *watchQueue) run() {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	for q.mu.bytes > 0 {
+		batch, bytes := q.mu.waiting, q.mu.bytes
+		q.mu.waiting = nil
+		q.mu.Unlock()
+		q.handle(batch)
+		q.mu.Lock()
+		q.mu.bytes -= bytes
+		notify.Wake(q.handled)
+	}
 }

@@ -6,9 +6,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/bits"
 	"math/rand/v2"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -17,6 +19,7 @@ import (
 
 	"github.com/kvd-io/kvd/auth"
 	"github.com/kvd-io/kvd/internal/admission/memlimit"
+	"github.com/kvd-io/kvd/internal/request/remote"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
@@ -31,15 +34,19 @@ type Router interface {
 	Lease(ctx context.Context, key []byte, call *kvdpb.LeaseCall) (answer *kvdpb.LeaseAnswer, unsure bool, err error)
 	// Txn runs a transaction, which may span shards.
 	Txn(ctx context.Context, req *pb.TxnRequest) (*pb.TxnResponse, error)
+	// TxnIf runs a transaction unless check fails, and returns its revision. The check runs while
+	// the keys are latched, so they cannot change between the check and the transaction.
+	TxnIf(ctx context.Context, req *pb.TxnRequest, check func(context.Context) error) (int64, error)
+	// DeleteLeased deletes the keys in spans that are attached to a lease, all in one revision,
+	// unless check fails. It runs the check like TxnIf. spans must be sorted and disjoint.
+	DeleteLeased(ctx context.Context, lease int64, spans []keyspace.Span, check func(context.Context) error) (int64, error)
 }
 
 // Config configures a Manager.
 type Config struct {
 	Router Router
-	// Deleter is optional. Without it, all keys of a lease must fit into one transaction.
-	Deleter Deleter
-	// Observer is optional. Its LeasesChanged method is called after this member has granted or
-	// ended a lease, and must not block.
+	// Observer.LeasesChanged is called after this member has granted or ended a lease, and must not
+	// block.
 	Observer interface{ LeasesChanged() }
 	// MinTTL is the minimum TTL, to which shorter TTLs are raised. etcd uses 1.5 election timeouts.
 	MinTTL time.Duration
@@ -140,7 +147,7 @@ func (m *Manager) Grant(ctx context.Context, id, ttl int64) (Info, error) {
 		}
 		m.stats.granted.Add(1)
 		m.stats.observe(ttl)
-		m.notifyObserver()
+		m.cfg.Observer.LeasesChanged()
 		return Info{ID: id, TTL: ttl, Remaining: time.Duration(ttl) * time.Second, Revision: answer.GetRevision()}, nil
 	}
 }
@@ -280,8 +287,59 @@ func sortedKeys(keys [][]byte) [][]byte {
 	return slices.CompactFunc(keys, bytes.Equal)
 }
 
-func (m *Manager) notifyObserver() {
-	if m.cfg.Observer != nil {
-		m.cfg.Observer.LeasesChanged()
+// Take copies a lease from a migration's source cluster to this standby. It grants the lease for
+// ttl seconds, or removes the lease if ttl is 0. auth is the auth version of the migration session.
+// The call fails if the standby now has a different auth version. In a tenant, a new lease must
+// fit into the memory budget, unless an administrator of the host cluster imports it.
+func (m *Manager) Take(ctx context.Context, id, ttl int64, auth uint64) error {
+	_, _, err := m.cfg.Router.Lease(ctx, keyspace.Lease(id), &kvdpb.LeaseCall{Step: &kvdpb.LeaseCall_Take{
+		Take: &kvdpb.LeaseTake{Id: id, Ttl: ttl, Auth: auth, Exempt: remote.IsAdministrator(ctx)}}})
+	return err
+}
+
+// ttlBuckets is the number of buckets of the TTL histogram. As in etcd, their bounds are powers of
+// two, starting at 1 second.
+const ttlBuckets = 24
+
+// counters holds this member's lease metrics.
+type counters struct {
+	granted, renewed, revoked, expired atomic.Uint64
+	ttlSum                             atomic.Int64
+	// ttl is a histogram of granted TTLs by powers of two. The last bucket is the overflow.
+	ttl [ttlBuckets + 1]atomic.Uint64
+}
+
+// observe counts a granted TTL, in seconds.
+func (c *counters) observe(ttl int64) {
+	c.ttlSum.Add(ttl)
+	bucket := 0
+	if ttl > 1 {
+		bucket = min(bits.Len64(uint64(ttl-1)), ttlBuckets)
 	}
+	c.ttl[bucket].Add(1)
+}
+
+// Stats counts operations since the member started. Granted, Renewed and Revoked count its clients'
+// requests, and Expired the leases that expired on its shards.
+type Stats struct {
+	Granted, Renewed, Revoked, Expired uint64
+	// TTLSum is the sum of the granted TTLs in seconds. TTL is their cumulative histogram, with the
+	// bounds 1, 2, 4 … 2^23 seconds and infinity.
+	TTLSum int64
+	TTL    []uint64
+}
+
+// Stats returns the member's counts.
+func (m *Manager) Stats() Stats {
+	c := &m.stats
+	s := Stats{
+		Granted: c.granted.Load(), Renewed: c.renewed.Load(), Revoked: c.revoked.Load(), Expired: c.expired.Load(),
+		TTLSum: c.ttlSum.Load(), TTL: make([]uint64, len(c.ttl)),
+	}
+	sum := uint64(0)
+	for i := range s.TTL {
+		sum += c.ttl[i].Load()
+		s.TTL[i] = sum
+	}
+	return s
 }

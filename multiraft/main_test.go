@@ -86,6 +86,8 @@ func (m *memory) Sync() error {
 	return m.saveLocked()
 }
 
+func (m *memory) SyncInBackground() error { return m.Sync() }
+
 func (m *memory) saveLocked() error {
 	b, err := json.Marshal(m.mu.state)
 	if err != nil {
@@ -377,3 +379,6 @@ func never(t testing.TB, what string, lasting time.Duration, cond func() bool) {
 		return time.Now().After(until)
 	})
 }
+
+// Running reports whether a replica of the shard is running or stopping here.
+func (h *Host) Running(shard uint64) bool { return h.replica(shard) != nil }

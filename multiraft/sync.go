@@ -2,8 +2,11 @@ package multiraft
 
 import (
 	"errors"
+	"time"
 
 	"github.com/lni/dragonboat/v4/raftpb"
+
+	"github.com/kvd-io/kvd/internal/base/timeutil"
 )
 
 // Durability of snapshots
@@ -12,27 +15,15 @@ import (
 // truncated. Invariant: the state machine is durable up to the snapshot before that record is
 // written.
 //
-// Dragonboat calls Sync for this purpose, and applies nothing until Sync returns. If the state
-// machine can sync while it applies entries, that call does nothing. logDB.SaveSnapshots then syncs
-// the state machine instead, outside Dragonboat's lock. After a crash in between, Dragonboat
-// deletes the snapshot's directory, because the snapshot has no record.
-
-// BackgroundSyncer is an optional interface of a StateMachine.
-//
-// Without it, each snapshot blocks Apply for the duration of a Sync.
-type BackgroundSyncer interface {
-	// SyncInBackground is like Sync, but may run concurrently with Apply. If it fails, the host
-	// calls Sync, and handles only that result.
-	SyncInBackground() error
-}
+// Dragonboat calls Sync for this purpose, and applies nothing until Sync returns. That call
+// therefore normally does nothing. logDB.SaveSnapshots syncs the state machine instead, outside
+// Dragonboat's lock. After a crash in between, Dragonboat deletes the snapshot's directory, because
+// the snapshot has no record.
 
 // defersSync reports whether Dragonboat's call of Sync can be skipped. That is not so if the newest
 // snapshot came from another member and is not yet synced, because Dragonboat discards its data
 // after the call.
 func (m *machine) defersSync() bool {
-	if _, ok := m.sm.(BackgroundSyncer); !ok {
-		return false
-	}
 	newest, err := m.r.host.logs.Load().GetSnapshot(m.r.shard, m.r.id)
 	return err == nil && (newest.Dummy || raftpb.IsEmptySnapshot(newest) || newest.OnDiskIndex <= m.synced.Load())
 }
@@ -54,10 +45,8 @@ func (m *machine) Sync() error {
 // syncBeforeRecord does the sync that Sync may have skipped. It reports whether the snapshot may be
 // recorded.
 func (m *machine) syncBeforeRecord() bool {
-	if s, ok := m.sm.(BackgroundSyncer); ok && !m.r.broken.Load() {
-		if s.SyncInBackground() != nil && m.syncExclusively() != nil {
-			return false
-		}
+	if !m.r.broken.Load() && m.sm.SyncInBackground() != nil && m.syncExclusively() != nil {
+		return false
 	}
 	return !m.r.broken.Load()
 }
@@ -79,4 +68,44 @@ func (m *machine) syncExclusively() error {
 		return m.fail("sync", err)
 	}
 	return nil
+}
+
+// defaultFlushEvery is the default interval at which each state machine is flushed. A state
+// machine's data on disk is thus at most two intervals out of date. That limits how much data the
+// member loses if its Raft log is lost.
+const defaultFlushEvery = 3 * time.Minute
+
+// flushPeriodically flushes each state machine once per Config.flushEvery, until the host closes.
+// It spreads the flushes evenly over that interval.
+func (h *Host) flushPeriodically() {
+	for h.ctx.Err() == nil {
+		var shards []uint64
+		for shard := range h.replicas.Range {
+			shards = append(shards, shard.(uint64))
+		}
+		turn := h.cfg.flushEvery / time.Duration(len(shards)+1)
+		timeutil.Sleep(h.ctx, turn)
+		for _, shard := range shards {
+			if !timeutil.Sleep(h.ctx, turn) {
+				return
+			}
+			if r := h.replica(shard); r != nil && r.ready.Load() && !r.broken.Load() {
+				r.flush()
+			}
+		}
+	}
+}
+
+// flush makes the applied state durable without blocking Apply. It ignores errors, because the next
+// Sync reports them.
+func (r *replica) flush() {
+	if m := r.machine.Load(); m != nil {
+		_ = m.sm.SyncInBackground()
+	}
+}
+
+// snapshotIndex returns the index of the last snapshot, or 0 if there is none or it is unreadable.
+func (r *replica) snapshotIndex() uint64 {
+	snapshot, _ := r.host.logs.Load().GetSnapshot(r.shard, r.id)
+	return snapshot.Index
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-// RangeOptions selects the revision, filters and order of a Range.
+// RangeOptions selects the revision, size and order of a Range.
 type RangeOptions struct {
 	// Rev is the revision to read at; 0 is the newest.
 	Rev int64
@@ -16,15 +16,8 @@ type RangeOptions struct {
 	Limit int64
 	// KeysOnly leaves the values out.
 	KeysOnly bool
-	// Inclusive bounds on the revisions of the returned keys. 0 means no bound.
-	MinMod, MaxMod, MinCreate, MaxCreate int64
 	// Desc returns the keys in descending order.
 	Desc bool
-}
-
-func (o *RangeOptions) matchesRevisions(create, mod int64) bool {
-	return mod >= o.MinMod && (o.MaxMod == 0 || mod <= o.MaxMod) &&
-		create >= o.MinCreate && (o.MaxCreate == 0 || create <= o.MaxCreate)
 }
 
 // Range calls fn with the live keys of span, in key order, until fn returns false. Keys are
@@ -40,7 +33,7 @@ func (sn *Snapshot) Range(ctx context.Context, span keyspace.Span, o RangeOption
 		if !ok {
 			return false, corruptVersion(key, mod)
 		}
-		if v.tombstone || !o.matchesRevisions(v.create, mod) {
+		if v.tombstone {
 			return true, nil
 		}
 		if o.KeysOnly {
@@ -59,4 +52,50 @@ func (sn *Snapshot) Range(ctx context.Context, span keyspace.Span, o RangeOption
 		return sn.walkLive(ctx, span, o.Rev, true, o.KeysOnly, visit)
 	}
 	return sn.list(ctx, span, o.Rev, o.KeysOnly, visit)
+}
+
+// Limits on the size of one slab allocation.
+const (
+	minSlabKeys  = 4
+	maxSlabKeys  = 256
+	minSlabBytes = 1 << 10
+	maxSlabBytes = 64 << 10
+)
+
+// kvSlab allocates a response's KeyValues in chunks, which get larger as the response grows.
+type kvSlab struct {
+	kvs    []mvccpb.KeyValue
+	bytes  []byte
+	expect int
+	given  int
+}
+
+// add returns a KeyValue with a copy of key and value.
+func (s *kvSlab) add(key, value []byte) *mvccpb.KeyValue {
+	if len(s.kvs) == 0 {
+		n := min(max(minSlabKeys, s.given, s.expect-s.given), maxSlabKeys)
+		s.kvs = make([]mvccpb.KeyValue, n)
+	}
+	kv := &s.kvs[0]
+	s.kvs = s.kvs[1:]
+	s.given++
+	kv.Key, kv.Value = s.copy(key), nil
+	if len(value) > 0 {
+		kv.Value = s.copy(value)
+	}
+	return kv
+}
+
+func (s *kvSlab) copy(b []byte) []byte {
+	n := len(b)
+	if n > maxSlabBytes/4 {
+		return append(make([]byte, 0, n), b...)
+	}
+	if len(s.bytes) < n {
+		s.bytes = make([]byte, min(max(minSlabBytes, 2*n*max(s.given, 1)), maxSlabBytes))
+	}
+	c := s.bytes[:n:n]
+	s.bytes = s.bytes[n:]
+	copy(c, b)
+	return c
 }

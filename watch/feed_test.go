@@ -230,7 +230,7 @@ func FuzzFeedFrame(f *testing.F) {
 	seed(&kvdpb.FollowFrame{Events: []*kvdpb.FeedEvent{{Revision: -1, Key: []byte("\x01a")}, nil}})
 	seed(&kvdpb.FollowFrame{Events: []*kvdpb.FeedEvent{{Revision: 5, Key: []byte("\x01a")}, {Revision: 4, Key: []byte("\x01a")}}})
 	seed(&kvdpb.FollowFrame{Events: []*kvdpb.FeedEvent{{Revision: 5, Key: []byte("\x02a")}}})
-	h := NewHub(Config{Stores: noStores{}, Resolver: &benchResolver{}, Revisions: &benchResolver{}, manual: true})
+	h := newTestHub(Config{Stores: noStores{}, Resolver: &benchResolver{}, Revisions: &benchResolver{}, manual: true})
 	f.Cleanup(h.Close)
 	f.Fuzz(func(t *testing.T, data []byte) {
 		var frame kvdpb.FollowFrame
@@ -268,8 +268,7 @@ func TestRemoteEventsAreStreamedFromVotingReplicasFirst(t *testing.T) {
 		{Member: 1, Replica: 1, Leaving: true}, {Member: 2, Replica: 2}, {Member: 3, Replica: 3, Leaving: true},
 		{Member: 4, Replica: 4, NonVoting: true}, {Member: 5, Replica: 5},
 	}}
-	h := &Hub{}
-	h.cfg.setDefaults()
+	h := &Hub{cfg: withTestDefaults(Config{})}
 	h.cfg.MemberID, h.cfg.Map = 1, func() RangeMap { return fixedMap{d} }
 	f, s := &feeds{hub: h}, &segment{span: keyspace.All(), source: &source{shard: 7}}
 	require.False(t, f.isReplica(s), "it is gone from here before the range map says so")

@@ -1,6 +1,7 @@
 package busy
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"math/rand/v2"
@@ -30,13 +31,10 @@ const (
 
 // Sampler counts requests by prefix, client and user. The zero value samples all requests.
 type Sampler struct {
-	// Seen, if set, is called with the first key of each sampled request, and the number of
-	// requests that the sample represents. It must be set before the first request, and must not
-	// keep the key.
-	Seen func(key []byte, write bool, weight float64)
-	// SeenFrom is a callback for each sampled request, like the field Seen. It also receives the
-	// client's host and user name, which are empty if unknown.
-	SeenFrom func(key []byte, write bool, weight float64, client, user string)
+	// Seen, if set, is called with the first key of each sampled request, the number of requests
+	// that the sample represents, and the client's host and user name, which are empty if unknown.
+	// It must be set before the first request, and must not keep the key.
+	Seen func(key []byte, write bool, weight float64, client, user string)
 
 	// User, if set, returns the user of a sampled request, or "". It must be set before the first
 	// request.
@@ -83,10 +81,7 @@ func (s *Sampler) Note(ctx context.Context, req any) {
 	from := client(ctx)
 	s.note(Prefix(key), from, user, write, weight)
 	if s.Seen != nil {
-		s.Seen(key, write, weight)
-	}
-	if s.SeenFrom != nil {
-		s.SeenFrom(key, write, weight, from, user)
+		s.Seen(key, write, weight, from, user)
 	}
 }
 
@@ -257,4 +252,30 @@ func (t tally) first(n int) []string {
 		return cmp.Or(cmp.Compare(y[0]+y[1], x[0]+x[1]), cmp.Compare(a, b))
 	})
 	return names[:min(n, len(names))]
+}
+
+// maxPrefix is the maximum length of a prefix in bytes.
+const maxPrefix = 64
+
+// Prefix returns the prefix that a key is counted under. It depends only on the key, so all members
+// agree. It ends at the second separator (a slash or colon, ignoring a leading one), or else at the
+// only separator, or else before the first digit. Otherwise it is the whole key.
+func Prefix(key []byte) []byte {
+	end, separators := 0, 0
+	for i, c := range key[:min(len(key), maxPrefix)] {
+		if i == 0 || (c != '/' && c != ':') {
+			continue
+		}
+		end = i + 1
+		if separators++; separators == 2 {
+			break
+		}
+	}
+	if end == 0 {
+		end = bytes.IndexAny(key, "0123456789")
+	}
+	if end <= 0 {
+		end = len(key)
+	}
+	return key[:min(end, maxPrefix)]
 }

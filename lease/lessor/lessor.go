@@ -13,7 +13,6 @@ import (
 
 	"github.com/kvd-io/kvd/internal/admission/memlimit"
 	"github.com/kvd-io/kvd/internal/base/notify"
-	"github.com/kvd-io/kvd/internal/store/extension"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard/ownership"
@@ -23,12 +22,6 @@ import (
 // replica owns the shard (a [Tenure]).
 type Lessor struct {
 	env Env
-	// shard provides the optional methods of Env.Records. It is nil if Env.Records does not
-	// implement extension.LeaseShard. In that case, the lessor proposes only one Raft command at a
-	// time.
-	shard extension.LeaseShard
-	// stuck is nil if Env.Endings does not implement it.
-	stuck extension.StuckLeases
 	// memory tracks what the leases are charged to the tenant's memory budget. It is nil unless the
 	// cluster is a tenant.
 	memory *memlimit.Hold
@@ -107,7 +100,7 @@ type leaseChange struct {
 	change func(*kvdpb.LeaseRecord) (*kvdpb.LeaseRecord, error)
 	// onLead is optional, and the change function may set it. Setting it requests that this
 	// change's Raft command apply before any later write to the shard. onLead is called if the
-	// shard guarantees that order (see extension.LeaseShard.Start).
+	// shard guarantees that order (see Records.Start).
 	onLead func()
 	// applied is called with Lessor.mu held after the change was applied. The lease may be nil.
 	applied func(*lease)
@@ -147,8 +140,6 @@ func New(env Env) *Lessor {
 	if env.Memory != nil {
 		s.memory = env.Memory.Sessions.Hold()
 	}
-	s.stuck, _ = env.Endings.(extension.StuckLeases)
-	s.shard, _ = env.Records.(extension.LeaseShard)
 	s.mu.leases, s.mu.busy, s.mu.marked = make(map[int64]*lease), make(map[int64]bool), make(map[int64]bool)
 	return s
 }
@@ -301,8 +292,8 @@ func (s *Lessor) processDue(now time.Time) {
 	}
 	var ended, checkpoints []*lease
 	s.mu.Lock()
-	if s.stuck != nil && len(s.mu.marked)+maxExpiriesPerTick > maxMarked {
-		maps.DeleteFunc(s.mu.marked, func(id int64, _ bool) bool { return s.stuck.Stuck(id) })
+	if len(s.mu.marked)+maxExpiriesPerTick > maxMarked {
+		maps.DeleteFunc(s.mu.marked, func(id int64, _ bool) bool { return s.env.Endings.Stuck(id) })
 	}
 	for len(s.mu.dueHeap) > 0 && len(ended) < maxExpiriesPerTick && len(checkpoints) < maxCheckpoints {
 		l := s.mu.dueHeap[0]
@@ -437,5 +428,63 @@ func (s *Lessor) installLocked(id int64, record *kvdpb.LeaseRecord) {
 			s.mu.marked[id] = true
 		}
 		l.record = record
+	}
+}
+
+// dueHeap orders leases by their next expiry or checkpoint.
+type dueHeap []*lease
+
+func (a dueHeap) Len() int           { return len(a) }
+func (a dueHeap) Less(i, j int) bool { return a[i].dueAt.Before(a[j].dueAt) }
+func (a dueHeap) Swap(i, j int) {
+	a[i], a[j] = a[j], a[i]
+	a[i].heapIndex, a[j].heapIndex = i, j
+}
+
+// Push implements heap.Interface.
+func (a *dueHeap) Push(x any) {
+	l := x.(*lease)
+	l.heapIndex = len(*a)
+	*a = append(*a, l)
+}
+
+// Pop implements heap.Interface.
+func (a *dueHeap) Pop() any {
+	old := *a
+	n := len(old) - 1
+	l := old[n]
+	l.heapIndex = -1
+	old[n] = nil
+	*a = old[:n]
+	return l
+}
+
+// leaseBytes is the number of bytes that one lease is charged to the tenant's memory budget, on the
+// member that owns its record.
+const leaseBytes = 512
+
+// admit charges a new lease to the tenant's memory budget, and returns an error if the budget is
+// exhausted. Existing leases are never dropped, even if a new owner of the shard has less memory
+// for them.
+func (s *Lessor) admit() error {
+	if s.memory == nil {
+		return nil
+	}
+	return s.memory.Grow(leaseBytes, memlimit.ForState)
+}
+
+// syncMemory sets the charge against the tenant's memory budget to match the current number of
+// leases, including grants in flight.
+func (s *Lessor) syncMemory() {
+	if s.memory != nil {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		count := len(s.mu.leases)
+		for id := range s.mu.busy {
+			if s.mu.leases[id] == nil {
+				count++
+			}
+		}
+		s.memory.Set(leaseBytes * int64(count))
 	}
 }
