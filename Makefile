@@ -272,9 +272,9 @@ test-promised: build $(TOOLS)/buf
 	  git -C .. archive $$released:proto | ../$(TOOLS)/buf breaking --against "-#format=tar"; done
 	$(CLUSTER_ENV) go test -count=1 -timeout 5m ./tests/promised
 
-# A rolling upgrade from the newest release.
+# A rolling upgrade from the newest release, and then the stored data of all levels. Those tests mostly wait.
 test-roll: build released-newest
-	$(UPGRADE_ENV) go test -count=1 -timeout 10m ./tests/upgrade -run '^TestRoll$$/^$(NEWEST)$$|^TestStored$$'
+	$(UPGRADE_ENV) go test -count=1 -parallel 6 -timeout 10m ./tests/upgrade -run '^TestRoll$$/^$(NEWEST)$$|^TestStored$$'
 
 # Everything else that needs builds of releases.
 test-rolls: build $(RELEASES:%=.tools/released/%/kvd)
@@ -294,8 +294,8 @@ promised: released-newest ## Record the interfaces of the newest release. Run it
 	$(UPGRADE_ENV) go test -count=1 -timeout 30m ./tests/promised -run '^TestReleased$$/^builds$$/^$(NEWEST)$$' -update
 
 .PHONY: released-data
-released-data: .tools/released/$(COMMIT)/kvd ## Save a data directory of a release for upgrade tests, e.g. COMMIT=bce0bf1 NAME=level-0 LEVEL=0.
-	$(UPGRADE_ENV) go test -count=1 ./tests/upgrade -run TestWriteStored -args -write=$(NAME) -level=$(LEVEL) -commit=$(COMMIT)
+released-data: .tools/released/$(COMMIT)/kvd ## Save data directories and backups of a release for upgrade tests, e.g. COMMIT=b92cf3ee LEVEL=10.
+	$(UPGRADE_ENV) go test -count=1 ./tests/upgrade -v -run '^TestWrite' $(ARGS) -args -level=$(LEVEL) -commit=$(COMMIT)
 
 .PHONY: soak
 DURATION ?= 10m

@@ -13,9 +13,8 @@ import (
 )
 
 var (
-	writeName   = flag.String("write", "", "write testdata/`NAME`.tar.gz and .txt with the build of -commit")
-	writeLevel  = flag.Uint("level", 0, "the cluster's `level` that it has reached before")
-	writeCommit = flag.String("commit", "", "the released `commit` that writes")
+	writeLevel  = flag.Uint("level", 0, "the compatibility `level` of the release that -commit names")
+	writeCommit = flag.String("commit", "", "write the missing fixtures with the build of this released `commit`")
 )
 
 // today returns the build under test.

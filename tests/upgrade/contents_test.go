@@ -1,6 +1,9 @@
 package upgrade
 
 import (
+	"cmp"
+	"context"
+	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -116,77 +119,130 @@ func succeed(t *testing.T, cli *clientv3.Client) {
 	require.Nil(t, opened.Standby)
 }
 
+// scratch is the prefix of the keys that dumps leave out, because tests write them.
+const scratch = "~"
+
 // dump returns everything that clients can see, except the current revision, which rises when a
 // member is killed.
 func dump(t *testing.T, c *cluster.Cluster, cli *clientv3.Client, kvctl string) string {
-	ctx := t.Context()
-	var b strings.Builder
-	show := func(what string, kv *mvccpb.KeyValue) {
-		fmt.Fprintf(&b, "%s%q = %q created %d modified %d version %d leased %t\n", what,
-			kv.Key, kv.Value, kv.CreateRevision, kv.ModRevision, kv.Version, kv.Lease != 0)
+	return dumpKeys(t, cli) + dumpHistory(t, cli) + dumpLeases(t, cli) + dumpShards(t, c, kvctl) +
+		dumpUsers(t, c, kvctl) + dumpOrigin(t, cli) + dumpTenants(t, c, cli, kvctl)
+}
+
+// describe returns a line for one version of a key, or "" for a scratch key.
+func describe(what string, kv *mvccpb.KeyValue) string {
+	if strings.HasPrefix(string(kv.Key), scratch) {
+		return ""
 	}
-	everything := []clientv3.OpOption{clientv3.WithFromKey()}
-	all, err := cli.Get(ctx, "\x00", everything...)
+	return fmt.Sprintf("%s%q = %q created %d modified %d version %d leased %t\n", what,
+		kv.Key, kv.Value, kv.CreateRevision, kv.ModRevision, kv.Version, kv.Lease != 0)
+}
+
+func dumpKeys(t *testing.T, cli *clientv3.Client) string {
+	all, err := cli.Get(testcluster.Context(t), "\x00", clientv3.WithFromKey())
 	require.NoError(t, err)
-	b.WriteString("keys\n")
-	last := int64(0)
+	text := "keys\n"
 	for _, kv := range all.Kvs {
-		show("", kv)
-		last = max(last, kv.ModRevision)
+		text += describe("", kv)
 	}
-	b.WriteString("\nhistory\n")
-	_, err = cli.Get(ctx, "key", clientv3.WithRev(2))
-	fmt.Fprintf(&b, "revision 2: %v\n", err)
-	first := cli.Watch(ctx, "\x00", append(everything, clientv3.WithRev(2))...)
-	compacted := (<-first).CompactRevision
-	fmt.Fprintf(&b, "compacted at %d\n", compacted)
-	old, err := cli.Get(ctx, "\x00", append(everything, clientv3.WithRev(compacted))...)
+	return text
+}
+
+// dumpHistory returns the keys at the compaction revision, and all later events.
+func dumpHistory(t *testing.T, cli *clientv3.Client) string {
+	ctx, cancel := context.WithCancel(testcluster.Context(t))
+	defer cancel()
+	_, err := cli.Get(ctx, "key", clientv3.WithRev(2))
+	text := fmt.Sprintf("\nhistory\nrevision 2: %v\n", err)
+	compacted := (<-cli.Watch(ctx, "\x00", clientv3.WithFromKey(), clientv3.WithRev(2))).CompactRevision
+	text += fmt.Sprintf("compacted at %d\n", compacted)
+	old, err := cli.Get(ctx, "\x00", clientv3.WithFromKey(), clientv3.WithRev(compacted))
 	require.NoError(t, err)
 	for _, kv := range old.Kvs {
-		show("then ", kv)
+		text += describe("then ", kv)
 	}
-	for seen := int64(0); seen < last; {
-		for resp := range cli.Watch(ctx, "\x00", append(everything, clientv3.WithRev(max(seen, compacted)+1), clientv3.WithPrevKV())...) {
-			require.NoError(t, resp.Err())
-			for _, ev := range resp.Events {
-				seen = ev.Kv.ModRevision
-				if strings.HasPrefix(string(ev.Kv.Key), "~") {
-					continue
-				}
-				show(ev.Type.String()+" ", ev.Kv)
-				if ev.PrevKv != nil {
-					show("  before ", ev.PrevKv)
-				}
-			}
-			if seen >= last {
-				break
-			}
+	for _, ev := range eventsAfter(t, cli, compacted) {
+		text += describe(ev.Type.String()+" ", ev.Kv)
+		if ev.PrevKv != nil {
+			text += describe("  before ", ev.PrevKv)
 		}
 	}
-	b.WriteString("\nleases\n")
+	return text
+}
+
+// eventsAfter returns the events that follow a revision, at least up to the last put of a key that
+// still exists.
+func eventsAfter(t *testing.T, cli *clientv3.Client, revision int64) (events []*clientv3.Event) {
+	ctx, cancel := context.WithCancel(testcluster.Context(t))
+	defer cancel()
+	all, err := cli.Get(ctx, "\x00", clientv3.WithFromKey())
+	require.NoError(t, err)
+	last := int64(0)
+	for _, kv := range all.Kvs {
+		last = max(last, kv.ModRevision)
+	}
+	watch := cli.Watch(ctx, "\x00", clientv3.WithFromKey(), clientv3.WithRev(revision+1), clientv3.WithPrevKV())
+	for revision < last {
+		resp := <-watch
+		require.NoError(t, errors.Join(resp.Err(), ctx.Err()))
+		for _, ev := range resp.Events {
+			revision = ev.Kv.ModRevision
+			events = append(events, ev)
+		}
+	}
+	return events
+}
+
+func dumpLeases(t *testing.T, cli *clientv3.Client) string {
+	ctx := testcluster.Context(t)
 	leases, err := cli.Leases(ctx)
 	require.NoError(t, err)
-	slices.SortFunc(leases.Leases, func(a, b clientv3.LeaseStatus) int { return int(a.ID - b.ID) })
-	var lines []string
+	slices.SortFunc(leases.Leases, func(a, b clientv3.LeaseStatus) int { return cmp.Compare(a.ID, b.ID) })
+	text := "\nleases\n"
 	for _, l := range leases.Leases {
 		left, err := cli.TimeToLive(ctx, l.ID, clientv3.WithAttachedKeys())
 		require.NoError(t, err)
-		lines = append(lines, fmt.Sprintf("%x of %d s with %q\n", l.ID, left.GrantedTTL, left.Keys))
+		text += fmt.Sprintf("%x of %d s with %q\n", l.ID, left.GrantedTTL, left.Keys)
 	}
-	b.WriteString(strings.Join(lines, ""))
-	b.WriteString("\nshards begin at\n")
-	shards, err := c.Shards(ctx, kvctl, "--user=root:secret")
+	return text
+}
+
+func dumpShards(t *testing.T, c *cluster.Cluster, kvctl string) string {
+	shards, err := c.Shards(testcluster.Context(t), kvctl, asRoot)
 	require.NoError(t, err)
+	text := "\nshards begin at\n"
 	for _, s := range shards {
-		fmt.Fprintf(&b, "%q\n", s.Start)
+		if !strings.HasPrefix(s.Start, scratch) {
+			text += fmt.Sprintf("%q\n", s.Start)
+		}
 	}
+	return text
+}
+
+// dumpUsers returns the users, the roles and the alarms.
+func dumpUsers(t *testing.T, c *cluster.Cluster, kvctl string) (text string) {
 	for _, args := range []string{"user list", "role list", "user get anna", "role get reader", "alarm list"} {
-		out, err := c.Kvctl(ctx, kvctl, append([]string{"--user=root:secret"}, strings.Fields(args)...)...)
-		require.NoError(t, err)
-		fmt.Fprintf(&b, "\n%s\n%s", args, out)
+		text += fmt.Sprintf("\n%s\n%s", args, administer(t, c, kvctl, strings.Fields(args)...))
 	}
-	if now, err := kvdpb.NewStandbyAdminClient(cli.ActiveConnection()).Status(ctx, &kvdpb.StandbyStatusRequest{}); err == nil && now.Origin != nil {
-		fmt.Fprintf(&b, "\nmoved from %q behind revision %d\n", now.Origin.Name, now.Origin.Revision)
+	return text
+}
+
+// dumpOrigin returns the source of a completed migration, if there was one.
+func dumpOrigin(t *testing.T, cli *clientv3.Client) string {
+	now, err := kvdpb.NewStandbyAdminClient(cli.ActiveConnection()).Status(testcluster.Context(t), &kvdpb.StandbyStatusRequest{})
+	if err != nil || now.Origin == nil {
+		return ""
 	}
-	return b.String() + dumpTenants(t, c, cli, kvctl)
+	return fmt.Sprintf("\nmoved from %q behind revision %d\n", now.Origin.Name, now.Origin.Revision)
+}
+
+// asRoot is the flag with which kvctl logs in to a filled cluster.
+const asRoot = "--user=root:secret"
+
+// administer runs kvctl as root in a filled cluster, and returns its output.
+func administer(t *testing.T, c *cluster.Cluster, kvctl string, args ...string) string {
+	t.Helper()
+	out, err := c.Kvctl(testcluster.Context(t), kvctl, append([]string{asRoot}, args...)...)
+	require.NoError(t, err)
+	return string(out)
 }

@@ -1,12 +1,22 @@
-// Package upgrade tests the current build against released builds: mixed-version clusters, and data
-// directories that released builds wrote.
+// Package upgrade tests the current build against releases: a rolling upgrade from the last release
+// with its rollback, and the stored data of every compatibility level.
 //
-// Released builds are compiled from the repository's own history (released.txt lists the commits).
-// For each storage format version, testdata holds a small data directory and the responses that the
-// original build returned for that data. Each directory was captured after its member was killed,
-// so that opening it also tests the replay of the log.
+// The last release is the last line of released.txt, and is built from the repository's history.
 //
-// `make test-upgrade` runs all tests. `make released-data COMMIT=... NAME=... LEVEL=...` creates
-// the data directory for a new version. Never regenerate an existing directory, because it
-// represents the directories that users have.
+// Each fixture in testdata is an archive that an unmodified release wrote, with the responses that
+// this release returned for the data:
+//
+//   - level-N.tar.gz is the data directory of a single member that was killed, so that opening it
+//     also replays the log.
+//   - unfinished holds the directories of three members. Their logs have different ends, and hold
+//     undecided transactions, an unfinished split and an unfinished merge. The JSON file lists the
+//     acknowledged writes. The data stores the members' URLs, so they use fixed ports from 32000 on.
+//   - snapshots holds snapshot files, and backups holds continuous backups.
+//
+// The fixtures with several members, the snapshots and the backups come from these commits: bce0bf1
+// (level 0), 78b96ed (3), fa23207 (5), cf49f6a2 (8) and b92cf3ee (10).
+//
+// `make test-upgrade` runs all tests. `make released-data COMMIT=... LEVEL=...` writes the fixtures
+// that a level lacks. Never write an existing fixture again, because it represents the data that
+// users have.
 package upgrade

@@ -132,10 +132,12 @@ func dumpTenants(t *testing.T, c *cluster.Cluster, cli *clientv3.Client, kvctl s
 	require.NoError(t, err)
 	for _, one := range list.Tenants {
 		r := one.Tenant
-		keys, err := c.Kvctl(t.Context(), kvctl, "--user=root:secret", "--tenant", r.Name, "get", "", "--from-key")
-		require.NoError(t, err)
-		text += fmt.Sprintf("\ntenant %d, %s, of %d bytes and %d writes: keys of %d bytes, %x\n",
-			r.Number, r.Name, r.Limits.Bytes, r.Limits.Writes, len(keys), sha256.Sum256(keys))
+		keys := administer(t, c, kvctl, "--tenant", r.Name, "get", "", "--from-key")
+		text += fmt.Sprintf("\ntenant %d, %s, of %d bytes and %d writes: %s", r.Number, r.Name, r.Limits.Bytes, r.Limits.Writes, digest(keys))
 	}
 	return text
+}
+
+func digest(keys string) string {
+	return fmt.Sprintf("keys of %d bytes, %x\n", len(keys), sha256.Sum256([]byte(keys)))
 }
