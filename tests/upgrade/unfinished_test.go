@@ -46,6 +46,7 @@ func opensUnfinished(t *testing.T, build steady.Build, f fixture) {
 		c := trio(t, build, f.level(t))
 		f.unpack(t, c.Dir)
 		require.NoError(t, c.StartAll(testcluster.Context(t)))
+		checkRisen(t, c, build)
 		checkContents(t, c, build, f)
 		checkFinished(t, c, build)
 	})
@@ -58,11 +59,23 @@ func opensUnfinished(t *testing.T, build steady.Build, f fixture) {
 		f.unpack(t, c.Dir)
 		early := &cluster.Cluster{Members: slices.Delete(slices.Clone(c.Members), late, late+1)}
 		require.NoError(t, early.StartAll(testcluster.Context(t)))
+		checkRisen(t, early, build)
 		checkContents(t, early, build, f)
 		require.NoError(t, c.StartAll(testcluster.Context(t)))
 		checkContents(t, &cluster.Cluster{Members: c.Members[late : late+1]}, build, f)
 		checkFinished(t, c, build)
 	})
+}
+
+// checkRisen checks that members which serve clients have reached level 10. Neither a missing member
+// nor the setting raise-level, which is off in the fixture of level 8, may prevent that.
+func checkRisen(t *testing.T, c *cluster.Cluster, build steady.Build) {
+	for _, m := range c.Members {
+		var now levels
+		out := administer(t, &cluster.Cluster{Members: []*cluster.Member{m}}, build.Kvctl, "cluster", "versions", "-w", "json")
+		require.NoError(t, json.Unmarshal([]byte(out), &now))
+		require.GreaterOrEqual(t, now.Level, version.Level10, m.Name)
+	}
 }
 
 // checkContents checks that the members return all acknowledged writes, that each transaction is
