@@ -243,10 +243,8 @@ test-race: build-race ## Run the end-to-end tests against members built with the
 	KVD_TEST_BIN=$(CURDIR)/.tools/race/kvd KVD_TEST_KVCTL=$(CURDIR)/.tools/race/kvctl \
 	  CGO_ENABLED=1 go test -race -count=1 -timeout 40m ./tests/e2e/... ./internal/feature/migrate/client/e2e
 
-# Builds of released commits, made from the repository's history. make test-rolls RELEASES='COMMIT...' tests only some.
-ALL_RELEASES := $(shell cat tests/upgrade/released.txt)
-RELEASES := $(ALL_RELEASES)
-RELEASED := $(ALL_RELEASES:%=.tools/released/%/kvd)
+# The last release is the only one that a rolling upgrade can start from. It is built from the repository's history.
+LAST_RELEASE := $(shell cat tests/upgrade/released.txt)
 
 .tools/released/%/kvd:
 	@git cat-file -e $*^{commit} || { echo "commit $* is not in this clone: it needs the whole history"; exit 1; }
@@ -257,41 +255,33 @@ RELEASED := $(ALL_RELEASES:%=.tools/released/%/kvd)
 
 UPGRADE_ENV := $(CLUSTER_ENV) KVD_TEST_RELEASED=$(CURDIR)/.tools/released
 
-NEWEST := $(lastword $(ALL_RELEASES))
+.PHONY: test-upgrade released-newest test-promised test-roll test-rolls test-operator
+test-upgrade: test-promised test-roll test-rolls test-operator ## Test the rolling upgrade from the last release, its rollback, and the data that releases wrote.
 
-.PHONY: test-upgrade released released-newest test-promised test-roll test-rolls test-operator
-test-upgrade: test-promised test-roll test-rolls test-operator ## Test rolling upgrades and downgrades from every release, and the data that releases wrote.
+released-newest: .tools/released/$(LAST_RELEASE)/kvd
 
-released: $(RELEASED)
-
-released-newest: .tools/released/$(NEWEST)/kvd
-
-# Checks that the current build stays compatible with the interfaces of all releases, and can open their data.
+# Checks that the current build stays compatible with the interfaces of the last release.
 test-promised: build $(TOOLS)/buf
-	cd proto && for released in $$(cat ../tests/upgrade/released.txt); do \
-	  git -C .. archive $$released:proto | ../$(TOOLS)/buf breaking --against "-#format=tar"; done
+	git archive $(LAST_RELEASE):proto | (cd proto && ../$(TOOLS)/buf breaking --against "-#format=tar")
 	$(CLUSTER_ENV) go test -count=1 -timeout 5m ./tests/promised
 
-# A rolling upgrade from the newest release, and then the stored data of all levels. Those tests mostly wait.
+ROLL := ^Test(Roll|Stored)$$
+
+# The rolling upgrade from the last release, and then the stored data of all levels, whose tests mostly wait.
 test-roll: build released-newest
-	$(UPGRADE_ENV) go test -count=1 -parallel 6 -timeout 10m ./tests/upgrade -run '^TestRoll$$/^$(NEWEST)$$|^TestStored$$'
+	$(UPGRADE_ENV) go test -count=1 -parallel 6 -timeout 10m ./tests/upgrade -run '$(ROLL)'
 
-# Everything else that needs builds of releases.
-test-rolls: build $(RELEASES:%=.tools/released/%/kvd)
-	$(UPGRADE_ENV) go test -count=1 -timeout 15m ./tests/promised -run '^TestReleased$$/^builds$$/$(call any_of,$(RELEASES))'
-	$(UPGRADE_ENV) go test -count=1 -timeout 40m ./tests/upgrade \
-	  -skip '^TestRoll$$/$(call any_of,$(NEWEST) $(filter-out $(RELEASES),$(ALL_RELEASES)))|^TestStored$$'
+# The other tests of upgrades and rolling restarts.
+test-rolls: build released-newest
+	$(UPGRADE_ENV) go test -count=1 -timeout 5m ./tests/promised -run '^TestReleased$$'
+	$(UPGRADE_ENV) go test -count=1 -timeout 15m ./tests/upgrade -skip '$(ROLL)'
 
-# A release from before tenants existed. Some rounds of the operator test start from it.
-FORMER := .tools/released/12144ee/kvd
-OPERATOR_ENV := $(CLUSTER_ENV) KVD_TEST_FORMER=$(CURDIR)/$(FORMER)
-
-test-operator: build $(FORMER)
-	$(OPERATOR_ENV) go test -count=1 -timeout 10m ./tests/operator
+test-operator: build released-newest
+	$(UPGRADE_ENV) go test -count=1 -timeout 10m ./tests/operator
 
 .PHONY: promised
-promised: released-newest ## Record the interfaces of the newest release. Run it after adding a line to tests/upgrade/released.txt.
-	$(UPGRADE_ENV) go test -count=1 -timeout 30m ./tests/promised -run '^TestReleased$$/^builds$$/^$(NEWEST)$$' -update
+promised: released-newest ## Record the interfaces of the last release. Run it after changing tests/upgrade/released.txt.
+	$(UPGRADE_ENV) go test -count=1 -timeout 5m ./tests/promised -run '^TestReleased$$' -update
 
 .PHONY: released-data
 released-data: .tools/released/$(COMMIT)/kvd ## Save data directories and backups of a release for upgrade tests, e.g. COMMIT=b92cf3ee LEVEL=10.
@@ -303,8 +293,8 @@ soak: build ## Inject random faults for DURATION. ARGS='-seed N -v' repeats one 
 	$(MEASURE) soak -duration $(DURATION) $(ARGS)
 
 .PHONY: operator
-operator: build $(FORMER) ## Simulate an operator who follows only the tools' advice, for DURATION. ARGS='-seed=N' repeats one round.
-	$(OPERATOR_ENV) go test -count=1 -v -timeout 0 ./tests/operator -args -duration=$(DURATION) $(ARGS)
+operator: build released-newest ## Simulate an operator who follows only the tools' advice, for DURATION. ARGS='-seed=N' repeats one round.
+	$(UPGRADE_ENV) go test -count=1 -v -timeout 0 ./tests/operator -args -duration=$(DURATION) $(ARGS)
 
 .PHONY: sim
 sim: ## Simulate the scheduler and the sequencer with 200 members and 100,000 shards; writes tests/sim/results.

@@ -55,11 +55,8 @@ func (g *game) checkHealthy() error {
 
 func (g *game) safeToStop(command string) error {
 	out, code := g.desk.ask(g.ctx, command)
-	switch {
-	case code == 0:
+	if code == 0 {
 		return nil
-	case strings.Contains(out, "older release"): // nobody can tell before the first member is upgraded
-		return g.checkHealthy()
 	}
 	return fmt.Errorf("exit code %d: %s", code, brief(out))
 }

@@ -61,10 +61,9 @@ func (g *game) settleTenants() error {
 		}
 	}
 	unsettled := func(seat *kvdpb.SeatStatus) bool { return seat.State != kvdpb.Seat_SEATED }
-	// A tenant's number of members (seats) depends on how many hosts the cluster had earlier, and
-	// on the release that created the cluster.
+	// A tenant's number of members (seats) depends on how many hosts the cluster had earlier.
 	low, high := least, len(g.taken())
-	if high == most && !g.former {
+	if high == most {
 		low = most
 	}
 	return g.await("all tenants have their seats, and no trouble", func() error {

@@ -3,8 +3,6 @@ package operator
 import (
 	"flag"
 	"math/rand/v2"
-	"os"
-	"path/filepath"
 	"testing"
 	"time"
 
@@ -20,19 +18,18 @@ var (
 	stepsFlag    = flag.String("steps", "", "only these `steps`, separated by commas")
 )
 
-// shortRounds are the seeds that CI runs. Both rounds upgrade from an earlier release, and the
+// shortRounds are the seeds that CI runs. Both rounds upgrade from the last release, and the
 // first also injects two faults at once.
 var shortRounds = []uint64{17, 19}
 
 // TestClusterSurvivesRandomOperatorActionsAndFaults runs rounds of simulated operator actions and
 // faults (see the package documentation). A seed determines everything in a round except timing.
 func TestClusterSurvivesRandomOperatorActionsAndFaults(t *testing.T) {
-	if released() == "" {
-		t.Skip("needs the builds that `make operator` makes")
-	}
+	released, _ := testcluster.Released(t, testcluster.LastRelease(t))
 	play := func(seed uint64) bool {
 		return t.Run(name(seed), func(t *testing.T) {
 			g := newGame(t, seed, testcluster.Kvd.Path(t), testcluster.Kvctl.Path(t))
+			g.released = released
 			if err := g.play(); err != nil {
 				t.Fatalf("%v\nto play it again: make operator ARGS='%s'", err, g.again())
 			}
@@ -49,17 +46,4 @@ func TestClusterSurvivesRandomOperatorActionsAndFaults(t *testing.T) {
 			play(seed)
 		}
 	}
-}
-
-// released returns the released build that `make operator` provides, or "".
-func released() string {
-	path := os.Getenv("KVD_TEST_FORMER")
-	if path == "" {
-		return ""
-	}
-	path, err := filepath.Abs(path)
-	if err != nil {
-		return ""
-	}
-	return path
 }

@@ -43,9 +43,10 @@ type game struct {
 	rng  *rand.Rand
 	// faults is the number of faults that may occur at the same time.
 	faults int
-	// kvd is the build under test. former is set if the cluster starts with a released build.
-	kvd    string
-	former bool
+	// kvd is the build under test, and released is that of the last release.
+	kvd, released string
+	// upgrades is set if the cluster starts with the last release.
+	upgrades bool
 
 	cluster *cluster.Cluster
 	seats   map[*cluster.Member]*seat
@@ -81,8 +82,6 @@ type seat struct {
 	taken bool
 	// wiped is set if the member has lost its data directory.
 	wiped bool
-	// former is set if the member runs an earlier release, which does not support the tenant flags.
-	former bool
 	// args are the member's clustering flags, and ports are its tenant ports.
 	args  []string
 	ports []*loopback.Port
@@ -166,7 +165,7 @@ func (g *game) run() error {
 	}
 	g.note("loading %d MB", *cargoFlag)
 	acted := g.cargo.Load(g.ctx, *cargoFlag)
-	if acted == nil && g.former {
+	if acted == nil && g.upgrades {
 		acted = g.upgrade()
 	}
 	if acted == nil {
@@ -197,8 +196,8 @@ func (g *game) lay() error {
 		args = append(args, "--snapshot-count=200", "--snapshot-catchup-entries=20")
 	}
 	o := cluster.Options{Binary: g.kvd, Members: least, Dir: g.t.TempDir(), Args: args, Token: name(g.seed)}
-	if former := released(); g.rng.IntN(3) == 0 && former != "" {
-		o.Binary, g.former = former, true
+	if g.rng.IntN(3) == 0 {
+		o.Binary, g.upgrades = g.released, true
 	}
 	if g.rng.IntN(2) == 0 {
 		certs, err := cluster.NewCerts(g.t.TempDir())
@@ -224,7 +223,7 @@ func (g *game) lay() error {
 		if err != nil {
 			return err
 		}
-		g.seats[m] = &seat{taken: i < least, former: g.former, ports: ports}
+		g.seats[m] = &seat{taken: i < least, ports: ports}
 	}
 	for _, m := range g.taken() {
 		g.seats[m].args = []string{"--initial-cluster=" + testcluster.InitialCluster(g.taken()...)}
@@ -259,12 +258,8 @@ func (g *game) connect() error {
 // start starts a member and records an unexpected exit.
 func (g *game) start(m *cluster.Member) error {
 	seat := g.seats[m]
-	m.SetArgs(seat.args...)
-	if !seat.former {
-		m.SetBinary(g.kvd)
-		ports := fmt.Sprintf("--tenant-ports=%d-%d", seat.ports[0].Number, seat.ports[maxTenants-1].Number)
-		m.SetArgs(append(slices.Clip(seat.args), ports, "--tenant-allow-host-access")...)
-	}
+	ports := fmt.Sprintf("--tenant-ports=%d-%d", seat.ports[0].Number, seat.ports[maxTenants-1].Number)
+	m.SetArgs(append(slices.Clip(seat.args), ports, "--tenant-allow-host-access")...)
 	if err := m.Start(); err != nil {
 		return err
 	}

@@ -108,23 +108,20 @@ func (g *game) restartOne(m *cluster.Member, guard int, away bool) error {
 			return err
 		}
 	}
-	g.seats[m].former = false
 	g.note("%s starts", m.Name)
 	return g.start(m)
 }
 
-// upgrade upgrades all members before any other step, because an earlier release may report an
-// unhealthy cluster as healthy.
+// upgrade does a rolling upgrade to the build under test, which members that join later also run.
 func (g *game) upgrade() error {
 	g.note("--- upgrade")
+	for _, m := range g.cluster.Members {
+		m.SetBinary(g.kvd) // from its next start on
+	}
 	for _, m := range g.taken() {
-		// An earlier release may delay requests while it shuts down, so record the restart as a
-		// fault.
-		strike := g.company.Strike()
 		if err := g.restartOne(m, len(guards)-1, false); err != nil {
 			return err
 		}
-		strike.Over(traffic.Election)
 	}
 	return g.waitHealthy()
 }
@@ -171,7 +168,7 @@ func (g *game) admit(m *cluster.Member, bySelf bool) error {
 		seat.args = []string{"--initial-cluster=" + testcluster.InitialCluster(append(others, m)...), "--initial-cluster-state=existing"}
 	}
 	g.note("%s starts with an empty directory, by itself %t", m.Name, bySelf)
-	seat.taken, seat.wiped, seat.former = true, false, false
+	seat.taken, seat.wiped = true, false
 	if err := g.start(m); err != nil || !bySelf {
 		return err
 	}

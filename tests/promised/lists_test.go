@@ -3,32 +3,21 @@ package promised
 import (
 	"flag"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
 // top is the root of the repository.
 const top = "../.."
 
-var update = flag.Bool("update", false, "write what released commits have")
-
-// commits returns the released commits, oldest first.
-func commits(t *testing.T) []string {
-	t.Helper()
-	list, err := os.ReadFile(filepath.Join(top, "tests/upgrade/released.txt"))
-	require.NoError(t, err)
-	all := strings.Fields(string(list))
-	require.NotEmpty(t, all)
-	return all
-}
+var update = flag.Bool("update", false, "add the names of the last release to the lists")
 
 // kinds are the kinds of names that a build exposes. Each has a list in released.KIND.txt. Metrics
 // come last, because requesting the routes creates some of them.
@@ -97,30 +86,11 @@ func TestBuildKeepsReleasedCommandsSettingsRoutesAndMetrics(t *testing.T) {
 	}
 }
 
-// TestReleased checks that the released.*.txt lists contain every name of the released builds. With
+// TestReleased checks that the released.*.txt lists contain every name of the last release. With
 // -update, it adds the missing names.
 func TestReleased(t *testing.T) {
-	builds := os.Getenv("KVD_TEST_RELEASED")
-	if builds == "" {
-		t.Skip("needs the builds that `make test-upgrade` makes")
-	}
-	all := surface{}
-	var mu sync.Mutex
-	t.Run("builds", func(t *testing.T) {
-		for _, commit := range commits(t) {
-			t.Run(commit, func(t *testing.T) {
-				t.Parallel()
-				build := surfaceOf(t, filepath.Join(builds, commit, "kvd"), filepath.Join(builds, commit, "kvctl"))
-				mu.Lock()
-				defer mu.Unlock()
-				for kind, list := range build {
-					for _, what := range list {
-						all.add(kind, what)
-					}
-				}
-			})
-		}
-	})
+	kvd, kvctl := testcluster.Released(t, testcluster.LastRelease(t))
+	all := surfaceOf(t, kvd, kvctl)
 	for _, kind := range kinds {
 		listed := readList(t, kind)
 		if *update {
@@ -131,7 +101,7 @@ func TestReleased(t *testing.T) {
 			continue
 		}
 		for _, what := range all[kind] {
-			require.Contains(t, listed, what, "make promised adds what released builds have")
+			require.Contains(t, listed, what, "make promised adds the names of the last release")
 		}
 	}
 }

@@ -120,15 +120,23 @@ func (r *run) changeUsers(n int) error {
 	return nil
 }
 
-// saveSnapshot saves a snapshot from one member.
+// saveSnapshot saves snapshots from one member into a directory, which also accepts those of tenants.
 func (r *run) saveSnapshot(n int) error {
-	file := filepath.Join(r.c.Dir, fmt.Sprintf("snapshot-%d.db", n))
-	if _, err := r.c.Members[n%len(r.c.Members)].Kvctl(r.ctx, r.Kvctl, "snapshot", "save", file); err != nil {
+	dir, err := os.MkdirTemp(r.c.Dir, "snapshots")
+	if err != nil {
 		return err
 	}
-	saved, err := os.Stat(file)
-	if err == nil && saved.Size() == 0 {
-		err = errors.New("it is empty")
+	defer os.RemoveAll(dir)
+	if _, err := r.c.Members[n%len(r.c.Members)].Kvctl(r.ctx, r.Kvctl, "snapshot", "save", dir); err != nil {
+		return err
 	}
-	return errors.Join(err, os.Remove(file))
+	files, err := filepath.Glob(filepath.Join(dir, "*.db"))
+	if err != nil || len(files) == 0 {
+		return errors.Join(errors.New("no file was saved"), err)
+	}
+	saved, err := os.Stat(files[0])
+	if err == nil && saved.Size() == 0 {
+		err = errors.New("the file is empty")
+	}
+	return err
 }

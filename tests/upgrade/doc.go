@@ -1,7 +1,7 @@
 // Package upgrade tests the current build against releases: a rolling upgrade from the last release
 // with its rollback, and the stored data of every compatibility level.
 //
-// The last release is the last line of released.txt, and is built from the repository's history.
+// released.txt names the last release, which is built from the repository's history.
 //
 // Each fixture in testdata is an archive that an unmodified release wrote, with the responses that
 // this release returned for the data:

@@ -16,15 +16,14 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// The newest release begins a migration. kvctl is upgraded first and the standby afterward, each
+// The last release begins a migration. kvctl is upgraded first and the standby afterward, each
 // during an interrupted cutover. A released member exits if kvctl makes it propose an unknown
 // field.
 func TestMigrationContinuesAcrossUpgrade(t *testing.T) {
-	all := commits(t)
-	before, after := released(t, all[len(all)-1]), today(t)
+	before, after := released(t, testcluster.LastRelease(t)), today(t)
 	source := testcluster.Start(t, cluster.Options{Binary: before.Kvd})
 	standby := testcluster.Start(t, cluster.Options{Binary: before.Kvd})
-	awaitLevel(t, standby, after.Kvctl, version.Level2)
+	awaitLevel(t, standby, after.Kvctl, version.Level10)
 	ctx, dir, cli := testcluster.Within(t, 3*time.Minute), t.TempDir(), testcluster.Client(t, source)
 	put := func(value string) error {
 		_, err := cli.Put(ctx, "k", value)

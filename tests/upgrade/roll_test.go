@@ -3,7 +3,6 @@ package upgrade
 import (
 	"context"
 	"encoding/json"
-	"os"
 	"path/filepath"
 	"testing"
 	"time"
@@ -18,38 +17,30 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// TestRoll does a rolling upgrade from a released build, a downgrade, and another upgrade, under a
+// TestRoll does a rolling upgrade from the last release, a rollback, and another upgrade, under a
 // load with values of up to a megabyte and administrative operations. No client may see an error,
 // no event may be lost, and all replicas must match at the end. Then the compatibility level rises
-// under cross-shard transactions, which enables tenants.
+// under cross-shard transactions.
 func TestRoll(t *testing.T) {
-	for _, commit := range commits(t) {
-		t.Run(commit, func(t *testing.T) { roll(t, released(t, commit), today(t)) })
-	}
-}
-
-func roll(t *testing.T, before, after steady.Build) {
+	before, after := released(t, testcluster.LastRelease(t)), today(t)
 	c := testcluster.Start(t, cluster.Options{Binary: before.Kvd, Members: 3})
 	stock := clientv3.Config{Endpoints: c.Endpoints()}
 	clients := []*clientv3.Client{testcluster.Dial(t, stock), testcluster.Dial(t, stock)}
 	plan := steady.Plan{Kvctl: before.Kvctl, Rolls: []steady.Build{after, before, after}, Quiet: time.Second, Writers: 2, Log: t.Logf}
 	plan.Rolled = func(ctx context.Context, first *cluster.Member) error {
 		_, err := first.Kvctl(ctx, after.Kvctl, "cluster", "settings", "set", "raise-level", "off")
-		if err == nil {
-			refusesTenants(t, c, first, after.Kvctl)
-		}
 		return err
 	}
-	older, checkOlder := writeToOldTenant(t, c, before.Kvctl)
+	checkOldTenant := writeToOldTenant(t, c, before.Kvctl)
 	large := putLargeValues(t.Context(), clients)
 	figures, err := plan.Run(t.Context(), c, clients)
 	steady.Print(t.Output(), figures)
 	require.NoError(t, err)
 	large.finish(t)
-	checkOlder()
+	checkOldTenant()
 	equal(t, c, clients[0])
 	rises(t, c, before, after)
-	keepsTenant(t, c, after.Kvctl, older)
+	keepsTenant(t, c, after.Kvctl)
 }
 
 // levels is the output of "kvctl cluster versions".
@@ -91,15 +82,11 @@ func rises(t *testing.T, c *cluster.Cluster, before, after steady.Build) {
 	awaitLevel(t, c, after.Kvctl, version.Settled)
 	checkTxns()
 	m := c.Members[0]
-	marker := filepath.Join(m.DataDir, "member")
 	require.NoError(t, m.Stop(ctx))
 	m.SetBinary(before.Kvd)
 	require.NoError(t, m.Start())
 	if err := m.WaitReady(ctx); err != nil {
-		// Older releases take the marker for etcd's data, and advise moving it. That must be safe.
-		require.NoError(t, os.Remove(marker))
-		require.NoError(t, m.Start())
-		require.ErrorContains(t, m.WaitReady(ctx), "written by a newer kvd")
+		require.ErrorContains(t, err, "written by a newer kvd")
 	} else {
 		for knows := false; !knows; { // the others hear of it once they are connected again
 			require.NoError(t, ctx.Err(), "a build serves a cluster at a level that it does not know")
@@ -112,7 +99,7 @@ func rises(t *testing.T, c *cluster.Cluster, before, after steady.Build) {
 	m.SetBinary(after.Kvd)
 	require.NoError(t, m.Start())
 	require.NoError(t, m.WaitReady(ctx))
-	require.FileExists(t, marker)
+	require.FileExists(t, filepath.Join(m.DataDir, "member"), "the marker that keeps etcd out")
 }
 
 // equal checks that all members have the same data, and that no alarm is active.

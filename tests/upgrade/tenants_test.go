@@ -12,41 +12,15 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
-	"google.golang.org/protobuf/encoding/protojson"
 
 	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/tests/cluster"
-	"github.com/kvd-io/kvd/version"
 )
 
-// refusesTenants checks that while only one member is upgraded, all members reject a new tenant
-// with a reason, and store nothing of it.
-func refusesTenants(t *testing.T, c *cluster.Cluster, upgraded *cluster.Member, kvctl string) {
-	ctx := t.Context()
-	if levelsOf(ctx, t, &cluster.Cluster{Members: []*cluster.Member{upgraded}}, kvctl).Level >= version.Level4 {
-		return // the released build has tenants
-	}
-	for _, m := range c.Members {
-		_, err := m.Kvctl(ctx, kvctl, "tenant", "create", "team")
-		if m == upgraded {
-			require.Regexp(t, "tenants (require cluster compatibility|from) level 4", err) // the wording depends on the release
-			require.ErrorContains(t, err, "kvctl cluster versions")
-		} else {
-			require.ErrorContains(t, err, "an older kvd")
-		}
-	}
-	out, err := upgraded.Kvctl(ctx, kvctl, "tenant", "list", "--deleted", "-w", "json")
-	require.NoError(t, err)
-	list := &kvdpb.TenantListResponse{}
-	require.NoError(t, protojson.Unmarshal(out, list))
-	require.Empty(t, list.Tenants)
-}
-
 // keepsTenant creates a tenant after the compatibility level has risen, and does a rolling restart.
-// The tenant must accept writes while each member is down, and keep them all. older is the number
-// of existing tenants.
-func keepsTenant(t *testing.T, c *cluster.Cluster, kvctl string, older uint32) {
+// The tenant must accept writes while each member is down, and keep them all.
+func keepsTenant(t *testing.T, c *cluster.Cluster, kvctl string) {
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 	ask := func(command string) []byte {
@@ -55,9 +29,7 @@ func keepsTenant(t *testing.T, c *cluster.Cluster, kvctl string, older uint32) {
 		require.NoError(t, err)
 		return out
 	}
-	made := &kvdpb.TenantResponse{}
-	require.NoError(t, protojson.Unmarshal(ask("tenant create team -w json"), made))
-	require.Equal(t, older+1, made.Tenant.Tenant.Number, "the one that was refused has taken a number")
+	ask("tenant create team")
 	want := ""
 	for _, m := range c.Members {
 		ask("member safe-to-stop --wait " + m.Name)
@@ -75,13 +47,9 @@ func keepsTenant(t *testing.T, c *cluster.Cluster, kvctl string, older uint32) {
 	require.Empty(t, ask("get away/ --prefix"), "keys of the tenant in the first cluster")
 }
 
-// writeToOldTenant creates a tenant with a released build, if that supports tenants, and writes so
-// rarely that its Raft groups quiesce in between. check stops the writes and verifies all
-// acknowledged ones.
-func writeToOldTenant(t *testing.T, c *cluster.Cluster, kvctl string) (tenants uint32, check func()) {
-	if help, _ := c.Kvctl(t.Context(), kvctl, "--help"); !strings.Contains(string(help), "--tenant") {
-		return 0, func() {}
-	}
+// writeToOldTenant creates a tenant with a released build, and writes so rarely that its Raft groups
+// quiesce in between. check stops the writes and verifies all acknowledged ones.
+func writeToOldTenant(t *testing.T, c *cluster.Cluster, kvctl string) (check func()) {
 	_, err := c.Kvctl(t.Context(), kvctl, "tenant", "create", "old")
 	require.NoError(t, err)
 	ctx, cancel := context.WithCancel(t.Context())
@@ -96,7 +64,7 @@ func writeToOldTenant(t *testing.T, c *cluster.Cluster, kvctl string) (tenants u
 		}
 		acknowledged <- keys
 	}()
-	return 1, func() {
+	return func() {
 		cancel()
 		keys := <-acknowledged
 		require.NotEmpty(t, keys)

@@ -12,7 +12,7 @@ import (
 
 // AwaitNewestLevel waits until every member reports the newest settled compatibility level. A new
 // or restored cluster already serves requests before it reaches that level, but until then it
-// rejects requests for backups and tenants.
+// rejects the features of that level.
 func AwaitNewestLevel(t testing.TB, c *cluster.Cluster) {
 	t.Helper()
 	for _, m := range c.Members {
