@@ -32,13 +32,12 @@ func (n *Node) Absences() map[uint64]time.Time {
 	a, members := &n.scheduler.times, n.Members()
 	a.Lock()
 	defer a.Unlock()
-	if n.cfg.Alive != nil {
-		// Update the absences first, because the scheduler may not have noticed a disconnect or
-		// reconnect yet.
-		was := len(a.absences)
-		if a.absences.observeMembers(members, n.cfg.Alive, time.Now()); len(a.absences) > was {
-			n.scheduler.lost.signal()
-		}
+	// Update the absences first, because the scheduler may not have noticed a disconnect or
+	// reconnect yet.
+	was := len(a.absences)
+	a.absences.observeMembers(members, n.cfg.Alive, time.Now())
+	if len(a.absences) > was {
+		n.scheduler.lost.signal()
 	}
 	return a.absences.among(members)
 }

@@ -16,7 +16,7 @@ const announcedElections = 10
 func (l *local) awaitsAnnouncedClaim() bool {
 	claim := l.announced.Load()
 	return claim != nil && claim.epoch > l.View().Ownership.Epoch &&
-		time.Since(claim.received) < announcedElections*l.cfg.Election && l.cfg.Alive != nil && l.cfg.Alive(claim.member)
+		time.Since(claim.received) < announcedElections*l.cfg.Election && l.cfg.Alive(claim.member)
 }
 
 // SequencerClaimed tells the node that a member's claim of the placement group has been committed

@@ -17,7 +17,7 @@ func benchNode(b *testing.B) *Node { return singleNode(b, func(r Raft) Raft { re
 func singleNode(b testing.TB, wrap func(Raft) Raft) *Node {
 	log := newFakeLog()
 	n := log.attach(b, 1, func(r Raft) *Node {
-		n, err := NewNode(Config{Member: 1, Replica: 1, Incarnation: 1, Raft: wrap(r), Open: newMemStorage().open, Init: testInit(b, 1),
+		n, err := newTestNode(Config{Member: 1, Replica: 1, Incarnation: 1, Raft: wrap(r), Open: newMemStorage().open, Init: oldestInit(b, 1),
 			Send: func(uint64, []byte) error { return nil },
 			Conn: func(uint64) (grpc.ClientConnInterface, error) { return nil, errFake }})
 		require.NoError(b, err)

@@ -123,14 +123,7 @@ func (c *claimant) step() (time.Duration, error) {
 			return 0, c.serve(v)
 		case ph == sequencer.Serving:
 			c.logServing(v) // the Serving entry may have been applied after c.serve stopped waiting for it
-			if own.ReadLeaseMillis >= c.leaseMillis(v) || !c.mayClaim() {
-				return 0, nil
-			}
-			// The cluster's compatibility level has risen and now allows a longer read lease. The
-			// lease duration is fixed in the ownership claim, so stop serving and claim the
-			// ownership again. Because the previous sequencer is this same process, it need not
-			// wait for a lease to expire, and it skips no revision.
-			c.seq.Close()
+			return 0, nil
 		case ph != sequencer.Closed:
 			return 0, nil
 		}
@@ -156,19 +149,6 @@ func (c *claimant) step() (time.Duration, error) {
 		return c.campaigned(own.Epoch), nil
 	}
 	return 0, nil
-}
-
-// mayClaim reports whether this member may claim ownership of the placement group: it is the raft
-// leader, is not shutting down and is not giving up the sequencer role.
-func (c *claimant) mayClaim() bool {
-	leader, _ := c.cfg.Raft.Leader()
-	return leader == c.cfg.Replica && c.leaving.stage() == sequencer.Staying && !c.hold.Load()
-}
-
-// leaseMillis returns the read lease duration, in milliseconds, that this member declares when it
-// claims ownership of the placement group.
-func (c *claimant) leaseMillis(v *clusterstate.View) uint32 {
-	return ownership.LeaseMillis(c.cfg.Election, v.Level())
 }
 
 const (
@@ -215,7 +195,7 @@ func (c *claimant) claim(v *clusterstate.View) error {
 		Replica:       c.cfg.Replica,
 		Incarnation:   c.cfg.Incarnation,
 
-		ReadLeaseMillis: c.leaseMillis(v),
+		ReadLeaseMillis: ownership.LeaseMillis(c.cfg.Election, version.Oldest),
 	}))
 	if !out.ok() {
 		return c.failed("claim", out)

@@ -18,8 +18,6 @@ import (
 	"go.uber.org/zap/zapcore"
 	"go.uber.org/zap/zaptest"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -40,18 +38,15 @@ type cluster struct {
 		severed map[[2]uint64]bool
 		// drop, if set, reports whether to drop a frame.
 		drop func(from, to uint64) bool
-		// old marks the members that act like an older release, which lacks the Level and Remove
-		// RPCs. stamps holds the compatibility level that is recorded in each member's data
-		// directory.
+		// old marks the members that report the levels of the previous release.
 		old map[uint64]bool
 		// judged lists the members that ran the safety check for a member removal.
 		judged []uint64
+		// stamps holds the compatibility level that is recorded in each member's data directory.
 		stamps map[uint64]version.Level
 	}
 	// raiseTo is the Config.RaiseTo of members that start from now on.
-	raiseTo version.Level
-	// connections gives the members that start from now on a Config.Alive.
-	connections bool
+	raiseTo     version.Level
 	disks       map[uint64]*memStorage
 	incarnation uint64
 	// init is the Config.Init of members that start from now on.
@@ -91,15 +86,11 @@ func (c *cluster) boot(id uint64) *Node {
 	}
 	all := zapcore.NewCore(zapcore.NewJSONEncoder(zapcore.EncoderConfig{}), zapcore.AddSync(io.Discard), zap.InfoLevel)
 	log := zap.New(zapcore.NewTee(zaptest.NewLogger(c.t, zaptest.Level(level)).Core(), zapcore.RegisterHooks(all, count)))
-	var alive func(uint64) bool
-	if c.connections {
-		alive = func(member uint64) bool { return c.node(member) != nil }
-	}
 	return c.log.attach(c.t, id, func(r Raft) *Node {
-		n, err := NewNode(Config{
-			Alive:  alive,
+		n, err := newTestNode(Config{
+			Alive:  func(member uint64) bool { return c.node(member) != nil },
 			Member: id, Replica: id, Incarnation: c.incarnation,
-			Raft: r, Open: c.disks[id].open, Init: cmp.Or(c.init, testInit(c.t, len(c.disks))),
+			Raft: r, Open: c.disks[id].open, Init: cmp.Or(c.init, oldestInit(c.t, len(c.disks))),
 			Send:     func(to uint64, frame []byte) error { return c.send(id, to, frame) },
 			Conn:     func(to uint64) (grpc.ClientConnInterface, error) { return &fakeConn{c, id, to}, nil },
 			ReadMode: c.mode,
@@ -122,6 +113,30 @@ func (c *cluster) boot(id uint64) *Node {
 		c.mu.Unlock()
 		return n
 	})
+}
+
+// newTestNode is NewNode with harmless defaults for the dependencies that a test leaves out.
+func newTestNode(cfg Config) (*Node, error) {
+	if cfg.Alive == nil {
+		cfg.Alive = func(uint64) bool { return true }
+	}
+	if cfg.Removal == nil {
+		cfg.Removal = func(context.Context, uint64) (*Refusal, error) { return nil, nil }
+	}
+	if cfg.Stamp == nil {
+		cfg.Stamp = func(version.Level) error { return nil }
+		cfg.Stamped = func() version.Level { return version.Newest }
+	}
+	cfg.Accepts = func(context.Context, uint64) bool { return true }
+	cfg.Logger = cmp.Or(cfg.Logger, zap.NewNop())
+	return NewNode(cfg)
+}
+
+// oldestInit is the first entry of a cluster that starts behind the startup barrier.
+func oldestInit(t testing.TB, members int) *kvdpb.PlacementInit {
+	first := testInit(t, members)
+	first.Level = uint32(version.Oldest)
+	return first
 }
 
 func (c *cluster) stamped(id uint64) version.Level {
@@ -224,12 +239,6 @@ func (f *fakeConn) Invoke(ctx context.Context, method string, in, out any, _ ...
 	switch method {
 	case kvdpb.Placement_Update_FullMethodName:
 	case kvdpb.Placement_Remove_FullMethodName:
-		f.c.mu.Lock()
-		old := f.c.mu.old[f.to]
-		f.c.mu.Unlock()
-		if old {
-			return status.Error(codes.Unimplemented, "unknown method")
-		}
 		res, err := n.Service().Remove(ctx, in.(*kvdpb.RemoveMemberRequest))
 		if err == nil {
 			proto.Merge(out.(*kvdpb.PlacementResult), res)
@@ -239,11 +248,11 @@ func (f *fakeConn) Invoke(ctx context.Context, method string, in, out any, _ ...
 		f.c.mu.Lock()
 		old := f.c.mu.old[f.to]
 		f.c.mu.Unlock()
-		if old {
-			return status.Error(codes.Unimplemented, "unknown method")
-		}
 		report, err := n.Service().Level(ctx, in.(*kvdpb.LevelRequest))
 		if err == nil {
+			if old {
+				report.Newest = uint32(version.Oldest)
+			}
 			proto.Merge(out.(*kvdpb.LevelReport), report)
 		}
 		return err

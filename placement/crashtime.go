@@ -32,14 +32,6 @@ const (
 	minOutage = 5 * time.Second
 )
 
-// RaftListener is an optional interface of [Raft].
-//
-// Without it, the last revisions of a failed sequencer are dated when the failure was detected.
-type RaftListener interface {
-	// HeardFrom returns when the last Raft message from a member arrived, or zero if none has.
-	HeardFrom(member uint64) time.Time
-}
-
 // outage describes the most recent period in which this member had no contact with a leader of the
 // placement group.
 type outage struct {
@@ -121,9 +113,7 @@ func (h *historyKeeper) dateInherited(v *clusterstate.View) (all []clusterstate.
 	case h.cfg.Member:
 		noLaterThan(h.cfg.LastWrite)
 	default:
-		if raft, ok := h.cfg.Raft.(RaftListener); ok {
-			noLaterThan(raft.HeardFrom(predecessor.Member))
-		}
+		noLaterThan(h.cfg.Raft.HeardFrom(predecessor.Member))
 		resp := h.askPredecessor(predecessor.Member)
 		if noLaterThan(time.UnixMilli(resp.GetUnixMillis())); resp.GetIncarnation() != predecessor.Incarnation {
 			noLaterThan(time.UnixMilli(resp.GetPreviousRunMillis()))
@@ -148,7 +138,7 @@ func (h *historyKeeper) askPredecessor(member uint64) *kvdpb.LastWriteResponse {
 	ctx, cancel := context.WithTimeout(h.ctx, timestampInterval)
 	defer cancel()
 	_, term := h.cfg.Raft.Leader()
-	for h.cfg.Alive == nil || h.cfg.Alive(member) {
+	for h.cfg.Alive(member) {
 		if conn, err := h.cfg.Conn(member); err == nil {
 			if resp, err := kvdpb.NewPlacementClient(conn).LastWrite(ctx, &kvdpb.LastWriteRequest{Term: term}); err == nil {
 				return resp

@@ -69,7 +69,7 @@ func (k *groupKeeper) nextExtraVoter(ctx context.Context, v *clusterstate.View, 
 
 // votersToAdd applies chooseExtraVoters to what this member knows. It contacts no other member.
 func (k *groupKeeper) votersToAdd(v *clusterstate.View, inRaft map[uint64]uint64, usable func(member uint64) bool) []*kvdpb.Member {
-	if len(inRaft) == 0 || k.cfg.Voters == nil || k.cfg.Alive == nil || !clusterstate.OrDefault(v.Settings.Repair, true) {
+	if len(inRaft) == 0 || k.cfg.Voters == nil || !clusterstate.OrDefault(v.Settings.Repair, true) {
 		return nil
 	}
 	absent, now, after := absences(k.absent()), time.Now(), clusterstate.RepairAfter(v.Settings)

@@ -302,6 +302,8 @@ func (r *fakeReplica) TransferLeader(to uint64) error {
 	return nil
 }
 
+func (r *fakeReplica) HeardFrom(uint64) time.Time { return time.Time{} }
+
 func (r *fakeReplica) Campaign() error { return r.TransferLeader(r.id) }
 
 // change applies a membership change. It fails on a follower. It also fails for the first three

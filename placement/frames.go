@@ -8,8 +8,8 @@ import (
 	"github.com/kvd-io/kvd/placement/sequencer"
 )
 
-// HandleFrame processes a sequencer message (frame) from another member. The frame's first byte,
-// which is its type, must be at most FrameKindMax. HandleFrame does not retain the slice.
+// HandleFrame processes a sequencer message (frame) from another member. It does not retain the
+// slice.
 func (n *Node) HandleFrame(from uint64, frame []byte) {
 	if err := n.handleFrame(from, frame); err != nil {
 		n.stats.Malformed.Add(1)

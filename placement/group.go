@@ -38,11 +38,8 @@ const (
 	// groupFinishPromotion and groupUnlist change only the member list that clients see.
 	groupFinishPromotion groupAction = "finish promoting"
 	groupUnlist          groupAction = "unlist"
-	// groupRemovePlaceholder removes a leftover dummy member, which was added only to use up a
-	// replica ID that raft would reject (see spent_replica_ids.go).
-	groupRemovePlaceholder groupAction = "dismiss"
 	// groupRefuse reports that a member cannot join, because its replica ID belonged to a removed
-	// replica.
+	// replica. That can happen after a member was removed at level 0, which reused such IDs.
 	groupRefuse groupAction = "take in"
 )
 
@@ -62,8 +59,6 @@ func nextGroupStep(v *clusterstate.View, self uint64, g multiraft.Membership, re
 		_, follows := g.NonVoting[m.Replica]
 		_, spent := g.Removed[m.Replica]
 		switch {
-		case isPlaceholder(m):
-			return &groupStep{groupRemovePlaceholder, m}, true
 		case votes || follows:
 		case spent:
 			refused = &groupStep{groupRefuse, m}
@@ -184,7 +179,7 @@ func (k *groupKeeper) stepGroup(v *clusterstate.View) (acted, waiting bool, err 
 			k.cfg.Events.Record(extraVoterEvent(k.cfg.Events.Name(m.Id)))
 		}
 	case groupRemove:
-		err = k.removeReplica(ctx, v, m, g.ConfigChangeID)
+		err = k.removeReplica(ctx, m, g.ConfigChangeID)
 	case groupHandOver:
 		err = k.handOverToAny(ctx, v, g)
 	case groupForget:
@@ -193,8 +188,6 @@ func (k *groupKeeper) stepGroup(v *clusterstate.View) (acted, waiting bool, err 
 		_, _, err = k.updates.update(ctx, clusterstate.Command(&kvdpb.FinishPromotion{Id: m.Id}))
 	case groupUnlist:
 		_, _, err = k.updates.update(ctx, clusterstate.Command(&kvdpb.UnlistMember{Id: m.Id}))
-	case groupRemovePlaceholder:
-		_, _, err = k.updates.update(ctx, &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_RemoveMember{RemoveMember: &kvdpb.RemoveMember{Id: m.Id}}})
 	case groupRefuse:
 		err = fmt.Errorf("its replica ID %d belonged to a member that was removed: remove this member too, then add it again",
 			m.Replica)

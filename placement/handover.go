@@ -52,6 +52,12 @@ func (n *Node) MoveSequencer(ctx context.Context, to uint64) error {
 	return nil
 }
 
+// FitToLead reports whether another member has caught up and is healthy enough to become the
+// sequencer. A member with a slow disk does not qualify, because it would hand the role back.
+func (n *Node) FitToLead(ctx context.Context, member uint64) bool {
+	return n.Ready(ctx, member) && n.cfg.Accepts(ctx, member)
+}
+
 // awaitReleased waits until the sequencer has given up its role by committing a Release entry, or
 // until no sequencer is serving. A member calls it before it stops, if the cluster would lose
 // quorum without that member. The member must keep running until then, because committing the entry

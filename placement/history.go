@@ -10,7 +10,6 @@ import (
 
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/version"
 )
 
 // Revision timestamps must let a user go back to a time without losing a write that was
@@ -54,9 +53,7 @@ type historyKeeper struct {
 func (h *historyKeeper) run() {
 	timer := newRetryTimer(timestampInterval, timestampInterval)
 	defer timer.stop()
-	active := func(v *clusterstate.View) bool {
-		return v.Level() >= version.Level3 && v.Standby() == nil && h.Serving()
-	}
+	active := func(v *clusterstate.View) bool { return v.Standby() == nil && h.Serving() }
 	for h.await(h.ctx, active) == nil {
 		changed, v := h.Changed(), h.View()
 		if !active(v) {
@@ -152,7 +149,7 @@ func recordTimestamps(ctx context.Context, u *updater, all []clusterstate.Moment
 func (n *Node) noteLastRevision(ctx context.Context) {
 	v := n.View()
 	newest, _ := v.Times().Newest()
-	if v.Level() < version.Level3 || v.Standby() != nil {
+	if v.Standby() != nil {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, timestampInterval)
@@ -162,12 +159,8 @@ func (n *Node) noteLastRevision(ctx context.Context) {
 	}
 }
 
-// Forget lets the replicas garbage collect the history below a compacted revision. Below
-// compatibility level 3 it does nothing, because replicas then always discard compacted history.
+// Forget lets the replicas garbage collect the history below a compacted revision.
 func (n *Node) Forget(ctx context.Context, revision int64) error {
-	if n.View().Level() < version.Level3 {
-		return nil
-	}
 	_, err := n.Update(ctx, clusterstate.Command(&kvdpb.KeepHistory{Floor: revision}))
 	return err
 }

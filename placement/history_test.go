@@ -12,20 +12,14 @@ import (
 
 	"github.com/kvd-io/kvd/internal/testutil/testconn"
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/version"
 )
 
 // dating runs a test on three members that record timestamps. Member 1 is the sequencer, and the
 // clock is at a whole second.
 func dating(t *testing.T, run func(t *testing.T, c *cluster, ctx context.Context)) {
 	bubble(t, 3, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
-		c.raiseTo = version.Level5
-		for id := range c.disks {
-			c.kill(id)
-			c.boot(id)
-		}
 		c.log.lead(1)
-		require.Eventually(t, func() bool { return c.node(1).View().Level() >= version.Level5 }, 30*time.Second, time.Second)
+		c.current(ctx, 1)
 		time.Sleep(time.Until(time.Now().Truncate(time.Second).Add(3 * time.Second)))
 		run(t, c, ctx)
 	})

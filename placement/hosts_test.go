@@ -106,7 +106,7 @@ func (h *hosts) boot(m *hostMember) {
 		},
 		OnFatal: func(err error) { t.Error(err) }})
 	require.NoError(t, err)
-	node, err = NewNode(Config{
+	node, err = newTestNode(Config{
 		Member: self.Id, Replica: self.Replica, Incarnation: m.incarnation,
 		Raft: Bind(m.host, Shard), Init: boot.Init, Election: 200 * time.Millisecond, Logger: log,
 		Open: func() (clusterstate.Storage, error) {

@@ -39,7 +39,7 @@ func (w *leaderWatch) checkLeader() {
 	leader, term := w.cfg.Raft.Leader()
 	v := w.View()
 	own, me := v.Ownership.Member, v.Member(w.cfg.Member)
-	silent := me != nil && !me.Votes && own != 0 && own != w.cfg.Member && w.cfg.Alive != nil && !w.cfg.Alive(own)
+	silent := me != nil && !me.Votes && own != 0 && own != w.cfg.Member && !w.cfg.Alive(own)
 	w.leaderless.Store(leader == 0 || silent)
 	w.outage.observe(!w.leaderless.Load(), term, time.Now())
 }

@@ -1,6 +1,7 @@
 package placement
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -35,13 +36,15 @@ import (
 // An initial member that has never joined the cluster is treated like a member that joins later:
 // it has served no client, and it learns and records the level when it starts. It holds the level
 // back only for lateMemberTimeout, so that a cluster can be bootstrapped with a mix of releases.
+//
+// If these steps fail below version.Oldest, a quorum raises the level that far (barrier.go).
 
 // raiseEvery is how often the sequencer's member checks whether the cluster compatibility level can
 // rise. After a start, the interval begins at raiseFirst and grows to raiseEvery. The early checks
 // are frequent because a new cluster serves clients only after its level has risen.
 const raiseFirst, raiseEvery = 10 * time.Millisecond, time.Second
 
-// lateMemberTimeout is how long a new sequencer waits for initial members that have never joined.
+// lateMemberTimeout is how long a new sequencer waits for members that the rise does not need.
 const lateMemberTimeout = 2 * time.Second
 
 const raiseOff = "the setting raise-level is off"
@@ -62,8 +65,7 @@ type raiser struct {
 // MemberLevel is a member's report of its kvd version and compatibility levels.
 type MemberLevel struct {
 	Member *kvdpb.Member
-	// Version is the member's kvd version. It is empty if the member did not respond, or if it runs
-	// kvd's first release, which cannot report a version.
+	// Version is the member's kvd version. It is empty if the member did not respond.
 	Version string
 	// Newest is the highest compatibility level that the member supports. Stamped is the level that
 	// is recorded in the member's data directory.
@@ -71,6 +73,8 @@ type MemberLevel struct {
 	// Err is set if the member did not respond.
 	Err error
 }
+
+func (m MemberLevel) name() string { return cmp.Or(m.Member.Name, fmt.Sprintf("%x", m.Member.Id)) }
 
 func (m MemberLevel) neverJoined() bool { return errors.Is(m.Err, errNeverJoined) }
 
@@ -108,10 +112,7 @@ func nextLevel(v *clusterstate.View, limit version.Level, members []MemberLevel)
 	next = limit
 	for i := range members {
 		m := &members[i]
-		name := m.Member.Name
-		if name == "" {
-			name = fmt.Sprintf("%x", m.Member.Id)
-		}
+		name := m.name()
 		switch {
 		case m.Member.Name == "":
 			return v.Level(), fmt.Sprintf("member %s was never started", name)
@@ -153,14 +154,14 @@ func (r *raiser) askLevels(ctx context.Context, v *clusterstate.View, stamp vers
 
 // neverJoined reports whether m is an initial member that is not connected and has never joined the
 // cluster. Such a member has its name from the bootstrap entry, but has not published its client
-// URLs. In a cluster whose members advertise no client URLs, every member counts as having joined.
+// URLs. In a cluster whose members advertise no client URLs, every member counts as having joined,
+// unless the cluster is new. Its members publish their URLs only after the first rise.
 func (l *local) neverJoined(v *clusterstate.View, m *kvdpb.Member) bool {
 	published := func(m *kvdpb.Member) bool { return len(m.ClientUrls) > 0 }
-	return m.Name != "" && !published(m) && !l.alive(m.Id) && slices.ContainsFunc(v.Members, published)
+	return m.Name != "" && !published(m) && !l.alive(m.Id) && (v.Level() == version.Level0 || slices.ContainsFunc(v.Members, published))
 }
 
-// askLevel asks one member which compatibility levels it supports. A member that runs kvd's first
-// release lacks this RPC and is reported as level 0.
+// askLevel asks one member which compatibility levels it supports.
 func (r *raiser) askLevel(ctx context.Context, m *kvdpb.Member, req *kvdpb.LevelRequest) (*kvdpb.LevelReport, error) {
 	if m.Id == r.cfg.Member {
 		return r.reportLevel(req)
@@ -169,11 +170,7 @@ func (r *raiser) askLevel(ctx context.Context, m *kvdpb.Member, req *kvdpb.Level
 	if err != nil {
 		return nil, err
 	}
-	report, err := kvdpb.NewPlacementClient(conn).Level(ctx, req)
-	if status.Code(err) == codes.Unimplemented && req.Stamp == 0 {
-		return &kvdpb.LevelReport{}, nil
-	}
-	return report, err
+	return kvdpb.NewPlacementClient(conn).Level(ctx, req)
 }
 
 // reportLevel returns this member's version and compatibility levels. If the request carries a
@@ -184,7 +181,7 @@ func (r *raiser) reportLevel(req *kvdpb.LevelRequest) (*kvdpb.LevelReport, error
 		case stamp > version.Newest:
 			return nil, status.Errorf(codes.InvalidArgument, "kvd: this member does not support level %d, only levels up to %d",
 				stamp, version.Newest)
-		case !clusterstate.RaisesLevel(r.View().Settings):
+		case stamp > version.Oldest && !clusterstate.RaisesLevel(r.View().Settings):
 			return nil, status.Error(codes.FailedPrecondition, "kvd: "+raiseOff)
 		}
 		if err := r.cfg.Stamp(stamp); err != nil {
@@ -212,16 +209,13 @@ func (r *raiser) run() {
 		}
 		return v.Level() >= r.cfg.RaiseTo || r.Serving() && (held != raiseOff || clusterstate.RaisesLevel(v.Settings))
 	}
-	for attempt := 1; ; attempt++ {
+	for attempt := 1; r.await(r.ctx, due) == nil && r.View().Level() < r.cfg.RaiseTo; attempt++ {
+		why, err := r.raise(r.ctx)
 		select {
 		case <-r.ctx.Done():
 			return
 		case <-again.after():
 		}
-		if r.await(r.ctx, due) != nil || r.View().Level() >= r.cfg.RaiseTo {
-			return
-		}
-		why, err := r.raise(r.ctx)
 		if backoff.Delay(raiseFirst, raiseEvery, attempt) < raiseEvery && why != raiseOff {
 			continue // do not log the first failures, because members may still be starting
 		}
@@ -241,27 +235,46 @@ func (r *raiser) run() {
 func (r *raiser) raise(ctx context.Context) (heldBack string, err error) {
 	v := r.View()
 	l := r.levels(ctx, v)
-	if l.Next <= l.Level {
+	belowOldest := l.Level < version.Oldest
+	if l.Next <= l.Level && !belowOldest {
 		return l.HeldBack, nil
 	}
-	if i := slices.IndexFunc(l.Members, MemberLevel.neverJoined); i >= 0 && time.Since(r.servingSince) < lateMemberTimeout {
-		return fmt.Sprintf("member %s may still be starting", l.Members[i].Member.Name), nil
+	silent := slices.IndexFunc(l.Members, func(m MemberLevel) bool { return m.Err != nil })
+	if silent >= 0 && time.Since(r.servingSince) < lateMemberTimeout {
+		return fmt.Sprintf("member %s may still be starting", l.Members[silent].name()), nil
 	}
+	if l.Next > version.Oldest {
+		if err := r.raiseWithAll(ctx, v, l); err == nil || !belowOldest {
+			return "", err
+		}
+	}
+	return "", r.raiseToOldest(ctx, v)
+}
+
+// raiseWithAll raises the level to l.Next, after all members have recorded it.
+func (r *raiser) raiseWithAll(ctx context.Context, v *clusterstate.View, l Levels) error {
 	for i, m := range r.askLevels(ctx, v, l.Next) {
 		// Skip only a member that was absent in both steps, and has not connected since.
 		if m.Err != nil && !(l.Members[i].neverJoined() && m.neverJoined() && r.neverJoined(r.View(), m.Member)) {
-			return "", fmt.Errorf("have member %s mark its data directory with level %d: %w", m.Member.Name, l.Next, m.Err)
+			return fmt.Errorf("have member %s mark its data directory with level %d: %w", m.Member.Name, l.Next, m.Err)
 		}
 	}
-	res, _, err := r.updates.updateHere(ctx, clusterstate.Command(&kvdpb.RaiseLevel{
-		Level: uint32(l.Next), Members: v.Everybody(), Incarnation: newIncarnation(l.Next),
-	}))
+	return r.proposeRise(ctx, v, l.Next, newIncarnation(l.Next))
+}
+
+// proposeRise proposes a level for the members of v.
+func (r *raiser) proposeRise(ctx context.Context, v *clusterstate.View, level version.Level, incarnation uint64) error {
+	if !r.owns(v.Ownership) {
+		return errDeposed
+	}
+	rise := &kvdpb.RaiseLevel{Level: uint32(level), Members: v.Everybody(), Incarnation: incarnation}
+	res, _, err := r.updates.proposeAs(ctx, v.Ownership.Epoch, clusterstate.Command(rise))
 	if err == nil && res.GetRejection() != kvdpb.PlacementResult_NONE {
 		err = &RejectedError{res.GetRejection(), res.GetReason()}
 	}
 	if err != nil {
-		return "", fmt.Errorf("raise the cluster's level to %d: %w", l.Next, err)
+		return fmt.Errorf("raise the cluster's level to %d: %w", level, err)
 	}
-	r.log.Info("placement: the cluster's level has risen", zap.Uint32("cluster-level", uint32(l.Next)))
-	return "", nil
+	r.log.Info("placement: the cluster's level has risen", zap.Uint32("cluster-level", uint32(level)))
+	return nil
 }

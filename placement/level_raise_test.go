@@ -3,7 +3,6 @@ package placement
 import (
 	"context"
 	"errors"
-	"fmt"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -61,7 +60,7 @@ func TestNextLevelReportsWhyCompatibilityLevelCannotRise(t *testing.T) {
 // all members run the new release and the setting raise-level is on.
 func TestCompatibilityLevelRisesOnceAllMembersSupportIt(t *testing.T) {
 	bubble(t, 3, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
-		c.raiseTo = version.Level1
+		c.raiseTo = version.Newest
 		c.mu.Lock()
 		c.mu.old[3] = true
 		c.mu.Unlock()
@@ -86,9 +85,9 @@ func TestCompatibilityLevelRisesOnceAllMembersSupportIt(t *testing.T) {
 			synctest.Wait()
 			l := c.node(2).Levels(ctx)
 			require.Equal(t, why, l.HeldBack)
-			require.Equal(t, version.Level0, l.Level)
+			require.Equal(t, version.Oldest, l.Level)
 			for id := range c.disks {
-				require.Zero(t, c.stamped(id))
+				require.Equal(t, version.Oldest, c.stamped(id))
 			}
 		}
 		stays("member m3 runs an older kvd")
@@ -104,51 +103,42 @@ func TestCompatibilityLevelRisesOnceAllMembersSupportIt(t *testing.T) {
 		time.Sleep(3 * raiseEvery)
 		synctest.Wait()
 		for id := range c.disks {
-			require.Equal(t, version.Level1, c.node(id).View().Level())
-			require.Equal(t, version.Level1, c.stamped(id))
+			require.Equal(t, version.Newest, c.node(id).View().Level())
+			require.Equal(t, version.Newest, c.stamped(id))
 		}
 		l := c.node(3).Levels(ctx)
-		require.Equal(t, version.Level1, l.Next)
+		require.Equal(t, version.Newest, l.Next)
 		require.Empty(t, l.HeldBack)
 		require.Len(t, l.Members, 3)
 	})
 }
 
-// An initial member of an older release holds the level back if it starts a little late, or has
+// An initial member of the previous release holds the level back if it starts a little late, or has
 // joined before. A member that never starts does not.
 func TestOnlyMemberThatNeverJoinedIsLeftOutOfLevelRise(t *testing.T) {
 	for name, tc := range map[string]struct {
 		joined, late bool
 		want         version.Level
-	}{"never starts": {want: version.Level1}, "starts late": {late: true}, "has stopped": {joined: true}} {
+	}{
+		"never starts": {want: version.Newest},
+		"starts late":  {late: true, want: version.Oldest},
+		"has stopped":  {joined: true, want: version.Oldest},
+	} {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, 3, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
-				c.log.lead(1)
-				for id := range c.disks {
-					if id != 3 || tc.joined {
-						_, err := c.node(id).Publish(ctx, fmt.Sprint("m", id), []string{fmt.Sprint("http://m", id)}, "")
-						require.NoError(t, err)
-					}
-				}
-				c.raiseTo, c.connections = version.Level1, true
 				c.mu.Lock()
 				c.mu.old[3] = true
 				c.mu.Unlock()
-				for id := range c.disks {
-					c.kill(id)
-				}
-				c.boot(1)
-				c.boot(2)
+				c.restartAt(version.Level0, tc.joined, 1, 2)
 				c.log.lead(1)
-				c.current(ctx, 2)
 				if tc.late {
-					time.Sleep(lateMemberTimeout / 2)
+					<-time.After(lateMemberTimeout / 2)
 					c.boot(3)
 				}
-				c.node(2).AwaitFirstLevel(ctx)
+				require.NoError(t, c.node(2).AwaitOldest(ctx))
 				require.Equal(t, tc.want, c.node(2).View().Level())
-				time.Sleep(2 * lateMemberTimeout)
 				require.Equal(t, tc.want, c.stamped(2))
+				require.Equal(t, tc.joined, version.IncarnationMarked(c.node(2).View().Incarnation))
 			})
 		})
 	}

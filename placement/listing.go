@@ -7,7 +7,6 @@ import (
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/version"
 )
 
 // ListedMembers returns the member list that clients see. Unlike Members, it shows a promotion or a
@@ -19,14 +18,8 @@ func (l *local) lists(v *clusterstate.View, id uint64) bool {
 	return slices.ContainsFunc(v.Listed(l.alive), func(m *kvdpb.Member) bool { return m.Id == id })
 }
 
-// alive reports whether a member is running. Without Config.Alive, no scheduler moves the replicas
-// of a removed member, so it counts as down.
-func (l *local) alive(member uint64) bool {
-	if l.cfg.Alive == nil {
-		return l.View().Member(member) != nil
-	}
-	return member == l.cfg.Member || l.cfg.Alive(member)
-}
+// alive reports whether a member is running.
+func (l *local) alive(member uint64) bool { return member == l.cfg.Member || l.cfg.Alive(member) }
 
 // unlistGrace is how long a removed member that is down stays listed. Its replicas are usually
 // dropped sooner. Until then, they count toward the size of each quorum.
@@ -40,9 +33,6 @@ func (k *groupKeeper) nextListing(v *clusterstate.View, g multiraft.Membership) 
 			return &groupStep{groupFinishPromotion, m}, true
 		}
 		waiting = waiting || m.Promoting
-	}
-	if v.Level() < version.Level7 {
-		return nil, false
 	}
 	listed, now := slices.DeleteFunc(slices.Clone(v.Departing), (*kvdpb.Member).GetUnlisted), time.Now()
 	k.dispensable = k.dispensable.among(listed)

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"sync"
 	"time"
 
@@ -25,20 +24,9 @@ func MemberID(peerURLs []string, now time.Time) uint64 {
 // AddMember adds a member and returns the members for its --initial-cluster, which omit those that
 // are being removed. It fails with etcd's errors.
 func (n *Node) AddMember(ctx context.Context, m *kvdpb.Member, maxLearners uint64) ([]*kvdpb.Member, error) {
-	reusesIDs := n.View().Level() < version.Level1
-	if err := n.updates.skipSpentIDs(ctx); err != nil {
-		return nil, err
-	}
-	all, err := n.updates.changeMembers(ctx, kvdpb.PlacementResult_MEMBER_EXISTS, &kvdpb.PlacementCommand{
-		Command: &kvdpb.PlacementCommand_AddMember{AddMember: &kvdpb.AddMember{Member: m, MaxLearners: maxLearners}}})
-	if err == nil && reusesIDs {
-		err = n.updates.undoAddIfSpent(ctx, m.Id)
-	}
-	if err != nil {
-		return nil, err
-	}
-	// A concurrent addition may have a placeholder in the list.
-	return slices.DeleteFunc(slices.Clone(all), isPlaceholder), nil
+	add := &kvdpb.AddMember{Member: m, MaxLearners: maxLearners}
+	return n.updates.changeMembers(ctx, kvdpb.PlacementResult_MEMBER_EXISTS,
+		&kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_AddMember{AddMember: add}})
 }
 
 // PromoteMember promotes a learner, and returns once its replicas vote. If ctx ends first, the
@@ -95,10 +83,8 @@ func (n *Node) ForceRemoveMember(ctx context.Context, id uint64) ([]*kvdpb.Membe
 			return nil, err
 		}
 	}
-	if n.View().Level() >= version.Level7 {
-		if _, err := n.updates.changeMembers(ctx, kvdpb.PlacementResult_NONE, clusterstate.Command(&kvdpb.UnlistMember{Id: id})); err != nil {
-			return nil, err
-		}
+	if _, err := n.updates.changeMembers(ctx, kvdpb.PlacementResult_NONE, clusterstate.Command(&kvdpb.UnlistMember{Id: id})); err != nil {
+		return nil, err
 	}
 	if err := n.await(ctx, func(v *clusterstate.View) bool { return !v.Needs(id) }); err != nil {
 		return nil, err
@@ -222,8 +208,8 @@ func (s *membershipService) Describe(ctx context.Context, req *kvdpb.MembershipR
 	if !v.Initialized() {
 		return nil, status.Error(codes.Unavailable, "kvd: the cluster has not been bootstrapped yet")
 	}
-	if version.Level(req.Level) < v.Level() && !req.Local {
-		return nil, status.Error(codes.FailedPrecondition, "kvd: "+version.Below(v.Level(), version.Level(req.Level)))
+	if err := version.Check(v.Level(), version.Level(req.Level), "this member"); err != nil && !req.Local {
+		return nil, status.Errorf(codes.FailedPrecondition, "kvd: %v", err)
 	}
 	return &kvdpb.MembershipResponse{
 		ClusterId: v.ClusterID, Members: v.Members, Departing: v.Departing, Removed: v.RemovedMembers(), Level: uint32(v.Level()),

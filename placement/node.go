@@ -67,15 +67,23 @@ func NewNode(cfg Config) (*Node, error) {
 func (n *Node) Machine() *Machine { return n.machine }
 
 // Start starts the node's background goroutines. Among other tasks, they claim ownership of the
-// placement group, renew the sequencer's lease and notify subscribers.
+// placement group, renew the sequencer's lease and notify subscribers. Those that the rise to
+// version.Oldest does not need wait for it.
 func (n *Node) Start() {
-	history := &historyKeeper{local: n.local, updates: n.updates, sequencing: n.sequencing, leader: n.leader}
 	for _, run := range []func(){
-		n.claimant.runOwnership, n.claimant.runYield, n.sequencing.runRenewal, n.sequencing.runWindow,
+		n.claimant.runOwnership, n.claimant.runYield, n.sequencing.runRenewal,
 		func() { n.notifier.run(n.ctx, n.View, n.sequencing.client.Kick) },
-		n.leaving.runGreeting, n.group.run, n.leader.run, n.scheduler.run, n.raiser.run, history.run,
+		n.leaving.runGreeting, n.leader.run, n.raiser.run, n.raiser.runTakeover,
 	} {
 		n.wg.Go(run)
+	}
+	history := &historyKeeper{local: n.local, updates: n.updates, sequencing: n.sequencing, leader: n.leader}
+	for _, run := range []func(){n.sequencing.runWindow, n.group.run, n.scheduler.run, history.run} {
+		n.wg.Go(func() {
+			if n.AwaitOldest(n.ctx) == nil {
+				run()
+			}
+		})
 	}
 	n.claimant.checkOwnership.signal()
 }

@@ -797,6 +797,5 @@ func chaos(t *testing.T, c *cluster, ctx context.Context, seed int64) {
 
 // publish records a member's name and client URLs, without a zone.
 func publish(ctx context.Context, n *Node, name string, clientURLs []string) error {
-	_, err := n.Publish(ctx, name, clientURLs, "")
-	return err
+	return n.Publish(ctx, name, clientURLs, "")
 }

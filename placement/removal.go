@@ -6,9 +6,6 @@ import (
 	"fmt"
 	"time"
 
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
-
 	"github.com/kvd-io/kvd/placement/sequencer"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
@@ -39,11 +36,11 @@ const (
 // removal, or if the removal needs no safety check.
 func (u *updater) removes(cmd *kvdpb.PlacementCommand) (id uint64, ok bool) {
 	c, ok := cmd.GetCommand().(*kvdpb.PlacementCommand_RemoveMember)
-	if !ok || u.cfg.Removal == nil {
+	if !ok {
 		return 0, false
 	}
 	m := u.View().Member(c.RemoveMember.GetId())
-	return m.GetId(), m != nil && !isPlaceholder(m)
+	return m.GetId(), m != nil
 }
 
 // checkAndPropose calls propose. If cmd removes a member, it first checks that the removal is safe,
@@ -57,7 +54,7 @@ func (u *updater) checkAndPropose(ctx context.Context, cmd *kvdpb.PlacementComma
 	if !ok {
 		return propose()
 	}
-	ctx, cancel := context.WithTimeout(ctx, removalTimeout) // older releases send no deadline
+	ctx, cancel := context.WithTimeout(ctx, removalTimeout)
 	defer cancel()
 	unlock, err := u.lockRemovals(ctx)
 	if err != nil {
@@ -114,11 +111,6 @@ func (u *updater) removeOnce(ctx context.Context, id uint64, force bool) (res *k
 	defer cancel()
 	res, err = kvdpb.NewPlacementClient(conn).Remove(asked, &kvdpb.RemoveMemberRequest{MemberId: id, Force: force})
 	switch {
-	case status.Code(err) == codes.Unimplemented && force:
-		return u.updateAt(ctx, member, cmd)
-	case status.Code(err) == codes.Unimplemented:
-		// The owner runs an older release, which removes members without a check.
-		return u.checkAndPropose(ctx, cmd, func() (*kvdpb.PlacementResult, bool, error) { return u.updateAt(ctx, member, cmd) })
 	case err != nil:
 		return nil, true, fmt.Errorf("ask the owner on member %016x: %w", member, err)
 	case res.GetRejection() == kvdpb.PlacementResult_DEPOSED:

@@ -7,7 +7,6 @@ import (
 
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/version"
 )
 
 // Raft never takes back a replica that it has removed. The cluster state does not record whether
@@ -21,12 +20,7 @@ func (n *Node) CancelRemoval(ctx context.Context, id uint64) error {
 	if err := n.Barrier(ctx); err != nil {
 		return err
 	}
-	cmd := clusterstate.Command(&kvdpb.CancelRemoval{Id: id})
-	// Check the level here too, because a sequencer of an older release does not know the command.
-	if err := clusterstate.CheckProposal(n.View(), cmd); err != nil {
-		return memberError(&RejectedError{kvdpb.PlacementResult_INVALID, err.Error()})
-	}
-	_, err := n.updates.changeMembers(ctx, kvdpb.PlacementResult_NONE, cmd)
+	_, err := n.updates.changeMembers(ctx, kvdpb.PlacementResult_NONE, clusterstate.Command(&kvdpb.CancelRemoval{Id: id}))
 	return err
 }
 
@@ -46,7 +40,7 @@ func (u *updater) checkAndCancel(ctx context.Context, id uint64,
 		if _, removed := g.Removed[v.Peer(id).Replica]; removed {
 			return clusterstate.TooLateToCancel(id), false, nil
 		}
-		if u.cfg.Alive != nil && !u.alive(id) {
+		if !u.alive(id) {
 			advice := "Start it and try again"
 			if v.Dispensable(id, u.alive) {
 				advice = "Its removal finishes within seconds. Then delete its data directory, and add it again with --join"
@@ -59,20 +53,18 @@ func (u *updater) checkAndCancel(ctx context.Context, id uint64,
 }
 
 // removeReplica removes a departing member's replica from the placement group, unless the removal
-// was canceled since the view v.
-func (k *groupKeeper) removeReplica(ctx context.Context, v *clusterstate.View, m *kvdpb.Member, configChange uint64) error {
-	if v.Level() >= version.Level10 {
-		unlock, err := k.updates.lockRemovals(ctx)
-		if err != nil {
-			return err
-		}
-		defer unlock()
-		if err := k.Barrier(ctx); err != nil {
-			return err
-		}
-		if !k.View().Departs(m.Id) {
-			return errors.New("its removal was canceled")
-		}
+// was canceled meanwhile.
+func (k *groupKeeper) removeReplica(ctx context.Context, m *kvdpb.Member, configChange uint64) error {
+	unlock, err := k.updates.lockRemovals(ctx)
+	if err != nil {
+		return err
+	}
+	defer unlock()
+	if err := k.Barrier(ctx); err != nil {
+		return err
+	}
+	if !k.View().Departs(m.Id) {
+		return errors.New("its removal was canceled")
 	}
 	return k.cfg.Raft.Remove(ctx, m.Replica, configChange)
 }

@@ -77,20 +77,3 @@ func TestMemberRemovedDuringSafetyCheckIsReportedAsNotFound(t *testing.T) {
 		require.Len(t, owner.Members(), 4)
 	})
 }
-
-// A sequencer of an older release does not check removals, so the member that receives the request
-// runs the check.
-func TestGatewayChecksSafetyOfMemberRemovalIfSequencerIsTooOldToCheck(t *testing.T) {
-	bubble(t, 5, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
-		c.log.lead(1)
-		c.current(ctx, 2)
-		owner := c.node(1).SequencerMember()
-		c.mu.Lock()
-		c.mu.old[owner] = true
-		c.mu.Unlock()
-		asked := owner%5 + 1
-		_, err := c.node(asked).RemoveMember(ctx, asked%5+1)
-		require.NoError(t, err)
-		require.Contains(t, c.judges(), asked)
-	})
-}

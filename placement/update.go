@@ -64,6 +64,9 @@ func (u *updater) update(ctx context.Context, cmd *kvdpb.PlacementCommand) (res 
 // before the last was ambiguous.
 func (u *updater) tryUntil(ctx context.Context,
 	once func(context.Context) (res *kvdpb.PlacementResult, ambiguous bool, err error)) (res *kvdpb.PlacementResult, repeated bool, err error) {
+	if err := u.AwaitOldest(ctx); err != nil {
+		return nil, false, fmt.Errorf("placement: update: %w", err)
+	}
 	var ambiguous bool
 	err = u.retry(ctx, func(ctx context.Context) (bool, error) {
 		repeated = ambiguous
@@ -135,23 +138,30 @@ func (u *updater) updateAt(ctx context.Context, member uint64, cmd *kvdpb.Placem
 
 var errDeposed = errors.New("the local replica does not own the placement group or does not serve")
 
+// servingEpoch returns the epoch in which this member accepts commands. ok is false unless the
+// member is the sequencer, and has passed the startup barrier.
+func (u *updater) servingEpoch() (epoch uint64, ok bool) {
+	v := u.View()
+	return v.Ownership.Epoch, u.owns(v.Ownership) && v.Ownership.Serving && v.Level() >= version.Oldest
+}
+
 // updateHere proposes a command on this member, which must be the serving owner of the placement
 // group. If the command removes a member, updateHere first checks that the removal is safe.
 func (u *updater) updateHere(ctx context.Context, cmd *kvdpb.PlacementCommand) (res *kvdpb.PlacementResult, ambiguous bool, err error) {
-	own := u.View().Ownership
-	if !u.owns(own) || !own.Serving {
+	epoch, ok := u.servingEpoch()
+	if !ok {
 		return nil, false, errDeposed
 	}
-	return u.checkAndPropose(ctx, cmd, func() (*kvdpb.PlacementResult, bool, error) { return u.proposeAs(ctx, own.Epoch, cmd) })
+	return u.checkAndPropose(ctx, cmd, func() (*kvdpb.PlacementResult, bool, error) { return u.proposeAs(ctx, epoch, cmd) })
 }
 
 // proposeUpdate is like updateHere, but does not run the safety check for member removals.
 func (u *updater) proposeUpdate(ctx context.Context, cmd *kvdpb.PlacementCommand) (res *kvdpb.PlacementResult, ambiguous bool, err error) {
-	own := u.View().Ownership
-	if !u.owns(own) || !own.Serving {
+	epoch, ok := u.servingEpoch()
+	if !ok {
 		return nil, false, errDeposed
 	}
-	return u.proposeAs(ctx, own.Epoch, cmd)
+	return u.proposeAs(ctx, epoch, cmd)
 }
 
 // proposeAs validates a command, tags it with the epoch in which this process owns the placement
@@ -201,16 +211,11 @@ func (n *Node) Compact(ctx context.Context, revision int64) (current int64, err 
 	return g.First, err
 }
 
-// Publish records this member's name, client URLs and zone in the cluster state. Below
-// compatibility level 4 it omits the zone, because replicas that run an older build stop when they
-// see an unknown field. whole is true if nothing was omitted.
-func (n *Node) Publish(ctx context.Context, name string, clientURLs []string, zone string) (whole bool, err error) {
-	m := &kvdpb.Member{Id: n.cfg.Member, Name: name, ClientUrls: clientURLs}
-	if n.View().Level() >= version.Level4 {
-		m.Zone = zone
-	}
-	_, err = n.Update(ctx, clusterstate.Command(&kvdpb.UpdateMember{Member: m}))
-	return m.Zone == zone, err
+// Publish records this member's name, client URLs and zone in the cluster state.
+func (n *Node) Publish(ctx context.Context, name string, clientURLs []string, zone string) error {
+	m := &kvdpb.Member{Id: n.cfg.Member, Name: name, ClientUrls: clientURLs, Zone: zone}
+	_, err := n.Update(ctx, clusterstate.Command(&kvdpb.UpdateMember{Member: m}))
+	return err
 }
 
 // BeginSplit starts splitting the shard parent at key. It returns the descriptor of the new child

@@ -168,8 +168,7 @@ func (m *Member) warnIfUnreachable(ctx context.Context) {
 		}
 		if by := m.unreachedBy(); len(by) > 0 {
 			m.host.Log.Warn("this member can reach other members, but they cannot reach it: "+
-				"check its peer URLs, the names in its certificate, and firewalls; "+
-				"if the other members run an older release, update the peer URLs with `kvctl member update`",
+				"check its peer URLs, the names in its certificate, and firewalls",
 				zap.Strings("members", by), zap.Strings("peer-urls", m.host.Roster.OwnURLs()))
 			return
 		}

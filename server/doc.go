@@ -15,8 +15,9 @@
 //
 //  1. The host opens the data directory, the storage engine, the peer port and the Raft log.
 //  2. The host cluster opens its placement replica, its data path and its client ports.
-//  3. Other members may now connect, and all components run. A member is ready once the sequencer
-//     has responded to it and it has published its client URLs.
+//  3. Other members may now connect. The placement group runs, and the other components run after
+//     the startup barrier (package version). A member is ready once the sequencer has responded to
+//     it and it has published its client URLs.
 //  4. Tenant members start once the member is ready. They stop before the host cluster.
 //
 // # Shutdown order

@@ -82,7 +82,7 @@ func countKeys(t *testing.T, cli *clientv3.Client, prefix string) int {
 func TestLargeDeletesBehaveLikeOrdinaryDeletes(t *testing.T) {
 	t.Parallel()
 	const n, length = 500, 10_000
-	c := startAtLevel(t, 1, version.Level5, "b/000460", "d/000300")
+	c := startAtLevel(t, 1, version.Oldest, "b/000460", "d/000300")
 	cli, ctx := c.client(t, 0), t.Context()
 	leases := make([]clientv3.LeaseID, 2)
 	for i := range leases {
@@ -133,24 +133,10 @@ func TestLargeDeletesBehaveLikeOrdinaryDeletes(t *testing.T) {
 	check(c.client(t, 0))
 }
 
-// Below compatibility level 5, revoking a lease deletes its keys one by one, at a cost that grows
-// linearly with their number.
-func TestLeaseRevokeDeletesKeysAcrossShardsAtCompatLevel4(t *testing.T) {
-	t.Parallel()
-	c := startAtLevel(t, 1, version.Level4, "k/001500")
-	cli := c.client(t, 0)
-	l, err := cli.Grant(t.Context(), 600)
-	require.NoError(t, err)
-	keys := putKeys(t, cli, "k/", 3000, 0, l.ID)
-	revoked, err := cli.Revoke(t.Context(), l.ID)
-	require.NoError(t, err)
-	requireDeleted(t, cli, revoked.Header.Revision, keys)
-}
-
 // A member that does not own the shard evaluates transactions with large responses itself.
 func TestEveryMemberServesTxnsWithLargeResponses(t *testing.T) {
 	t.Parallel()
-	c := startAtLevel(t, 2, version.Level5)
+	c := startAtLevel(t, 2, version.Oldest)
 	value := strings.Repeat("v", 1<<20)
 	for member := range 2 {
 		cli := c.client(t, member)

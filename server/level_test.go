@@ -1,7 +1,9 @@
 package server
 
 import (
+	"context"
 	"encoding/binary"
+	"fmt"
 	"io"
 	"net"
 	"strings"
@@ -21,7 +23,7 @@ import (
 )
 
 // The cluster's compatibility level rises once all members support the next level, unless the
-// raise-level setting is off. After that, members that run kvd's first release are rejected,
+// raise-level setting is off. After that, members that run an older release are rejected,
 // whether they are existing or joining members.
 func TestClusterRejectsOldMembersAfterCompatibilityLevelRises(t *testing.T) {
 	t.Parallel()
@@ -31,8 +33,8 @@ func TestClusterRejectsOldMembersAfterCompatibilityLevelRises(t *testing.T) {
 			defer c.stop(i)
 		}
 	}()
-	raise := func(cfg *config.Config) { cfg.RaiseTo = version.Level1 }
-	c.startWith(t, func(cfg *config.Config) { cfg.RaiseTo = version.Level0 }, 0, 1)
+	raise := func(cfg *config.Config) { cfg.RaiseTo = version.Newest }
+	c.startWith(t, func(cfg *config.Config) { cfg.RaiseTo = version.Oldest }, 0, 1)
 	set := func(value string) {
 		t.Helper()
 		_, err := c.members[1].cluster.Operations.ChangeSetting(t.Context(), "raise-level", value, false)
@@ -46,7 +48,7 @@ func TestClusterRejectsOldMembersAfterCompatibilityLevelRises(t *testing.T) {
 	for _, m := range levels.Members {
 		require.NoError(t, m.Err)
 		require.Equal(t, version.Version, m.Version)
-		require.Equal(t, version.Level0, m.Stamped, "the way back is open")
+		require.Equal(t, version.Oldest, m.Stamped, "the way back is open")
 	}
 	require.Contains(t, c.firstHello(t, 0, 2, probe), "has taken part in the cluster already", "as the first release answers it")
 
@@ -54,14 +56,14 @@ func TestClusterRejectsOldMembersAfterCompatibilityLevelRises(t *testing.T) {
 	cli := c.client(t, 0)
 	for _, m := range c.members {
 		require.Eventually(t, func() bool {
-			all := m.cluster.Level() == version.Level1
+			all := m.cluster.Level() == version.Newest
 			m.cluster.Manager.Each(func(r *shard.Replica) bool {
-				all = all && r.Level() == version.Level1
+				all = all && r.Level() == version.Newest
 				return true
 			})
 			return all
 		}, time.Minute, 10*time.Millisecond)
-		require.Equal(t, version.Level1, m.host.Dir.Level())
+		require.Equal(t, version.Newest, m.host.Dir.Level())
 	}
 	// All replicas of the placement group end up in the same state.
 	require.Eventually(t, func() bool {
@@ -88,15 +90,15 @@ func TestClusterRejectsOldMembersAfterCompatibilityLevelRises(t *testing.T) {
 	defer conn.Close()
 	_, err = kvdpb.NewMembershipClient(conn).Describe(t.Context(), &kvdpb.MembershipRequest{})
 	require.Equal(t, codes.FailedPrecondition, status.Code(err))
-	require.ErrorContains(t, err, "this cluster is at level 1")
+	require.ErrorContains(t, err, fmt.Sprint("this cluster is at level ", version.Newest))
 	c.startJoining(t, 3)
 	require.Equal(t, id, c.members[3].host.Identity.Member)
-	require.Equal(t, version.Level1, c.members[3].host.Dir.Level())
+	require.Equal(t, version.Newest, c.members[3].host.Dir.Level())
 
 	// The compatibility level is stored in the data directory and survives a restart.
 	c.stop(1)
 	c.start(t, 1)
-	require.Equal(t, version.Level1, c.members[1].cluster.Level())
+	require.Equal(t, version.Newest, c.members[1].cluster.Level())
 }
 
 // probe is the channel number of a handshake that only checks whether the peer would be accepted.
@@ -155,4 +157,20 @@ func TestNewClusterReachesCompatibilityLevelWithoutMissingMember(t *testing.T) {
 	for _, m := range c.members[3:] {
 		require.Equal(t, version.Settled, m.host.Dir.Level())
 	}
+}
+
+// A member that waits at the startup barrier runs no shard, stops when it is told to, and leaves
+// its directory unmarked.
+func TestMemberWithoutQuorumWaitsAtStartupBarrier(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 3)
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	m := &Member{}
+	require.NoError(t, m.open(ctx, c.config(t, 0), false, func(error) {}))
+	defer m.abandon(nil)
+	cancel()
+	require.ErrorIs(t, m.cluster.Join(ctx), context.Canceled)
+	require.False(t, m.hasShards())
+	require.Equal(t, version.Level0, m.host.Dir.Level())
 }

@@ -117,7 +117,7 @@ func (m *Member) open(ctx context.Context, cfg *config.Config, paused bool, abor
 	}
 	m.server.Start()
 	watcher.Add(m.server)
-	m.cluster.Go(watcher.Run)
+	m.cluster.GoAfterBarrier(watcher.Run)
 	return nil
 }
 
@@ -143,7 +143,6 @@ func (m *Member) becomeReady(ctx context.Context) error {
 	}
 	m.host.Roster.Confirm()
 	c.Go(m.updatePeerURLs)
-	c.Placement.AwaitFirstLevel(ctx)
 	m.recordIdentity()
 	c.Go(m.keepIdentityRecorded)
 	if err := m.server.Verify(ctx); err != nil {

@@ -17,7 +17,7 @@ import (
 // applied it. Requests that follow immediately must still see its writes.
 func TestCrossShardTxnIsVisibleRightAfterParallelCommit(t *testing.T) {
 	t.Parallel()
-	c := startAtLevel(t, 1, version.Level6, "m")
+	c := startAtLevel(t, 1, version.Oldest, "m")
 	cli, ctx, keys := c.client(t, 0), t.Context(), []string{"a", "z"}
 	var value string
 	var revision int64
@@ -99,7 +99,7 @@ func TestCrossShardTxnIsVisibleRightAfterParallelCommit(t *testing.T) {
 
 	commit()
 	c.stop(0)
-	c.startWith(t, func(cfg *config.Config) { cfg.RaiseTo = version.Level6 }, 0)
+	c.startWith(t, func(cfg *config.Config) { cfg.RaiseTo = version.Oldest }, 0)
 	cli = c.client(t, 0)
 	requireWritten("a")
 	requireWritten("z")

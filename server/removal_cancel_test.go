@@ -6,11 +6,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/version"
 )
 
 func (c *testCluster) cancelRemoval(t *testing.T, via int, member uint64) error {
@@ -44,13 +41,4 @@ func TestCanceledRemovalKeepsTheMember(t *testing.T) {
 		require.NotNil(t, d.VoterOn(old))
 	}
 	requireAllKeys(t, c.client(t, 0))
-}
-
-func TestCancelingARemovalBelowLevel10SaysWhatToDo(t *testing.T) {
-	t.Parallel()
-	c := startAtLevel(t, 1, version.Level9)
-	err := c.cancelRemoval(t, 0, c.members[0].host.Identity.Member)
-	require.Equal(t, codes.FailedPrecondition, status.Code(err))
-	require.ErrorContains(t, err, "requires cluster level 10")
-	require.ErrorContains(t, err, "add a member")
 }

@@ -23,7 +23,7 @@ func TestKeyChangedTwiceInOneRevisionSurvivesSplitAndMerge(t *testing.T) {
 	c := newCluster(t, 3)
 	all := []int{0, 1, 2}
 	defer c.stop(all...)
-	raise := func(cfg *config.Config) { cfg.RaiseTo = version.Level1 }
+	raise := func(cfg *config.Config) { cfg.RaiseTo = version.Oldest }
 	c.startWith(t, raise, all...)
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	defer cancel()
@@ -39,7 +39,7 @@ func TestKeyChangedTwiceInOneRevisionSurvivesSplitAndMerge(t *testing.T) {
 		require.Eventually(t, func() bool {
 			raised := true
 			m.cluster.Manager.Each(func(r *shard.Replica) bool {
-				raised = raised && r.Level() == version.Level1
+				raised = raised && r.Level() == version.Oldest
 				return true
 			})
 			return raised

@@ -9,6 +9,7 @@ import (
 	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/server/config"
 	"github.com/kvd-io/kvd/server/internal/recovery"
+	"github.com/kvd-io/kvd/version"
 )
 
 // quorumWait is how many election timeouts a restarted member waits for a leader before it opens
@@ -81,7 +82,8 @@ func (p *process) close() {
 }
 
 // join waits until this member has caught up with the cluster. If a member that has run before
-// finds no quorum, it meanwhile serves the requests that diagnose and repair the loss.
+// finds no quorum, it meanwhile serves the requests that diagnose and repair the loss, unless
+// it is waiting at the startup barrier.
 func (m *Member) join(ctx context.Context) error {
 	if m.host.Identity.Fresh {
 		return m.cluster.Join(ctx)
@@ -94,7 +96,7 @@ func (m *Member) join(ctx context.Context) error {
 		for deadline := time.Now().Add(quorumWait * election); timeutil.Sleep(waiting, election); {
 			m.server.API.CheckQuorum()
 			// A removed member may reach the sequencer, but it never catches up.
-			if time.Now().After(deadline) && m.cluster.Placement.View().Initialized() &&
+			if time.Now().After(deadline) && m.cluster.Level() >= version.Oldest &&
 				(m.cluster.Membership.Excluded() || !m.reachesSequencer(waiting)) {
 				m.server.API.StartWithoutQuorum()
 				return

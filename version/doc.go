@@ -4,4 +4,40 @@
 // archive, or from the build information that `go install` and `go build` embed in every binary.
 // Clients enable features based on the etcd version, so the server reports Etcd in Status and
 // /version. The package imports no other kvd package and must never read anything at run time.
+//
+// # The startup barrier
+//
+// This build reads the data of every compatibility level, but works only at [Oldest] and above:
+//
+//	A member runs shard replicas, features and clients of a cluster or tenant only after it has
+//	applied a level of at least Oldest, and is connected only to builds that support Oldest.
+//
+// Code that proposes, sends or advises therefore never checks for a level up to Oldest. Code that
+// applies log entries or reads stored data still does, because old logs must replay unchanged. So
+// does offline recovery, which extends such logs. A shard's own level rises with its owner's claim.
+//
+// The invariant holds for these reasons:
+//
+//  1. The handshake rejects builds that do not support Oldest, in both directions (see [Check]).
+//  2. Below Oldest, a member runs only its replica of the placement group. It proposes only the
+//     initial state, the entries that take and release the sequencer role, and RaiseLevel.
+//  3. Everything else waits for placement.Node.AwaitOldest. The level never falls, so one wait is
+//     enough. The wait reads the local state, so a member that is past it restarts without quorum.
+//
+// Old data always opens if the placement group has a quorum:
+//
+//  4. The sequencer raises the level to Oldest even if members are missing or raise-level is off.
+//     The rise needs no shard. If the sequencer runs the previous release and does not raise the
+//     level, a voter that runs this build takes its role.
+//  5. A member records the level in its data directory only at the request of a sequencer, or after
+//     the rise. By 1, a quorum of supported builds has elected that sequencer. A member that is
+//     started alone among unsupported builds thus leaves its directory usable by them.
+//  6. A member that has missed the rise applies it when it returns. For a directory below Level7,
+//     see [MarkIncarnation].
+//  7. Without quorum, --force-new-cluster works offline at the stored level. The remaining member
+//     is then a quorum.
+//
+// The barrier is not an offline migration, because replicas have different unapplied entries, and
+// an undecided transaction depends on other shards. Members that converted their data separately
+// could diverge.
 package version

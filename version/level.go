@@ -11,19 +11,38 @@ import "fmt"
 // and never depend on any other property of its build. That level is clusterstate.State.Level in
 // the placement group, and shardstate.State.Level in a shard.
 //
-// Code that proposes or sends something must check the level first. Any code on a member can use
-// placement.View.Level, and a shard's owner uses shard.Replica.Level.
+// Code that proposes or sends something of a level above Oldest must check the level first. Any
+// code on a member can use placement.View.Level, and a shard's owner uses shard.Replica.Level.
 //
-// docs/upgrades.md lists what each level added, and docs/internals/formats.md explains how to add a
-// level.
+// docs/internals/formats.md explains how to add a level.
 type Level uint32
 
-// Below returns the error message for a member whose build does not support the cluster's
-// compatibility level. newest is the highest level that the build supports.
-func Below(cluster, newest Level) string {
-	return fmt.Sprintf("this cluster is at level %d, and the kvd of this member knows levels up to %d: "+
-		"upgrade this member to the version of the others", cluster, newest)
+// Check returns an error if a member cannot take part in a cluster at the given level. newest is
+// the highest level that the member's build supports. member describes it, such as "this member".
+func Check(cluster, newest Level, member string) error {
+	switch {
+	case newest < cluster:
+		return fmt.Errorf("this cluster is at level %d, and the kvd of %s knows levels up to %d: "+
+			"upgrade %[2]s to the version of the others", cluster, member, newest)
+	case newest < Oldest:
+		return fmt.Errorf("the kvd of %s knows levels up to %d, and cannot run next to kvd %s, which needs level %d: "+
+			"do a rolling upgrade to release %s first, or stop all members and start them with kvd %[3]s (see docs/upgrades.md)",
+			member, newest, Version, Oldest, Predecessor)
+	}
+	return nil
 }
+
+// incarnationMark fills the low 16 bits of a marked incarnation ID.
+const incarnationMark, incarnationMask = 0x01d0, 0xffff
+
+// MarkIncarnation marks the incarnation ID of a cluster that rises from below Level7 without some
+// members that have data. Their directories have no ID, so handshakes would otherwise take them for
+// those of another cluster. The mark is part of the ID because the state at Oldest has no other
+// field for it.
+func MarkIncarnation(id uint64) uint64 { return id&^incarnationMask | incarnationMark }
+
+// IncarnationMarked reports whether an incarnation ID has the mark of [MarkIncarnation].
+func IncarnationMarked(id uint64) bool { return id&incarnationMask == incarnationMark }
 
 const (
 	// Level0 is the initial compatibility level of every cluster.
@@ -88,9 +107,15 @@ const (
 	//   - A restored tenant records how far its revision was raised.
 	Level11
 
+	// Oldest is the lowest compatibility level at which this build serves. It is the highest level
+	// of the Predecessor. See the package comment.
+	Oldest = Level10
 	// Newest is the highest compatibility level that this build supports.
 	Newest = Level11
 	// Settled is the highest compatibility level whose definition is final. Clusters rise to it
 	// automatically. New features belong to the next level.
 	Settled = Level11
 )
+
+// Predecessor names the only older release that can run next to this build.
+const Predecessor = "b92cf3ee"

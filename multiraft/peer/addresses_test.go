@@ -12,6 +12,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"google.golang.org/grpc/health/grpc_health_v1"
+
+	"github.com/kvd-io/kvd/version"
 )
 
 // listen starts a fake server that calls answer with each connection, and returns its URL.
@@ -148,7 +150,7 @@ func TestPeerRestartClosesStaleConnection(t *testing.T) {
 	a := n.member(1, func(c *Config) { c.DeadAfter = time.Minute })
 	a.Handle(ChannelRaft, ignore)
 	require.NoError(t, a.Start())
-	n.set(2, silentListener(t, 2))
+	n.set(2, silentListener(t, 2, version.Newest))
 	require.NoError(t, a.WaitConnected(testContext(t), 2, ChannelRaft))
 
 	b := n.member(2, func(c *Config) { c.Incarnation = 2 })

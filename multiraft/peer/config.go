@@ -116,7 +116,7 @@ type Config struct {
 	// no member counts as having run.
 	Began func(member uint64) bool
 	// Level returns the cluster compatibility level known to this member. Peers that do not support
-	// that level are rejected. Nil means level 0.
+	// both that level and version.Oldest are rejected. Nil means level 0.
 	Level func() version.Level
 	// Origin returns the cluster's incarnation ID and compatibility level, as recorded in the data
 	// directory. Peers of another incarnation are rejected. It may be nil.

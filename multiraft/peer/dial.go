@@ -139,10 +139,8 @@ func (m *Mesh) introduce(ctx context.Context, conn net.Conn, url string, to uint
 	if r.member != to {
 		return 0, &RefusedError{Member: r.member, Reason: "another member answered", status: statusTarget}
 	}
-	if level, newest := m.level(), readLevel([]byte(r.reason)); newest < level {
-		return 0, &RefusedError{Member: r.member, status: statusLevel,
-			Reason: fmt.Sprintf("its kvd knows levels up to %d, and this cluster is at level %d: upgrade it to the version of the others",
-				newest, level)}
+	if err := r.checkLevel(m.level()); err != nil {
+		return 0, err
 	}
 	if err := m.admit(to, r.incarnation); err != nil || ch.relays() {
 		return r.incarnation, err

@@ -29,8 +29,7 @@ const (
 
 	pingPayload = 8
 	// receipt is the payload of an unsolicited pong, with which the receiver confirms that bytes
-	// are arriving. A normal pong carries the send time of its ping. Older releases therefore read
-	// this value as a send time in the future, and record no round-trip time for it.
+	// are arriving. A normal pong carries the send time of its ping.
 	receipt = math.MaxInt64
 
 	readBuffer = 64 << 10

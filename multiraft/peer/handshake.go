@@ -24,10 +24,11 @@ import (
 // successful reply carries the acceptor's level in the reason field.
 //
 // The URLs take size bytes in total. The first is the dialed URL, followed by as many of the
-// dialer's own URLs as fit. Members up to level 2 may omit and ignore them.
+// dialer's own URLs as fit.
 //
-// origin holds the cluster's incarnation ID and the data directory's level (see origin.go). Members
-// up to level 6 omit and ignore it.
+// origin holds the cluster's incarnation ID and the data directory's level (see origin.go). The
+// hello of an unsupported release may end before the URLs or the origin. It must still be read, so
+// that the reply can explain the rejection.
 //
 // version is the format version of the frames after the handshake. Members accept oldestVersion to
 // protocolVersion. A new version needs a new compatibility level, and is sent only once the cluster
@@ -53,7 +54,7 @@ var (
 )
 
 // flagLineage is the handshake flag that says that the sender has a table for detecting rolled-back
-// Raft logs (see lineage.go). Older releases send no flags and ignore them.
+// Raft logs (see lineage.go).
 const flagLineage uint8 = 1
 
 // Refusal codes of a handshake.
@@ -94,6 +95,15 @@ type reply struct {
 	reason      string
 }
 
+// checkLevel rejects a member that has accepted the handshake, if its build is too old for this
+// build or for a cluster at the given level.
+func (r reply) checkLevel(cluster version.Level) error {
+	if err := version.Check(cluster, readLevel([]byte(r.reason)), "member "+formatID(r.member)); err != nil {
+		return &RefusedError{Member: r.member, Reason: err.Error(), status: statusLevel}
+	}
+	return nil
+}
+
 // RefusedError means that a member has rejected a connection.
 type RefusedError struct {
 	// Member is the member that replied. It differs from the dialed member if a peer URL is wrong.
@@ -118,7 +128,7 @@ func (e *RefusedError) NotAllowed() bool { return e.status == statusNotAllowed }
 // cluster.
 func (e *RefusedError) Removed() bool { return e.status == statusRemoved }
 
-// TooOld reports whether this member was rejected because it does not support the cluster's level.
+// TooOld reports whether the build of either member is too old (see version.Check).
 func (e *RefusedError) TooOld() bool { return e.status == statusLevel }
 
 // Outlived reports whether this member was rejected because its data directory is an old image or a

@@ -265,8 +265,8 @@ func (m *Mesh) judge(h hello) (status uint8, reason string) {
 	if probe && m.cfg.Began != nil && m.cfg.Began(h.from) {
 		return statusBegan, "the member has taken part in the cluster already"
 	}
-	if level := m.level(); h.level < level {
-		return statusLevel, version.Below(level, h.level)
+	if err := version.Check(m.level(), h.level, "this member"); err != nil {
+		return statusLevel, err.Error()
 	}
 	if probe || h.channel.relays() {
 		return statusOK, ""

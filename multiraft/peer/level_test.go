@@ -15,9 +15,9 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// A member of the first release sends no level. It is accepted until the cluster's level rises, and
-// is then told to upgrade.
-func TestMembersBelowClusterCompatibilityLevelAreRejected(t *testing.T) {
+// A member of the first release sends no level. It is rejected at every level of the cluster, and is
+// told how to upgrade.
+func TestMembersThatAreTooOldAreRejected(t *testing.T) {
 	n := newTestNet(t)
 	var level atomic.Uint32
 	raised := func(c *Config) { c.Level = func() version.Level { return version.Level(level.Load()) } }
@@ -45,8 +45,16 @@ func TestMembersBelowClusterCompatibilityLevelAreRejected(t *testing.T) {
 		_, err := a.bulk.check(metadata.NewIncomingContext(t.Context(), md))
 		return err
 	}
-	require.Equal(t, statusOK, first(ChannelRaft).status)
-	require.NoError(t, call())
+	requireBothWays := func(reason string) {
+		t.Helper()
+		require.Contains(t, reason, "rolling upgrade to release "+version.Predecessor)
+		require.Contains(t, reason, "stop all members")
+	}
+	requireBothWays(first(ChannelRaft).reason)
+	require.Equal(t, codes.PermissionDenied, status.Code(call(metaLevel, "9")))
+	n.set(4, silentListener(t, 4, version.Oldest-1))
+	requireBothWays(refusal(t, b, 4).Reason)
+	requireBothWays(refusalOf(t, Probe(testContext(t), n.addresses(4)[0], nil, testCluster, 3, 4)).Reason)
 
 	level.Store(uint32(version.Level1))
 	for _, ch := range []Channel{ChannelRaft, ChannelRequest, channelProbe} {
@@ -57,14 +65,14 @@ func TestMembersBelowClusterCompatibilityLevelAreRejected(t *testing.T) {
 	}
 	require.Equal(t, codes.PermissionDenied, status.Code(call()))
 	require.Equal(t, codes.PermissionDenied, status.Code(call(metaLevel, "many")))
-	require.NoError(t, call(metaLevel, "1"))
+	require.NoError(t, call(metaLevel, "10"))
 	connect(t, b, a, ChannelRequest)
 
 	// Outgoing connections to a member of the first release fail too.
-	n.set(3, silentListener(t, 3))
+	n.set(3, silentListener(t, 3, version.Level0))
 	refused := refusal(t, b, 3)
 	require.True(t, refused.TooOld())
-	require.Contains(t, refused.Reason, "upgrade it")
+	require.Contains(t, refused.Reason, "upgrade member 0000000000000003")
 	require.NoError(t, Probe(testContext(t), n.addresses(1)[0], nil, testCluster, 3, 1))
 	level.Store(uint32(version.Newest) + 1)
 	require.True(t, refusalOf(t, Probe(testContext(t), n.addresses(1)[0], nil, testCluster, 3, 1)).TooOld())

@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/kvd-io/kvd/version"
 )
 
 func TestFramesArriveInOrderOnEveryChannel(t *testing.T) {
@@ -187,7 +189,7 @@ func TestANewConnectionReplacesTheOldOne(t *testing.T) {
 		c, err := net.Dial("tcp", strings.TrimPrefix(n.addresses(1)[0], "http://"))
 		require.NoError(t, err)
 		t.Cleanup(func() { c.Close() })
-		_, err = c.Write(appendFrame(appendHello(nil, hello{version: protocolVersion, channel: ChannelRequest, cluster: testCluster, from: 7, to: 1}),
+		_, err = c.Write(appendFrame(appendHello(nil, hello{version: protocolVersion, channel: ChannelRequest, cluster: testCluster, from: 7, to: 1, level: version.Newest}),
 			frameData, []byte{payload}))
 		require.NoError(t, err)
 		return c
@@ -213,14 +215,14 @@ func TestANewConnectionReplacesTheOldOne(t *testing.T) {
 }
 
 // silentListener accepts connections and their handshakes, and then neither reads nor writes.
-func silentListener(t *testing.T, member uint64) string {
+func silentListener(t *testing.T, member uint64, level version.Level) string {
 	return listen(t, func(c net.Conn) {
 		var magic [magicLen]byte
 		if _, err := io.ReadFull(c, magic[:]); err != nil {
 			return
 		}
 		if _, err := readHello(c); err == nil {
-			_, _ = c.Write(appendReply(nil, reply{version: protocolVersion, member: member}))
+			_, _ = c.Write(appendReply(nil, reply{version: protocolVersion, member: member, reason: string(appendLevel(nil, level))}))
 		}
 	})
 }
@@ -229,7 +231,7 @@ func TestStalledPeerIsDisconnectedAndBacklogIsBounded(t *testing.T) {
 	n := newTestNet(t)
 	a := n.member(1, func(c *Config) { c.Heartbeat, c.DeadAfter = 50*time.Millisecond, time.Second })
 	a.maxPending = 4 << 20
-	n.set(2, silentListener(t, 2))
+	n.set(2, silentListener(t, 2, version.Newest))
 	down := make(chan struct{}, 1000)
 	a.NotifyDown(func(uint64, Channel) { down <- struct{}{} })
 	require.NoError(t, a.Start())
@@ -269,7 +271,7 @@ func TestSilentIncomingConnectionIsClosed(t *testing.T) {
 		var err error
 		c, err = net.Dial("tcp", strings.TrimPrefix(n.addresses(1)[0], "http://"))
 		require.NoError(t, err)
-		_, err = c.Write(appendHello(nil, hello{version: protocolVersion, channel: ChannelRaft, cluster: testCluster, from: 7, to: 1}))
+		_, err = c.Write(appendHello(nil, hello{version: protocolVersion, channel: ChannelRaft, cluster: testCluster, from: 7, to: 1, level: version.Newest}))
 		if err == nil {
 			_, err = readReply(c)
 		}
@@ -290,7 +292,7 @@ func TestMalformedDataOnPeerPortIsDropped(t *testing.T) {
 	var frames atomic.Int64
 	a.Handle(ChannelRaft, func(uint64, []byte) { frames.Add(1) })
 	require.NoError(t, a.Start())
-	good := appendHello(nil, hello{version: protocolVersion, channel: ChannelRaft, cluster: testCluster, from: 7, to: 1})
+	good := appendHello(nil, hello{version: protocolVersion, channel: ChannelRaft, cluster: testCluster, from: 7, to: 1, level: version.Newest})
 	corrupt := appendFrame(nil, frameData, []byte("payload"))
 	corrupt[len(corrupt)-1] ^= 1
 	for name, b := range map[string][]byte{
@@ -300,7 +302,7 @@ func TestMalformedDataOnPeerPortIsDropped(t *testing.T) {
 		"huge":       append(append([]byte{}, good...), 0x0f, 0xff, 0xff, 0xff, 0, 0, 0, 0),
 		"bad kind":   append(append([]byte{}, good...), 0xf0, 0, 0, 0, 0, 0, 0, 0),
 		"pong":       appendPing(append([]byte{}, good...), framePong, 1),
-		"channel":    appendHello(nil, hello{version: protocolVersion, channel: 9, cluster: testCluster, from: 7, to: 1}),
+		"channel":    appendHello(nil, hello{version: protocolVersion, channel: 9, cluster: testCluster, from: 7, to: 1, level: version.Newest}),
 	} {
 		c, err := net.Dial("tcp", strings.TrimPrefix(n.addresses(1)[0], "http://"))
 		require.NoError(t, err, name)

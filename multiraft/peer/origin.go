@@ -13,7 +13,7 @@ import (
 // runs or lineage. A mismatch only rejects the connection: neither side can know which cluster the
 // operator wants, so neither stops or marks its directory.
 type origin struct {
-	// known is false for probes and for older releases.
+	// known is false for probes.
 	known bool
 	// incarnation is 0 below level 7, and until a new member has caught up.
 	incarnation uint64
@@ -32,7 +32,8 @@ func (m *Mesh) origin() (o origin) {
 
 // differs reports whether two directories certainly belong to different incarnations. A cluster
 // gets its ID only after all of its directories have recorded level 7, so a directory below that
-// level is not part of a cluster that has an ID.
+// level is not part of a cluster that has an ID. The exception is a cluster that has passed the
+// startup barrier without some members, and has marked its ID.
 func (o origin) differs(other origin) bool {
 	switch {
 	case !o.known || !other.known || o.incarnation == other.incarnation:
@@ -40,7 +41,7 @@ func (o origin) differs(other origin) bool {
 	case o.incarnation != 0 && other.incarnation != 0:
 		return true
 	}
-	return min(o.level, other.level) < version.Level7
+	return min(o.level, other.level) < version.Level7 && !version.IncarnationMarked(max(o.incarnation, other.incarnation))
 }
 
 // unrelated reports whether a directory was never part of this cluster. Such a member must not be

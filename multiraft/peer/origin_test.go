@@ -12,6 +12,11 @@ import (
 )
 
 func TestOnlyMembersOfOneIncarnationConnect(t *testing.T) {
+	marked := origin{known: true, incarnation: version.MarkIncarnation(1 << 20), level: version.Oldest}
+	require.False(t, marked.differs(origin{known: true}), "a member that has missed the rise")
+	require.False(t, origin{known: true}.differs(marked))
+	require.True(t, marked.differs(origin{known: true, incarnation: 2, level: version.Oldest}))
+
 	ours := origin{known: true, incarnation: 1, level: version.Level7}
 	for name, c := range map[string]struct {
 		theirs   origin
@@ -62,7 +67,7 @@ func TestRemovalDoesNotApplyToAnUnrelatedIncarnation(t *testing.T) {
 		{known: true, level: version.Level7, incarnation: forcedFrom}: statusRemoved,
 		{known: true, level: version.Level7, incarnation: unrelated}:  statusCluster,
 	} {
-		got, reason := m.judge(hello{version: protocolVersion, cluster: m.cfg.ClusterID, from: 2, to: 1, origin: theirs})
+		got, reason := m.judge(hello{version: protocolVersion, cluster: m.cfg.ClusterID, from: 2, to: 1, level: version.Newest, origin: theirs})
 		require.Equal(t, want, got, "%v: %s", theirs, reason)
 	}
 }

@@ -45,9 +45,6 @@ type outgoing struct {
 	// progress is when the peer last accepted or sent data, as a monotonic timestamp from the
 	// function now.
 	progress atomic.Int64
-	// receipts is set once the peer has sent a receipt on the current connection. A receipt is an
-	// unsolicited pong that confirms that data is arriving. Older releases send no receipts.
-	receipts atomic.Bool
 	// dialedLineage is set if the last handshake exchanged the tables that detect rolled-back Raft
 	// logs (see lineage.go). Only the dialing goroutine uses it.
 	dialedLineage bool

@@ -13,7 +13,7 @@ import (
 // start, and the ID of the running member. clientTLS is used for https and unixs URLs.
 //
 // A *RefusedError reports why the starting member would be rejected: it belongs to another cluster,
-// was removed, is too old (TooOld), or has already run (Began).
+// was removed or has already run (Began), or one of the two builds is too old (TooOld).
 //
 // Every member probes all other members at bootstrap. Probe does not use gRPC, because etcd's own
 // tests expect all of a member's HTTP/2 traffic to come from clients.
@@ -27,8 +27,11 @@ func Probe(ctx context.Context, url string, clientTLS *tls.Config, cluster, from
 	defer cancel()
 	r, err := greet(ctx, conn, hello{version: protocolVersion, channel: channelProbe, cluster: cluster, from: from, to: to,
 		level: version.Newest, at: url})
-	if err == nil && r.status != statusOK {
-		err = &RefusedError{Member: r.member, Reason: r.reason, status: r.status}
+	if err != nil {
+		return err
 	}
-	return err
+	if r.status != statusOK {
+		return &RefusedError{Member: r.member, Reason: r.reason, status: r.status}
+	}
+	return r.checkLevel(version.Level0)
 }

@@ -23,8 +23,7 @@ import (
 // Raft, requests and gRPC therefore work unchanged, and the relay can neither read the traffic nor
 // impersonate a member. A relay connects only to members, at the URLs that its own connections
 // use. It accepts only while its own direct link to the target is healthy, so a path has at most
-// one relay. A member shows that it supports relaying by confirming incoming data with unsolicited
-// pongs (receipts). Older releases send no receipts, so they are never chosen as relay or target.
+// one relay.
 
 // maxRelayed limits how many connections a member relays for other members. Bypassing one broken
 // link between two members takes six connections.
@@ -64,7 +63,7 @@ func (m *Mesh) healthyLink(member uint64) (at route, ok bool) {
 	for _, o := range r.out {
 		l := o.link()
 		silent := time.Duration(now() - o.progress.Load())
-		if l.up && o.receipts.Load() && time.Since(l.since) >= m.cfg.relayAfter() && silent < m.cfg.DeadAfter/2 {
+		if l.up && time.Since(l.since) >= m.cfg.relayAfter() && silent < m.cfg.DeadAfter/2 {
 			return l.route, true
 		}
 	}

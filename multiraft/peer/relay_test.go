@@ -93,7 +93,6 @@ func TestABrokenLinkIsRelayedUntilItWorksAgain(t *testing.T) {
 			a, b, _, broken, got := triangle(t, adjust)
 			connect(t, a, b, ChannelRaft)
 			checkGRPC(t, a, b)
-			eventually(t, "member 2 has sent a receipt", a.remote(2).out[ChannelRaft].receipts.Load)
 
 			broken.Store(true)
 			eventually(t, "a frame arrives through the relay", func() bool {

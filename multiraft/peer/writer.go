@@ -15,7 +15,6 @@ import (
 // serve writes to an established connection until it is lost, and returns why.
 func (o *outgoing) serve(conn net.Conn, at route) error {
 	defer o.m.untrack(conn)
-	o.receipts.Store(false)
 	o.progress.Store(now())
 	o.mu.Lock()
 	o.mu.conn, o.mu.route, o.mu.dialFailed = conn, at, false
@@ -145,12 +144,6 @@ func (o *outgoing) flush(conn net.Conn, b []byte) error {
 			return fmt.Errorf("writing: %w", err)
 		}
 		o.r.sent.Add(uint64(n))
-		if !o.receipts.Load() {
-			// The peer has not confirmed any incoming data, and may run an older release that never
-			// does. So count a successful write as progress. This signal is weak, because the
-			// kernel also accepts writes for a broken link, but no better one is available.
-			o.progress.Store(now())
-		}
 		b = b[n:]
 	}
 	return nil
@@ -182,9 +175,7 @@ func (o *outgoing) readPongs(conn net.Conn) error {
 		o.progress.Store(at)
 		o.r.heard.Store(at)
 		sent := int64(binary.BigEndian.Uint64(payload))
-		if sent == receipt {
-			o.receipts.Store(true)
-		} else if rtt := at - sent; rtt >= 0 {
+		if rtt := at - sent; sent != receipt && rtt >= 0 {
 			o.r.rtts.Observe(time.Duration(rtt))
 			if old := o.r.rtt.Load(); old > 0 {
 				rtt = old + (rtt-old)/8

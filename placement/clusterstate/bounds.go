@@ -97,15 +97,6 @@ func CheckProposal(v *View, cmd *kvdpb.PlacementCommand) error {
 		return proposedSettings(v, c.SetClusterSettings.GetSettings())
 	case *kvdpb.PlacementCommand_ChangeLimit:
 		return proposedLimit(v, c.ChangeLimit)
-	case *kvdpb.PlacementCommand_CancelRemoval, *kvdpb.PlacementCommand_AwaitSpace:
-		if v.Level() < version.Level10 { // an older member would exit on this command
-			return errCannotCancel(v.Level())
-		}
-	case *kvdpb.PlacementCommand_ChangeTenants:
-		if v.Level() < version.Level4 { // an older member would exit on this command
-			return fmt.Errorf("tenants require level %d, but the cluster is at level %d: run `kvctl cluster versions` to see why",
-				version.Level4, v.Level())
-		}
 	}
 	return nil
 }
@@ -116,13 +107,8 @@ func proposedSettings(v *View, next *kvdpb.ClusterSettings) error {
 	}
 	var errs []error
 	for _, s := range settings {
-		was, wasSet := s.value(v.Settings)
-		now, set := s.value(next)
-		if set && !wasSet && v.Level() < s.since {
-			errs = append(errs, fmt.Errorf(
-				"%s requires level %d, but the cluster is at level %d: run `kvctl cluster versions` to see why",
-				s.name, s.since, v.Level()))
-		}
+		was, _ := s.value(v.Settings)
+		now, _ := s.value(next)
 		if now != was {
 			errs = append(errs, s.check(next))
 		}

@@ -75,15 +75,11 @@ func TestOlderReleasePreservesSettingThatItDoesNotKnow(t *testing.T) {
 	require.False(t, RaisesLevel(back))
 }
 
-// A setting cannot be set until the cluster has reached the setting's compatibility level, because
-// older members would not understand it.
-func TestSettingIsRejectedBelowItsCompatibilityLevel(t *testing.T) {
+func TestProposedSettingIsValidated(t *testing.T) {
 	next, _, err := ChangeSetting(&kvdpb.ClusterSettings{}, "backup-target", "file:///mnt/backups", false)
 	require.NoError(t, err)
 	change := &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_SetClusterSettings{SetClusterSettings: &kvdpb.SetClusterSettings{Settings: next}}}
-	v := &View{Settings: &kvdpb.ClusterSettings{}, level: version.Level2}
-	require.ErrorContains(t, CheckProposal(v, change), "backup-target requires level 3, but the cluster is at level 2")
-	v.level = version.Level3
+	v := &View{Settings: &kvdpb.ClusterSettings{}}
 	require.NoError(t, CheckProposal(v, change))
 	next.BackupTarget = new(string)
 	*next.BackupTarget = "ftp://x"

@@ -122,9 +122,6 @@ func loadLimit(p *kvdpb.PlacementState, name, value []byte) (known bool, err err
 // proposedLimit validates a change of a rate limit before the change is proposed to raft.
 func proposedLimit(v *View, c *kvdpb.ChangeLimit) error {
 	switch {
-	case v.Level() < version.Level3:
-		return fmt.Errorf("limits require level %d, but the cluster is at level %d: run `kvctl cluster versions` to see why",
-			version.Level3, v.Level())
 	case c.GetAfter() == nil:
 		return nil
 	case c.Before == nil && len(v.limits) >= maxLimits:

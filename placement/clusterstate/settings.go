@@ -14,7 +14,6 @@ import (
 	"github.com/kvd-io/kvd/internal/base/bytesize"
 	"github.com/kvd-io/kvd/placement/balance"
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/version"
 )
 
 // Defaults of the cluster's settings.
@@ -94,8 +93,6 @@ type setting struct {
 	reset  func(c *kvdpb.ClusterSettings)
 	// check rejects values that are out of range.
 	check func(c *kvdpb.ClusterSettings) error
-	// since is the lowest compatibility level at which the setting can be set.
-	since version.Level
 	// auto means that the cluster behaves differently if the default value is set explicitly.
 	auto bool
 }
@@ -113,11 +110,6 @@ const Auto = "auto"
 // these settings.
 func HasAutoDefault(name string) bool {
 	return slices.ContainsFunc(settings, func(s setting) bool { return s.name == name && s.auto })
-}
-
-func (s setting) from(level version.Level) setting {
-	s.since = level
-	return s
 }
 
 // settings are all settings, in the order in which they are shown.
@@ -174,26 +166,26 @@ var settings = []setting{
 	toggle("raise-level", "enable a release's new features once all members run it; turn off to keep a downgrade possible", true,
 		func(c *kvdpb.ClusterSettings) **bool { return &c.RaiseLevel }),
 	text("backup-target", "destination of the continuous backup, "+target.Schemes+"; empty disables the backup", checkTarget,
-		func(c *kvdpb.ClusterSettings) **string { return &c.BackupTarget }).from(version.Level3),
+		func(c *kvdpb.ClusterSettings) **string { return &c.BackupTarget }),
 	number("backup-keep-days", "retention window of the continuous backup for point-in-time recovery, in days",
 		defaultKeepDays, 1, maxKeepDays,
-		func(c *kvdpb.ClusterSettings) **uint32 { return &c.BackupKeepDays }, plain).from(version.Level3),
+		func(c *kvdpb.ClusterSettings) **uint32 { return &c.BackupKeepDays }, plain),
 	text("backup-encrypt-to", "comma-separated public keys to encrypt the continuous backup to; empty disables encryption", checkKeys,
-		func(c *kvdpb.ClusterSettings) **string { return &c.BackupEncryptTo }).from(version.Level3),
+		func(c *kvdpb.ClusterSettings) **string { return &c.BackupEncryptTo }),
 	toggle("backup-tenants", "include all present and future tenants in the continuous backup", true,
-		func(c *kvdpb.ClusterSettings) **bool { return &c.BackupTenants }).from(version.Level5),
+		func(c *kvdpb.ClusterSettings) **bool { return &c.BackupTenants }),
 	text("backup-format",
 		"format of the continuous backup's daily snapshots: etcd, compressed, or prefer-etcd (etcd while it fits on a member); "+
 			"empty compresses stores above 4 MiB", checkFormat,
-		func(c *kvdpb.ClusterSettings) **string { return &c.BackupFormat }).from(version.Level8),
+		func(c *kvdpb.ClusterSettings) **string { return &c.BackupFormat }),
 	number("history-seconds",
 		"how long compacted history stays readable with kvctl get --at; shortened automatically when space runs low",
 		defaultHistory, 0, maxHistory,
-		func(c *kvdpb.ClusterSettings) **uint32 { return &c.HistorySeconds }, plain).from(version.Level3),
+		func(c *kvdpb.ClusterSettings) **uint32 { return &c.HistorySeconds }, plain),
 	number("copy-bytes-per-second",
 		"rate limit for the replica copies that each member sends or receives, including those of tenants; 0 means no limit",
 		0, 0, maxCopyRate,
-		func(c *kvdpb.ClusterSettings) **uint64 { return &c.CopyBytesPerSecond }, size).from(version.Level7),
+		func(c *kvdpb.ClusterSettings) **uint64 { return &c.CopyBytesPerSecond }, size),
 }
 
 func checkTarget(url string) error {

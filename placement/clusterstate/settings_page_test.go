@@ -30,11 +30,10 @@ change them with 'kvctl cluster settings set NAME VALUE' or 'kvctl cluster setti
 The default 'auto' [differs from every other value](scaling.md#defaults-that-are-auto). With '-w json', such a setting has '"auto": true'
 until you set it, and 'value' and 'default' hold the closest fixed value.
 
-'make generate' writes this page from the table in 'placement/clusterstate/settings.go'. The Level column is the
-[cluster compatibility level](upgrades.md#the-cluster-compatibility-level) that a setting requires.
+'make generate' writes this page from the table in 'placement/clusterstate/settings.go'.
 
-| Setting | Default | Values | Level | Description |
-|---|---|---|---|---|
+| Setting | Default | Values | Description |
+---|---|---|---|
 `
 
 // settingsPage renders docs/cluster-settings.md.
@@ -47,7 +46,7 @@ func settingsPage() string {
 		if s.auto {
 			value, accepted = Auto, Auto+", "+accepted
 		}
-		fmt.Fprintf(&out, "| `%s` | %s | %s | %d | %s |\n", s.name, value, accepted, s.since,
+		fmt.Fprintf(&out, "| `%s` | %s | %s | %s |\n", s.name, value, accepted,
 			strings.ToUpper(s.description[:1])+strings.ReplaceAll(s.description[1:], "|", `\|`))
 	}
 	return out.String()

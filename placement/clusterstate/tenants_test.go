@@ -38,7 +38,6 @@ func edited(t *kvdpb.Tenant, edit func(*kvdpb.Tenant)) *kvdpb.Tenant {
 func TestCreatingTenantIsRejectedBelowCompatibilityLevel4(t *testing.T) {
 	s := historyState(t)
 	c := &kvdpb.ChangeTenants{Put: []*kvdpb.Tenant{newTenant(s, "a")}}
-	require.ErrorContains(t, CheckProposal(s.View(nil, 1), Command(c)), "require level 4")
 	want(t, invalid, do(s, c))
 }
 

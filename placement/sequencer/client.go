@@ -75,9 +75,6 @@ type Client struct {
 	// [MainLane]. While the count is above zero, new callers must queue too, even if the sequencer
 	// runs on this member. Otherwise they would overtake the waiting callers.
 	Waiting atomic.Int64
-	// MayOverlap reports whether all members understand overlapping requests for revisions. It is
-	// called with the client's lock held. If it is nil, requests do not overlap.
-	MayOverlap func() bool
 	// roundTrip is the result of OverlapRoundTrip.
 	roundTrip atomic.Int64
 	// clock replaces time.Now in tests.

@@ -33,9 +33,9 @@
 //
 // # Overlapping requests
 //
-// From level 9 on, a member with a long round trip to the sequencer has up to eight requests for
-// revisions in flight. Its callers still get increasing revisions in the order of their calls, and
-// no revision is skipped unless the member or the sequencer fails, or a shard loses its owner:
+// A member with a long round trip to the sequencer has up to eight requests for revisions in
+// flight. Its callers still get increasing revisions in the order of their calls, and no revision
+// is skipped unless the member or the sequencer fails, or a shard loses its owner:
 //
 //  1. Messages have consecutive numbers. All but the oldest unanswered one are marked as following
 //     their predecessors. The sequencer answers a marked message only after its predecessor: it
@@ -43,8 +43,7 @@
 //     assigns revisions in the order of the numbers.
 //  2. The sequencer saves every response that the member may lack (saved.go). An unmarked message
 //     proves that all earlier responses have arrived, and a marked one that all but seven have. A
-//     planned handover passes the saved responses on, so both sequencers act as one. Below level 9
-//     no message is marked, and a handover has one response per member, as older releases expect.
+//     planned handover passes the saved responses on, so both sequencers act as one.
 //  3. The client serves callers in the order of the numbers. A retry repeats all unanswered
 //     messages. The oldest is unmarked, so a sequencer without saved responses can start there.
 //  4. After a crash, the successor may answer a message before the failed sequencer's response to

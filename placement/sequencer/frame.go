@@ -18,8 +18,6 @@ const (
 	FrameAnswer = peerframe.SequencerAnswer
 	FrameLeave  = peerframe.SequencerLeave
 	FrameTake   = peerframe.SequencerTake
-	// FrameKindMax is the largest frame type that Node.HandleFrame accepts.
-	FrameKindMax = peerframe.LastSequencer
 )
 
 // Lane identifies one of a member's two independent message streams to the sequencer. Requests on

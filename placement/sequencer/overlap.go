@@ -49,7 +49,7 @@ func (c *Client) BeginAllocate(n int, auth uint64) func(context.Context) (owners
 // measureLocked records the round trip of the main lane's oldest message, which has its response.
 func (c *Client) measureLocked() {
 	ls, shortest := &c.mu.lanes[MainLane], time.Duration(0)
-	if ls.target != c.Me && c.MayOverlap != nil && c.MayOverlap() {
+	if ls.target != c.Me {
 		ls.samples[ls.ask.Number%roundTripSamples] = c.now().Sub(ls.sent)
 		shortest = slices.Min(ls.samples[:])
 	}

@@ -17,10 +17,9 @@ type overlapRun struct {
 	next, total int64
 }
 
-func newOverlapRun(t *testing.T, seed uint64, allowed bool, roundTripMillis int) *overlapRun {
+func newOverlapRun(t *testing.T, seed uint64, roundTripMillis int) *overlapRun {
 	r := &overlapRun{lossyRun: &lossyRun{scenario: newScenario(t, 3, false), rng: rand.New(rand.NewPCG(seed, 0))}}
 	r.sequencer, r.owner = r.member(1), r.member(3)
-	r.owner.client.MayOverlap = func() bool { return allowed }
 	r.do("claim member=1")
 	r.do("serve member=1")
 	for range roundTripSamples {
@@ -65,12 +64,9 @@ func (r *overlapRun) replaceSequencer(by *scenarioMember, planned bool) {
 	r.sequencer = by
 }
 
-func TestRequestsOverlapOnlyOnLongLinksAtLevel9(t *testing.T) {
-	for _, c := range []struct {
-		allowed          bool
-		millis, messages int
-	}{{true, 10, ownership.MaxOverlap}, {true, 1, 1}, {false, 10, 1}} {
-		r := newOverlapRun(t, 0, c.allowed, c.millis)
+func TestRequestsOverlapOnlyOnLongLinks(t *testing.T) {
+	for _, c := range []struct{ millis, messages int }{{10, ownership.MaxOverlap}, {1, 1}} {
+		r := newOverlapRun(t, 0, c.millis)
 		// The requests must also keep their order while they wait for the lease and the window.
 		r.do("advance ms=1000")
 		r.begin(2*scenarioWindow, 0)
@@ -86,7 +82,7 @@ func TestRequestsOverlapOnlyOnLongLinksAtLevel9(t *testing.T) {
 }
 
 func TestResponseOfFailedSequencerDoesNotFollowItsSuccessors(t *testing.T) {
-	r := newOverlapRun(t, 0, true, 10)
+	r := newOverlapRun(t, 0, 10)
 	r.begin(1, 0)
 	r.begin(1, 0)
 	r.do("deliver member=1")
@@ -99,7 +95,7 @@ func TestResponseOfFailedSequencerDoesNotFollowItsSuccessors(t *testing.T) {
 func TestOverlappingRequestsStayOrderedAndDenseOnLossyNetwork(t *testing.T) {
 	deepest := 0
 	for seed := range uint64(40) {
-		r, planned := newOverlapRun(t, seed, true, 10), seed%3 != 0
+		r, planned := newOverlapRun(t, seed, 10), seed%3 != 0
 		first := r.next - r.total
 		for range 500 {
 			r.do("advance ms=5")

@@ -29,7 +29,6 @@
 //
 // # Limits
 //
-// Members of older releases and members that do not sync their log have no table. A rollback is not
-// detected until a member that has heard of the lost writes is reachable, nor after maxRuns further
-// runs of the restored member.
+// Members that do not sync their log have no table. A rollback is not detected until a member that
+// has heard of the lost writes is reachable, nor after maxRuns further runs of the restored member.
 package lineage

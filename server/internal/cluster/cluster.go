@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"context"
 	"time"
 
 	"github.com/kvd-io/kvd/auth"
@@ -94,7 +95,7 @@ func (c *Cluster) openAuth() (err error) {
 	return err
 }
 
-// Start starts the placement node and the shard replicas.
+// Start starts the placement node. The shard replicas start after the startup barrier.
 func (c *Cluster) Start() {
 	c.Placement.Start()
 	var level version.Level
@@ -122,7 +123,17 @@ func (c *Cluster) Start() {
 			})
 		}
 	}))
-	c.Manager.Start()
+	c.GoAfterBarrier(func(context.Context) { c.Manager.Start() })
+}
+
+// GoAfterBarrier is like Go, but runs f only once the cluster has passed the startup barrier (see
+// package version).
+func (c *Cluster) GoAfterBarrier(f func(context.Context)) {
+	c.Go(func(ctx context.Context) {
+		if c.Placement.AwaitOldest(ctx) == nil {
+			f(ctx)
+		}
+	})
 }
 
 // Level returns the cluster's compatibility level as this member has applied it.

@@ -16,15 +16,19 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// Join returns once this member has caught up with the cluster and has published its name and
-// client URLs.
+// Join returns once this member has passed the startup barrier, has caught up with the cluster and
+// has published its name and client URLs.
 func (c *Cluster) Join(ctx context.Context) error {
+	waiting, joined := context.WithCancel(ctx)
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	defer joined()
 	if c.Tenant == nil && c.Identity.Birth != nil {
-		waiting, joined := context.WithCancel(ctx)
-		var wg sync.WaitGroup
-		defer wg.Wait()
-		defer joined()
 		wg.Go(func() { c.recordMissedLevel(waiting) })
+	}
+	wg.Go(func() { c.explainBarrier(waiting) })
+	if err := c.Placement.AwaitOldest(ctx); err != nil {
+		return fmt.Errorf("wait for level %d: %w", version.Oldest, err)
 	}
 	if _, err := c.Placement.Current(ctx); err != nil {
 		return fmt.Errorf("wait for the sequencer: %w", err)
@@ -38,6 +42,23 @@ func (c *Cluster) Join(ctx context.Context) error {
 		return fmt.Errorf("publish this member: %w", err)
 	}
 	return nil
+}
+
+// barrierLogInterval is how often a member logs why it waits at the startup barrier.
+const barrierLogInterval = 10 * time.Second
+
+// explainBarrier logs why a member with existing data serves nothing, until the member has passed
+// the startup barrier or ctx ends.
+func (c *Cluster) explainBarrier(ctx context.Context) {
+	for c.Level() < version.Oldest && timeutil.Sleep(ctx, barrierLogInterval) {
+		if v := c.Placement.View(); v.Initialized() && v.Level() < version.Oldest {
+			c.Log.Warn("this member serves nothing until a quorum raises the cluster's level. "+
+				"If other members run a release before "+version.Predecessor+", do a rolling upgrade to that release first, "+
+				"or stop all members and start them with this release. If quorum is lost for good, use --force-new-cluster",
+				zap.Uint32("cluster-level", uint32(v.Level())), zap.Uint32("required-level", uint32(version.Oldest)),
+				zap.String("see", "docs/upgrades.md#upgrade-from-an-older-release"))
+		}
+	}
 }
 
 // missedLevelInterval is how often an initial member that its peers reject asks them whether they
@@ -90,41 +111,11 @@ func (c *Cluster) publish(ctx context.Context) error {
 	if me := v.Member(c.Identity.Member); me != nil && me.Publishes(c.Config.Name, c.ClientURLs(), zone) {
 		return nil
 	}
-	send := func(ctx context.Context) (withZone bool, err error) {
-		return c.Placement.Publish(ctx, c.Config.Name, c.ClientURLs(), zone)
-	}
-	withZone, err := send(ctx)
-	if err != nil {
+	if err := c.Placement.Publish(ctx, c.Config.Name, c.ClientURLs(), zone); err != nil {
 		return err
-	}
-	if !withZone {
-		c.Go(func(ctx context.Context) {
-			if !c.awaitLevel(ctx, version.Level4) {
-				return
-			}
-			if _, err := send(ctx); ctx.Err() == nil {
-				c.LogError("publish this member's zone", err)
-			}
-		})
 	}
 	if err := c.Placement.Barrier(ctx); err != nil {
 		return fmt.Errorf("catch up with it: %w", err)
 	}
 	return nil
-}
-
-// awaitLevel waits until the cluster reaches the given compatibility level. It returns false if ctx
-// ends first.
-func (c *Cluster) awaitLevel(ctx context.Context, level version.Level) bool {
-	for {
-		changed := c.Placement.Changed()
-		if c.Level() >= level {
-			return true
-		}
-		select {
-		case <-changed:
-		case <-ctx.Done():
-			return false
-		}
-	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/placement"
@@ -177,4 +178,12 @@ func (p placementGroup) AddNonVoting(ctx context.Context, replica, member, confi
 
 func (p placementGroup) AddVoter(ctx context.Context, replica, member, configChangeID uint64) error {
 	return p.all.AddReplica(ctx, placement.Shard, replica, member, configChangeID)
+}
+
+func (p placementGroup) HeardFrom(member uint64) time.Time {
+	host, err := p.all.HostOf(member)
+	if err != nil {
+		return time.Time{}
+	}
+	return p.Raft.HeardFrom(host)
 }

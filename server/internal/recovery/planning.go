@@ -90,7 +90,8 @@ func (n *Node) survey(ctx context.Context, members []*kvdpb.Member) (surveys []*
 			// Only the survey itself may take long, so a hung member must first respond to a ping.
 			ping, cancel := context.WithTimeout(ctx, n.scaled(callTimeout))
 			_, err := callProgress.call(ping, n, member, &kvdpb.RecoveryProgressRequest{})
-			if cancel(); err == nil || status.Code(err) == codes.Unimplemented {
+			cancel()
+			if err == nil {
 				if s, err := callSurvey.call(ctx, n, member, &kvdpb.SurveyRequest{}); status.Code(err) != codes.Unavailable {
 					return s, err
 				}
@@ -105,9 +106,6 @@ func (n *Node) survey(ctx context.Context, members []*kvdpb.Member) (surveys []*
 		switch err := errs[m.Id]; {
 		case ctx.Err() != nil:
 			return nil, ctx.Err()
-		case status.Code(err) == codes.Unimplemented:
-			return nil, refuse("cannot recover, because %s runs an older release: restart it with the same release as %s, "+
-				"which needs no quorum", name, n.host.Config.Name)
 		case err != nil:
 			return nil, refuse("cannot recover, because %s cannot read its data: %s. Repair it, or stop it and add it to --lost",
 				name, status.Convert(err).Message())

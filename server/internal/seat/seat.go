@@ -182,8 +182,7 @@ func (s *seat) Follow(ctx context.Context) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, s.Config.RequestTimeout())
 	defer cancel()
-	_, err := s.Placement().Publish(ctx, me.Name, urls, me.Zone)
-	return err
+	return s.Placement().Publish(ctx, me.Name, urls, me.Zone)
 }
 
 // Take implements tenantnode.Seat.

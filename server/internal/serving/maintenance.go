@@ -6,7 +6,6 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/server/compactor"
 	"github.com/kvd-io/kvd/server/integrity"
-	"github.com/kvd-io/kvd/version"
 )
 
 // openMaintenance builds automatic compaction and the corruption checks.
@@ -36,13 +35,8 @@ func (c *Server) openMaintenance() error {
 		Descriptor: func(id uint64) *kvdpb.Descriptor { return c.Placement.Map().ByID(id) },
 		Live:       func() []*kvdpb.Descriptor { return c.Placement.Map().Live() },
 		Conn:       c.Conn,
-		Compacted: func() int64 {
-			if v := c.Placement.View(); v.Level() >= version.Level3 {
-				return v.CompactRevision
-			}
-			return 0
-		},
-		Alarms: c.Placement, Placement: c.Placement, Period: c.Config.CorruptCheckPeriod(), Logger: c.Log.Named("integrity"),
+		Compacted:  func() int64 { return c.Placement.View().CompactRevision },
+		Alarms:     c.Placement, Placement: c.Placement, Period: c.Config.CorruptCheckPeriod(), Logger: c.Log.Named("integrity"),
 	})
 	c.integrity.Register(c.Mesh.Registrar())
 	c.OnClose(c.integrity.Close)

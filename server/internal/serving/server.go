@@ -94,8 +94,10 @@ func Open(of *cluster.Cluster, hosted Hosted) (c *Server, err error) {
 // Start starts the cluster and the features that run before it is ready.
 func (c *Server) Start() {
 	c.Cluster.Start()
-	c.compactor.Start()
-	c.integrity.Start()
+	c.GoAfterBarrier(func(context.Context) {
+		c.compactor.Start()
+		c.integrity.Start()
+	})
 }
 
 // StartProbes starts the host cluster's disk space checks and metrics port. They start early,

@@ -13,19 +13,13 @@ import (
 	migrateservice "github.com/kvd-io/kvd/internal/feature/migrate/service"
 	"github.com/kvd-io/kvd/placement/authstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/version"
 )
 
 // caughtUpTimeout is how long a migration's cutover waits for all members to apply it.
 const caughtUpTimeout = 2 * time.Second
 
-// standby returns the feature that lets this cluster be the destination of a migration. The feature
-// is empty if the configuration keeps the cluster below compatibility level 2, which a standby
-// needs.
+// standby returns the feature that lets this cluster be the destination of a migration.
 func (c *Server) standby(r role) feature.Feature {
-	if c.Config.RaiseTo < version.Level2 {
-		return feature.Feature{}
-	}
 	service := migratenode.New(migratenode.Config{
 		Placement: c.Placement, Router: c.Router, Take: c.Leases.Take, Room: c.Space.Grow, CaughtUp: c.allCaughtUp,
 		Secret: func() ([]byte, error) {

@@ -16,8 +16,7 @@
 //     connection is down. They then know that frames that it had already accepted may be lost. In
 //     both cases the member counts as down until it sends again or the connection to its host
 //     breaks.
-//   - Hosts of older releases report the connection as down instead of returning frames. For
-//     compatibility with them, each returned frame is followed by that report too. Newer hosts
-//     ignore the report after a returned frame.
+//   - Each returned frame is followed by a report that the connection is down, which the receiving
+//     host ignores. The previous release sends and expects that report.
 //   - After Close returns, the tenant member receives no frames and none of its calls are served.
 package tunnel

@@ -22,8 +22,7 @@ const (
 	headerBytes = 1 + 8 + 8
 	// noReceiver is a special receiver ID in the tunnel header. It marks a message that returns an
 	// undeliverable frame to its sender. After the header, such a message has the original sender's
-	// ID and the first bytes of the frame. A host of an older release does not deliver the message,
-	// because no tenant member has this ID.
+	// ID and the first bytes of the frame. No tenant member has this ID.
 	noReceiver = 0
 	// returnedBytes is how much of a frame is returned, enough to identify the request.
 	returnedBytes = 512
