@@ -110,6 +110,7 @@ type fakeLog struct {
 		// followers holds the replicas that were added as non-voting. follows counts the attempted
 		// membership changes.
 		followers map[uint64]uint64
+		removed   []uint64
 		follows   int
 	}
 }
@@ -324,7 +325,7 @@ func (r *fakeReplica) Group(context.Context) (multiraft.Membership, error) {
 	defer r.log.mu.Unlock()
 	g := multiraft.Membership{Voters: map[uint64]uint64{}, NonVoting: maps.Clone(r.log.mu.followers)}
 	for id := range r.log.mu.nodes {
-		if id <= clusterstate.MaxVoters {
+		if id <= clusterstate.MaxVoters && !slices.Contains(r.log.mu.removed, id) {
 			g.Voters[id] = id
 		}
 	}
@@ -338,5 +339,8 @@ func (r *fakeReplica) AddNonVoting(_ context.Context, replica, member, _ uint64)
 func (r *fakeReplica) AddVoter(context.Context, uint64, uint64, uint64) error { return errFake }
 
 func (r *fakeReplica) Remove(_ context.Context, replica, _ uint64) error {
-	return r.change(func() { delete(r.log.mu.followers, replica) })
+	return r.change(func() {
+		delete(r.log.mu.followers, replica)
+		r.log.mu.removed = append(r.log.mu.removed, replica)
+	})
 }

@@ -64,11 +64,11 @@ func (u *updater) update(ctx context.Context, cmd *kvdpb.PlacementCommand) (res 
 // before the last was ambiguous.
 func (u *updater) tryUntil(ctx context.Context,
 	once func(context.Context) (res *kvdpb.PlacementResult, ambiguous bool, err error)) (res *kvdpb.PlacementResult, repeated bool, err error) {
-	if err := u.AwaitOldest(ctx); err != nil {
-		return nil, false, fmt.Errorf("placement: update: %w", err)
-	}
 	var ambiguous bool
 	err = u.retry(ctx, func(ctx context.Context) (bool, error) {
+		if u.View().Level() < version.Oldest { // the sequencer may run a release without the barrier
+			return false, ownership.ErrNoSequencer
+		}
 		repeated = ambiguous
 		var again bool
 		var err error

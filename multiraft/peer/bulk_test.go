@@ -3,6 +3,7 @@ package peer
 import (
 	"context"
 	"crypto/tls"
+	"fmt"
 	"strings"
 	"testing"
 
@@ -14,6 +15,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvd-io/kvd/internal/testutil/testcert"
+	"github.com/kvd-io/kvd/version"
 )
 
 // whoami answers health checks with an error that names the caller.
@@ -62,13 +64,14 @@ func TestPeerPortServesGRPCOnlyToMembersOfSameCluster(t *testing.T) {
 	require.Contains(t, err.Error(), "cluster ID mismatch")
 }
 
-// callWithoutHandshake makes a gRPC call as older releases do, which dial without a route.
+// callWithoutHandshake makes a gRPC call on a connection that is dialed without a route.
 func callWithoutHandshake(t *testing.T, from *Mesh, to uint64) error {
 	cc, err := Ask(from.cfg.Addresses(to)[0], from.cfg.ClientTLS)
 	require.NoError(t, err)
 	defer cc.Close()
 	ctx := metadata.AppendToOutgoingContext(testContext(t),
-		metaCluster, formatID(from.ClusterID()), metaFrom, formatID(from.MemberID()), metaTo, formatID(to))
+		metaCluster, formatID(from.ClusterID()), metaFrom, formatID(from.MemberID()), metaTo, formatID(to),
+		metaLevel, fmt.Sprint(version.Newest))
 	_, err = grpc_health_v1.NewHealthClient(cc).Check(ctx, &grpc_health_v1.HealthCheckRequest{})
 	return err
 }

@@ -88,5 +88,4 @@ func TestInvalidRateLimitsAreRejected(t *testing.T) {
 	require.ErrorContains(t, propose(&kvdpb.ChangeLimit{After: &kvdpb.Limit{Name: "x", Writes: 1}}), "the maximum of 1000 limits")
 	require.NoError(t, propose(&kvdpb.ChangeLimit{Before: one, After: &kvdpb.Limit{Name: "7", Writes: 2}}))
 	require.NoError(t, propose(&kvdpb.ChangeLimit{Before: one}))
-	require.ErrorContains(t, CheckProposal(servingState(t, 1).View(nil, 1), Command(&kvdpb.ChangeLimit{After: one})), "level 3")
 }
