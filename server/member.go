@@ -11,6 +11,7 @@ import (
 	"github.com/kvd-io/kvd/internal/admission/memlimit"
 	adoptnode "github.com/kvd-io/kvd/internal/feature/adopt/node"
 	tenantnode "github.com/kvd-io/kvd/internal/feature/tenant/node"
+	"github.com/kvd-io/kvd/internal/net/certfile"
 	"github.com/kvd-io/kvd/server/config"
 	"github.com/kvd-io/kvd/server/internal/cluster"
 	"github.com/kvd-io/kvd/server/internal/host"
@@ -228,4 +229,21 @@ func (m *Member) close() {
 	if m.host != nil {
 		m.host.Close()
 	}
+}
+
+// Prepare must be called before Start. It logs the configuration warnings, and loads or creates the
+// certificates.
+func Prepare(cfg *config.Config) error {
+	logger := cmp.Or(cfg.Logger, zap.NewNop())
+	for _, warning := range cfg.Warnings {
+		logger.Warn("check the configuration", zap.String("setting", warning.Flag), zap.String("reason", warning.Reason))
+	}
+	if certfile.PeerPortAcceptsClients(&cfg.ClientTLS, &cfg.PeerTLS) && config.Secure(cfg.ListenPeerURLs) {
+		logger.Warn("check the configuration", zap.String("setting", certfile.Setting),
+			zap.String("reason", certfile.Risk+": "+certfile.Advice))
+	}
+	if _, err := rootPassword(cfg); err != nil {
+		return err
+	}
+	return cfg.SetupTLS(logger)
 }

@@ -25,9 +25,9 @@ func Check(cluster, newest Level, member string) error {
 		return fmt.Errorf("this cluster is at level %d, and the kvd of %s knows levels up to %d: "+
 			"upgrade %[2]s to the version of the others", cluster, member, newest)
 	case newest < Oldest:
-		return fmt.Errorf("the kvd of %s knows levels up to %d, and cannot run next to kvd %s, which needs level %d: "+
-			"do a rolling upgrade to release %s first, or stop all members and start them with kvd %[3]s (see docs/upgrades.md)",
-			member, newest, Version, Oldest, Predecessor)
+		return fmt.Errorf("a kvd that knows levels up to %d cannot run next to kvd %s, which needs level %d: "+
+			"do a rolling upgrade to release %s first, or stop all members and start them with kvd %[2]s (see docs/upgrades.md)",
+			newest, Version, Oldest, Predecessor)
 	}
 	return nil
 }

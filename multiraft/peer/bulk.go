@@ -2,9 +2,11 @@ package peer
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"net"
+	"net/netip"
 	"slices"
 	"strconv"
 	"sync"
@@ -22,6 +24,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/grpc/tap"
 
+	caller "github.com/kvd-io/kvd/internal/request/remote"
 	"github.com/kvd-io/kvd/version"
 )
 
@@ -313,3 +316,40 @@ type handedAddr struct{}
 
 func (handedAddr) Network() string { return "peer" }
 func (handedAddr) String() string  { return "peer" }
+
+var _ caller.PeerAuthInfo = handedInfo{}
+
+// TLSState returns the TLS state of a gRPC call's connection, or nil without TLS. The audit log
+// uses it to record the certificate of a process that joins the cluster.
+func (i handedInfo) TLSState() *tls.ConnectionState {
+	if i.conn == nil {
+		return nil
+	}
+	secure, ok := i.conn.Conn.(*tls.Conn)
+	if !ok {
+		return nil
+	}
+	return new(secure.ConnectionState())
+}
+
+// Ask creates a gRPC connection to the peer port at url, for a process that is not a member yet.
+// Only the methods in Config.Open are served on it. clientTLS is used for https and unixs URLs. The
+// caller must close the connection.
+func Ask(url string, clientTLS *tls.Config) (*grpc.ClientConn, error) {
+	if _, _, _, err := parseURL(url, clientTLS != nil); err != nil {
+		return nil, err
+	}
+	c, err := grpc.NewClient("passthrough:///"+url,
+		// Disable gRPC's own TLS, because dialURL sets up TLS itself. Connections between members
+		// work the same way.
+		grpc.WithTransportCredentials(insecure.NewCredentials()),
+		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
+			return dialURL(ctx, url, netip.Addr{}, clientTLS)
+		}),
+		grpc.WithNoProxy(),
+	)
+	if err != nil {
+		return nil, fmt.Errorf("peer: gRPC client of %s: %w", url, err)
+	}
+	return c, nil
+}

@@ -18,7 +18,7 @@ import (
 type View struct {
 	// ClusterID is zero until the bootstrap entry is applied.
 	ClusterID uint64
-	// Incarnation tells this cluster from others with the same ClusterID (see incarnation.go). It
+	// Incarnation tells this cluster from others with the same ClusterID (see level.go). It
 	// is zero below level 7.
 	Incarnation uint64
 	// BaseTerm is the last Raft term of the etcd cluster that this one was converted from, or 0.

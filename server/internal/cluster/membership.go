@@ -17,6 +17,7 @@ import (
 
 	"github.com/kvd-io/kvd/internal/base/timeutil"
 	"github.com/kvd-io/kvd/internal/feature"
+	"github.com/kvd-io/kvd/internal/request/audit"
 	"github.com/kvd-io/kvd/placement"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/server/config"
@@ -250,4 +251,11 @@ func (s *Membership) reject(what string, id uint64, err error) error {
 	s.log.Warn("rejecting member "+what+" request", zap.String("local-member-id", fmt.Sprintf("%x", s.self)),
 		zap.String("requested-member-"+what+"-id", fmt.Sprintf("%x", id)), zap.Error(err))
 	return err
+}
+
+// AuditOwnChange writes an audit log entry for a membership change that this member made on its
+// own, without a client request. action is the name of the RPC with which a client would make the
+// same change.
+func (c *Cluster) AuditOwnChange(action string, member uint64) {
+	audit.Log(context.Background(), c.Log, audit.Entry{Action: "Cluster/" + action, Target: fmt.Sprintf("%x", member), Member: c.Config.Name})
 }

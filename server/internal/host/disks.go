@@ -2,14 +2,18 @@ package host
 
 import (
 	"context"
+	"math"
 	"os"
 	"slices"
+	"sync"
 	"sync/atomic"
+	"time"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/kvd-io/kvd/internal/disk/retryfs"
 	"github.com/kvd-io/kvd/internal/disk/stallfs"
+	"github.com/kvd-io/kvd/internal/disk/transfer"
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/multiraft/logstore"
 	"github.com/kvd-io/kvd/server/descriptors"
@@ -168,4 +172,47 @@ func (d *Disks) logMemtableBytes() int64 {
 func logMemtableFor(diskBytes int64) int64 {
 	const obsoleteFiles, diskDivisor, minBytes = 32, 8, 1 << 20
 	return min(max(diskBytes/diskDivisor/obsoleteFiles, minBytes), multiraft.MaxLogMemtable)
+}
+
+// disksForCopies implements multiraft.Config.Disks. Copies never use the space of the ballast, even
+// if the disk reserve is turned off.
+func (h *Host) disksForCopies() (all []transfer.Disk) {
+	disks, _ := h.Disks.Space() // the space guard reports a disk that cannot be measured
+	for i, d := range disks {
+		all = append(all, transfer.Disk{Free: d.Free, Reserve: max(space.ReserveOf(d, h.Config.DiskReserveBytes), h.Disks.ballasts[i].Held())})
+	}
+	return all
+}
+
+// copyRate implements multiraft.Config.CopyRate.
+func (h *Host) copyRate() int64 { return int64(h.Roster.view().Settings.GetCopyBytesPerSecond()) }
+
+// SpareBytes returns the space in the data directory that temporary files may use. They keep the
+// same distance from the disk reserve as replica copies.
+func (h *Host) SpareBytes() int64 {
+	if disks := h.disksForCopies(); len(disks) > 0 {
+		return disks[0].Spare()
+	}
+	return math.MaxInt64
+}
+
+// LastWrite holds the time at which this host last wrote to its Raft log before the current process
+// started.
+type LastWrite struct {
+	at time.Time
+	// taken holds the numbers of the clusters that have started in this run.
+	taken sync.Map
+}
+
+// At returns the time of the previous process's last Raft log write, or zero.
+func (l *LastWrite) At() time.Time { return l.at }
+
+// Take returns the time of the previous process's last Raft log write, but only the first time that
+// a cluster starts in this process. Later calls return zero, because the cluster may have written
+// since.
+func (l *LastWrite) Take(cluster uint32) time.Time {
+	if _, again := l.taken.LoadOrStore(cluster, nil); again {
+		return time.Time{}
+	}
+	return l.at
 }
