@@ -6,9 +6,7 @@ import (
 	"fmt"
 	"time"
 
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
-
+	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/placement/sequencer"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
@@ -39,11 +37,11 @@ const (
 // removal, or if the removal needs no safety check.
 func (u *updater) removes(cmd *kvdpb.PlacementCommand) (id uint64, ok bool) {
 	c, ok := cmd.GetCommand().(*kvdpb.PlacementCommand_RemoveMember)
-	if !ok || u.cfg.Removal == nil {
+	if !ok {
 		return 0, false
 	}
 	m := u.View().Member(c.RemoveMember.GetId())
-	return m.GetId(), m != nil && !isPlaceholder(m)
+	return m.GetId(), m != nil
 }
 
 // checkAndPropose calls propose. If cmd removes a member, it first checks that the removal is safe,
@@ -57,7 +55,7 @@ func (u *updater) checkAndPropose(ctx context.Context, cmd *kvdpb.PlacementComma
 	if !ok {
 		return propose()
 	}
-	ctx, cancel := context.WithTimeout(ctx, removalTimeout) // older releases send no deadline
+	ctx, cancel := context.WithTimeout(ctx, removalTimeout)
 	defer cancel()
 	unlock, err := u.lockRemovals(ctx)
 	if err != nil {
@@ -114,11 +112,6 @@ func (u *updater) removeOnce(ctx context.Context, id uint64, force bool) (res *k
 	defer cancel()
 	res, err = kvdpb.NewPlacementClient(conn).Remove(asked, &kvdpb.RemoveMemberRequest{MemberId: id, Force: force})
 	switch {
-	case status.Code(err) == codes.Unimplemented && force:
-		return u.updateAt(ctx, member, cmd)
-	case status.Code(err) == codes.Unimplemented:
-		// The owner runs an older release, which removes members without a check.
-		return u.checkAndPropose(ctx, cmd, func() (*kvdpb.PlacementResult, bool, error) { return u.updateAt(ctx, member, cmd) })
 	case err != nil:
 		return nil, true, fmt.Errorf("ask the owner on member %016x: %w", member, err)
 	case res.GetRejection() == kvdpb.PlacementResult_DEPOSED:
@@ -159,4 +152,64 @@ func (s *service) Remove(ctx context.Context, req *kvdpb.RemoveMemberRequest) (*
 		return answerUpdate(s.n.updates.proposeUpdate(ctx, cmd))
 	}
 	return answerUpdate(s.n.updates.updateHere(ctx, cmd))
+}
+
+// Raft never takes back a replica that it has removed. The cluster state does not record whether
+// the placement group has dropped the replica of a departing member that is down (see nextListing).
+// So the sequencer's member checks Raft's membership before it proposes a cancellation, and holds
+// updater.removing both for that and while it removes a replica.
+
+// CancelRemoval keeps a running member whose removal has not finished. It does nothing if the
+// member is not being removed.
+func (n *Node) CancelRemoval(ctx context.Context, id uint64) error {
+	if err := n.Barrier(ctx); err != nil {
+		return err
+	}
+	_, err := n.updates.changeMembers(ctx, kvdpb.PlacementResult_NONE, clusterstate.Command(&kvdpb.CancelRemoval{Id: id}))
+	return err
+}
+
+// checkAndCancel calls propose if a member can stay in the cluster.
+func (u *updater) checkAndCancel(ctx context.Context, id uint64,
+	propose func() (*kvdpb.PlacementResult, bool, error)) (res *kvdpb.PlacementResult, ambiguous bool, err error) {
+	unlock, err := u.lockRemovals(ctx)
+	if err != nil {
+		return nil, false, err
+	}
+	defer unlock()
+	if v := u.View(); v.Departs(id) {
+		g, err := u.cfg.Raft.Group(ctx)
+		if err != nil {
+			return nil, false, fmt.Errorf("read the group's membership: %w", err)
+		}
+		if _, removed := g.Removed[v.Peer(id).Replica]; removed {
+			return clusterstate.TooLateToCancel(id), false, nil
+		}
+		if !u.alive(id) {
+			advice := "Start it and try again"
+			if v.Dispensable(id, u.alive) {
+				advice = "Its removal finishes within seconds. Then delete its data directory, and add it again with --join"
+			}
+			return clusterstate.Reject(kvdpb.PlacementResult_INVALID,
+				"cannot cancel the removal of member %x: the member is down. %s", id, advice), false, nil
+		}
+	}
+	return propose()
+}
+
+// removeReplica removes a departing member's replica from the placement group, unless the removal
+// was canceled meanwhile.
+func (k *groupKeeper) removeReplica(ctx context.Context, m *kvdpb.Member, configChange uint64) error {
+	unlock, err := k.updates.lockRemovals(ctx)
+	if err != nil {
+		return err
+	}
+	defer unlock()
+	if err := k.Barrier(ctx); err != nil {
+		return err
+	}
+	if !k.View().Departs(m.Id) {
+		return errors.New("its removal was canceled")
+	}
+	return k.cfg.Raft.Remove(ctx, m.Replica, configChange)
 }
