@@ -336,6 +336,10 @@ func (o *fakeOperations) Cancel(_ context.Context, shard uint64) (string, error)
 	return "a move", o.err
 }
 
+func (*fakeOperations) ListOperations(context.Context) (*kvdpb.ListOperationsResponse, error) {
+	return &kvdpb.ListOperationsResponse{}, nil
+}
+
 func (o *fakeOperations) Rebalance(context.Context) ([]string, error) {
 	return []string{"split shard 4"}, o.err
 }

@@ -195,7 +195,7 @@ func (c *claimant) claim(v *clusterstate.View) error {
 		Replica:       c.cfg.Replica,
 		Incarnation:   c.cfg.Incarnation,
 
-		ReadLeaseMillis: ownership.LeaseMillis(c.cfg.Election, version.Oldest),
+		ReadLeaseMillis: ownership.LeaseMillis(c.cfg.Election),
 	}))
 	if !out.ok() {
 		return c.failed("claim", out)

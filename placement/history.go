@@ -164,11 +164,3 @@ func (n *Node) Forget(ctx context.Context, revision int64) error {
 	_, err := n.Update(ctx, clusterstate.Command(&kvdpb.KeepHistory{Floor: revision}))
 	return err
 }
-
-// NoteBackup records the progress of the continuous backup. stored is the revision up to which the
-// backup is complete, and storing is the revision that the backup is about to store. Passing 0
-// leaves a value unchanged. NoteBackup returns the highest value of storing ever recorded.
-func (n *Node) NoteBackup(ctx context.Context, stored, storing int64) (most int64, err error) {
-	res, err := n.Update(ctx, clusterstate.Command(&kvdpb.NoteBackup{Stored: stored, Storing: storing}))
-	return res.GetBackup().GetStoring(), err
-}

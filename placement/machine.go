@@ -133,6 +133,9 @@ func (m *Machine) applyOne(cmd []byte) (*kvdpb.PlacementResult, error) {
 // Sync makes everything applied durable.
 func (m *Machine) Sync() error { return m.storage.Sync() }
 
+// SyncInBackground is like Sync, but may run concurrently with the other methods.
+func (m *Machine) SyncInBackground() error { return m.storage.Sync() }
+
 // Close closes the storage. Closing twice does nothing.
 func (m *Machine) Close() error {
 	if m.storage == nil || m.closed {

@@ -72,9 +72,6 @@ func newSchedulerLoop(l *local, updates *updater, checkVoters wake) *schedulerLo
 // run decides after each change of the cluster state and after each lost connection. It also polls,
 // but only while the passage of time could change the decision.
 func (s *schedulerLoop) run() {
-	if s.cfg.Alive == nil {
-		return
-	}
 	defer s.timer.stop()
 	var jobTimer retryTimer
 	defer jobTimer.stop()
@@ -216,7 +213,7 @@ var errNoScheduler = status.Error(codes.Unavailable, "kvd: this member is not th
 // call runs f on the loop's goroutine, and waits for it. ctx only limits the wait for its start.
 // It fails unless this member is the sequencer.
 func (s *schedulerLoop) call(ctx context.Context, f func()) error {
-	if s.cfg.Alive == nil || !s.Serving() {
+	if !s.Serving() {
 		return errNoScheduler
 	}
 	done := make(chan error, 1)

@@ -5,8 +5,8 @@ import (
 	"testing"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/protobuf/proto"
 
-	"github.com/kvd-io/kvd/router/wire"
 	"github.com/kvd-io/kvd/shard"
 )
 
@@ -17,7 +17,7 @@ func BenchmarkPut(b *testing.B) {
 	rep := &shard.Reply{Put: &pb.PutResponse{Header: &pb.ResponseHeader{Revision: 3}}, Revision: 3}
 	w.edit(100, func(s *fakeShard) { s.instant = rep })
 	put := &pb.PutRequest{Key: make([]byte, 30), Value: make([]byte, 256)}
-	raw, _ := wire.AppendRequest(nil, put)
+	raw, _ := proto.Marshal(put)
 	for name, m := range map[string]*fakeMember{"local": w.member(1), "remote": w.member(2)} {
 		b.Run(name, func(b *testing.B) {
 			b.ReportAllocs()

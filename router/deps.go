@@ -143,10 +143,10 @@ type Config struct {
 	// Near returns the other members in this member's zone whose replicas of a shard may serve
 	// reads in place of the owner.
 	Near func(d *kvdpb.Descriptor) []uint64
-	// Members returns the cluster's members, and CPUShare the part of its CPUs that this process
-	// has used recently.
-	Members  func() []*kvdpb.Member
-	CPUShare func() float64
+	// Members returns the cluster's members.
+	Members func() []*kvdpb.Member
+	// Report requests sections of another member's report.
+	Report func(ctx context.Context, member uint64, req *kvdpb.SectionsRequest) (*kvdpb.Sections, error)
 	// NoRoom returns the reason why this member lacks the capacity for another shard, or "" if it
 	// has enough.
 	NoRoom func() string

@@ -199,7 +199,6 @@ func (w *world) newMember(id uint64, configure func(*Config)) *fakeMember {
 		Fenced:           func(uint64) bool { return false },
 		Near:             func(*kvdpb.Descriptor) []uint64 { return nil },
 		Members:          func() []*kvdpb.Member { return nil },
-		CPUShare:         func() float64 { return 0 },
 		NoRoom:           func() string { return "" },
 		Compacted:        func() int64 { return 0 },
 		CompactedBefore:  func(revision int64) int64 { return revision },
@@ -208,6 +207,9 @@ func (w *world) newMember(id uint64, configure func(*Config)) *fakeMember {
 		Standby:          func() bool { return false },
 		OwnerLearned:     func(uint64) {},
 		Superseded:       func(*kvdpb.AnnouncedClaim) {},
+	}
+	cfg.Report = func(context.Context, uint64, *kvdpb.SectionsRequest) (*kvdpb.Sections, error) {
+		return &kvdpb.Sections{}, nil
 	}
 	configure(&cfg)
 	m.router = New(cfg)

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/kvd-io/kvd/internal/admission/pressure"
 	"github.com/kvd-io/kvd/internal/base/backoff"
 	"github.com/kvd-io/kvd/internal/base/monotime"
 	"github.com/kvd-io/kvd/internal/base/timeutil"
@@ -18,7 +19,7 @@ import (
 
 const (
 	// Relief starts when the owner uses reliefFrom of its CPUs, and ends below reliefUntil.
-	reliefFrom  = 0.8
+	reliefFrom  = pressure.BusyPercent / 100.0
 	reliefUntil = 0.5
 	// It also ends if the follower's utilization exceeds the owner's by maxFollowerExcess.
 	maxFollowerExcess = reliefFrom - reliefUntil
@@ -74,16 +75,16 @@ func (b *getBatcher) relieving(owner uint64) bool {
 func (b *getBatcher) checkOwner(ctx context.Context, d *kvdpb.Descriptor, owner uint64, active bool) {
 	ctx, cancel := context.WithTimeout(ctx, checkInterval)
 	defer cancel()
-	load := b.sc.capacityOf(ctx, owner)
-	if load == nil {
+	share, ok := b.sc.cpuShareOf(ctx, owner)
+	if !ok {
 		return
 	}
 	follower := b.sc.chooseFollower(d, owner)
-	needed := follower != 0 && (load.CpuShare >= reliefFrom || active && load.CpuShare >= reliefUntil)
+	needed := follower != 0 && (share >= reliefFrom || active && share >= reliefUntil)
 	if needed && follower != b.sc.cfg.Member {
-		other := b.sc.capacityOf(ctx, follower)
-		excess := other.GetCpuShare() - load.CpuShare
-		needed = other.GetServesAsFollower() && (excess < 0 || active && excess < maxFollowerExcess)
+		other, ok := b.sc.cpuShareOf(ctx, follower)
+		excess := other - share
+		needed = ok && (excess < 0 || active && excess < maxFollowerExcess)
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -93,14 +94,10 @@ func (b *getBatcher) checkOwner(ctx context.Context, d *kvdpb.Descriptor, owner 
 	}
 }
 
-// capacityOf returns nil if the member does not respond.
-func (sc *shardClient) capacityOf(ctx context.Context, member uint64) *kvdpb.GetsCapacityResponse {
-	conn, err := sc.cfg.Ask(member)
-	if err != nil {
-		return nil
-	}
-	resp, _ := kvdpb.NewGetsClient(conn).Capacity(ctx, &kvdpb.GetsCapacityRequest{})
-	return resp
+// cpuShareOf returns the part of its CPUs that another member uses, if that member responds.
+func (sc *shardClient) cpuShareOf(ctx context.Context, member uint64) (share float64, ok bool) {
+	report, err := sc.cfg.Report(ctx, member, &kvdpb.SectionsRequest{CpuShare: true})
+	return report.GetCpuShare(), err == nil
 }
 
 // chooseFollower returns this member if it has a replica of the shard. The other members divide the
@@ -164,14 +161,4 @@ func (sc *shardClient) followerExecutor(id uint64, req *shard.Request) (_ execut
 		return nil, false
 	}
 	return relievingBatcher{sc.batcher(id)}, true
-}
-
-// getsServer implements kvdpb.GetsServer.
-type getsServer struct {
-	kvdpb.UnimplementedGetsServer
-	cfg *Config
-}
-
-func (s *getsServer) Capacity(context.Context, *kvdpb.GetsCapacityRequest) (*kvdpb.GetsCapacityResponse, error) {
-	return &kvdpb.GetsCapacityResponse{CpuShare: s.cfg.CPUShare(), ServesAsFollower: true}, nil
 }

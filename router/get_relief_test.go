@@ -10,7 +10,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -21,9 +20,9 @@ import (
 // reliefWorld has one shard. Member 1 owns it, 2 and 3 follow, and 4 and 5 have no replica.
 type reliefWorld struct {
 	*world
-	// cpu is each member's utilization in percent. older is a member without the service Gets.
+	// cpu is each member's utilization in percent. silent is a member that sends no report.
 	cpu    [6]atomic.Int64
-	older  atomic.Uint64
+	silent atomic.Uint64
 	fenced atomic.Bool
 }
 
@@ -34,13 +33,12 @@ func runReliefWorld(t *testing.T, run func(*testing.T, *reliefWorld)) {
 		w := &reliefWorld{}
 		w.world = newWorldWith(t, 5, func(c *Config) {
 			c.Fenced, c.AuthOff = func(uint64) bool { return w.fenced.Load() }, func() bool { return false }
-			c.CPUShare = func() float64 { return float64(w.cpu[c.Member].Load()) / 100 }
 			c.Members = func() []*kvdpb.Member { return []*kvdpb.Member{{Id: 5}, {Id: 4}, {Id: 3}, {Id: 2}, {Id: 1}} }
-			c.Ask = func(member uint64) (grpc.ClientConnInterface, error) {
-				if member == w.older.Load() {
-					return nil, status.Error(codes.Unimplemented, "unknown service")
+			c.Report = func(_ context.Context, member uint64, _ *kvdpb.SectionsRequest) (*kvdpb.Sections, error) {
+				if member == w.silent.Load() {
+					return nil, context.DeadlineExceeded
 				}
-				return c.Mesh.Conn(member)
+				return &kvdpb.Sections{CpuShare: float64(w.cpu[member].Load()) / 100}, nil
 			}
 		})
 		w.edit(100, func(s *fakeShard) {
@@ -105,9 +103,9 @@ func TestFollowersServeGetsWhileOwnerIsShortOfCPU(t *testing.T) {
 	})
 }
 
-func TestOlderOrBusierFollowerReceivesNoGets(t *testing.T) {
+func TestSilentOrBusierFollowerReceivesNoGets(t *testing.T) {
 	runReliefWorld(t, func(t *testing.T, w *reliefWorld) {
-		w.older.Store(2)
+		w.silent.Store(2)
 		w.cpu[3].Store(95)
 		require.Equal(t, 1, w.servedAt(90, 4))
 		require.Equal(t, 1, w.servedAt(90, 5))

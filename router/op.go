@@ -64,14 +64,8 @@ func (q *op) body() []byte {
 	if q.raw != nil {
 		return q.raw
 	}
-	m := q.message()
-	if q.kind == link.OpPart {
-		// Marshalling a message without required fields does not fail.
-		b, _ := proto.Marshal(m)
-		return b
-	}
-	n, _ := wire.SizeRequest(m)
-	b, _ := wire.AppendRequest(make([]byte, 0, n), m)
+	// Marshalling a message without required fields does not fail.
+	b, _ := proto.Marshal(q.message())
 	return b
 }
 

@@ -21,7 +21,6 @@ import (
 // Register registers the gRPC services that other members' routers call on the peer port.
 func (r *Router) Register(s grpc.ServiceRegistrar) {
 	kvdpb.RegisterShardsServer(s, r.reads.copies)
-	kvdpb.RegisterGetsServer(s, &getsServer{cfg: &r.cfg})
 	kvdpb.RegisterLeasesServer(s, &leaseServer{replicas: r.cfg.Replicas})
 	kvdpb.RegisterOwnersServer(s, r.announcer)
 	histories := &standbyServer{replicas: r.cfg.Replicas}

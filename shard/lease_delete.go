@@ -28,7 +28,7 @@ var (
 )
 
 // DeleteKeys deletes the keys of a client lease that is being revoked, in one write. It implements
-// a method of extension.LeaseShard.
+// a method of lessor.Records.
 //
 // It first stops puts from attaching more keys to the lease (tenure.fence). A later owner of the
 // shard cannot attach keys either, so DeleteKeys need not check the read lease. The reason is that

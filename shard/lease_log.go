@@ -92,19 +92,9 @@ func (s *leaseRecords) Scan(each func(record []byte) error) error {
 	return shardstate.ScanLeases(s.t.store(), s.t.Served(), func(_, b []byte) error { return each(b) })
 }
 
-// Change proposes changes to lease records. It returns when the changes are applied or can no
-// longer apply. It also returns when this replica's ownership ends, in which case the outcome is
-// unknown.
-func (s *leaseRecords) Change(changed map[int64]*kvdpb.LeaseRecord) error {
-	if len(changed) == 0 {
-		return nil
-	}
-	wait, _ := s.Start(changed, false)
-	return wait()
-}
-
-// Start proposes changes to lease records, and returns a function that waits for the outcome. If
-// lead is true, Start tries to guarantee that the changes apply before any later write of the
+// Start proposes changes to lease records, and returns a function that waits until they are applied
+// or can no longer apply, or until this replica's ownership ends, which leaves the outcome unknown.
+// If lead is true, Start tries to guarantee that the changes apply before any later write of the
 // shard. The result leads reports whether that guarantee holds.
 func (s *leaseRecords) Start(changed map[int64]*kvdpb.LeaseRecord, lead bool) (wait func() error, leads bool) {
 	s.awaitResent()

@@ -20,10 +20,10 @@ func (r *Replica) Sync() error {
 	return nil
 }
 
-// SyncInBackground implements multiraft.BackgroundSyncer.
+// SyncInBackground implements multiraft.StateMachine.
 func (r *Replica) SyncInBackground() error { return r.store.Load().Flush() }
 
-// Flush implements multiraft.Flusher. Before Open there is nothing to flush.
+// Flush makes the applied state durable. Before Open there is nothing to flush.
 func (r *Replica) Flush() {
 	store := r.store.Load()
 	if store == nil {

@@ -50,7 +50,7 @@ func tenantUses() map[string]tenantUse {
 		"adopt finish":          {args: "missing", says: ignored},
 		"adopt undo":            {args: "missing", says: ignored},
 		"backup list":           {args: "$BACKUP", says: "kvd-tenants/a-", omits: "gone"},
-		"backup prefer":         {args: "$BACKUP --line 8edbb0fcdf80fb92-0000", says: "tenant a is selected"},
+		"backup prefer":         {args: "$BACKUP --timeline 8edbb0fcdf80fb92-0000", says: "tenant a is selected"},
 		"backup restore":        {args: "$BACKUP -o out.db", says: "kvd-tenants/a-"},
 		"backup verify $BACKUP": {says: "kvd-tenants/a-", omits: "gone"},
 		"cert init":             {args: "new m1=127.0.0.1", omits: ignored},

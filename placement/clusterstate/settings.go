@@ -11,6 +11,7 @@ import (
 
 	"github.com/kvd-io/kvd/backup/archive/seal"
 	"github.com/kvd-io/kvd/backup/archive/target"
+	"github.com/kvd-io/kvd/internal/admission/pressure"
 	"github.com/kvd-io/kvd/internal/base/bytesize"
 	"github.com/kvd-io/kvd/placement/balance"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -22,7 +23,7 @@ const (
 	DefaultMaxChanges  = 4
 	defaultSplitBytes  = 512 << 20
 	defaultSplitWrites = 20000
-	defaultSpreadCPU   = 80
+	defaultSpreadCPU   = pressure.BusyPercent
 	defaultMaxSplits   = 6
 	defaultMaxHandOver = 12
 	// defaultRepairAfter is how long, in seconds, a member may be down before its replicas are

@@ -18,7 +18,7 @@ type Storage interface {
 	// Write stores the changes and the applied index atomically. They need not be durable before
 	// Sync, but a crash must leave the storage exactly as it was after some Write.
 	Write(applied uint64, changes []Record) error
-	// Sync makes everything written durable.
+	// Sync makes everything written durable. It may run concurrently with Write and Close.
 	Sync() error
 	Close() error
 }

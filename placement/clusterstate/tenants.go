@@ -49,6 +49,12 @@ func (v *View) TenantNamed(name string) *kvdpb.Tenant {
 	return nil
 }
 
+// BehindHostAuth reports whether only this host cluster's authentication, or the tenant's own,
+// protects tenant t: t has no client CA, and is not marked as open.
+func (v *View) BehindHostAuth(t *kvdpb.Tenant) bool {
+	return v.Auth.Enabled() && len(t.ClientCa) == 0 && !t.Open
+}
+
 // SeatsOn counts the tenant members on a host.
 func (v *View) SeatsOn(host uint64) int { return seatsOn(v.tenants, host) }
 

@@ -160,7 +160,7 @@ func (c *Client) Request(ctx context.Context, l Lane, n int64, auth uint64) (own
 	return c.wait(ctx, l, w)
 }
 
-// BeginCurrent implements [ownership.SharingSequencer].
+// BeginCurrent implements [ownership.Sequencer].
 func (c *Client) BeginCurrent(sent *atomic.Bool) func(context.Context) (ownership.Grant, error) {
 	w, err := c.admit(MainLane, 0, 0, sent)
 	return c.waitFunc(w, err)

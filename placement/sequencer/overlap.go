@@ -36,10 +36,10 @@ type overlapping struct {
 	early *Answer
 }
 
-// OverlapRoundTrip implements [ownership.OverlappingSequencer].
+// OverlapRoundTrip implements [ownership.Sequencer].
 func (c *Client) OverlapRoundTrip() time.Duration { return time.Duration(c.roundTrip.Load()) }
 
-// BeginAllocate implements [ownership.OverlappingSequencer].
+// BeginAllocate implements [ownership.Sequencer].
 func (c *Client) BeginAllocate(n int, auth uint64) func(context.Context) (ownership.Grant, error) {
 	w, err := c.enqueue(MainLane, int64(n), auth, nil)
 	c.overlap()

@@ -9,23 +9,21 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/kvd-io/kvd/internal/base/printable"
 )
 
 // A member that looks for its data in the wrong directory starts with an empty store. The checks in
 // this file refuse that start. They never stop a member whose directory already holds data.
 
 // pathMistakes lists the signs that a path is not what the operator meant.
-var pathMistakes = []struct {
-	pattern *regexp.Regexp
-	cause   string
-}{
-	{regexp.MustCompile(`^~`), "kvd does not expand ~"},
-	{regexp.MustCompile("\\$[A-Za-z_{(]|\\{\\{|`|%[A-Za-z_]+%|(^|/)%[A-Za-z]"), "kvd does not expand variables"},
-	{regexp.MustCompile(`<.*>|\{.*\}|(^|/)(__\w+__|@\w+@)|^(None|null|undefined)$`), "the name looks like a template that was not filled in"},
-	{regexp.MustCompile(`^["'\p{Pi}\p{Pf}„‚]|["'\p{Pi}\p{Pf}]$`), "the quotes are part of the name"},
-	{regexp.MustCompile(`^[\s\pZ\pC]|[\s\pZ\pC]$`), "the name begins or ends with a space or an invisible character"},
-	{regexp.MustCompile(`\s#`), "the comment is part of the name"},
-	{regexp.MustCompile(`^[-=]`), "the name looks like a part of a flag"},
+var pathMistakes = []printable.Mistake{
+	{Pattern: regexp.MustCompile(`^~`), Cause: "kvd does not expand ~"},
+	{Pattern: regexp.MustCompile("\\$[A-Za-z_{(]|\\{\\{|`|%[A-Za-z_]+%|(^|/)%[A-Za-z]"), Cause: "kvd does not expand variables"},
+	{Pattern: regexp.MustCompile(`<.*>|\{.*\}|(^|/)(__\w+__|@\w+@)|^(None|null|undefined)$`), Cause: "the name looks like a template that was not filled in"},
+	{Pattern: regexp.MustCompile(`^\pC|\pC$`), Cause: "the name begins or ends with an invisible control character"},
+	{Pattern: regexp.MustCompile(`\s#`), Cause: "the comment is part of the name"},
+	{Pattern: regexp.MustCompile(`^[-=]`), Cause: "the name looks like a part of a flag"},
 }
 
 // checkDirectories rejects a data or WAL directory that is empty and probably not the intended one.
@@ -34,12 +32,9 @@ func (c *Config) checkDirectories(wrong *problems) {
 		flag, path string
 		used       func(string) bool
 	}{{"data-dir", c.DataDir, holdsMember}, {"wal-dir", c.WALDir, holdsFiles}} {
-		for _, mistake := range pathMistakes {
-			if mistake.pattern.MatchString(dir.path) && !dir.used(dir.path) {
-				wrong.about(dir.flag, "name").addf("--%s %q would be a new, empty directory, because %s: write the directory's full path",
-					dir.flag, dir.path, mistake.cause)
-				break
-			}
+		if cause := printable.FindMistake(dir.path, pathMistakes); cause != "" && !dir.used(dir.path) {
+			wrong.about(dir.flag, "name").addf("--%s %q would be a new, empty directory, because %s: write the directory's full path",
+				dir.flag, dir.path, cause)
 		}
 	}
 	for _, suspect := range c.suspects {

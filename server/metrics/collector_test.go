@@ -94,7 +94,6 @@ kvd_router_ranges_total{read_by="owner_here"} 3
 // The counters must not depend on which replicas and tenants the member holds.
 func TestRaftCountersFollowTheClusterIndex(t *testing.T) {
 	raft := &multiraft.Stats{Unapplied: 3}
-	raft.Log.Committed = 9000
 	sources := fakeSources(raft)
 	sources.Applied = func() uint64 { return 50 }
 	registry := prometheus.NewRegistry()

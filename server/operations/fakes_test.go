@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvd-io/kvd/internal/net/poll"
 	"github.com/kvd-io/kvd/internal/store/scheduler"
 	"github.com/kvd-io/kvd/placement"
 	"github.com/kvd-io/kvd/placement/clusterstate"
@@ -81,6 +82,7 @@ func newCluster(t *testing.T, members int, splitKeys ...string) (*cluster, *Oper
 			return nil
 		},
 	})
+	o.cfg.Reports = &poll.Reports{Alive: func(uint64) bool { return false }}
 	o.placement, o.router = c, c
 	o.cfg.Conn = func(uint64) (*grpc.ClientConn, error) { return nil, errors.New("no network") }
 	return c, o

@@ -11,10 +11,8 @@ import (
 	"time"
 
 	"go.uber.org/zap"
-	"google.golang.org/grpc"
 
 	"github.com/kvd-io/kvd/internal/admission/pressure"
-	"github.com/kvd-io/kvd/internal/net/poll"
 	"github.com/kvd-io/kvd/internal/store/scheduler"
 	"github.com/kvd-io/kvd/placement/balance"
 	"github.com/kvd-io/kvd/placement/clusterstate"
@@ -191,14 +189,11 @@ func follows(before, now timedReport) bool {
 func (b *Balancer) ask(ctx context.Context, members []*kvdpb.Member, req *kvdpb.LoadRequest) map[uint64]timedReport {
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
-	loads := poll.Members[kvdpb.LoadsClient]{Self: b.o.cfg.Member, Alive: b.o.cfg.Alive, Client: kvdpb.NewLoadsClient, Timeout: reportTimeout,
-		Conn: func(member uint64) (grpc.ClientConnInterface, error) { return b.o.cfg.Conn(member) }}
+	reports, silent := b.o.cfg.Reports.All(ctx, members, &kvdpb.SectionsRequest{Load: req}, reportTimeout)
 	got := map[uint64]timedReport{}
-	// After the timeout, use the responses that have arrived.
-	silent, _ := poll.All(ctx, members, func(member uint64) (timedReport, error) {
-		r, err := poll.Ask(ctx, loads, member, req, b.Report, kvdpb.LoadsClient.Report)
-		return timedReport{time.Now(), r}, err
-	}, func(m *kvdpb.Member, r timedReport) { got[m.Id] = r })
+	for member, r := range reports {
+		got[member] = timedReport{r.At, r.Load}
+	}
 	for _, m := range silent {
 		b.o.cfg.Logger.Debug("a member does not report its load", zap.String("member", fmt.Sprintf("%016x", m.MemberId)), zap.String("error", m.Why))
 	}

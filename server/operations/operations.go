@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvd-io/kvd/internal/net/poll"
 	"github.com/kvd-io/kvd/placement"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -64,6 +65,8 @@ type Config struct {
 	Conn func(member uint64) (*grpc.ClientConn, error)
 	// Alive reports whether a member is connected.
 	Alive func(member uint64) bool
+	// Reports requests the members' load.
+	Reports *poll.Reports
 	// AskReplica requests the status of a shard's replica from another member.
 	AskReplica func(ctx context.Context, member, shard uint64) (*kvdpb.ReplicaStatus, error)
 	// Room returns an error if one of the members has no capacity for another shard. The error

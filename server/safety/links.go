@@ -5,7 +5,8 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/kvd-io/kvd/internal/base/shellquote"
+	"al.essio.dev/pkg/shellescape"
+
 	"github.com/kvd-io/kvd/internal/base/suggest"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
@@ -119,7 +120,7 @@ func (p *Picture) Impairments() (all []*kvdpb.Problem) {
 				Advice: "treat the member as down: if a shard loses quorum without it, reads can fail as well as writes. " +
 					"Free up disk space or add a member, and the member recovers automatically; " +
 					"to check disk usage, run this on that member's host",
-				Command: "df -h " + shellquote.Quote(dir, ":"),
+				Command: "df -h " + shellescape.Quote(dir),
 			})
 		} else if p.fitness[member].GetSlowDisk() {
 			all = append(all, &kvdpb.Problem{

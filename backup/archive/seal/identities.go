@@ -11,8 +11,8 @@ import (
 	"filippo.io/age"
 	"filippo.io/age/agessh"
 	"golang.org/x/crypto/ssh"
-	"golang.org/x/text/encoding/unicode"
-	"golang.org/x/text/transform"
+
+	"github.com/kvd-io/kvd/internal/base/textfile"
 )
 
 // maxFile is the maximum size of a key file, in bytes.
@@ -56,7 +56,7 @@ func ReadText(path string) (string, error) {
 		return "", err
 	}
 	defer f.Close()
-	text, err := io.ReadAll(transform.NewReader(io.LimitReader(f, maxFile), unicode.BOMOverride(transform.Nop)))
+	text, err := io.ReadAll(textfile.UTF8Reader(io.LimitReader(f, maxFile)))
 	if err != nil {
 		return "", fmt.Errorf("read %s: %w", path, err)
 	}

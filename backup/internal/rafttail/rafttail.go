@@ -94,9 +94,8 @@ func (c *Copy) Close() (err error) {
 // recorder gives a copy a ledger of its own. A replica that is not an owner calls no other method.
 type recorder struct {
 	shard.TxnResolver
-	crossshard.Member
 	ledger crossshard.Ledger
 }
 
-// Ledger implements crossshard.Member.
+// Ledger implements shard.TxnResolver.
 func (r *recorder) Ledger() *crossshard.Ledger { return &r.ledger }

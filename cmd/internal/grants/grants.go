@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 
+	"github.com/kvd-io/kvd/internal/base/printable"
 	"github.com/kvd-io/kvd/internal/base/suggest"
 	"github.com/kvd-io/kvd/internal/cli/output"
 	"github.com/kvd-io/kvd/internal/request/remote"
@@ -31,15 +32,13 @@ type User struct {
 }
 
 // prefixMistakes lists the signs that a prefix is not what the operator meant.
-var prefixMistakes = []struct {
-	pattern *regexp.Regexp
-	cause   string
-}{
-	{regexp.MustCompile(`^["'\p{Pi}\p{Pf}„‚]|["'\p{Pi}\p{Pf}]$`), "the quotes are part of the prefix: remove them"},
-	{regexp.MustCompile(`^[\s\pZ\p{Cf}]|[\s\pZ\p{Cf}]$`), "it begins or ends with a space or an invisible character: remove that"},
-	{regexp.MustCompile(`[/:,;][\s\pZ]|[\s\pZ,;，]/|/[,;，]|[,;]$|^\[.*\]$`), "it looks like a list, but is one prefix: list each prefix separately"},
-	{regexp.MustCompile(`\*|\.\.\.$|…$`), "a prefix cannot contain a wildcard: write only the start of the keys, such as /app/"},
-	{regexp.MustCompile(`\$[A-Z{(]|\{\{|<.+>`), "variables are not expanded: write the value"},
+var prefixMistakes = []printable.Mistake{
+	{
+		Pattern: regexp.MustCompile(`[/:,;][\s\pZ]|[\s\pZ,;，]/|/[,;，]|[,;]$|^\[.*\]$`),
+		Cause:   "it looks like a list, but is one prefix: list each prefix separately",
+	},
+	{Pattern: regexp.MustCompile(`\*|\.\.\.$|…$`), Cause: "a prefix cannot contain a wildcard: write only the start of the keys, such as /app/"},
+	{Pattern: regexp.MustCompile(`\$[A-Z{(]|\{\{|<.+>`), Cause: "variables are not expanded: write the value"},
 }
 
 // Check returns an error if the user has no name, is root (which cannot be limited to prefixes), or
@@ -56,11 +55,9 @@ func (u *User) Check() error {
 		return nil
 	}
 	for _, prefix := range slices.Concat(u.Read, u.ReadWrite) {
-		for _, mistake := range prefixMistakes {
-			if mistake.pattern.MatchString(prefix) {
-				return fmt.Errorf("the prefix %q of user %s looks like a typing error, because %s. To grant exactly this prefix, "+
-					"set literal: true for the user in a file, or add --literal to kvctl cert add-user", prefix, output.OneLine(u.Name), mistake.cause)
-			}
+		if cause := printable.FindMistake(prefix, prefixMistakes); cause != "" {
+			return fmt.Errorf("the prefix %q of user %s looks like a typing error, because %s. To grant exactly this prefix, "+
+				"set literal: true for the user in a file, or add --literal to kvctl cert add-user", prefix, output.OneLine(u.Name), cause)
 		}
 	}
 	return nil

@@ -15,12 +15,16 @@ import (
 // LimitsInterval is how often the cgroup's limits are read, because a container can be resized.
 const LimitsInterval = 10 * time.Second
 
+// BusyPercent is the CPU usage from which a process counts as overloaded. Background work then
+// slows down, followers serve its gets, and by default the scheduler spreads its load.
+const BusyPercent = 80
+
 const (
 	// sampleInterval is the shortest time between two samples. It is the usual period of a CPU
 	// quota, within which a process can exceed the quota.
 	sampleInterval = 100 * time.Millisecond
 
-	busyCPUs = 0.8
+	busyCPUs = BusyPercent / 100.0
 	fullHeap = 0.9
 )
 

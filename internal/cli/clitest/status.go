@@ -31,7 +31,7 @@ func HealthyStatus() *kvdpb.StatusResponse {
 			{MemberId: 1, Name: "m1", Up: true, Seconds: 7200, Version: "1.2", Owned: 5, Replicas: 5, Report: &kvdpb.MemberReport{
 				StoreBytes: 1e6, Disks: []*kvdpb.DiskRoom{{Total: 100e9, Free: 50e9}}, Certificates: []*kvdpb.CertificateLife{{LeftSeconds: 864000}}}},
 			{MemberId: 0xabc, Name: "m\x1b2", Seconds: 30, Replicas: 5},
-			{MemberId: 0xdef, Name: "m3", Up: true, Seconds: -1, OlderRelease: true},
+			{MemberId: 0xdef, Name: "m3", Up: true, Seconds: -1},
 		},
 	}
 }

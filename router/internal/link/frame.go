@@ -64,10 +64,9 @@ type RequestFrame struct {
 	Op      OpKind
 	Confirm bool
 	Shard   uint64
-	// ToFollower marks a get for a follower. The receiver must have announced that it accepts it
-	// (kvdpb.GetsCapacityResponse).
+	// ToFollower marks a get for a follower.
 	ToFollower bool
-	// Gets is shard.Request.Gets. It may be set only if the receiver serves kvdpb.Gets.
+	// Gets is shard.Request.Gets.
 	Gets uint8
 	// Timeout is the time that remains until the request times out at the gateway. 0 means no
 	// limit.

@@ -7,6 +7,7 @@ import (
 	"github.com/kvd-io/kvd/auth"
 	"github.com/kvd-io/kvd/internal/feature/events"
 	"github.com/kvd-io/kvd/internal/net/peercall"
+	"github.com/kvd-io/kvd/internal/net/poll"
 	"github.com/kvd-io/kvd/internal/store/crossshard"
 	"github.com/kvd-io/kvd/internal/store/eventlog"
 	"github.com/kvd-io/kvd/lease"
@@ -57,6 +58,7 @@ type Cluster struct {
 	Events     *events.Node
 	Membership *Membership
 	Auth       *auth.Service
+	Reports    *poll.Reports
 	Fitness    *fitness.Member
 	Router     *router.Router
 	Hub        *watch.Hub

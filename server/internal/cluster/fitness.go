@@ -3,18 +3,31 @@ package cluster
 import (
 	"context"
 
+	"github.com/kvd-io/kvd/internal/admission/pressure"
+	"github.com/kvd-io/kvd/internal/net/poll"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/server/internal/fitness"
+	"github.com/kvd-io/kvd/version"
 )
+
+// openReports creates the exchange of reports. The components that produce the other sections add
+// themselves when they open.
+func (c *Cluster) openReports() {
+	c.Reports = &poll.Reports{
+		Self: c.Identity.Member, Alive: c.Alive, Conn: c.Conn, Calls: c.Calls.To, CPUShare: pressure.RecentCPUShare,
+		OldCalls: func() bool { return c.Level() < version.Level11 },
+	}
+	c.Reports.Register(c.Mesh.Registrar(), c.Calls)
+}
 
 // openFitness creates the tracker that decides whether this member should own shards.
 func (c *Cluster) openFitness() {
 	c.Fitness = fitness.New(fitness.Config{
 		Election: c.Config.ElectionTimeout, Disk: &c.Host.Disks.Health, Link: c.sequencerLink, Relayed: c.relayedLinks,
-		Missing: c.missingLinks, Conn: c.Calls.To, Changed: c.replicas.wake, Stall: c.Host.Raft.DiskStall,
+		Missing: c.missingLinks, Request: c.Reports.Request, Changed: c.replicas.wake, Stall: c.Host.Raft.DiskStall,
 	})
 	c.hooks.accepts = c.Fitness.AcceptsNow
-	kvdpb.RegisterFitnessServer(c.Calls, c.Fitness)
+	c.Reports.Fitness = c.Fitness.Report
 }
 
 func (c *Cluster) sequencerLink() fitness.Link {

@@ -17,7 +17,7 @@ func (c *Cluster) openLeases() {
 	// As in etcd, the minimum TTL is one and a half election timeouts, counted in heartbeats.
 	ticks := c.Config.ElectionTimeout / c.Config.HeartbeatInterval
 	c.Leases = lease.New(lease.Config{
-		Router: leaseRouter{c.Router}, Deleter: leaseRouter{c.Router}, Memory: c.Memory, Observer: &c.hooks,
+		Router: leaseRouter{c.Router}, Memory: c.Memory, Observer: &c.hooks,
 		MinTTL: 3 * ticks / 2 * c.Config.HeartbeatInterval, RequestTimeout: c.Config.RequestTimeout(), Logger: c.Log.Named("lease"),
 	})
 	c.OnClose(c.Leases.Close)

@@ -82,7 +82,7 @@ func (c *Cluster) Ask(member uint64) (grpc.ClientConnInterface, error) {
 		return nil, err
 	}
 	return c.Calls.Prefer(member, conn, kvdpb.Safety_Reached_FullMethodName, kvdpb.Shards_Describe_FullMethodName,
-		kvdpb.Gets_Capacity_FullMethodName, kvdpb.Owners_Announce_FullMethodName), nil
+		kvdpb.Owners_Announce_FullMethodName), nil
 }
 
 // replicaStatus requests the status of a shard's replica from the member that holds it.

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"sync/atomic"
 
-	"github.com/kvd-io/kvd/internal/store/extension"
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/router"
@@ -130,8 +129,6 @@ type replica struct {
 	c *Cluster
 }
 
-var _ extension.StandbyWriter = replica{}
-
 // Owner names no member if the replica may have missed ownership changes, so that the router asks
 // other replicas.
 func (r replica) Owner() (member, epoch uint64) {
@@ -163,10 +160,6 @@ func (r replica) View(ctx context.Context, generation, applied uint64, rev int64
 	if err != nil {
 		return nil, err
 	}
-	var (
-		_ router.ChildLister   = c
-		_ router.VersionLister = c
-	)
 	return c, nil
 }
 

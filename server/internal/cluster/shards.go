@@ -7,10 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/kvd-io/kvd/internal/admission/pressure"
 	"github.com/kvd-io/kvd/internal/store/alarmid"
-	"github.com/kvd-io/kvd/internal/store/crossshard"
-	"github.com/kvd-io/kvd/internal/store/extension"
 	"github.com/kvd-io/kvd/lease"
 	"github.com/kvd-io/kvd/placement"
 	"github.com/kvd-io/kvd/placement/clusterstate"
@@ -30,21 +27,19 @@ func (c *Cluster) openShards() (err error) {
 	}
 	self, state := c.Identity.Member, placementView{c.Placement, c.Identity.Member}
 	capacity := &capacity{member: self, budget: c.Host.Descriptors, view: c.Placement.View, alive: c.Alive, conn: c.Conn}
+	c.openReports()
 	c.openFitness()
-	c.Router, err = router.New(router.Config{
+	c.Router = router.New(router.Config{
 		Member: self, Replicas: routerReplicas{&c.replicas, c}, Placement: c.Placement,
 		Sequencer: c.Placement, SequencerMember: c.Placement.SequencerMember, SequencerClaimed: c.Placement.SequencerClaimed,
 		Mesh: c.Mesh, Ask: c.Ask, Connected: c.connected, Near: state.zoneReplicas, Fenced: c.Fenced,
-		Members: func() []*kvdpb.Member { return state.View().Members }, CPUShare: pressure.RecentCPUShare,
-		AuthOff: c.Auth.Off, NoRoom: capacity.localRefusal, Standby: state.standby, Level: c.Level,
+		Members: func() []*kvdpb.Member { return state.View().Members }, Report: c.Reports.Request,
+		AuthOff: c.Auth.Off, NoRoom: capacity.localRefusal, Standby: state.standby,
 		Compacted: state.compactRevision, CompactedBefore: state.compactedBefore, Oldest: state.Compacted,
 		Forget: c.Forget, Reclaim: c.Reclaim, Bulk: c.Admission.Owner(),
 		OwnerLearned: func(id uint64) { c.Hub.OwnerChanged(id) }, Superseded: c.replicas.superseded,
 		RequestTimeout: c.Config.RequestTimeout(), Election: c.Config.ElectionTimeout, Logger: c.Log.Named("router"),
 	})
-	if err != nil {
-		return err
-	}
 	defer c.OnClose(c.Router.Close) // the router closes before the components that it calls
 	c.Router.Register(c.Mesh.Registrar())
 	c.Router.Register(c.Calls)
@@ -58,13 +53,6 @@ func (c *Cluster) openShards() (err error) {
 	c.Hub.RegisterFeed(c.Mesh.Registrar())
 	c.openLeases()
 	sink, txns, leases := eventSink{c.Hub, c.Router}, transactions{c.Router, c}, lease.Shards{Manager: c.Leases}
-	// The replicas find these optional interfaces with type assertions.
-	var (
-		_ shard.StagedSink      = sink
-		_ crossshard.Member     = txns
-		_ extension.LeaseMemory = leases
-		_ extension.StuckLeases = leases
-	)
 	c.Manager, err = manager.New(manager.Config{
 		Member: self, Incarnation: c.Identity.Incarnation, Dir: dir, Engine: c.Host.Engine, Heads: c.Host.Heads,
 		Raft: c.Groups, Bind: func(id uint64) shard.Raft { return shard.Bind(c.Host.Raft, c.Groups.ID(id)) },
@@ -88,13 +76,14 @@ func (c *Cluster) openShards() (err error) {
 	c.Operations = operations.New(operations.Config{
 		Member: self, Incarnation: c.Identity.Incarnation, Tenant: c.Tenant != nil,
 		Placement: c.Placement, Router: c.Router, Manager: c.Manager, Conn: c.Mesh.Conn,
-		Alive: c.Alive, AskReplica: c.replicaStatus, Room: capacity.check, Logger: c.Log, Events: c.EventLog,
+		Alive: c.Alive, AskReplica: c.replicaStatus, Room: capacity.check, Logger: c.Log,
 		FreeBytes: c.freeBytes, QuotaBytes: c.QuotaBytes, DiskDelay: c.Host.Raft.DiskDelay, MaxShards: c.maxShards,
-		Impaired: c.Fitness.Impaired,
+		Impaired: c.Fitness.Impaired, Reports: c.Reports,
 		Share: func(rate float64) (float64, bool) {
 			return c.Host.Shares.Report(uint64(c.Groups.Cluster), rate, time.Now())
 		},
 	})
+	c.Reports.Load = c.Operations.Balancer().Report
 	kvdpb.RegisterLoadsServer(c.Mesh.Registrar(), c.Operations.Balancer())
 	return nil
 }

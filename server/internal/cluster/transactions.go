@@ -7,7 +7,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/kvd-io/kvd/internal/store/crossshard"
-	"github.com/kvd-io/kvd/shard"
+	"github.com/kvd-io/kvd/router"
 )
 
 // resolvedTimeout limits the serializable read in ResolvedRevision, in case the local replicas
@@ -16,7 +16,7 @@ const resolvedTimeout = time.Second
 
 // transactions provides the operations that replicas need for cross-shard transactions.
 type transactions struct {
-	shard.TxnResolver
+	*router.Router
 	crossshard.Member
 }
 

@@ -22,7 +22,6 @@ import (
 	"github.com/kvd-io/kvd/server/config"
 	"github.com/kvd-io/kvd/server/internal/groups"
 	"github.com/kvd-io/kvd/server/internal/joining"
-	"github.com/kvd-io/kvd/server/operations"
 	"github.com/kvd-io/kvd/shard/manager"
 	"github.com/kvd-io/kvd/shard/shardstate"
 	"github.com/kvd-io/kvd/version"
@@ -282,8 +281,8 @@ func neverWritten(s *kvdpb.PlacementState) bool {
 
 // surveyShard examines the local replica of a shard. It returns nil if there is none with data.
 func (f *plan) surveyShard(d *kvdpb.Descriptor) (*shardstate.Survey, error) {
-	mine, ok := operations.MemberOf(d, f.member)
-	if !ok {
+	mine := d.ReplicaOn(f.member)
+	if mine == nil {
 		return nil, nil
 	}
 	replica := mine.Replica

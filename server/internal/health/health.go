@@ -59,7 +59,7 @@ func Open(c *cluster.Cluster, s Sources) *Health {
 		Conn:   c.Ask, Fitness: h.askFitness, Paused: c.Paused, PeerPaused: c.Fitness.Paused,
 		TryDisk: h.tryDisk, Hung: h.hung, SlowSyncs: h.slowSyncs,
 	}, healthnode.Config{
-		Reports: c.Reports, Peers: c.Mesh.Peers, Decisions: c.Operations.Decisions, Bottlenecks: c.Operations.Bottlenecks,
+		Reports: c.Reports, Peers: c.Mesh.Peers, Decisions: c.Placement.Decisions, Bottlenecks: c.Placement.Bottlenecks,
 		Space: s.Storage.Guard, Dirs: c.Host.Disks.Dirs, Size: s.Storage.LiveBytes, HistoryShare: s.Storage.HistoryShare,
 		Surplus: s.Storage.SurplusBytes, Busiest: s.Usage.Busiest, Work: h.work, Archiver: s.Backup, Unchecked: s.Unchecked,
 		Excluded: c.Membership.Excluded, Hung: h.hung,

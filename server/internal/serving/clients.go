@@ -1,7 +1,6 @@
 package serving
 
 import (
-	"context"
 	"math"
 	"time"
 
@@ -19,13 +18,9 @@ func (c *Server) openAPI(r role) (err error) {
 	c.API, err = api.New(api.Config{
 		Member: c.Identity.Member, Router: c.Router, Watcher: c.Hub, Auth: c.Auth, Level: c.Level, Features: features,
 		Cluster: r.cluster, Membership: r.membership, CertificateNames: r.certificateNames, Tenancy: r.tenancy, Ports: r.ports, TLS: r.tls,
-		Storage: c.storage.Report, Progress: c.Progress, CaughtUp: c.AwaitReady, Defragment: c.storage.Defragment, Guard: c.Space,
+		Store: c.storage, Health: c.Health, Guard: c.Space, Limiter: c.limits.Limiter(), Usage: c.usage, Removed: c.Membership.Excluded,
 		Leases:    &migratenode.Leases{Manager: c.Leases, Placement: c.Placement},
-		Snapshots: api.EarlySnapshots(migratenode.Snapshots{Saver: c.backups.Saver, View: c.Placement.View}),
-
-		Limiter: c.limits.Limiter(), Usage: c.usage, ShardsServed: c.CheckShards, HoldsKey: c.storage.HoldsKey,
-		Removed:   c.Membership.Excluded,
-		Sequenced: func(ctx context.Context) error { _, err := c.Placement.Current(ctx); return err },
+		Snapshots: migratenode.Snapshots{Saver: c.backups.Saver, View: c.Placement.View},
 
 		Gateway: flags.EnableGRPCGateway, CORS: flags.CORS, HostWhitelist: flags.HostWhitelist,
 		MaxRequestBytes: flags.MaxRequestBytes, MaxTxnOps: flags.MaxTxnOps, MaxConcurrentStreams: flags.MaxConcurrentStreams,

@@ -15,7 +15,6 @@ import (
 // features lists all features of a cluster. Adding a feature adds one line here.
 func (c *Server) features(r role) []feature.Feature {
 	admit := &admission.Control{Auth: c.Auth, Limiter: c.limits.Limiter(), TenantLimit: r.tenancy.Limit, Guard: c.Space, Tenant: c.Admission}
-	r.shards.Scheduled = c.Operations.ListOperations
 	return append(r.features,
 		c.Health.Feature(),
 		c.Events.Feature(),

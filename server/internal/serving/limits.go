@@ -21,5 +21,5 @@ func (c *Server) openLimits() {
 
 // listLimits lists the cluster's rate limits, and for a tenant the limit that its hosts impose.
 func (c *Server) listLimits(ctx context.Context, req *kvdpb.LimitsRequest) (*kvdpb.LimitsResponse, error) {
-	return c.insight.LimitsWith(ctx, req, c.limits.Imposed())
+	return c.insight.Limits(ctx, req, c.limits.Imposed())
 }

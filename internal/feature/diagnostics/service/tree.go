@@ -39,7 +39,7 @@ func (s *server) Tree(ctx context.Context, req *kvdpb.TreeRequest) (resp *kvdpb.
 		}
 		return err
 	}
-	err = s.admit.Run(ctx, check, func(ctx context.Context) error {
+	err = s.admit.Auth.Run(ctx, check, func(ctx context.Context) error {
 		if _, err = s.admit.Limit(ctx, req, 0, limit.Patience); err != nil {
 			return err
 		}

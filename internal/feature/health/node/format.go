@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/kvd-io/kvd/internal/base/shellquote"
+	"al.essio.dev/pkg/shellescape"
 )
 
 // span formats a duration in the largest unit in which it is at least 2, such as "90 minutes" or "3
@@ -43,4 +43,4 @@ func replicasHave(n uint32, who string) string {
 func mebibytes(bytes int64) string { return fmt.Sprintf("%d MiB", bytes>>20) }
 
 // quote quotes a path for use in a shell command, if necessary.
-func quote(path string) string { return shellquote.Quote(path, ":") }
+func quote(path string) string { return shellescape.Quote(path) }

@@ -73,14 +73,7 @@ type undoRun struct {
 // asks reports whether the command can prompt a user for confirmation.
 func (u *undoRun) asks() bool {
 	f, ok := u.in.(*os.File)
-	if !ok || !output.IsTerminal(f) {
-		return u.person
-	}
-	// Rule out /dev/null, which is often the input of a background job. It is a character device,
-	// and so looks like a terminal.
-	given, err := f.Stat()
-	null, nullErr := os.Stat(os.DevNull)
-	return err == nil && (nullErr != nil || !os.SameFile(given, null))
+	return u.person || ok && output.IsTerminal(f)
 }
 
 func (u *undoRun) run(ctx context.Context) error {

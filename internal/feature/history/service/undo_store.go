@@ -26,7 +26,7 @@ type callerStore struct {
 // permitted calls the function do only if the caller may read and write the whole key range. more
 // is an additional permission check, and may be nil.
 func (s *callerStore) permitted(ctx context.Context, more auth.Check, do func(context.Context) error) error {
-	return s.admit.Run(ctx, func(c *auth.Caller) error {
+	return s.admit.Auth.Run(ctx, func(c *auth.Caller) error {
 		err := c.Read(s.key, s.end)
 		if err == nil {
 			err = c.Write(s.key, s.end)

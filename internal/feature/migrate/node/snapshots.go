@@ -14,11 +14,11 @@ import (
 // The standby's data then matches no revision of its source, so the snapshot would look intact but
 // lack keys.
 type Snapshots struct {
-	*backup.Saver
-	View func() *clusterstate.View
+	Saver *backup.Saver
+	View  func() *clusterstate.View
 }
 
-// Begin implements api.EarlySnapshots.
+// Begin implements api.Snapshots.
 func (s Snapshots) Begin(ctx context.Context) (*backup.Begun, error) {
 	if b := s.View().Auth.Standby(); b != nil && b.Restoring {
 		return nil, status.Error(codes.FailedPrecondition, "kvd: cannot save a snapshot while a backup is being restored into this cluster")
@@ -27,13 +27,4 @@ func (s Snapshots) Begin(ctx context.Context) (*backup.Begun, error) {
 			"of %q is incomplete. Save a snapshot of the source, or finish the copy first", b.Name)
 	}
 	return s.Saver.Begin(ctx)
-}
-
-// Save implements api.Snapshots.
-func (s Snapshots) Save(ctx context.Context) (*backup.File, error) {
-	begun, err := s.Begin(ctx)
-	if err != nil {
-		return nil, err
-	}
-	return begun.Build(ctx)
 }

@@ -22,7 +22,7 @@ const upgradeGrace = 30 * time.Second
 
 // needsOwnAuth reports whether tenant t is closed unless it has its own authentication.
 func needsOwnAuth(host *clusterstate.View, t *kvdpb.Tenant) bool {
-	return len(t.ClientCa) == 0 && !t.Open && host.Auth.Enabled() && host.Level() >= version.Level11
+	return host.BehindHostAuth(t) && host.Level() >= version.Level11
 }
 
 // rejecterFor returns nil if the running tenant member r may serve a connection now. It is called
