@@ -25,8 +25,8 @@
 //   - groupKeeper (group.go, extra_voters.go): maintains the group's raft membership.
 //   - leaving (leave.go) and leaderWatch (leader.go): track which members are shutting down, and
 //     whether the leader is reachable.
-//   - raiser, scheduler and historyKeeper: raise the compatibility level, start replica changes,
-//     and record revision timestamps.
+//   - raiser, scheduler and historyKeeper: raise the compatibility level (level_raise.go,
+//     barrier.go), start replica changes, and record revision timestamps.
 //
 // These components sleep until the view changes, a connection is lost or the sequencer gets a
 // request. In a healthy, idle cluster only the sequencer (once a minute) and non-voting members

@@ -40,7 +40,7 @@ func TestReplicaAdditionToUnreachableMemberIsCanceled(t *testing.T) {
 	require.Empty(t, decide(), "it leaves by now")
 	require.Equal(t, kvdpb.PlacementResult_NONE, s.DropReplica(&kvdpb.DropReplica{Shard: clusterstate.FirstShard, Replica: 4}).Rejection)
 	require.Len(t, s.Shards[clusterstate.FirstShard].Replicas, 3, "the one that was to be replaced stays")
-	require.False(t, clusterstate.FindReplica(s.Shards[clusterstate.FirstShard], 3).Leaving)
+	require.False(t, s.Shards[clusterstate.FirstShard].ReplicaByID(3).Leaving)
 
 	lost[4] = false
 	require.Equal(t, kvdpb.PlacementResult_NONE, s.AddReplica(&kvdpb.AddReplica{Shard: clusterstate.FirstShard,

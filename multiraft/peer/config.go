@@ -201,7 +201,7 @@ type Status struct {
 	// Incoming counts the channels on which the other member is connected to this one.
 	Incoming int
 	// ReachedAt is the URL that the peer dialed to reach this member. It is empty if the peer is
-	// not connected or its release does not send the URL.
+	// not connected or has sent no URL.
 	ReachedAt string
 	// Err is the reason why an outgoing connection is down, or nil while connected. It is a
 	// *RefusedError if the peer rejected the connection.

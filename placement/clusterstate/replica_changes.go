@@ -55,9 +55,6 @@ func (s *State) seeded(d *kvdpb.Descriptor) bool {
 	})
 }
 
-// FindReplica returns a replica of a shard by its id; nil if there is none.
-func FindReplica(d *kvdpb.Descriptor, replica uint64) *kvdpb.Replica { return d.ReplicaByID(replica) }
-
 // nextReplica returns the ID for a shard's next replica.
 func nextReplica(d *kvdpb.Descriptor) uint64 {
 	next := max(d.NextReplica, 1)
