@@ -305,8 +305,7 @@ func (n *Node) ListOperations(ctx context.Context) (list *kvdpb.ListOperationsRe
 	return list, err
 }
 
-// Snapshot returns the cluster as this member's scheduler sees it, without load. It requires
-// Config.Alive.
+// Snapshot returns the cluster as this member's scheduler sees it, without load.
 func (n *Node) Snapshot(v *clusterstate.View) scheduler.Snapshot {
 	n.Absences() // wakes the loop if a member has just disconnected
 	snap := n.scheduler.snapshot(v)
